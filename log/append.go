@@ -189,11 +189,11 @@ func (l *Log) full(s *segment, b batch.Batch) bool {
 
 // begin makes the log ready for the first append since it was opened.
 func (l *Log) begin() error {
+	if err := l.makeDir(); err != nil { // first: the dirty mark comes with the directory's cache id
+		return l.storage(err)
+	}
 	if err := l.o.Checkpoints.MarkDirty(l.o.Epoch, l.end.Load()); err != nil {
 		return err
-	}
-	if err := l.makeDir(); err != nil {
-		return l.storage(err)
 	}
 	l.mu.marked = true
 	return nil

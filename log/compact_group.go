@@ -357,3 +357,19 @@ func finishSwap(fsys vfs.FS, dir string, bases []int64) error {
 	}
 	return fsys.SyncDir(dir)
 }
+
+// copyRange copies bytes [pos, size) of src to the start of dst.
+func copyRange(dst, src vfs.File, pos, size int64) error {
+	buf := make([]byte, copyChunk)
+	for at := pos; at < size; {
+		b := buf[:min(size-at, copyChunk)]
+		if _, err := src.ReadAt(b, at); err != nil {
+			return err
+		}
+		if _, err := dst.WriteAt(b, at-pos); err != nil {
+			return err
+		}
+		at += int64(len(b))
+	}
+	return nil
+}

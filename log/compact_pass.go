@@ -102,7 +102,7 @@ func (p *pass) eachOf(s *segment, f vfs.File, fn func(b batch.Batch) error) (err
 	w := walker{f: f, limit: s.written.Load()}
 	due := s.base
 	for pos := int64(0); pos < w.limit; {
-		b, err := w.wholeAt(pos, due)
+		b, err := w.wholeAt(pos, due, s.l.o.Epoch)
 		if isDamage(err) {
 			return &damage{s, p.l.corrupt(s, due, s.next, pos, err)}
 		}

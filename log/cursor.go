@@ -234,7 +234,7 @@ func (c *Cursor) read(limit int64) (b batch.Batch, err error) {
 		}
 		b, err := c.check()
 		if err == nil {
-			err = c.believe(b)
+			err = checkPlace(b, c.due, c.l.o.Epoch)
 		}
 		if isDamage(err) {
 			if err := c.passOver(err); err != nil {
@@ -273,15 +273,6 @@ func (c *Cursor) check() (batch.Batch, error) {
 		c.s.checked.add(c.pos, int64(len(b)))
 	}
 	return b, err
-}
-
-// believe checks what the checksum does not cover.
-func (c *Cursor) believe(b batch.Batch) error {
-	base, epoch := b.BaseOffset(), b.LeaderEpoch()
-	if c.due >= 0 && base != c.due || epoch < 0 || epoch > c.l.o.Epoch {
-		return fmt.Errorf("%w: it says offset %d of epoch %d, offset %d of at most epoch %d is due", batch.ErrHeader, base, epoch, c.due, c.l.o.Epoch)
-	}
-	return nil
 }
 
 // passOver goes to the first whole batch behind the damage at the cursor, if the wanted offset is not hidden by it; else it says what is.

@@ -81,7 +81,7 @@ func (e *env) reopenFailed(old *Log) (*Log, error) {
 	old.Settle()
 	e.epoch++
 	e.opts = func(o *Options) {
-		o.Believe = old.Believed()
+		o.Believe, o.DurableEndKnown = old.Believed(), old.DurableEndKnown()
 		o.RecoveryPoint = max(o.RecoveryPoint, old.DurableEnd())
 	}
 	defer func() { e.opts = nil }()

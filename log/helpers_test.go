@@ -118,8 +118,8 @@ func (e *env) options() Options {
 		Dirty: e.cp.dirty, RecoveryPoint: e.cp.recoveryPoint, Epoch: e.epoch,
 		Settings: Settings{SegmentBytes: 64 << 10}, LogStart: e.cp.logStart, Cleaned: e.cp.cleaned, TxnIndexes: maps.Clone(e.cp.txns),
 		Events: Events{
-			TailCut: func(_ kafka.TopicPartition, end int64, file string, pos, n int64, q string) {
-				e.cuts = append(e.cuts, fmt.Sprintf("end %d pos %d bytes %d", end, pos, n))
+			TailCut: func(_ kafka.TopicPartition, c Cut) {
+				e.cuts = append(e.cuts, fmt.Sprintf("end %d pos %d bytes %d", c.End, c.Pos, c.Bytes))
 			},
 			IndexRebuilt: func(kafka.TopicPartition, int64, error) { e.built++ },
 		},

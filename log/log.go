@@ -3,7 +3,6 @@ package rlog
 import (
 	"fmt"
 	"math"
-	"path"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -46,9 +45,10 @@ type Checkpoints interface {
 // Events reports what a log did that its owner should know. A nil func is skipped. They are called with locks held: they must
 // not call back.
 type Events struct {
-	// TailCut: recovery found the log's end at offset end, in file at pos, and took the n bytes behind it, which were not all zero,
-	// out of the way, to the file quarantine.
-	TailCut func(tp kafka.TopicPartition, end int64, file string, pos, n int64, quarantine string)
+	// TailCut: recovery has taken bytes behind the log's end out of the way.
+	TailCut func(tp kafka.TopicPartition, c Cut)
+	// Damaged: recovery has found damage behind the recovery point, and has kept what follows it.
+	Damaged func(d *kafka.CorruptError)
 	// Quarantined: recovery has moved this file, which cannot be used, to the quarantine.
 	Quarantined func(tp kafka.TopicPartition, file, to string, reason error)
 	// IndexRebuilt: an index of the segment with this base offset was missing or wrong and has been made anew.
@@ -80,6 +80,12 @@ type Options struct {
 	// Believe, if it is set, is the offset at which the log ends at the latest: recovery takes what lies there and behind out of the way, whole or not. It is Believed
 	// of the log that was open before in this process, and failed.
 	Believe *int64
+	// DurableEndKnown says that no sync has covered anything behind RecoveryPoint (see Log.DurableEndKnown). Bytes there
+	// that cannot be read end the log then. Otherwise they may be acknowledged records, and Open fails.
+	DurableEndKnown bool
+	// CacheIntact says that the page cache has lost nothing since the log was marked dirty (see vfs.FS.CacheID). Only
+	// the last batch can be torn then.
+	CacheIntact bool
 
 	Settings
 	MinFree int64 // bytes of the file system that appends leave free
@@ -238,10 +244,13 @@ func (l *Log) Believed() *int64 {
 
 // Unproven reports whether a sync has failed before any has covered what the log was opened with: recovery has found it behind the recovery point, and it may have been durable for long. Only the disk
 // knows, and it is asked when nobody has the file mapped any more: see Released.
-func (l *Log) Unproven() bool {
+func (l *Log) Unproven() bool { return l.syncFailed.Load() && !l.DurableEndKnown() }
+
+// DurableEndKnown reports whether DurableEnd is exact. After recovery it is only a lower bound until the first sync.
+func (l *Log) DurableEndKnown() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.syncFailed.Load() && l.durable.Load() < l.mu.opened
+	return l.durable.Load() >= l.mu.opened
 }
 
 // Released reports whether the last reader of the last segment has gone too, after Abandon.
@@ -251,7 +260,7 @@ func (l *Log) Released() bool {
 }
 
 // corrupt describes damage in a segment.
-func (l *Log) corrupt(s *segment, from, to, pos int64, reason error) error {
+func (l *Log) corrupt(s *segment, from, to, pos int64, reason error) *kafka.CorruptError {
 	return &kafka.CorruptError{TopicPartition: l.o.TopicPartition, From: from, To: to, File: s.name(suffixLog), Pos: pos, Reason: reason}
 }
 
@@ -302,10 +311,4 @@ func (l *Log) Abandon() {
 	l.mu.closed = true
 	l.closing.Store(true)
 	l.segments.Load().each((*segment).drop)
-}
-
-// quarantineName is unique for a recovery that is not repeated: the epoch rises with each.
-func (l *Log) quarantineName(offset int64, suffix string) string {
-	rest := fmt.Sprintf("-%d.epoch-%d.%0*d%s", l.o.TopicPartition.Partition, l.o.Epoch, digits, offset, suffix)
-	return path.Join(l.o.Quarantine, vfs.FitName(l.o.TopicPartition.Topic, rest))
 }

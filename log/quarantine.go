@@ -1,33 +1,44 @@
 package rlog
 
 import (
+	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
+	"math"
 	"path"
+	"regexp"
+	"strconv"
 
+	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/sabotage"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// cut ends the log at the end of s. If anything but zeros lies behind it, that is taken to the quarantine, and the file is trimmed and synced before anything can be
-// appended, so that stale bytes never come back. later are the bases of segments behind s.
+// Cut describes bytes that recovery has taken from behind the end of a log.
+type Cut struct {
+	End        int64  // log end offset
+	File       string // segment file that held the bytes
+	Pos, Bytes int64  // their position and number, reserved space included
+	Quarantine string // file that holds them now; "" if a failing disk took no copy
+	Whole             // what is whole among them
+}
+
+// Whole counts batches whose checksums match, and their records.
+type Whole struct {
+	Batches, Records int64
+	end              int64 // position behind the last of them
+}
+
+// cut ends the log at the end of s. A tail is taken to the quarantine, and the file is trimmed and synced before
+// anything can be appended, so that stale bytes never come back. later are the bases of segments behind s.
 func (l *Log) cut(s *segment, tail bool, later []int64) error {
-	f := *s.file.Load()
-	end, pos, size := l.end.Load(), s.written.Load(), f.Size()
+	f, end := *s.file.Load(), l.end.Load()
 	if tail {
-		to, err := l.quarantine(f, end, pos, size)
-		if err != nil && (l.o.Believe == nil || !vfs.IsNoSpace(err)) {
-			return err // but a disk that fails because it is full is not kept from working by what it has lost
-		}
-		if !sabotage.On(sabotage.KeepTail) {
-			if err := f.Truncate(pos); err != nil {
-				return err
-			}
-			s.reserved = pos
-		}
-		if l.o.Events.TailCut != nil {
-			l.o.Events.TailCut(l.o.TopicPartition, end, s.name(suffixLog), pos, size-pos, to)
+		if err := l.cutTail(s, f); err != nil {
+			return err
 		}
 	}
 	for _, base := range later {
@@ -50,39 +61,75 @@ func (l *Log) cut(s *segment, tail bool, later []int64) error {
 	return nil
 }
 
-// quarantine copies bytes [pos, size) of f away, durably, and returns the copy's name.
-func (l *Log) quarantine(f vfs.File, offset, pos, size int64) (string, error) {
+func (l *Log) cutTail(s *segment, f vfs.File) (err error) {
+	pos := s.written.Load()
+	c := Cut{End: l.end.Load(), File: s.name(suffixLog), Pos: pos, Bytes: f.Size() - pos}
+	c.Whole, _ = countWhole(f, pos, c.End) // as far as it can be read
+	// Bytes that were never durable are copied if the disk allows it. They must not keep the partition offline.
+	if c.Quarantine, err = l.copyTail(f, c); err != nil && l.o.Believe == nil && !l.o.DurableEndKnown {
+		return err
+	}
+	if !sabotage.On(sabotage.KeepTail) {
+		if err := f.Truncate(pos); err != nil {
+			return err
+		}
+		s.reserved = pos
+	}
+	if l.o.Events.TailCut != nil {
+		l.o.Events.TailCut(l.o.TopicPartition, c)
+	}
+	return nil
+}
+
+// countWhole counts the whole batches of f from pos on, where offset due is expected; with an error, those before it.
+func countWhole(f vfs.File, pos, due int64) (n Whole, err error) {
+	defer vfs.Catch(vfs.Arm(), f, &err)
+	w := walker{f: f, limit: f.Size()}
+	for pos < w.limit && err == nil {
+		var b batch.Batch
+		if b, err = w.whole(pos); isDamage(err) {
+			pos, due, err = w.resync(pos, due+1, math.MaxInt64)
+		} else if err == nil {
+			n.Batches++
+			if !b.Control() {
+				n.Records += int64(b.Count())
+			}
+			pos += int64(len(b))
+			n.end = pos
+			due += int64(b.LastOffsetDelta()) + 1
+		}
+	}
+	return n, err
+}
+
+// copyTail copies the bytes of c to the quarantine, durably, and returns the copy's name.
+func (l *Log) copyTail(f vfs.File, c Cut) (string, error) {
 	if err := l.makeQuarantine(); err != nil {
 		return "", err
 	}
-	// Zeros at the end are reserved space.
-	for size > pos {
-		n := min(size-pos, copyChunk)
-		dirty, err := nonZero(f, size-n, size)
-		if err != nil {
-			return "", err
-		}
-		if dirty {
-			break
-		}
-		size -= n
+	suffix := ".tail"
+	if c.Batches > 0 {
+		suffix = fmt.Sprintf(".%d-batches.tail", c.Batches)
 	}
-	name := l.quarantineName(offset, ".tail")
+	name := l.quarantineName(c.End, suffix)
 	out, err := createEmpty(l.o.FS, name) // it is there if recovery was cut short before
 	if err != nil {
 		return "", err
 	}
-	err = copyRange(out, f, pos, size)
+	err = copyReadable(out, f, c.Pos, c.Whole.end)
 	if err == nil {
 		err = out.Sync()
 	}
 	if err = errors.Join(err, out.Close()); err != nil {
-		if vfs.IsNoSpace(err) {
-			err = errors.Join(err, l.o.FS.Remove(name))
-		}
-		return "", err
+		return "", errors.Join(err, l.o.FS.Remove(name))
 	}
 	return name, l.o.FS.SyncDir(l.o.Quarantine)
+}
+
+// quarantineName is unique for a recovery that is not repeated: the epoch rises with each.
+func (l *Log) quarantineName(offset int64, suffix string) string {
+	rest := fmt.Sprintf("-%d.epoch-%d.%0*d%s", l.o.TopicPartition.Partition, l.o.Epoch, digits, offset, suffix)
+	return path.Join(l.o.Quarantine, vfs.FitName(l.o.TopicPartition.Topic, rest))
 }
 
 // makeQuarantine makes the directory, durably; one that is there may be what a stop has left before its name was.
@@ -95,17 +142,27 @@ func (l *Log) makeQuarantine() error {
 
 const copyChunk = 256 << 10
 
-func copyRange(dst, src vfs.File, pos, size int64) error {
+// copyReadable copies src from pos on. Pages that cannot be read count as zeros. Zeros at the end are reserved space and
+// are left out, but for those before position keep: a batch may end in zeros.
+func copyReadable(dst, src vfs.File, pos, keep int64) error {
+	const page = 4 << 10
 	buf := make([]byte, copyChunk)
-	for at := pos; at < size; {
+	for at, size := pos, src.Size(); at < size; at += copyChunk {
 		b := buf[:min(size-at, copyChunk)]
 		if _, err := src.ReadAt(b, at); err != nil {
-			return err
+			for i := 0; i < len(b); {
+				p := b[i:min(len(b), i+page-int((at+int64(i))%page))]
+				if n, err := src.ReadAt(p, at+int64(i)); err != nil {
+					clear(p[n:])
+				}
+				i += len(p)
+			}
 		}
-		if _, err := dst.WriteAt(b, at-pos); err != nil {
-			return err
+		if !allZero(b) || at < keep {
+			if _, err := dst.WriteAt(b, at-pos); err != nil {
+				return err
+			}
 		}
-		at += int64(len(b))
 	}
 	return nil
 }
@@ -117,9 +174,11 @@ func (l *Log) moveAway(base, end int64) error {
 	if err != nil {
 		return err
 	}
-	size := f.Size()
-	dirty, err := nonZero(f, 0, size)
-	if err = errors.Join(err, f.Close()); err != nil {
+	c := Cut{End: end, File: name, Bytes: f.Size()}
+	c.Whole, _ = countWhole(f, 0, base) // as far as it can be read
+	dirty, err := nonZero(f, 0, c.Bytes)
+	dirty = dirty || err != nil
+	if err := f.Close(); err != nil {
 		return err
 	}
 	for _, suffix := range []string{suffixIndex, suffixTimeIndex} {
@@ -130,12 +189,11 @@ func (l *Log) moveAway(base, end int64) error {
 	if !dirty {
 		return l.o.FS.Remove(name)
 	}
-	to, err := l.setAside(name, base)
-	if err != nil {
+	if c.Quarantine, err = l.setAside(name, base); err != nil {
 		return err
 	}
 	if l.o.Events.TailCut != nil {
-		l.o.Events.TailCut(l.o.TopicPartition, end, name, 0, size, to)
+		l.o.Events.TailCut(l.o.TopicPartition, c)
 	}
 	return nil
 }
@@ -178,17 +236,46 @@ func nonZero(f vfs.File, pos, size int64) (yes bool, err error) {
 	return false, nil
 }
 
-func allZero(b []byte) bool {
-	for len(b) >= 8 {
-		if b[0]|b[1]|b[2]|b[3]|b[4]|b[5]|b[6]|b[7] != 0 {
-			return false
-		}
-		b = b[8:]
+func allZero(b []byte) bool { return bytes.Count(b, []byte{0}) == len(b) }
+
+// Quarantined is a file in the quarantine.
+type Quarantined struct {
+	kafka.TopicPartition       // from the file's name, in which a very long topic name is cut short
+	Offset               int64 // at which the log ended, or the segment's base offset
+	File                 string
+	Whole
+	Err error // why the file could not be read to its end
+}
+
+var quarantinedName = regexp.MustCompile(`^(.+)-(\d{1,9})\.epoch-\d+\.(\d{20})\.`)
+
+// ListQuarantine reads the files that recovery has put into dir, which may be missing, and calls fn with each.
+func ListQuarantine(ctx context.Context, fsys vfs.FS, dir string, fn func(Quarantined)) error {
+	infos, err := fsys.List(dir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
 	}
-	for _, c := range b {
-		if c != 0 {
-			return false
+	for _, i := range infos {
+		if ctx.Err() != nil {
+			return kafka.ContextError(ctx)
+		}
+		if i.Dir {
+			continue
+		}
+		q := Quarantined{File: path.Join(dir, i.Name)}
+		if m := quarantinedName.FindStringSubmatch(i.Name); m != nil {
+			partition, _ := strconv.Atoi(m[2])
+			q.Topic, q.Partition = m[1], int32(partition)
+			q.Offset, _ = strconv.ParseInt(m[3], 10, 64)
+		}
+		f, err := fsys.OpenRead(q.File)
+		if err == nil {
+			q.Whole, err = countWhole(f, 0, q.Offset)
+			err = errors.Join(err, f.Close())
+		}
+		if q.Err = err; !errors.Is(err, fs.ErrNotExist) {
+			fn(q)
 		}
 	}
-	return true
+	return nil
 }

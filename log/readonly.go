@@ -52,6 +52,9 @@ func (l *Log) overtaken(err error, r *row, s *segment) bool {
 
 func (l *Log) lookAgain() error {
 	c, err := l.list()
+	if errors.Is(err, ErrStray) && l.end.Load() == 0 {
+		return fmt.Errorf("%w: %w", kafka.ErrUnknownTopic, err)
+	}
 	if errors.Is(err, ErrStray) || err == nil && len(c.bases) == 0 && l.end.Load() > 0 {
 		return fmt.Errorf("%s: %w: it was deleted", l.o.TopicPartition, kafka.ErrUnknownTopic)
 	}
@@ -117,8 +120,9 @@ func (l *Log) readOnlyRow(old *row, c contents) (*row, error) {
 		if s.sealedSize.Load() >= 0 {
 			continue
 		}
-		if last || s.indexes.Load() != nil { // it is the last one, or was it
-			if err := l.follow(s); err != nil {
+		unchecked := old.active == nil && l.o.LogStart != UnknownStart && next > l.o.RecoveryPoint
+		if last || s.indexes.Load() != nil || unchecked { // it is the last one, or was it, or recovery would read it
+			if err := l.follow(s, c.bases[i+1:]); err != nil {
 				return r, err
 			}
 		} else {
@@ -170,24 +174,25 @@ func (l *Log) stillThere(s *segment) error {
 	return nil
 }
 
-// follow reads the last segment on from where its reading has ended.
-func (l *Log) follow(s *segment) error {
+// follow reads a segment on from where its reading has ended. later are the bases of the segments behind it.
+func (l *Log) follow(s *segment, later []int64) error {
 	s.acquire()
 	defer s.release()
 	f, err := s.open()
 	if err != nil {
 		return err
 	}
-	if s.indexes.Load() == nil {
+	sc := l.newScanner(s, f, s.written.Load(), s.at, later)
+	if sc.following = s.indexes.Load() != nil; !sc.following {
 		s.indexes.Store(newIndexes(s.base))
 	}
-	pos, next, err := l.readOn(s, f, s.written.Load(), s.at, f.Size())
-	if err != nil {
-		return err
+	if err = sc.scanBatches(); err == nil && !sc.following && len(later) > 0 {
+		err = sc.scanEnd()
 	}
-	s.written.Store(pos)
-	s.at = next
-	return nil
+	s.written.Store(sc.pos)
+	s.at = sc.next
+	l.reportDamage(sc.damage)
+	return err
 }
 
 // swaps finds files that compaction had made whole, and drops the segments that they stand for from c.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/runnelmq/runnel/index"
 	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/sabotage"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
@@ -20,7 +21,8 @@ var ErrStray = errors.New("directory belongs to another topic id")
 // Open opens a partition's log; a directory that is missing is a log without records. If the log was not closed in
 // order (Options.Dirty) it is recovered first.
 //
-// Errors: ErrStray; *kafka.CorruptError if the log ends below its recovery point; else those of the file system.
+// Errors: ErrStray; *kafka.CorruptError if the log ends below its recovery point; one that also matches
+// kafka.ErrUnsupported if it has batches that readers would refuse (see scan.go); else those of the file system.
 func Open(o Options) (*Log, error) {
 	if o.Counts == nil {
 		o.Counts = new(Counts)
@@ -182,15 +184,16 @@ func (l *Log) load(c contents) error {
 		r = r.with(s)
 	}
 	l.segments.Store(r)
+	var damage []*kafka.CorruptError
 	for i := k; i < len(c.bases); i++ {
 		s := l.newSegment(c.bases[i])
 		l.segments.Store(l.segments.Load().with(s))
-		more := i+1 < len(c.bases)
-		tail, err := l.scan(s)
+		found, err := l.scan(s, c.bases[i+1:])
 		if err != nil {
 			return err
 		}
-		if more && !tail && c.bases[i+1] == l.end.Load() {
+		damage = append(damage, found.damage...)
+		if found.sealed {
 			s.closeTimes()
 			s.seal(l.end.Load())
 			continue
@@ -199,7 +202,7 @@ func (l *Log) load(c contents) error {
 		if lost && !l.Skipped(l.end.Load(), rp) {
 			return l.lost(s, l.end.Load(), s.written.Load())
 		}
-		if err := l.cut(s, tail, c.bases[i+1:]); err != nil {
+		if err := l.cut(s, found.tail, c.bases[i+1:]); err != nil {
 			return err
 		}
 		if lost {
@@ -217,10 +220,52 @@ func (l *Log) load(c contents) error {
 		l.durable.Store(l.end.Load())
 	}
 	l.mu.unswept = c.orphans
-	if err := l.sweep(); err != nil {
+	_ = l.sweep() // the log does not depend on these files; retention tries again
+	if err := l.loadProducers(c.snapshots); err != nil {
 		return err
 	}
-	return l.loadProducers(c.snapshots)
+	if copiedIn := !l.o.Dirty && l.end.Load() > rp; copiedIn || len(damage) > 0 {
+		if err := l.adopt(c.bases[k]); err != nil {
+			return err
+		}
+	}
+	l.reportDamage(damage)
+	return nil
+}
+
+// adopt syncs the segments from base on and moves the recovery point to the log end. Files that were copied in may
+// never have been synced. And damage must get below the recovery point before anything is appended: after a loss of
+// power it would pass for a torn tail, and all later records would be cut with it.
+func (l *Log) adopt(base int64) error {
+	r := l.segments.Load()
+	for s := r.at(base); s != nil; s = r.after(s.base) {
+		f, err := l.o.FS.Open(s.name(suffixLog), 0)
+		if err != nil {
+			return err
+		}
+		if size := s.sealedSize.Load(); size >= 0 && size < f.Size() {
+			err = l.trim(s, f, size) // zeros: the next Open takes the file's size for the segment's
+		}
+		if err == nil {
+			err = l.syncFile(f)
+		}
+		if err = errors.Join(err, f.Close()); err != nil {
+			return err
+		}
+	}
+	if err := l.makeDir(); err != nil {
+		return err
+	}
+	l.durable.Store(l.end.Load())
+	return l.checkpoint(l.end.Load(), true)
+}
+
+func (l *Log) reportDamage(damage []*kafka.CorruptError) {
+	for _, d := range damage {
+		if l.o.Events.Damaged != nil && !l.Skipped(d.From, d.To) {
+			l.o.Events.Damaged(d)
+		}
+	}
 }
 
 // lost says that the log ends at offset in s, below its recovery point. If that has been given up (Skip), the log goes on behind, in a new segment: no offset is given to two records.
@@ -238,89 +283,18 @@ func (l *Log) lost(s *segment, offset, pos int64) error {
 	return err
 }
 
-// scan opens the segment for writing, reads its batches from the recovery point on and moves the log end behind the last whole
-// one. It reports whether something that is not zero follows.
-func (l *Log) scan(s *segment) (tail bool, err error) {
-	l.hold(s)
-	f, err := s.open()
-	if err != nil {
-		return false, err
-	}
-	size := f.Size()
-	s.reserved = size
-	pos, next, err := l.resume(s, f, size)
-	if err != nil {
-		return false, err
-	}
-	if l.o.Dirty {
-		// After a failed sync the page cache shows bytes as clean that the disk does not have: what counts is the disk.
-		if err := f.DropCache(pos); err != nil {
-			return false, err
-		}
-	}
-	if pos, next, err = l.readOn(s, f, pos, next, size); err != nil {
-		return false, err
-	}
-	s.written.Store(pos)
-	l.end.Store(next)
-	return nonZero(f, pos, size)
-}
-
-// readOn reads batches from pos, where offset next is due, and returns where the first one begins that is not whole, and
-// which offset is due there. Below the recovery point the bytes are durable and were whole once: what is not is damage, to be reported to its
-// readers, and no torn tail. There the log goes on behind it.
-func (l *Log) readOn(s *segment, f vfs.File, pos, next, size int64) (_, _ int64, err error) {
-	defer vfs.Catch(vfs.Arm(), f, &err)
-	w := walker{f: f, limit: size}
-	rp := l.o.RecoveryPoint
-	for {
-		if l.o.Believe != nil && next >= *l.o.Believe {
-			return pos, next, nil
-		}
-		b, err := w.whole(pos)
-		if sabotage.On(sabotage.IgnoreCRC) && errors.Is(err, batch.ErrCRC) {
-			err = nil
-		}
-		if err != nil && !isDamage(err) {
-			return 0, 0, err
-		}
-		if err == nil && b.BaseOffset() == next {
-			next = b.LastOffset() + 1
-			s.note(b, pos, l.settings.Load().IndexInterval)
-			pos += int64(len(b))
-			continue
-		}
-		if next >= rp {
-			return pos, next, nil
-		}
-		at, base, err := w.resync(pos, next+1, rp)
-		if err != nil {
-			return 0, 0, err
-		}
-		if base < 0 {
-			// Nothing whole follows below the recovery point. The damage may be the last batch itself, if its header still says so.
-			h, n, err := w.header(pos)
-			if err != nil || h.BaseOffset() != next || h.LastOffset()+1 != rp {
-				return pos, next, nil
-			}
-			at, base = pos+n, rp
-		}
-		pos, next = at, base
-	}
-}
-
 // resume takes what the index files know below the recovery point and returns where reading has to begin: behind the
 // batch of the last entry that the log confirms, or at the segment's start.
 func (l *Log) resume(s *segment, f vfs.File, size int64) (pos, next int64, err error) {
 	s.indexes.Store(newIndexes(s.base))
 	x, err := readIndexes(l.o.FS, s)
-	if err == nil {
-		pos, next, err = l.trusted(s, x, f, size)
+	if err != nil {
+		return 0, s.base, nil // broken or unreadable: indexes only save time
 	}
-	if err == nil {
+	if pos, next, err = l.trusted(s, x, f, size); err == nil {
 		return pos, next, nil
 	}
-	if !errors.Is(err, errRefuted) && !errors.Is(err, index.ErrBroken) && !isDamage(err) {
+	if !errors.Is(err, errRefuted) && !isDamage(err) {
 		return 0, 0, err
 	}
 	return 0, s.base, nil
@@ -441,14 +415,13 @@ func (l *Log) replay(s *segment, offset int64) (next int64, err error) {
 	if s.txns.Load() != nil { // its index is known
 		in = nil
 	}
-	_, err = walk(f, pos, due, s.written.Load(), func(b batch.Batch, _ int64) bool {
+	err = walkTxns(f, pos, due, s.written.Load(), func(b batch.Batch) {
 		if b.LastOffset() < offset {
-			return true
+			return
 		}
 		if p, t := l.mu.producers.noteOf(l.mu.producers[b.ProducerID()], b); t != (turn{}) {
 			l.turned(in, p, b, t)
 		}
-		return true
 	})
 	if err == nil && in != nil && s.sealedSize.Load() >= 0 {
 		if offset > s.base {

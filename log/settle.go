@@ -99,14 +99,14 @@ func (l *Log) wholeUpTo(name string, base int64) (end int64, err error) {
 		return 0, err
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
-	return walkWhole(f, base)
+	return l.walkWhole(f, base)
 }
 
-func walkWhole(f vfs.File, due int64) (end int64, err error) {
+func (l *Log) walkWhole(f vfs.File, due int64) (end int64, err error) {
 	defer vfs.Catch(vfs.Arm(), f, &err)
 	w := walker{f: f, limit: f.Size()}
 	for pos := int64(0); pos < w.limit; {
-		b, err := w.wholeAt(pos, due)
+		b, err := w.wholeAt(pos, due, l.o.Epoch)
 		if err != nil {
 			return due, err
 		}

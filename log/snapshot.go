@@ -9,6 +9,7 @@ import (
 
 	"github.com/runnelmq/runnel/index"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/vfs"
 )
 
 // A producer snapshot holds the state of all producers before the offset in its name. It is Kafka's file, version 1,
@@ -32,7 +33,7 @@ import (
 // The aborted transactions are those whose markers lie in the segment that is active, as in its .txnindex: that has no checksum.
 //
 // The checksum covers everything behind it. A snapshot that does not check, or is not the one that its place and name say, is deleted: it
-// only saves time. Kafka's own have no owner.
+// only saves time. Kafka's own have no owner and are not used: they say nothing of aborted transactions.
 const (
 	snapshotVersion = 1
 	snapshotHeader  = 10
@@ -207,10 +208,11 @@ func (l *Log) loadSnapshot(offsets []int64, end int64) (from int64, err error) {
 		name := fileName(l.o.Dir, at, suffixSnapshot)
 		if at <= end && from < 0 {
 			b, err := readFile(l.o.FS, name)
-			if err != nil {
+			// A snapshot inside a segment may never have been synced, and the one at the segment's base stands in for it.
+			if err != nil && (l.isBase(at) || vfs.IsTooManyOpen(err)) {
 				return 0, err
 			}
-			if ps, ms, owner, err := decodeProducers(b); err == nil && (len(owner) == 0 || bytes.Equal(owner, l.owner(at))) {
+			if ps, ms, owner, err := decodeProducers(b); err == nil && bytes.Equal(owner, l.owner(at)) {
 				l.mu.producers, l.mu.extra, from = ps, at, at
 				l.takeMarkers(ms)
 				kept = 1

@@ -229,9 +229,5 @@ func (l *Log) eachBatch(s *segment, fn func(b batch.Batch)) error {
 	if err != nil {
 		return err
 	}
-	_, err = walk(f, 0, s.base, s.written.Load(), func(b batch.Batch, _ int64) bool {
-		fn(b)
-		return true
-	})
-	return err
+	return walkTxns(f, 0, s.base, s.written.Load(), fn)
 }

@@ -154,7 +154,7 @@ func (v *verifier) batches(s *segment, f vfs.File, end int64) (whole bool, err e
 // batch checks the batch at pos and its records.
 func (v *verifier) batch(w *walker, pos, due int64) (b batch.Batch, err error) {
 	defer vfs.Catch(vfs.Arm(), w.f, &err)
-	if b, err = w.wholeAt(pos, due); err != nil {
+	if b, err = w.wholeAt(pos, due, v.l.o.Epoch); err != nil {
 		return nil, err
 	}
 	plain, err := v.plainer.Plain(b, &v.plain, MaxPlain)

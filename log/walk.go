@@ -34,7 +34,11 @@ func (w *walker) bytes(pos, n int64) ([]byte, error) {
 		want = max(n, min(readAhead, w.limit-pos))
 	}
 	p, err := w.f.Window(pos, int(want), &w.buf)
+	if err != nil && want > n { // the bytes that cannot be read may not be needed
+		p, err = w.f.Window(pos, int(n), &w.buf)
+	}
 	if err != nil {
+		w.win = nil // it may alias buf, which was overwritten
 		return nil, err
 	}
 	w.copied = len(p) > 0 && len(w.buf) > 0 && &p[0] == &w.buf[0]
@@ -75,13 +79,25 @@ func (w *walker) whole(pos int64) (batch.Batch, error) {
 	return b, batch.Check(b)
 }
 
-// wholeAt returns the batch at pos, checked, also that it is the one that is due there: its offset is outside the checksum.
-func (w *walker) wholeAt(pos, due int64) (batch.Batch, error) {
+// wholeAt returns the batch at pos if it passes whole and checkPlace.
+func (w *walker) wholeAt(pos, due int64, maxEpoch int32) (batch.Batch, error) {
 	b, err := w.whole(pos)
-	if err == nil && b.BaseOffset() != due {
-		return nil, fmt.Errorf("%w: offset %d where %d is due", batch.ErrHeader, b.BaseOffset(), due)
+	if err != nil {
+		return nil, err
 	}
-	return b, err
+	return b, checkPlace(b, due, maxEpoch)
+}
+
+// checkPlace checks the two fields that the checksum does not cover: the base offset is due (-1: any), and the leader
+// epoch is one that the engine has had. It is the one rule of recovery, readers, compaction and Verify.
+func checkPlace(b batch.Batch, due int64, maxEpoch int32) error {
+	if base := b.BaseOffset(); due >= 0 && base != due {
+		return fmt.Errorf("%w: offset %d where %d is due", batch.ErrHeader, base, due)
+	}
+	if epoch := b.LeaderEpoch(); epoch < 0 || epoch > maxEpoch {
+		return fmt.Errorf("%w: leader epoch %d, the engine's is %d", batch.ErrHeader, epoch, maxEpoch)
+	}
+	return nil
 }
 
 // isDamage tells bytes that are not a whole batch from a file that cannot be read.
@@ -121,24 +137,84 @@ func walk(f vfs.File, pos, due, limit int64, fn func(b batch.Batch, pos int64) b
 	return missed, nil
 }
 
-// resync finds the first whole batch behind pos whose base offset is from least to most, and returns limit and -1 if there is none.
+// walkTxns is walk for the state of producers. It also gives fn a marker that has one flipped bit: without it, the
+// producer's next marker would decide the transaction.
+func walkTxns(f vfs.File, pos, due, limit int64, fn func(b batch.Batch)) error {
+	var readErr error
+	passedOver := func(upTo int64) {
+		if upTo-pos != batch.MarkerSize || due < 0 {
+			return
+		}
+		p := make([]byte, batch.MarkerSize)
+		if _, err := f.ReadAt(p, pos); err != nil {
+			readErr = err
+		} else if b, ok := batch.RestoreMarker(p, due); ok {
+			fn(b)
+		}
+	}
+	_, err := walk(f, pos, due, limit, func(b batch.Batch, at int64) bool {
+		passedOver(at)
+		fn(b)
+		pos, due = at+int64(len(b)), b.LastOffset()+1
+		return true
+	})
+	if err != nil {
+		return err
+	}
+	passedOver(limit)
+	return readErr
+}
+
+// resync finds the first whole batch behind the bad one at pos whose base offset is from least to most. It returns limit
+// and -1 if there is none.
+//
+// A record's value may itself be a batch. So where the bad batch has its header, a find inside it counts only if the
+// checksum shows that the bad batch ends there: then it is the length that is damaged.
 func (w *walker) resync(pos, least, most int64) (at, base int64, err error) {
-	// Only the bytes of a mapping cost nothing to look at one by one.
 	w.copied = true
-	for at = pos + 1; at+batch.HeaderSize <= w.limit; at++ {
-		h, err := w.bytes(at, batch.HeaderSize)
+	h, size, err := w.header(pos)
+	if err != nil && !isDamage(err) {
+		return 0, 0, err
+	}
+	follower := int64(-1)
+	if err == nil && h.BaseOffset() == least-1 {
+		follower = h.LastOffset() + 1
+	} else if _, err := w.whole(pos); err != nil {
+		size = 0
+	}
+	for at = pos; ; {
+		if at, base, err = w.nextWhole(at+1, least, most); err != nil || base < 0 || at >= pos+size {
+			return at, base, err
+		}
+		if base != follower {
+			continue
+		}
+		if p, err := w.bytes(pos, at-pos); err != nil || batch.ChecksumMatches(p) {
+			return at, base, err
+		}
+	}
+}
+
+// nextWhole finds the first whole batch from pos on whose base offset is from least to most; limit and -1 if none.
+func (w *walker) nextWhole(pos, least, most int64) (at, base int64, err error) {
+	const step = 4 << 10
+	for at = pos; at+batch.HeaderSize <= w.limit; at++ {
+		p, err := w.bytes(at, min(step, w.limit-at))
 		if err != nil {
 			return 0, 0, err
 		}
 		// A look that makes no errors: there may be a gigabyte to look at.
-		if base = batch.Batch(h).BaseOffset(); base < least || base > most || !batch.Batch(h).Known() {
+		i := batch.IndexHeader(p)
+		if i < 0 {
+			at += int64(len(p) - batch.HeaderSize)
 			continue
 		}
-		if _, err = w.whole(at); err == nil {
-			return at, base, nil
+		at += int64(i)
+		if base = batch.Batch(p[i:]).BaseOffset(); base < least || base > most {
+			continue
 		}
-		if !isDamage(err) {
-			return 0, 0, err
+		if _, err = w.whole(at); !isDamage(err) {
+			return at, base, err
 		}
 	}
 	return w.limit, -1, nil

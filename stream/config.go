@@ -56,8 +56,9 @@ type Options struct {
 
 // Events tells the program what happened to its data. Nil funcs are skipped; they must return soon and not call back.
 type Events struct {
-	// TailCut: after a stop that was not in order, recovery found the log's end at offset end; the n bytes behind it
-	// (reserved space included) were not whole batches, and have been put into the file quarantine.
+	// TailCut: after an unclean shutdown or a failed sync, recovery found the log's end at offset end. The n bytes behind
+	// it (reserved space included) have been put into the file quarantine; "" if a failing disk took no copy. If whole
+	// batches were among them, the name says how many ("….12-batches.tail"), and so does BatchesCut.
 	TailCut func(tp TopicPartition, end, n int64, quarantine string)
 	// IndexRebuilt: an index was missing or wrong and has been made anew from the log.
 	IndexRebuilt func(tp TopicPartition, baseOffset int64, reason error)
@@ -83,6 +84,10 @@ type Events struct {
 	// ClockJumped: the wall clock is so much ahead of the time that has passed, or no engine was open for more than a week, which nobody can tell from that. Until the engine has run like
 	// that for a day, what only the jump makes too old goes slowly: a tenth of a partition's segments in five minutes.
 	ClockJumped func(by time.Duration)
+	// BatchesCut follows a TailCut that has cut whole batches, with their number and that of their records. A loss of
+	// power leaves such batches when it keeps a later page and loses an earlier one. So does damage to records that
+	// were synced just before it. Engine.Verify reports the file quarantine until it is removed.
+	BatchesCut func(tp TopicPartition, end, batches, records int64, quarantine string)
 }
 
 // Validate reports all faults at once; they match ErrInvalidConfig.

@@ -22,16 +22,21 @@ type Events struct {
 	Expired        func(tp kafka.TopicPartition, segments int, bytes, logStart int64)
 	Compacted      func(tp kafka.TopicPartition, from, to, before, after int64)
 	ClockJumped    func(by time.Duration)
+	BatchesCut     func(tp kafka.TopicPartition, end, batches, records int64, quarantine string)
 }
 
 // logEvents is what all logs report; see Partition.logEvents for what one of them does besides.
 func (o *Options) logEvents() rlog.Events {
 	ev, lg := o.Events, o.Logger
 	return rlog.Events{
-		TailCut: func(tp kafka.TopicPartition, end int64, file string, pos, n int64, quarantine string) {
-			lg.Warn("torn tail cut", "partition", tp, "end", end, "file", file, "pos", pos, "bytes", n, "quarantine", quarantine)
+		TailCut: func(tp kafka.TopicPartition, c rlog.Cut) {
+			lg.Warn("torn tail cut", "partition", tp, "end", c.End, "file", c.File, "pos", c.Pos, "bytes", c.Bytes,
+				"whole_batches", c.Batches, "records", c.Records, "quarantine", c.Quarantine)
 			if ev.TailCut != nil {
-				ev.TailCut(tp, end, n, quarantine)
+				ev.TailCut(tp, c.End, c.Bytes, c.Quarantine)
+			}
+			if ev.BatchesCut != nil && c.Batches > 0 {
+				ev.BatchesCut(tp, c.End, c.Batches, c.Records, c.Quarantine)
 			}
 		},
 		IndexRebuilt: func(tp kafka.TopicPartition, base int64, reason error) {

@@ -152,7 +152,7 @@ func (p *Partition) open(last *Life) (*Life, error) {
 	}
 	o := rlog.Options{
 		FS:             b.o.FS,
-		Dir:            path.Join(b.o.Dir, dirTopics, p.tp.String()),
+		Dir:            p.dir(),
 		Quarantine:     path.Join(b.o.Dir, dirQuarantine),
 		TopicPartition: p.tp,
 		TopicID:        meta.TopicID(p.id.Topic).String(),
@@ -163,6 +163,7 @@ func (p *Partition) open(last *Life) (*Life, error) {
 		TxnIndexes:     txns,
 		Skips:          skips,
 		Dirty:          st.Dirty,
+		CacheIntact:    st.Dirty && p.cacheIntact(),
 		RecoveryPoint:  st.RecoveryPoint,
 		Epoch:          b.epoch.Load(),
 		Settings:       p.t.config.Load().Settings,
@@ -176,10 +177,12 @@ func (p *Partition) open(last *Life) (*Life, error) {
 	}
 	if o.ReadOnly = b.o.ReadOnly; b.foreign {
 		o.LogStart, o.RecoveryPoint = rlog.UnknownStart, 0
+		o.Dirty, o.CacheIntact = true, true // its writer is alive
 	}
 	f := &Life{p: p, epoch: o.Epoch}
 	if last != nil {
-		o.Believe = last.l.Believed()
+		o.Believe, o.DurableEndKnown = last.l.Believed(), last.l.DurableEndKnown()
+		o.CacheIntact = o.CacheIntact && !o.DurableEndKnown && !last.l.Unproven()
 		o.RecoveryPoint = max(o.RecoveryPoint, last.l.DurableEnd())
 		f.begins = last.begins
 	}
@@ -204,10 +207,19 @@ func (p *Partition) open(last *Life) (*Life, error) {
 	return f, nil
 }
 
+func (p *Partition) dir() string { return path.Join(p.b.o.Dir, dirTopics, p.tp.String()) }
+
+// cacheIntact reports whether the page cache has lost nothing of the log since it was last marked dirty.
+func (p *Partition) cacheIntact() bool {
+	was, err := p.b.meta.CacheID(p.id)
+	return err == nil && was != "" && was == p.b.o.FS.CacheID(p.dir())
+}
+
 func (p *Partition) logEvents() rlog.Events {
 	ev := p.b.logEvents
 	ev.Rolled = func() { p.b.clean.rolled(p) }
 	ev.Failed = func(_ kafka.TopicPartition, err error) { p.note(kafka.PartitionFailed, err) }
+	ev.Damaged = func(d *kafka.CorruptError) { p.damaged(d) }
 	return ev
 }
 
@@ -215,6 +227,9 @@ func (p *Partition) logEvents() rlog.Events {
 type checkpoints struct{ p *Partition }
 
 func (c checkpoints) MarkDirty(epoch int32, start int64) error {
+	if err := c.p.b.meta.SetCacheID(c.p.id, c.p.b.o.FS.CacheID(c.p.dir())); err != nil {
+		return certain(err)
+	}
 	if err := c.p.b.meta.MarkDirty(c.p.id, epoch, start); err != nil {
 		return certain(err)
 	}

@@ -44,6 +44,12 @@ func (v *partView) askSequence(ctx context.Context, p stream.Producer, name stri
 		v.t.note("sequence of a named producer ahead of a log that was cut, and shows no record of it")
 		want = last
 	}
+	for _, lost := range slices.Backward(a.Lost) {
+		// Recovery has met the damage, so only the log knew of these records. Their producer may send them again.
+		if last != want && lost.To > v.part.RecoveryPoint && want == v.want.last(name, lost.To) {
+			want = v.want.last(name, lost.From)
+		}
+	}
 	if last != want {
 		return last, fmt.Errorf("C1: last sequence of %s in %v is %d, in the log it is %d (lost %v)", name, v.tp, last, want, a.Lost)
 	}

@@ -225,15 +225,21 @@ var recoveryScripts = []recoveryScript{
 		s.forget(0)
 		return nil
 	}},
-	{"damage in front of later segments", 1, func(s *scripted) error {
+	{"damage in front of later segments that begin with no batch", 1, func(s *scripted) error {
 		if err := errors.Join(s.open(0), s.roll(0), s.roll(0), s.append(0, 1, 300)); err != nil {
 			return err
 		}
 		s.stops, s.damaged = nil, true
 		s.forget(0)
-		first := s.wants[0].Sent[0]
-		name := path.Join(partitionDir(0), strings.Repeat("0", 20)+".log")
-		return zeros(s.disk, name, int64(len(first)), 100)
+		infos, err := s.disk.List(partitionDir(0))
+		pos := int64(len(s.wants[0].Sent[0]))
+		for _, i := range infos {
+			if strings.HasSuffix(i.Name, ".log") {
+				err = errors.Join(err, zeros(s.disk, path.Join(partitionDir(0), i.Name), pos, 30))
+				pos = 0
+			}
+		}
+		return err
 	}},
 	{"half a snapshot", 1, func(s *scripted) error {
 		if err := errors.Join(s.open(0), s.roll(0), s.append(0, 4, 200)); err != nil {

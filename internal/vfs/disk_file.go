@@ -73,9 +73,17 @@ func (f *diskFile) WriteAt(p []byte, off int64) (int, error) {
 	return f.store(p, off)
 }
 
+// headFirst is how many bytes of a write are stored before the others. They hold a batch's header, which tells recovery
+// how far a torn batch reaches.
+const headFirst = 64
+
 func (f *diskFile) store(p []byte, off int64) (n int, err error) {
 	defer Catch(Arm(), f, &err)
-	return copy(f.writer.Load().data[off:], p), nil
+	dst := f.writer.Load().data[off:]
+	if len(p) > headFirst { // copy may store the first bytes last
+		*(*[headFirst]byte)(dst) = [headFirst]byte(p)
+	}
+	return copy(dst, p), nil
 }
 
 // pwrite goes to the same page cache as a store does, so that the two may be mixed.
@@ -201,6 +209,7 @@ func (f *diskFile) Sync() error {
 	}
 	f.letGo()
 	if err := datasync(f.osf); err != nil {
+		noteFailedSync(f.name)
 		return spaceError(pathError("sync", f.name, err))
 	}
 	f.syncedAhead()

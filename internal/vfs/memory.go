@@ -311,3 +311,6 @@ func (m *memory) Free(string) (free, total int64, err error) { return Unlimited,
 func (m *memory) Pebble() pebblevfs.FS { return pebbleFS{m} }
 
 func (m *memory) Close() error { return nil }
+
+// CacheID never changes: the heap loses nothing.
+func (m *memory) CacheID(string) string { return "memory" }

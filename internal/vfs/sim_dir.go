@@ -12,6 +12,7 @@ import (
 type simState struct {
 	root   *simNode
 	nextID uint64
+	boot   uint64    // stands for boot id and mount: Cut draws another one
 	owner  *simOwner // marks the pages that may be written in place
 	queue  []*simDirOp
 	busy   []*simNode // files with something pending, and some that had

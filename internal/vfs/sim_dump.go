@@ -17,6 +17,7 @@ const dumpVersion = 1
 type simDump struct {
 	Version   int
 	NextID    uint64
+	Boot      uint64
 	Limit     int64
 	RNG       []byte
 	WriteBack float64
@@ -35,6 +36,7 @@ type dumpNode struct {
 	Pages, DurablePages []dumpPage
 	Dirty, Lost         map[int32]uint8
 	Changed             int64 // 0 in older images
+	FailedSyncs         int
 }
 
 type dumpEntry struct {
@@ -58,7 +60,7 @@ type dumpEdit struct {
 func (s *Sim) Dump(w io.Writer) error {
 	c := s.Crash()
 	st := c.mu.simState
-	d := simDump{Version: dumpVersion, NextID: st.nextID, Limit: st.limit, WriteBack: c.mu.writeBack}
+	d := simDump{Version: dumpVersion, NextID: st.nextID, Boot: st.boot, Limit: st.limit, WriteBack: c.mu.writeBack}
 	var err error
 	if d.RNG, err = c.mu.rng.MarshalBinary(); err != nil {
 		return err
@@ -118,7 +120,8 @@ func (ix *dumpIndex) add(n *simNode) {
 
 func (ix *dumpIndex) node(n *simNode) dumpNode {
 	d := dumpNode{ID: n.id, Parent: ix.of(n.parent), Name: n.name, Dir: n.dir, Size: n.size,
-		DurableSize: n.durableSize, Dirty: n.dirty, Lost: n.lost, Live: ix.entries(n.live), Changed: n.changed}
+		DurableSize: n.durableSize, Dirty: n.dirty, Lost: n.lost, Live: ix.entries(n.live), Changed: n.changed,
+		FailedSyncs: n.failedSyncs}
 	if n.durable != nil {
 		d.Durable = ix.entries(n.durable)
 	}
@@ -162,7 +165,7 @@ func LoadSim(r io.Reader) (s *Sim, err error) {
 			s, err = nil, fmt.Errorf("image: %v", r)
 		}
 	}()
-	st := &simState{nextID: d.NextID, limit: d.Limit, owner: new(simOwner)}
+	st := &simState{nextID: d.NextID, boot: d.Boot, limit: d.Limit, owner: new(simOwner)}
 	nodes := make([]*simNode, len(d.Nodes))
 	for i := range nodes {
 		nodes[i] = new(simNode)
@@ -211,6 +214,7 @@ func (n *simNode) load(d dumpNode, at func(int) *simNode) {
 	n.id, n.parent, n.name, n.dir = d.ID, at(d.Parent), d.Name, d.Dir
 	n.size, n.durableSize, n.dirty, n.lost, n.changed = d.Size, d.DurableSize, d.Dirty, d.Lost, d.Changed
 	if n.dir {
+		n.failedSyncs = d.FailedSyncs
 		n.live = loadEntries(d.Live, at)
 		if len(d.Durable) > 0 {
 			n.durable = loadEntries(d.Durable, at)

@@ -1,6 +1,7 @@
 package vfs
 
 import (
+	"fmt"
 	"io"
 	"maps"
 	"os"
@@ -124,6 +125,17 @@ func (s *Sim) Stat(name string) (Info, error) {
 		base = elems[len(elems)-1]
 	}
 	return n.info(base), nil
+}
+
+// CacheID stays the same over Crash. It changes with Cut, and with a failed Sync of a file in dir.
+func (s *Sim) CacheID(dir string) string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	n, err := s.mu.findDir("stat", dir)
+	if err != nil {
+		return ""
+	}
+	return fmt.Sprintf("sim %016x %d %d", s.mu.boot, n.id, n.failedSyncs)
 }
 
 // List describes what is in a directory.

@@ -21,7 +21,7 @@ func (s *Sim) Cut(c Cut) *Sim {
 	}
 	im := &image{from: s.mu.simState, seed: c.Seed, share: share, entries: make(map[*simNode]map[string]*simNode),
 		nodes: make(map[*simNode]*simNode)}
-	im.to = &simState{nextID: im.from.nextID, limit: im.from.limit, owner: new(simOwner)}
+	im.to = &simState{nextID: im.from.nextID, boot: hash(im.from.boot, c.Seed), limit: im.from.limit, owner: new(simOwner)}
 	im.cutDirs()
 	im.to.root = im.cut(im.from.root)
 	return newSim(im.to, c.Seed)
@@ -159,7 +159,7 @@ func (s *Sim) Crash() *Sim {
 	defer s.mu.Unlock()
 	from := s.mu.simState
 	im := &image{from: from, nodes: make(map[*simNode]*simNode)}
-	im.to = &simState{nextID: from.nextID, limit: from.limit, owner: new(simOwner)}
+	im.to = &simState{nextID: from.nextID, boot: from.boot, limit: from.limit, owner: new(simOwner)}
 	from.owner = new(simOwner) // all live pages are shared now
 	im.to.root = im.copy(from.root)
 	for _, op := range from.queue {

@@ -35,6 +35,7 @@ type simNode struct {
 	// A directory. durable is nil if nothing is pending: then it is what live is.
 	live, durable map[string]*simNode
 	queued        int  // pending edits
+	failedSyncs   int  // of the files in it
 	gone          bool // removed, and its removal is durable
 
 	// A file.
@@ -230,6 +231,9 @@ func (n *simNode) sync() {
 
 // lose is a sync that failed: what was dirty now counts as clean, and the disk does not have it.
 func (n *simNode) lose() {
+	if n.parent != nil {
+		n.parent.failedSyncs++
+	}
 	if n.lost == nil && len(n.dirty) > 0 {
 		n.lost = make(map[int32]uint8, len(n.dirty))
 	}

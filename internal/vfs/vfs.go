@@ -48,6 +48,10 @@ type FS interface {
 	MaxOpen() int
 	// Free returns the bytes that may still be written to the file system that holds dir, and its size.
 	Free(dir string) (free, total int64, err error)
+	// CacheID identifies the page cache of the files in dir. While it stays the same, they have every byte that was
+	// written to them, synced or not, also by a process that has been killed. It changes with the boot id, with the
+	// mount, and with each failed Sync of one of these files. "" means that the system cannot tell.
+	CacheID(dir string) string
 
 	// Pebble returns the same ground as pebble sees it.
 	Pebble() pebblevfs.FS
@@ -62,7 +66,8 @@ type File interface {
 	io.ReaderAt
 	// WriteAt writes p at off. Where the file is mapped this is a store into the writer's mapping, which is
 	// in the page cache (safe from a crash of the process) when WriteAt returns. Only space that Reserve or an
-	// earlier write has given the file may be written if an error is to leave nothing behind.
+	// earlier write has given the file may be written if an error is to leave nothing behind. A process that is
+	// killed during the call leaves the first 64 bytes whole, or nothing behind them.
 	io.WriterAt
 
 	// Name is the name the file was opened by; a later Rename does not change it.

@@ -1,0 +1,62 @@
+package batch
+
+import (
+	"bytes"
+	"encoding/binary"
+	"hash/crc32"
+)
+
+// This file looks at bytes that are not a valid batch.
+
+// IndexHeader returns the first position in p at which a header may begin, by its magic byte, or -1. The header lies
+// within p.
+func IndexHeader(p []byte) int {
+	if len(p) < HeaderSize {
+		return -1
+	}
+	return bytes.IndexByte(p[posMagic:len(p)-HeaderSize+posMagic+1], magic)
+}
+
+// ChecksumMatches reports whether p is one batch by its checksum, whatever its length field says.
+func ChecksumMatches(p []byte) bool {
+	return len(p) >= HeaderSize && crc32.Checksum(p[posAttributes:], castagnoli) == Batch(p).CRC()
+}
+
+// MarkerSize is the size in bytes of a marker's batch.
+const MarkerSize = 78
+
+// RestoreMarker returns the marker at offset that p was before one of its bits flipped, if it was one. It changes p.
+// CRC-32C tells all such flips apart at this size.
+func RestoreMarker(p []byte, offset int64) (Batch, bool) {
+	if len(p) != MarkerSize {
+		return nil, false
+	}
+	b := Batch(p)
+	b.SetOffset(offset, 0)
+	for bit := 0; Check(b) != nil; bit++ {
+		if bit == 8*MarkerSize {
+			return nil, false
+		}
+		if b[bit/8] ^= 1 << (bit % 8); Check(b) != nil {
+			b[bit/8] ^= 1 << (bit % 8)
+		}
+	}
+	_, err := b.Marker()
+	return b, err == nil
+}
+
+// LegacySize returns the size in bytes of the message of format v0 or v1 (Kafka before 0.11) that may begin in p, or 0.
+// It reads PeekSize bytes.
+func LegacySize(p []byte) int64 {
+	const least = 14 // checksum, magic, attributes, the lengths of key and value
+	if len(p) < PeekSize || p[posMagic] >= magic || Batch(p).i32(posLength) < least {
+		return 0
+	}
+	return lengthEnd + int64(Batch(p).i32(posLength))
+}
+
+// IsLegacy reports whether p is one message of format v0 or v1 whose checksum matches.
+func IsLegacy(p []byte) bool {
+	n := LegacySize(p)
+	return n > 0 && n == int64(len(p)) && crc32.ChecksumIEEE(p[posMagic:]) == binary.BigEndian.Uint32(p[lengthEnd:])
+}

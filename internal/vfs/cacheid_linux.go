@@ -1,0 +1,62 @@
+package vfs
+
+import (
+	"bytes"
+	"crypto/rand"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"golang.org/x/sys/unix"
+)
+
+// failedSyncAttr is an extended attribute of a directory. It gets a new value when the sync of a file in it fails. The
+// kernel reports that failure once, and the next process has to know of it too. The attribute need not reach the disk:
+// it matters only while the file system stays mounted.
+const failedSyncAttr = "user.runnel.failed-sync"
+
+func noteFailedSync(file string) {
+	// A file system that refuses this has as a rule shut down, and gets a new id when it is mounted again.
+	_ = unix.Setxattr(filepath.Dir(file), failedSyncAttr, []byte(rand.Text()[:12]), 0)
+}
+
+// CacheID includes the directory's inode: a copy of a directory that was being written may have holes.
+func (d *disk) CacheID(dir string) string {
+	boot, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
+	if err != nil {
+		return ""
+	}
+	var st unix.Statx_t
+	if unix.Statx(unix.AT_FDCWD, dir, 0, unix.STATX_INO|unix.STATX_BTIME|unix.STATX_MNT_ID_UNIQUE, &st) != nil {
+		return ""
+	}
+	mount := mountID(&st)
+	var failed [32]byte
+	n, err := unix.Getxattr(dir, failedSyncAttr, failed[:])
+	if mount == "" || err != nil && err != unix.ENODATA {
+		return ""
+	}
+	return fmt.Sprintf("%s %s %d.%d.%d %s",
+		bytes.TrimSpace(boot), mount, st.Ino, st.Btime.Sec, st.Btime.Nsec, failed[:max(n, 0)])
+}
+
+// mountID identifies a mount among all since the boot, "" if nothing does. The plain mount id does not: the next mount
+// gets the number of the last one.
+func mountID(st *unix.Statx_t) string {
+	if st.Mask&(unix.STATX_MNT_ID|unix.STATX_MNT_ID_UNIQUE) == 0 {
+		return "" // before Linux 5.8
+	}
+	// ext4 and XFS get a new directory in sysfs each time that their device is mounted. It is the same under all bind
+	// mounts, so it outlives a container, as the page cache does.
+	if device, err := os.Readlink(fmt.Sprintf("/sys/dev/block/%d:%d", st.Dev_major, st.Dev_minor)); err == nil {
+		for _, kind := range []string{"ext4", "xfs"} {
+			if info, err := os.Stat(filepath.Join("/sys/fs", kind, filepath.Base(device))); err == nil {
+				return fmt.Sprint(kind, ":", fileID(info))
+			}
+		}
+	}
+	if st.Mask&unix.STATX_MNT_ID_UNIQUE == 0 {
+		return "" // before Linux 6.8
+	}
+	return fmt.Sprint("mount:", st.Mnt_id)
+}

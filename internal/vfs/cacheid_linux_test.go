@@ -1,0 +1,34 @@
+package vfs
+
+import (
+	"path"
+	"testing"
+)
+
+// A directory's cache id outlives the process that wrote there, and changes with each failed sync in it.
+func TestCacheIDChangesWithAFailedSync(t *testing.T) {
+	d, dir, other := NewDisk(), t.TempDir(), t.TempDir()
+	defer d.Close()
+	next := NewDisk()
+	defer next.Close()
+	id, otherID := d.CacheID(dir), d.CacheID(other)
+	if id == "" {
+		t.Skip("this kernel or file system has no cache id")
+	}
+	f, err := d.Create(path.Join(dir, "f"), 0)
+	check(t, err)
+	check(t, f.Sync())
+	check(t, f.Close())
+	if got := next.CacheID(dir); got != id || id == otherID {
+		t.Fatalf("%q, after a good sync %q, of another directory %q", id, got, otherID)
+	}
+	for range 2 {
+		if f.Sync() == nil {
+			t.Fatal("a closed file was synced")
+		}
+		was := id
+		if id = next.CacheID(dir); id == was || next.CacheID(other) != otherID {
+			t.Fatalf("%q, after a failed sync %q", was, id)
+		}
+	}
+}

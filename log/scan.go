@@ -1,0 +1,251 @@
+package rlog
+
+import (
+	"errors"
+	"fmt"
+	"math"
+
+	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/sabotage"
+	"github.com/runnelmq/runnel/internal/vfs"
+)
+
+// scanner finds the end of a segment's batches. An invalid batch is one of three things:
+//
+//   - Damage, if no crash can have left it: it lies below the recovery point, or a later segment follows, or whole
+//     batches follow in an intact page cache. It stays in place, and the log goes on behind it.
+//   - Unsupported, if it is whole and readers would refuse it: after a gap, of a leader epoch above the engine's, or
+//     of an old message format. A Kafka broker writes such files. The log is not opened, and no segment is changed.
+//   - Otherwise a torn tail. The log ends there.
+type scanner struct {
+	l         *Log
+	s         *segment
+	w         walker
+	pos, next int64   // the position of the next batch, and the offset that is due there
+	later     []int64 // bases of the segments behind s
+	following bool    // a read-only log looks for new batches
+
+	damage []*kafka.CorruptError // passed over behind the recovery point
+	tail   bool                  // bytes that are not known to be zeros follow the last batch
+	sealed bool                  // the log goes on in the next segment
+}
+
+func (l *Log) newScanner(s *segment, f vfs.File, pos, next int64, later []int64) *scanner {
+	return &scanner{l: l, s: s, w: walker{f: f, limit: f.Size()}, pos: pos, next: next, later: later}
+}
+
+// scan opens s for writing, reads its batches from the recovery point on and moves the log end behind them. later are
+// the bases of the segments behind s.
+func (l *Log) scan(s *segment, later []int64) (*scanner, error) {
+	l.hold(s)
+	f, err := s.open()
+	if err != nil {
+		return nil, err
+	}
+	s.reserved = f.Size()
+	pos, next, err := l.resume(s, f, s.reserved)
+	if err != nil {
+		return nil, err
+	}
+	if l.o.Dirty {
+		// After a failed sync the page cache shows bytes as clean that the disk does not have. The disk counts.
+		if err := f.DropCache(pos); err != nil {
+			return nil, err
+		}
+	}
+	sc := l.newScanner(s, f, pos, next, later)
+	err = sc.scanBatches()
+	if err != nil && l.o.DurableEndKnown && sc.next >= l.o.RecoveryPoint {
+		err = nil // these bytes were never durable
+	}
+	if err == nil {
+		err = sc.scanEnd()
+	}
+	s.written.Store(sc.pos)
+	l.end.Store(sc.next)
+	return sc, err
+}
+
+// scanBatches moves behind the last valid batch, and enters all valid ones into the segment's indexes.
+func (sc *scanner) scanBatches() (err error) {
+	defer vfs.Catch(vfs.Arm(), sc.w.f, &err)
+	o := &sc.l.o
+	for more := true; more && err == nil && (o.Believe == nil || sc.next < *o.Believe); {
+		b, bad := sc.w.whole(sc.pos)
+		if sabotage.On(sabotage.IgnoreCRC) && errors.Is(bad, batch.ErrCRC) {
+			bad = nil
+		}
+		whole := bad == nil
+		if whole {
+			bad = checkPlace(b, sc.next, o.Epoch)
+		}
+		switch {
+		case bad == nil:
+			sc.s.note(b, sc.pos, sc.l.settings.Load().IndexInterval)
+			sc.pos, sc.next = sc.pos+int64(len(b)), b.LastOffset()+1
+		case !isDamage(bad):
+			err = bad
+		case sc.next < o.RecoveryPoint:
+			more, err = sc.passDurable()
+		case whole && b.BaseOffset() >= sc.next: // a lost page leaves zeros, which can only lower the offset
+			err = sc.passMisplaced(b, bad)
+		default:
+			more, err = sc.passBroken(bad)
+		}
+	}
+	return err
+}
+
+// passDurable moves behind damage below the recovery point, and reports whether it could. Readers report that damage.
+func (sc *scanner) passDurable() (bool, error) {
+	rp := sc.l.o.RecoveryPoint
+	at, base, err := sc.w.resync(sc.pos, sc.next+1, rp)
+	if err != nil {
+		return false, err
+	}
+	if base < 0 {
+		// The damage may be the last batch below the recovery point, if its header still says so.
+		_, bad := sc.w.whole(sc.pos)
+		h, n, err := sc.w.header(sc.pos)
+		if err != nil || bad != nil && h.BaseOffset() != sc.next || sc.next+int64(h.LastOffsetDelta())+1 != rp {
+			if sc.l.o.CacheIntact { // it may reach across the recovery point
+				return sc.passBroken(errors.Join(bad, errMissing))
+			}
+			return false, nil
+		}
+		at, base = sc.pos+n, rp
+	}
+	sc.pos, sc.next = at, base
+	return true, nil
+}
+
+// passMisplaced judges a whole batch that has the wrong offset or leader epoch. In a log that the engine was writing,
+// one such batch is a flipped bit. If the next one is like it, the file was written that way.
+func (sc *scanner) passMisplaced(b batch.Batch, reason error) error {
+	base, epoch := b.BaseOffset(), b.LeaderEpoch()
+	at, next := sc.pos+int64(len(b)), sc.next+int64(b.LastOffsetDelta())+1
+	after, err := sc.w.whole(at)
+	switch {
+	case err != nil && !isDamage(err):
+		return err
+	case sc.l.o.Dirty && (err != nil || checkPlace(after, next, sc.l.o.Epoch) == nil):
+		sc.keepDamage(at, next, reason)
+		return nil
+	case base > sc.next:
+		return sc.refuseGap(base)
+	}
+	return sc.refuse("the batch has leader epoch %d, and the engine's is %d: set the leader epoch of all batches to 0",
+		epoch, sc.l.o.Epoch)
+}
+
+// passBroken moves behind bytes that are no batch, if they are damage, and reports whether they are.
+func (sc *scanner) passBroken(reason error) (bool, error) {
+	head, err := sc.w.bytes(sc.pos, max(min(batch.HeaderSize, sc.w.limit-sc.pos), 0))
+	if err != nil {
+		return false, err
+	}
+	unwritten := allZero(head)
+	if n := batch.LegacySize(head); n > 0 && n <= sc.w.limit-sc.pos {
+		if p, err := sc.w.bytes(sc.pos, n); err == nil && batch.IsLegacy(p) {
+			return false, sc.refuse("the message has the format of Kafka before 0.11, and only record batches (v2) are read")
+		}
+	}
+	if unwritten && sc.following {
+		return false, nil
+	}
+	if sc.l.o.Dirty && !sc.l.o.CacheIntact {
+		if rolled, err := sc.rolled(); !rolled {
+			return false, err
+		}
+	}
+	at, base, err := sc.w.guardedResync(sc.pos, sc.next+1, sc.s.base+math.MaxInt32)
+	if err != nil && unwritten {
+		return false, nil // reserved space need not be readable
+	}
+	if err != nil || base < 0 {
+		return false, err
+	}
+	if sc.l.o.ReadOnly { // a live writer may have finished the batch meanwhile
+		sc.w.win = nil
+		if _, err := sc.w.wholeAt(sc.pos, sc.next, sc.l.o.Epoch); !isDamage(err) {
+			return true, err
+		}
+	}
+	sc.keepDamage(at, base, reason)
+	return true, nil
+}
+
+// keepDamage notes the bytes up to position at as damage, and goes on there with offset next.
+func (sc *scanner) keepDamage(at, next int64, reason error) {
+	sc.damage = append(sc.damage, sc.l.corrupt(sc.s, sc.next, next, sc.pos, reason))
+	x := *sc.s.indexes.Load() // a copy: a read-only log has readers already
+	x.holes = true
+	sc.s.indexes.Store(&x)
+	sc.pos, sc.next = at, next
+}
+
+// scanEnd judges what follows the last batch, in this segment and in the later ones.
+func (sc *scanner) scanEnd() error {
+	tail, err := nonZero(sc.w.f, sc.pos, sc.w.limit)
+	sc.tail = tail || err != nil // bytes that cannot be read are cut like any others
+	if len(sc.later) == 0 || sc.later[0] < sc.next {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	base := sc.later[0]
+	if sc.sealed = base == sc.next && !sc.tail; sc.sealed || sc.next < sc.l.o.RecoveryPoint {
+		return nil
+	}
+	rolled, err := sc.rolled()
+	copiedIn := !sc.l.o.Dirty && sc.next > sc.l.o.RecoveryPoint
+	switch {
+	case err != nil || !rolled && !copiedIn:
+		return err
+	case !sc.tail:
+		return sc.refuseGap(base)
+	case base == sc.next:
+		return sc.refuse("bytes that are no batch follow the segment's last offset: truncate the file here")
+	}
+	sc.keepDamage(sc.w.limit, base, errMissing)
+	sc.sealed = true
+	return nil
+}
+
+// rolled reports whether a later segment holds records. A segment is synced before the next one is made, so nothing in
+// this one is torn then.
+func (sc *scanner) rolled() (bool, error) {
+	for _, base := range sc.later {
+		if yes, err := sc.l.beginsWithBatch(base); yes || err != nil {
+			return yes, err
+		}
+	}
+	return false, nil
+}
+
+// beginsWithBatch reports whether the segment with this base begins with a whole batch that its name allows.
+func (l *Log) beginsWithBatch(base int64) (yes bool, err error) {
+	f, err := l.o.FS.OpenRead(fileName(l.o.Dir, base, suffixLog))
+	if err != nil {
+		return false, err
+	}
+	defer func() { err = errors.Join(err, f.Close()) }()
+	defer vfs.Catch(vfs.Arm(), f, &err)
+	b, err := (&walker{f: f, limit: f.Size()}).whole(0)
+	if isDamage(err) {
+		return false, nil
+	}
+	return err == nil && b.BaseOffset() >= base, err
+}
+
+func (sc *scanner) refuseGap(to int64) error {
+	return sc.refuse("there is a gap from offset %d to %d, as Kafka's compaction leaves it: fill gaps with empty batches",
+		sc.next, to)
+}
+
+func (sc *scanner) refuse(format string, args ...any) error {
+	reason := fmt.Errorf("%w: %s", kafka.ErrUnsupported, fmt.Sprintf(format, args...))
+	return sc.l.corrupt(sc.s, sc.next, -1, sc.pos, reason)
+}
