@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -359,6 +360,9 @@ func faultsOf(w *workload) (all []fault) {
 // What is lost, doubled, exchanged or wrong anywhere between those who send, read, commit or share and the log is noticed by every workload: exit status 1, and no result.
 func TestFaultIsNoResult(t *testing.T) {
 	for _, w := range workloads {
+		if !testkit.Long() && w.name != "P1" {
+			continue
+		}
 		for _, f := range faultsOf(w) {
 			t.Run(w.name+"/"+f.name, func(t *testing.T) {
 				t.Parallel()
@@ -379,6 +383,7 @@ func TestFaultIsNoResult(t *testing.T) {
 
 // What a timed pass over records has delivered is compared too, and not only what the pass behind it has.
 func TestFaultInTimedPassIsNoResult(t *testing.T) {
+	testkit.LongOnly(t, "runs dozens of workloads on disk")
 	for name, readers := range map[string]int{"P8": 1, "P8/g1": 1, "P8/g4": 4} {
 		for _, f := range deliveries() {
 			switch {

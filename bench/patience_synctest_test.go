@@ -7,6 +7,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -85,6 +86,7 @@ func (a *again) PollInto(ctx context.Context, dst []stream.Record) (n int, err e
 
 // A group that does not settle is given up, when it begins and later.
 func TestGroupThatDoesNotSettleIsGivenUp(t *testing.T) {
+	testkit.LongOnly(t, "polls for seconds of CPU time")
 	deaf := fault{listen: func(l stream.RebalanceListener) stream.RebalanceListener {
 		return &listener{RebalanceListener: l, assigned: func(stream.RebalanceListener, []stream.TopicPartition) {}}
 	}}

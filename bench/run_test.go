@@ -13,6 +13,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -44,6 +45,7 @@ var singleTimes = regexp.MustCompile("^(P[459]|REBALANCE|COMMIT|TXN)")
 
 // Every workload runs on the real engine, is verified, and tells in one line of JSON what a reader needs to compare it; nothing is left on the disk, not even until the next one.
 func TestEveryWorkload(t *testing.T) {
+	testkit.LongOnly(t, "workloads of groups give up after 10 s of real time")
 	dir := t.TempDir()
 	open := func(dir string) (stream.Client, error) {
 		if left, err := os.ReadDir(filepath.Dir(dir)); err != nil || len(left) != 1 {

@@ -6,11 +6,13 @@ import (
 	"testing"
 
 	"go.uber.org/goleak"
+
+	"github.com/runnelmq/runnel/internal/testkit"
 )
 
 var (
 	seed      = flag.Uint64("seed", 0, "seed of the random tests; 0 takes a new one")
-	histories = flag.Int("histories", 300, "random histories of a coordinator's members; CI: 1000")
+	histories = testkit.SizeFlag("histories", 40, 1000, "random histories of a coordinator's members")
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

@@ -13,12 +13,13 @@ import (
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/testkit"
 )
 
 var (
 	rewrite = flag.Bool("rewrite", false, "write the golden files anew")
 	seed    = flag.Uint64("seed", 1, "first seed of the model tests")
-	rounds  = flag.Int("rounds", 300, "number of seeds of the model tests")
+	rounds  = testkit.SizeFlag("rounds", 100, 300, "number of seeds of the model tests")
 )
 
 // eachSeed runs f with a source of chance for each seed, and names the seed of a failure.

@@ -53,7 +53,7 @@ func ends(t *testing.T, l *Log, what string, fn func()) {
 	}()
 	select {
 	case <-done:
-	case <-time.After(10 * time.Second):
+	case <-time.After(time.Minute):
 		l.Abandon()
 		<-done
 		t.Fatalf("%s does not end", what)

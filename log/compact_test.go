@@ -2,22 +2,20 @@ package rlog
 
 import (
 	"context"
-	"flag"
 	"fmt"
 	"math/rand/v2"
 	"testing"
 	"time"
+
+	"github.com/runnelmq/runnel/internal/testkit"
 )
 
-var cleanLogs = flag.Int("cleanlogs", 2000, "random logs that TestCompactAsAModel compacts; CI: 10000")
+var cleanLogs = testkit.SizeFlag("cleanlogs", 100, 10_000, "random logs that TestCompactAsAModel compacts")
 
 // A12, C1, C3, A13: random logs are compacted, opened again and read as a map of their keys says. Nothing goes but what has a successor, has no key, or is a
 // tombstone whose time is over; all else is at its offset as it was written, and a producer's last batches are known again.
 func TestCompactAsAModel(t *testing.T) {
 	n := *cleanLogs
-	if testing.Short() {
-		n /= 20
-	}
 	s, r := seed(t)
 	for i := range n {
 		c := newCleanRun(t, rand.New(rand.NewPCG(r.Uint64(), 1)))
@@ -29,10 +27,7 @@ func TestCompactAsAModel(t *testing.T) {
 
 // A12: a key map that is too small for a log takes several passes, which lead to what one would.
 func TestCompactWithASmallMap(t *testing.T) {
-	n := max(*cleanLogs/500, 4)
-	if testing.Short() {
-		n = 2
-	}
+	n := testkit.Size(2, 4)
 	s, r := seed(t)
 	for i := range n {
 		c := newCleanRun(t, rand.New(rand.NewPCG(r.Uint64(), 2)))

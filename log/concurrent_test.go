@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -19,10 +20,7 @@ func TestReadersFollowTheEnd(t *testing.T) {
 	onAll(t, func(t *testing.T, e *env) {
 		e.opts = func(o *Options) { o.SegmentBytes = 32 << 10; o.IndexInterval = 500 }
 		l := e.open()
-		n := 6000
-		if testing.Short() {
-			n = 1500
-		}
+		n := testkit.Size(1500, 6000)
 		var wg sync.WaitGroup
 		for range 4 {
 			wg.Add(1)

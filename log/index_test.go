@@ -5,6 +5,8 @@ import (
 	"math/rand/v2"
 	"path"
 	"testing"
+
+	"github.com/runnelmq/runnel/internal/testkit"
 )
 
 // randomTimes makes timestamps as clients send them: mostly rising, some backwards, some equal, some from the far future.
@@ -114,10 +116,7 @@ func checkTimes(t testing.TB, l *Log, all []record, rng *rand.Rand, n int) {
 // A14: whatever happens to an index file, the answers are the same.
 func TestIndexesAreHints(t *testing.T) {
 	_, rng := seed(t)
-	rounds := 60
-	if testing.Short() {
-		rounds = 10
-	}
+	rounds := testkit.Size(10, 60)
 	for range rounds {
 		e := memEnv(t)
 		all := history(t, e, rng, 300)

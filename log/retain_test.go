@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -389,10 +390,7 @@ func (m *retainModel) retain(r Retention) (held int) {
 // A11: random logs are retained and trimmed as a list of segments is. The start never goes back, what is left is what was appended, whatever way the log is
 // opened again, and a second run at the same moment removes nothing.
 func TestRetainAsAModel(t *testing.T) {
-	n := 400
-	if testing.Short() {
-		n = 100
-	}
+	n := testkit.Size(100, 400)
 	s, r := seed(t)
 	for i := range n {
 		if err := retainRun(t, r); err != nil {

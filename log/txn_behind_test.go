@@ -12,9 +12,6 @@ import (
 // also records of aborted transactions, do not count.
 func TestBehindOfTransactionsAsAModel(t *testing.T) {
 	n := max(*txnHistories/4, 20)
-	if testing.Short() {
-		n = 20
-	}
 	s, r := seed(t)
 	for i := range n {
 		h := newTxnRun(t, rand.New(rand.NewPCG(r.Uint64(), 11)))

@@ -15,9 +15,6 @@ import (
 // stays, whatever was aborted or is undecided behind it; what was aborted goes; markers and open transactions stay; committed records are read as before.
 func TestCompactTransactionsAsAModel(t *testing.T) {
 	n := max(*txnHistories/25, 8)
-	if testing.Short() {
-		n = 8
-	}
 	s, r := seed(t)
 	for i := range n {
 		h := newTxnRun(t, rand.New(rand.NewPCG(r.Uint64(), 10)))

@@ -2,25 +2,23 @@ package rlog
 
 import (
 	"context"
-	"flag"
 	"fmt"
 	"math/rand/v2"
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-var txnHistories = flag.Int("txnhistories", 2000, "random histories of transactions that TestTransactionsAsAModel plays; CI: 10000")
+var txnHistories = testkit.SizeFlag("txnhistories", 100, 10_000,
+	"random histories of transactions that TestTransactionsAsAModel plays")
 
 // B2, C3, A2: up to eight producers with transactions and others without interleave batches, commits and aborts, while the log rolls, is flushed, trimmed, closed, killed, cut off from power and opened again. At
 // every moment the last stable offset, the aborted and the open transactions, the producers, and what a reader of committed records gets, are what a list of all that was appended says.
 func TestTransactionsAsAModel(t *testing.T) {
 	n := *txnHistories
-	if testing.Short() {
-		n /= 20
-	}
 	s, r := seed(t)
 	for i := range n {
 		h := newTxnRun(t, rand.New(rand.NewPCG(r.Uint64(), 7)))

@@ -12,15 +12,13 @@ import (
 
 	"github.com/runnelmq/runnel/index"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/testkit"
 )
 
 // A14, C3: whatever happens to transaction indexes and producer snapshots while the log is closed, and to what its metadata had not made durable, the answers are the same. An index that is
 // not what it was is made anew, once, and said to be.
 func TestTxnIndexesAreHints(t *testing.T) {
-	n := max(*txnHistories/5, 10)
-	if testing.Short() {
-		n = 20
-	}
+	n := testkit.Size(20, 400)
 	s, r := seed(t)
 	for i := range n {
 		h := newTxnRun(t, rand.New(rand.NewPCG(r.Uint64(), 9)))

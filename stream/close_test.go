@@ -15,6 +15,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
@@ -277,10 +278,7 @@ func TestEngineCloseWaitsForAConsumersClose(t *testing.T) {
 
 // F1: Close, a hundred times over, races with every call: nothing panics, hangs, leaks or fails otherwise than with ErrClosed.
 func TestCloseRacesWithAllCalls(t *testing.T) {
-	rounds := 100
-	if testing.Short() {
-		rounds = 8
-	}
+	rounds := testkit.Size(4, 100)
 	for range rounds {
 		eng := must(stream.OpenMemory(nil))(t)
 		create(t, eng, "a", 1)

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -172,10 +173,7 @@ func newCompactedTopic(g *timed, r *rand.Rand, name string, partitions int) *com
 // the named producer stands is kept. It gets small.
 func TestCompactedTopicAsAModel(t *testing.T) {
 	r := newRand(t)
-	rounds := 6
-	if testing.Short() {
-		rounds = 2
-	}
+	rounds := testkit.Size(2, 6)
 	for range rounds {
 		policy := []stream.Cleanup{stream.CleanupCompact, stream.CleanupCompactDelete}[r.IntN(2)]
 		memory := []int64{0, 24 * 40}[r.IntN(2)]

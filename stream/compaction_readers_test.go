@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -15,7 +16,7 @@ import (
 func TestReadersWhileTheTopicIsCompacted(t *testing.T) {
 	onGrounds(t, func(t *testing.T, g *ground) {
 		seen := &cleanings{}
-		total := 3000
+		total := testkit.Size(600, 3000)
 		if g.disk {
 			total = 600
 		}

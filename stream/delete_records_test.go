@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -144,7 +145,7 @@ func TestDeleteRecordsUnderLiveReadersAndWriters(t *testing.T) {
 		eng := g.open()
 		small(t, eng, "a", 1)
 		a := tp("a", 0)
-		total := 3000
+		total := testkit.Size(600, 3000)
 		if g.disk {
 			total = 300
 		}

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -113,7 +114,7 @@ func TestDeleteTopicUnderLiveReadersAndWriters(t *testing.T) {
 		ctx, cancel := context.WithCancel(context.Background())
 		defer cancel()
 		lives, each := 12, 80
-		if g.disk {
+		if g.disk || !testkit.Long() {
 			lives, each = 4, 40
 		}
 		make := func() {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/dustin/go-humanize"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -17,7 +18,7 @@ var flatBytes = flag.Uint64("flatbytes", 300<<20, "how much TestProducingKeepsMe
 
 // F14: however much is produced, and however slow promises are, the heap stays what BufferMemory allows.
 func TestProducingKeepsMemoryFlat(t *testing.T) {
-	if testing.Short() {
+	if !testkit.Long() {
 		*flatBytes /= 10
 	}
 	defer debug.SetMemoryLimit(debug.SetMemoryLimit(256 << 20))

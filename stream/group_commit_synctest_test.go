@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
@@ -302,10 +303,7 @@ func TestRevokeWhileAnAsynchronousCommitIsUnderWay(t *testing.T) {
 // committed may be gone.
 func TestCommittedOffsetNeverLeadsItsLog(t *testing.T) {
 	rnd := newRand(t)
-	rounds := 40
-	if testing.Short() {
-		rounds = 10
-	}
+	rounds := testkit.Size(10, 40)
 	for range rounds {
 		seed := rnd.Uint64()
 		synctest.Test(t, func(t *testing.T) {

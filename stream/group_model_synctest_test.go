@@ -1,7 +1,6 @@
 package stream_test
 
 import (
-	"flag"
 	"fmt"
 	"math/rand/v2"
 	"strings"
@@ -9,10 +8,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
-var groupHistories = flag.Int("grouphistories", 60, "random histories of TestGroupsAsAModel, an eighth with -short; NIGHT: 100000")
+var groupHistories = testkit.SizeFlag("grouphistories", 4, 300, "random histories of TestGroupsAsAModel")
 
 // Consumers that join, leave, pause, seek, stop for too long, commit in every way and close in the middle of loops, while records are written to two topics and these grow. In every history:
 //
@@ -23,9 +23,6 @@ var groupHistories = flag.Int("grouphistories", 60, "random histories of TestGro
 //   - E4: automatic commits never go back, but where an explicit one has.
 func TestGroupsAsAModel(t *testing.T) {
 	histories := *groupHistories
-	if testing.Short() {
-		histories /= 8
-	}
 	rnd := newRand(t)
 	for i := range histories {
 		seed := rnd.Uint64()

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -256,6 +257,7 @@ func TestPollTimeoutNamesTheLastRecord(t *testing.T) {
 
 // E6: who joins while another one is at work waits for it, but no longer than that one's interval.
 func TestJoinWaitsForAMemberAtWorkAtMostItsInterval(t *testing.T) {
+	testkit.LongOnly(t, "takes over a second of CPU time")
 	for name, assignor := range assignors {
 		for _, work := range []time.Duration{limit / 2, limit - 1, limit, 10 * limit} {
 			t.Run(name+" "+work.String(), func(t *testing.T) {

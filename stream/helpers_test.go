@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path"
+	"runtime/debug"
 	"slices"
 	"strconv"
 	"strings"
@@ -15,6 +16,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -22,6 +24,10 @@ import (
 func TestMain(m *testing.M) {
 	if dir := os.Getenv(lockChild); dir != "" {
 		holdEngine(dir)
+	}
+	flag.Parse()
+	if !testkit.Long() {
+		debug.SetGCPercent(400) // the heap is small, so at the default the collector takes a third of the time
 	}
 	goleak.VerifyTestMain(m)
 }

@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -13,7 +14,7 @@ import (
 // A2, F4: what was acknowledged as synced before a loss of power is there after a sync has failed in the next life too, whatever the two share a sector with.
 func TestSyncFailsInTheLifeAfterALossOfPower(t *testing.T) {
 	for _, appended := range []int{0, 1, 3} { // written, not synced, before the power goes
-		for cut := range uint64(30) {
+		for cut := range testkit.Size[uint64](10, 30) {
 			synctest.Test(t, func(t *testing.T) {
 				sim := vfs.NewSim(1)
 				open := func() *stream.Engine {

@@ -10,17 +10,18 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-var processHistories = flag.Int("processhistories", 40, "random histories of TestProcessesShareAGroup, a tenth with -short; NIGHT: 5000")
+var processHistories = flag.Int("processhistories", 40, "random histories of TestProcessesShareAGroup, a tenth without -long; NIGHT: 5000")
 
 // E5: three Process loops that share a group, each with a transactional id of its own, beside members that come and go. Loops are ended and begun again, fenced, evicted since they do not poll, return errors, take too long, and have
 // their transactions aborted; records are written meanwhile. In the end each input has been sent on exactly once, for who reads committed records, in order, and the group stands at the end.
 func TestProcessesShareAGroup(t *testing.T) {
 	histories := *processHistories
-	if testing.Short() {
+	if !testkit.Long() {
 		histories = (histories + 9) / 10
 	}
 	rnd := newRand(t)

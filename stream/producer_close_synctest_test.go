@@ -8,13 +8,14 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
 // F1: Close while everybody produces, with and without time: every record has one answer, and none is told of a success after Close has returned.
 func TestCloseWhileEverybodyProduces(t *testing.T) {
 	r := newRand(t)
-	for round := range 200 {
+	for round := range testkit.Size(48, 200) {
 		onSlowDisk(t, 3, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 			var slow sync.Mutex
 			some := func(most time.Duration) time.Duration {

@@ -2,7 +2,6 @@ package stream_test
 
 import (
 	"context"
-	"flag"
 	"fmt"
 	"math/rand/v2"
 	"strings"
@@ -12,11 +11,12 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
 
-var producerHistories = flag.Int("producerhistories", 300, "random histories of TestProducersAsAModel, a quarter with -short; NIGHT: 100000")
+var producerHistories = testkit.SizeFlag("producerhistories", 20, 300, "random histories of TestProducersAsAModel")
 
 // A1, A2, C1, F2, F4: whatever producers are asked for, and whatever fails and ends meanwhile: nothing is lost that was acknowledged, at the level asked; nothing is there that was refused; nothing is
 // there twice; order is kept; receipts say where records are; and a named client that sends again what it has no answer for, or what LastSequence says, has each record once in the end.
@@ -26,9 +26,6 @@ func TestProducersAsAModel(t *testing.T) {
 		first = *seedFlag
 	}
 	n := *producerHistories
-	if testing.Short() {
-		n = (n + 7) / 8
-	}
 	for i := range n {
 		seed := first + uint64(i)
 		synctest.Test(t, func(t *testing.T) {

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -43,7 +44,7 @@ func TestLastSequenceSurvivesItsRecords(t *testing.T) {
 				inTime(t, func(t *testing.T, g *timed) {
 					a := tp("a", 0)
 					g.topic("a", form.topic)
-					for round := range int64(4) {
+					for round := range testkit.Size[int64](2, 4) {
 						if round > 0 {
 							p := newProducer(t, g.eng, stream.ProducerConfig{Name: "n"})
 							eq(t, "last sequence", must(p.LastSequence(t.Context(), a))(t), 30*round)

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -27,9 +28,7 @@ func TestManyPartitions(t *testing.T) {
 	if _, err := os.Stat("/proc/self/maps"); err != nil {
 		t.Skip(err)
 	}
-	if testing.Short() {
-		t.Skip("it counts files, maps and memory of so many that it takes long")
-	}
+	testkit.LongOnly(t, "opens thousands of partitions")
 	for _, tc := range []struct {
 		name   string
 		topics map[string]stream.TopicConfig

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -14,7 +15,7 @@ func TestOffsetsForTimeIsWhatAScanFinds(t *testing.T) {
 	onGrounds(t, func(t *testing.T, g *ground) {
 		r := newRand(t)
 		rounds := 12
-		if testing.Short() || g.disk {
+		if !testkit.Long() || g.disk {
 			rounds = 4
 		}
 		for round := range rounds {

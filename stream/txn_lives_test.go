@@ -7,6 +7,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
@@ -54,7 +55,7 @@ func TestEngineClosesWithOpenTxns(t *testing.T) {
 func TestPowerCutAfterCommit(t *testing.T) {
 	r := newRand(t)
 	for _, acks := range []stream.Acks{stream.AcksDefault, stream.AcksNone, stream.AcksWritten, stream.AcksSynced} {
-		for n := range 10 {
+		for n := range testkit.Size(4, 10) {
 			codec, turns := stream.Compression(n/2), 1+n%2*2
 			t.Run(fmt.Sprint(acks, " ", codec, " ", turns), func(t *testing.T) {
 				g := &ground{t: t, sim: vfs.NewSim(1), dir: "/data"}

@@ -2,7 +2,6 @@ package stream_test
 
 import (
 	"context"
-	"flag"
 	"fmt"
 	"math/rand/v2"
 	"sync"
@@ -10,11 +9,12 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
 
-var txnHistories = flag.Int("txnhistories", 300, "random histories of TestTxnsAsAModel, a tenth with -short; NIGHT: 10000")
+var txnHistories = testkit.SizeFlag("txnhistories", 20, 300, "random histories of TestTxnsAsAModel")
 
 // B2, D1, D4, D5: whatever transactional producers, several of an id among them, and plain ones do in whatever order, with whatever ends: readers of committed records see exactly what has been committed, in the order of the
 // offsets, up to the first record of a transaction that is open; others see all that is in the log. Positions, lags and ends are right, also behind markers. Committed offsets move if and only if their transaction commits.
@@ -25,9 +25,6 @@ func TestTxnsAsAModel(t *testing.T) {
 		first = *seedFlag
 	}
 	n := *txnHistories
-	if testing.Short() {
-		n = (n + 9) / 10
-	}
 	for i := range n {
 		seed := first + uint64(i)
 		synctest.Test(t, func(t *testing.T) {

@@ -7,11 +7,14 @@ import (
 	"testing"
 
 	"go.uber.org/goleak"
+
+	"github.com/runnelmq/runnel/internal/testkit"
 )
 
 var (
 	seed          = flag.Uint64("seed", 0, "seed of the random tests; 0 takes a new one")
-	interleavings = flag.Int("interleavings", 10_000, "orders in which messages of two transactions arrive")
+	interleavings = testkit.SizeFlag("interleavings", 1000, 10_000,
+		"orders in which messages of two transactions arrive")
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

@@ -166,9 +166,6 @@ func TestReorderedMessages(t *testing.T) {
 	bubble(t, func(b *bed) {
 		saw := map[error]int{}
 		n := *interleavings
-		if testing.Short() {
-			n = (n + 9) / 10
-		}
 		for s := range uint64(n) {
 			rng := rand.New(rand.NewPCG(first, s))
 			id := fmt.Sprint("x", s)

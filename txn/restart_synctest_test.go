@@ -13,6 +13,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -161,7 +162,7 @@ func TestStopAnywhere(t *testing.T) {
 		t.Run(sc.name, func(t *testing.T) {
 			n := 0
 			shares := []float64{0, 0.5, 1}
-			if testing.Short() {
+			if !testkit.Long() {
 				shares = shares[1:2]
 			}
 			for i, share := range shares {
@@ -329,7 +330,7 @@ func TestDecidedIsMarkedLater(t *testing.T) {
 // D1, D3, D5: the same as TestStopAnywhere for random work of several producers, with stops at random moments, over many lives.
 func TestStopOftenAtRandom(t *testing.T) {
 	first := startSeed(t)
-	for s := range uint64(20) {
+	for s := range testkit.Size[uint64](4, 20) {
 		rng := rand.New(rand.NewPCG(first, s))
 		bubble(t, func(b *bed) {
 			told := map[string]outcome{}

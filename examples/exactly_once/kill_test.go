@@ -16,6 +16,8 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
+
+	"github.com/runnelmq/runnel/internal/testkit"
 )
 
 // With childEnv set, the test binary is the program, and so are those that it runs.
@@ -54,10 +56,7 @@ func random(t *testing.T) *rand.Rand {
 // D1, D5: whenever it is killed, what readers of committed records see is what the transfers that the group has committed make of the opening balances, behind every single one of them; and the run
 // after that goes on from there.
 func TestKilledRunsApplyEachTransferOnce(t *testing.T) {
-	kills := 12
-	if testing.Short() {
-		kills = 4
-	}
+	kills := testkit.Size(4, 12)
 	cmd, stdout, stderr := program("-dir", filepath.Join(t.TempDir(), "bank"), "-kills", fmt.Sprint(kills), "-seed", fmt.Sprint(random(t).Uint64()))
 	err := cmd.Run()
 	t.Logf("%v, standard error %q, standard output:\n%s", err, stderr, stdout)
@@ -81,6 +80,7 @@ func TestKilledRunsApplyEachTransferOnce(t *testing.T) {
 
 // Somebody who stops a run gets the prompt back, and finds the bank in order.
 func TestInterrupt(t *testing.T) {
+	testkit.LongOnly(t, "needs a quiet machine: the program must start within 300 ms")
 	if runtime.GOOS == "windows" {
 		t.Skip("a process cannot be interrupted by another there")
 	}
@@ -123,6 +123,7 @@ func TestFlagErrors(t *testing.T) {
 
 // The directory that nobody asked for is gone afterwards, unless there is something to be looked into; a bank that is wrong is not called right, whether runs are killed or not.
 func TestVerdictAndDirectory(t *testing.T) {
+	testkit.LongOnly(t, "runs the program at its full size")
 	tmp := t.TempDir()
 	for _, args := range [][]string{nil, {"-kills", "1"}} {
 		cmd, stdout, stderr := program(args...)

@@ -14,6 +14,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/runnelmq/runnel/internal/testkit"
 )
 
 // With childEnv set, the test binary is the program.
@@ -36,10 +38,7 @@ func child(args ...string) *exec.Cmd {
 
 func TestKilledRunsLoseNothingAndCountNothingTwice(t *testing.T) {
 	rnd := random(t)
-	rounds, lines := 6, 200_000
-	if testing.Short() {
-		rounds = 2
-	}
+	rounds, lines := testkit.Size(1, 6), testkit.Size(20_000, 200_000)
 	tmp := t.TempDir()
 	kills := 0
 	for round := range rounds {
@@ -95,6 +94,7 @@ func runUntil(t *testing.T, d time.Duration, signal os.Signal, args ...string) (
 }
 
 func TestInterruptEndsInOrder(t *testing.T) {
+	testkit.LongOnly(t, "produces for a second of real time")
 	if runtime.GOOS == "windows" {
 		t.Skip("a process cannot be interrupted by another there")
 	}

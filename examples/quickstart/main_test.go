@@ -17,6 +17,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -239,7 +240,7 @@ func TestInputThatCannotBeReadAgainIsRefused(t *testing.T) {
 func TestPartitionsThatStoppedAtDifferentLinesGoOn(t *testing.T) {
 	rnd := random(t)
 	tmp := t.TempDir()
-	for i := range 20 {
+	for i := range testkit.Size(3, 20) {
 		text := randomLines(rnd, 1+rnd.IntN(2000))
 		dir, f := filepath.Join(tmp, fmt.Sprint("data", i)), write(t, filepath.Join(tmp, "f"), text)
 		var stops [partitions]int64

@@ -14,11 +14,13 @@ import (
 	"github.com/klauspost/compress/s2"
 	"github.com/klauspost/compress/zstd"
 	"github.com/pierrec/lz4/v4"
+
+	"github.com/runnelmq/runnel/internal/testkit"
 )
 
 var (
 	seed   = flag.Uint64("seed", 1, "first seed of the random tests")
-	rounds = flag.Int("rounds", 60, "number of seeds of the random tests")
+	rounds = testkit.SizeFlag("rounds", 20, 60, "number of seeds of the random tests")
 )
 
 // eachSeed runs f with a source of chance for each seed, and names the seed of a failure.

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -84,7 +85,7 @@ func TestKmsgWritesTheSame(t *testing.T) {
 	for _, v := range vectors() {
 		compareWithKmsg(t, v.stamp, v.recs)
 	}
-	for seed := range uint64(300) {
+	for seed := range testkit.Size[uint64](40, 300) {
 		rng := rand.New(rand.NewPCG(seed, 1))
 		recs := make([]rec, 1+rng.IntN(200))
 		for i := range recs {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/runnelmq/runnel/group"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -128,7 +129,7 @@ func TestOffsetCommittedAfterTheLookIsKept(t *testing.T) {
 
 // beside calls during again and again while fn does its work n times.
 func beside(t *testing.T, n int, during func() error, fn func()) {
-	if testing.Short() {
+	if !testkit.Long() {
 		n /= 10
 	}
 	var over atomic.Bool

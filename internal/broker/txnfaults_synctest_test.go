@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -138,7 +139,7 @@ func TestTransactionsAmongFailures(t *testing.T) {
 	}
 	t.Logf("seed %d (again with: go test ./internal/broker -run %s -args -txnseed %d)", first, t.Name(), first)
 	committed, of, seeds := 0, 0, uint64(40)
-	if testing.Short() {
+	if !testkit.Long() {
 		seeds = 10
 	}
 	for s := first; s < first+seeds; s++ {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/runnelmq/runnel/group"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/txn"
 )
@@ -279,7 +280,7 @@ func TestCutAtEveryOperationOfATransaction(t *testing.T) {
 			if !native && i%3 != i/3%3 {
 				continue // one of the three that each operation has
 			}
-			if testing.Short() && i%7 != 0 {
+			if !testkit.Long() && i%7 != 0 {
 				continue
 			}
 			synctest.Test(t, func(t *testing.T) {

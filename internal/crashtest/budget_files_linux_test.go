@@ -4,11 +4,14 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/runnelmq/runnel/internal/testkit"
 )
 
 // F11: a process that may have 256 open files works with 500 partitions, each with several segments, by closing what nobody uses: nobody is told that there are too many open
 // files, be it the producers, consumers of owned and of borrowed records, retention, compaction or the metadata store, which keeps files of its own.
 func TestFewFiles(t *testing.T) {
+	testkit.LongOnly(t, "opens hundreds of partitions on disk")
 	args := childArgs()
 	if args == nil {
 		aliveUnder(t, []string{"sh", "-c", `ulimit -n 256 && exec "$@"`, "sh"}, fastTempDir(t))

@@ -11,6 +11,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/runnelmq/runnel/internal/testkit"
 )
 
 const (
@@ -21,6 +23,7 @@ const (
 
 // F12: where the kernel allows a process 2000 mappings, the engine takes a quarter of them, and reads and writes the segments beyond those without.
 func TestFewMappings(t *testing.T) {
+	testkit.LongOnly(t, "needs root")
 	if args := childArgs(); args != nil {
 		files, maps := newBudgetLoad(t, args[0]).run()
 		if maps > fewMaps/4+64 {

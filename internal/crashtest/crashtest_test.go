@@ -16,15 +16,17 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
+
+	"github.com/runnelmq/runnel/internal/testkit"
 )
 
 var (
-	cuts       = flag.Int("cuts", 10_000, "simulated stops of the log alone; CI: 150000")
-	engineCuts = flag.Int("enginecuts", 0, "simulated stops of the whole engine; 0: a tenth of -cuts; CI: 20000")
-	kills      = flag.Int("kills", 20, "kills -9 of a child process; CI: 300")
-	bankKills  = flag.Int("bankkills", 20, "kills -9 of a child process that moves money; CI: 100")
-	mutations  = flag.Int("mutations", 300, "damaged directories of the whole engine; CI: 2000")
-	hints      = flag.Int("hints", 3000, "damaged index files and snapshots of a log alone; CI: 50000")
+	cuts       = testkit.SizeFlag("cuts", 4000, 150_000, "simulated stops of the log alone")
+	engineCuts = testkit.SizeFlag("enginecuts", 200, 20_000, "simulated stops of the whole engine")
+	kills      = testkit.SizeFlag("kills", 4, 300, "kills -9 of a child process")
+	bankKills  = testkit.SizeFlag("bankkills", 4, 100, "kills -9 of a child process that moves money")
+	mutations  = testkit.SizeFlag("mutations", 40, 2000, "damaged directories of the whole engine")
+	hints      = testkit.SizeFlag("hints", 500, 50_000, "damaged index files and snapshots of a log alone")
 	seed       = flag.Uint64("seed", 0, "seed of the first history; 0: a new one")
 	images     = flag.String("images", "", "directory for images of failures; default: the system's")
 	replay     = flag.String("replay", "", "image file of a failure that TestReplay checks again")
@@ -138,9 +140,6 @@ func TestLogSurvivesEveryCut(t *testing.T) {
 // kill or a loss of power at any operation.
 func TestEngineSurvivesEveryCut(t *testing.T) {
 	c := EngineCampaign{Seed: startSeed(t), Cuts: *engineCuts, Images: *images}
-	if c.Cuts == 0 {
-		c.Cuts = *cuts / 10
-	}
 	begin := time.Now()
 	s, err := c.Run()
 	t.Logf("%+v, %.0f cuts/s", s, float64(s.Cuts)/time.Since(begin).Seconds())

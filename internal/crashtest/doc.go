@@ -65,29 +65,19 @@
 // # How to run it
 //
 //	go test ./internal/crashtest                                                    short
-//	go test ./internal/crashtest -args -cuts 150000 -enginecuts 20000 -kills 300 \
-//	  -histories 1000 -crashhistories 1000 -recoverythird 1 -logfaults 30 \
-//	  -enginefaults 4000 -loadfaults 1000 -powercuts 100 -mutations 2000 \
-//	  -hints 50000 -cleanfaults 4 -txnseeds 20 -txnshare 0.06 -txnfaults 1000 \
-//	  -bankkills 100 -bankpowercuts 25                                              CI
-//	go test -tags invariants ./internal/crashtest -run Readers                      CI: what is released faults when it is touched
-//	go test -race ./internal/crashtest -run Linear                                  CI
-//	go test -tags sabotage ./internal/crashtest -run TestSabotage                   CI: promises broken on purpose are noticed
-//	go test ./internal/crashtest -timeout 0 -args -cuts 2000000 -kills 20000 \
-//	  -powercuts 5000 -mutations 200000 -environ 50 -bankkills 5000 \
-//	  -bankpowercuts 1000 -txnfaults 50000                                          long
-//	go test ./internal/crashtest -timeout 0 -run EveryCut -args -txnseeds 5 \
-//	  -txnshare 1                                                                   long: every operation of the scripts
-//	go test ./internal/crashtest -timeout 0 -run TestSoak -args -soak 30m           long
+//	go test -timeout 0 ./internal/crashtest -long                                   long, as in .ci/run
+//	.ci/run sabotage                                                                broken promises are noticed
+//	.ci/run -long                                                                   much longer, with the soak
 //	go test ./internal/crashtest -run Kafka -args -kafkadump                        Kafka's own tool reads what is left
 //	go test ./internal/crashtest -run TestLog -args -seed 4711                      again, beginning with this seed
 //	go test ./internal/crashtest -run TestReplay -args -replay FILE                 a failing image, as often as one likes
 //	go test ./internal/crashtest -run FailingOp -args -seed 4711 -faultrun 42       one run with a failing operation
 //
-// Cuts of the whole engine are a tenth of -cuts unless -enginecuts says how many. A seed of the log's campaign repeats
+// Repeat a seed with the flags of the run that failed, -long included. A seed of the log's campaign repeats
 // exactly; in the engine's the metadata store writes beside the driver, so the image repeats and the seed nearly does; in
 // the kill loop and in losses of power a seed repeats what is done, not when it is stopped. Of a run with a failing operation
-// the seed is the one that the test began with. What needs root, a loop device, mkfs or strace is skipped where there is none.
+// the seed is the one that the test began with. What needs root, a loop device, mkfs or strace runs only with -long,
+// and is skipped where there is none.
 //
 // # Not covered
 //

@@ -12,14 +12,16 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
 
 var (
-	engineFaults = flag.Int("enginefaults", 1000, "runs of an engine in which an operation of the disk fails; CI: 4000")
-	faultRun     = flag.Int("faultrun", 0, "the only run of an engine with failing operations to do; 0: all")
-	loadFaults   = flag.Int("loadfaults", 150, "the same with five clients at once; CI: 1000")
+	engineFaults = testkit.SizeFlag("enginefaults", 45, 4000,
+		"runs of an engine in which an operation of the disk fails")
+	faultRun   = flag.Int("faultrun", 0, "the only run of an engine with failing operations to do; 0: all")
+	loadFaults = testkit.SizeFlag("loadfaults", 15, 1000, "the same with five clients at once")
 )
 
 // F2 to F4, A1 to A5, A10, C1, E3: every operation of an engine's history fails, in its metadata store alone and anywhere, once

@@ -13,12 +13,14 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
 // F3, B1: where the device cannot be read, the fetch fails and says where; no other partition notices, and no signal ends the
 // process, although readers look at mapped files.
 func TestUnreadableDevice(t *testing.T) {
+	testkit.LongOnly(t, "mounts file systems")
 	const partitions = 4
 	if args := childArgs(); args != nil {
 		if args[0] == "fill" {

@@ -8,12 +8,14 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
 // F5: a directory that cannot be written to, be it there or still to be made, is a clear error of Open, and a good directory
 // again when it can be.
 func TestReadOnlyDirectory(t *testing.T) {
+	testkit.LongOnly(t, "mounts file systems")
 	m := NewMount(t, fastDir(), FileSystems()[0])
 	dir := filepath.Join(m.Dir, "data")
 	book := newLedger()
@@ -67,6 +69,7 @@ func TestReadOnlyDirectory(t *testing.T) {
 // F5, F4: a file system that turns read-only under a running engine: appends and commits fail, with typed errors; reads go on;
 // the process lives, Close returns, and what was acknowledged is there when the file system is mounted again.
 func TestFileSystemTurnsReadOnly(t *testing.T) {
+	testkit.LongOnly(t, "mounts file systems")
 	if args := childArgs(); args != nil {
 		if args[0] == "after" {
 			afterFailure(t, args[1], args[2])

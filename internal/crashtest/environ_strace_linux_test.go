@@ -7,12 +7,14 @@ import (
 	"strconv"
 	"testing"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
 // F4: syncs of one partition's file fail, from the first one on: nothing of it is acknowledged as synced, its error says so,
 // and the other partition goes on. When syncs work again, everything from before is there.
 func TestSyncsOfAPartitionFail(t *testing.T) {
+	testkit.LongOnly(t, "needs strace")
 	if args := childArgs(); args != nil {
 		dir, name := args[1], args[2]
 		switch args[0] {
@@ -68,6 +70,7 @@ func failSyncs(t *testing.T, dir, name string) {
 // F4: every sync fails from some moment on, those of the metadata store and of directories too, and while opening and closing:
 // errors are typed, the process lives, and what was acknowledged before is there afterwards.
 func TestAllSyncsFail(t *testing.T) {
+	testkit.LongOnly(t, "needs strace")
 	if args := childArgs(); args != nil {
 		if args[0] == "fail" {
 			workWithoutSyncs(t, args[1], args[2])

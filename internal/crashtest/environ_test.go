@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -44,7 +45,8 @@ func childCommand(t *testing.T, wrap []string, args ...string) *exec.Cmd {
 		names[i] = "^" + regexp.QuoteMeta(name) + "$"
 	}
 	line := append(append([]string{}, wrap...), self, "-test.v", "-test.run="+strings.Join(names, "/"),
-		fmt.Sprintf("-test.timeout=%v", 3*hang), fmt.Sprintf("-environ=%d", *environ))
+		fmt.Sprintf("-test.timeout=%v", 3*hang), fmt.Sprintf("-environ=%d", *environ),
+		fmt.Sprintf("-long=%t", testkit.Long()))
 	cmd := exec.Command(line[0], line[1:]...)
 	cmd.Env = append(os.Environ(), environEnv+"="+strings.Join(args, "\n"))
 	return cmd

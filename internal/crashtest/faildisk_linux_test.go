@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -24,6 +25,7 @@ const smallDevice, grownDevice = 12 << 20, 192 << 20
 // typed, and the process lives. When the device has grown, the engine comes back by itself or, at the latest, when the file
 // system has been mounted and the directory opened again, with everything that was acknowledged as synced, byte for byte.
 func TestFailingDevice(t *testing.T) {
+	testkit.LongOnly(t, "mounts file systems")
 	for _, fs := range []FileSystem{
 		{Name: "journal", Type: "ext4", Bytes: 128 << 20, Make: []string{"-b", "4096", "-J", "size=4"}},
 		{Name: "no journal", Type: "ext4", Bytes: 128 << 20, Make: []string{"-b", "4096", "-O", "^has_journal"}, Repair: true},

@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -22,6 +23,7 @@ import (
 // deleted topics go on, appends succeed again by themselves, and nothing that was acknowledged is lost. Without a reserve
 // (MinFree negative) the disk is full to its last block: then also the metadata store may fail, and comes back by itself.
 func TestFullDisk(t *testing.T) {
+	testkit.LongOnly(t, "mounts file systems")
 	ext4 := FileSystems()[0]
 	for _, fs := range []FileSystem{Tmpfs(32 << 20), ext4} {
 		for _, reserve := range []bool{true, false} {

@@ -3,7 +3,6 @@ package crashtest
 import (
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"runtime"
 	"sync/atomic"
@@ -12,11 +11,13 @@ import (
 
 	"github.com/anishathalye/porcupine"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
 
-var crashHistories = flag.Int("crashhistories", 100, "histories of concurrent operations with stops and recoveries in them; CI: 1000")
+var crashHistories = testkit.SizeFlag("crashhistories", 10, 1000,
+	"histories of concurrent operations with stops and recoveries in them")
 
 // linearLives is how often the engine is opened in a history with stops.
 const linearLives = 4

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
-	"flag"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -15,10 +14,12 @@ import (
 
 	"github.com/anishathalye/porcupine"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
-var histories = flag.Int("histories", 100, "histories of concurrent operations that are checked to be linearizable; CI: 1000")
+var histories = testkit.SizeFlag("histories", 20, 1000,
+	"histories of concurrent operations that are checked to be linearizable")
 
 const (
 	linearClients = 8

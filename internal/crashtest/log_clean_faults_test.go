@@ -3,7 +3,6 @@ package crashtest
 import (
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"math/rand/v2"
 	"syscall"
@@ -11,11 +10,13 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	rlog "github.com/runnelmq/runnel/log"
 )
 
-var cleanFaults = flag.Int("cleanfaults", 1, "seeds of the logs of whose retention, trimming and compaction every operation fails; CI: 4")
+var cleanFaults = testkit.SizeFlag("cleanfaults", 1, 4,
+	"seeds of the logs of whose retention, trimming and compaction every operation fails")
 
 // A10 to A12, F2 to F4: every operation of disk and checkpoints that compaction, trimming or retention asks for fails, once and for ever, with an I/O error and for want of
 // space. Nothing that was acknowledged is lost, the error says what it is, and when the log is opened again, everything is as it was or as it should be.
@@ -33,7 +34,8 @@ func TestCleaningSurvivesFailingOperations(t *testing.T) {
 			if err := dry.contained(); err != nil {
 				t.Fatalf("seed %d, %s, nothing fails: %v", seed, what, err)
 			}
-			for at := 1; at <= dry.ops; at++ {
+			stride := testkit.Size(9, 1)
+			for at := 1 + int(seed%uint64(stride)); at <= dry.ops; at += stride {
 				for mode := range faultModes {
 					for _, errno := range []syscall.Errno{syscall.EIO, syscall.ENOSPC} {
 						if mode == faultFull && errno == syscall.EIO {
@@ -158,7 +160,7 @@ func (x *cleanFaultRun) contained() error {
 	select {
 	case err := <-done:
 		return err
-	case <-time.After(30 * time.Second):
+	case <-time.After(hang):
 		return errors.New("it hangs")
 	}
 }

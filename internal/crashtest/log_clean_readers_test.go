@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
-	"flag"
 	"fmt"
 	"io/fs"
 	"math/rand/v2"
@@ -17,11 +16,13 @@ import (
 
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	rlog "github.com/runnelmq/runnel/log"
 )
 
-var readerRounds = flag.Int("readerrounds", 2, "lives of a log whose segments are taken away under its readers")
+var readerRounds = testkit.SizeFlag("readerrounds", 1, 2,
+	"lives of a log whose segments are taken away under its readers")
 
 const (
 	readers     = 8

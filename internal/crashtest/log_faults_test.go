@@ -3,7 +3,6 @@ package crashtest
 import (
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"math/rand/v2"
 	"syscall"
@@ -12,11 +11,13 @@ import (
 
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	rlog "github.com/runnelmq/runnel/log"
 )
 
-var logFaults = flag.Int("logfaults", 8, "seeds of the histories of a log of which every operation fails")
+var logFaults = testkit.SizeFlag("logfaults", 1, 30,
+	"seeds of the histories of a log of which every operation fails")
 
 // F2 to F4, A1 to A5, C1: every operation of a log's history fails, once and for ever, with an I/O error and for want of space. An append that
 // fails has no effect unless it says that nobody knows, what was acknowledged is there afterwards, and a sync that failed is not believed.
@@ -71,7 +72,7 @@ func (x *logFaultRun) watched() error {
 	select {
 	case err := <-done:
 		return err
-	case <-time.After(30 * time.Second):
+	case <-time.After(hang):
 		return errors.New("it hangs")
 	}
 }

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/runnelmq/runnel/internal/testkit"
 )
 
 // ErrNoMount is what this machine cannot do: no root, no loop device, no mkfs, no such file system. A test skips then.
@@ -57,9 +59,11 @@ type Mount struct {
 }
 
 // NewMount makes a file system, with its image in dir ("": the system's temporary directory), and mounts it. The test is
-// skipped if that is impossible here. Nothing is left when the test has ended; files of it must be closed by then.
+// skipped without -long, or if that is impossible here. Nothing is left when the test has ended;
+// files of it must be closed by then.
 func NewMount(t testing.TB, dir string, fs FileSystem) *Mount {
 	t.Helper()
+	testkit.LongOnly(t, "mounts file systems")
 	m, err := OpenMount(dir, fs)
 	if errors.Is(err, ErrNoMount) {
 		t.Skip(err)

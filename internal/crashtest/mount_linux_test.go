@@ -9,11 +9,14 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/runnelmq/runnel/internal/testkit"
 )
 
 // Every file system keeps its files over an unmount in order, loses what was not synced in a loss of power, and keeps what
 // was. Nothing of it is left afterwards.
 func TestMountsLoseWhatIsNotSynced(t *testing.T) {
+	testkit.LongOnly(t, "mounts file systems")
 	for _, fs := range FileSystems() {
 		t.Run(fs.Name, func(t *testing.T) {
 			m, err := OpenMount(fastDir(), fs)
@@ -84,6 +87,7 @@ func checkCut(t *testing.T, m *Mount) {
 
 // A tmpfs is full at its size, and a file system can be made read-only.
 func TestMountTmpfs(t *testing.T) {
+	testkit.LongOnly(t, "mounts file systems")
 	m := NewMount(t, "", Tmpfs(1<<20))
 	name := filepath.Join(m.Dir, "file")
 	if err := os.WriteFile(name, make([]byte, 2<<20), 0o644); !errors.Is(err, unix.ENOSPC) {

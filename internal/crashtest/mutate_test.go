@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/testkit"
 )
 
 // F7, A3, A8, A14, C3: whatever is done to one file or name of a closed engine's directory, there is the same data, or a part of
@@ -47,7 +48,8 @@ func TestEveryHeaderByte(t *testing.T) {
 		tps := g.Want.partitions()
 		p := g.Parts[tps[r.IntN(len(tps))]]
 		for _, b := range []goldenBatch{p.Batches[r.IntN(len(p.Batches)/2)], p.Batches[len(p.Batches)-1]} {
-			for at := range int64(batch.HeaderSize) {
+			stride := testkit.Size[int64](16, 1)
+			for at := int64(start % uint64(stride)); at < batch.HeaderSize; at += stride {
 				m := mutation{Op: opFlipBit, Name: b.File, Off: b.Pos + at, Len: r.Int64N(8)}
 				if err := c.try(t.Context(), &s, &mutationImage{Golden: g, Mutation: m, Seed: r.Uint64(), disk: g.disk}); err != nil {
 					t.Errorf("header byte %d: %v", at, where("header", start, err))

@@ -12,11 +12,13 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/runnelmq/runnel/internal/testkit"
 )
 
 var (
-	powerCuts     = flag.Int("powercuts", 10, "losses of power on real file systems, shared among them; CI: 100")
-	bankPowerCuts = flag.Int("bankpowercuts", 5, "the same of a child that moves money; CI: 25")
+	powerCuts     = flag.Int("powercuts", 100, "losses of power on real file systems, shared among them")
+	bankPowerCuts = flag.Int("bankpowercuts", 25, "the same of a child that moves money")
 )
 
 // powerCutChildEnv makes TestPowerCutChild the child of a loop: seed, round, whether it is the bank's, and directory.
@@ -24,10 +26,16 @@ const powerCutChildEnv = "RUNNEL_POWERCUT_CHILD"
 
 // A2 to A6, A10, C1, E3: what was acknowledged as synced is there after a loss of power at any moment, and what is lost is
 // a suffix: on ext4 in each of its ways, and on XFS.
-func TestPowerCut(t *testing.T) { powerCutLoop(t, *powerCuts, false) }
+func TestPowerCut(t *testing.T) {
+	testkit.LongOnly(t, "mounts file systems")
+	powerCutLoop(t, *powerCuts, false)
+}
 
 // D1, D5, E5: neither money nor a transfer is lost or made by a loss of power at any moment.
-func TestBankPowerCut(t *testing.T) { powerCutLoop(t, *bankPowerCuts, true) }
+func TestBankPowerCut(t *testing.T) {
+	testkit.LongOnly(t, "mounts file systems")
+	powerCutLoop(t, *bankPowerCuts, true)
+}
 
 func powerCutLoop(t *testing.T, all int, bank bool) {
 	self, err := os.Executable()

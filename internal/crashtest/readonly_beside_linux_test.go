@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -29,6 +30,7 @@ var besideTopics = map[string]stream.TopicConfig{
 // F5, B1: engines that are read only beside a writer that rolls, expires, compacts, deletes records and topics and makes topics again: owned and borrowed records are always what was
 // written at their offsets, in order, and of one life of their topic. What is gone is ErrOffsetOutOfRange or ErrUnknownTopic; nothing is called damage, and nobody dies.
 func TestReadOnlyBesideAWriter(t *testing.T) {
+	testkit.LongOnly(t, "needs a quiet machine")
 	args := childArgs()
 	if args == nil {
 		alive(t, fastTempDir(t), besideFor.String())

@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -59,6 +60,7 @@ func asOpened(t *testing.T, dir string, saw view) {
 // F5: on a file system that is mounted read only, a directory shows what Open would find in it, however its engine has ended: closed, killed, killed while compaction swaps files,
 // or by a loss of power that tears its tail. So it does on a disk that is full. Not a byte of it changes, nor a time.
 func TestReadOnlyMount(t *testing.T) {
+	testkit.LongOnly(t, "mounts file systems")
 	m := NewMount(t, fastDir(), FileSystems()[0])
 	cut := cutForView(t, m)
 	dirs := viewDirs(t, m.Dir)
@@ -99,6 +101,7 @@ func TestReadOnlyMount(t *testing.T) {
 
 // F5: a user who may not write sees a directory all the same.
 func TestReadOnlyUser(t *testing.T) {
+	testkit.LongOnly(t, "needs root")
 	if args := childArgs(); args != nil {
 		asNobody(t, args)
 		return

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"flag"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -15,13 +14,15 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	rlog "github.com/runnelmq/runnel/log"
 )
 
 var (
-	recoverySeeds = flag.Int("recoveryseeds", 10, "seeds of each script whose recovery is interrupted")
-	recoveryThird = flag.Int("recoverythird", 4, "of the stops inside a third recovery one in this many is tried; 1: all of them")
+	recoverySeeds = testkit.SizeFlag("recoveryseeds", 1, 10, "seeds of each script whose recovery is interrupted")
+	recoveryThird = testkit.SizeFlag("recoverythird", 16, 1,
+		"of the stops inside a third recovery one in this many is tried; 1: all of them")
 )
 
 // A recoveryKind says what the stop of the script leaves, and what the stops inside recoveries do. As for take: the share that a

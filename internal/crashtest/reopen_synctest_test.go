@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -16,7 +17,7 @@ import (
 // A5, F4: partitions that have failed together are opened again together, each with a greater leader epoch, and after Close and
 // Open what they wrote then can be read.
 func TestPartitionsThatFailedTogether(t *testing.T) {
-	for round := range 300 {
+	for round := range testkit.Size(30, 300) {
 		var err error
 		synctest.Test(t, func(t *testing.T) { err = contain(func() error { return failTogether(t.Context(), uint64(round)) }) })
 		if err != nil {

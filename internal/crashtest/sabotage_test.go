@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -37,6 +38,9 @@ var catches = map[sabotage.Switch]struct {
 	sabotage.DecisionNoSync:  {"TestTransactionsSurviveEveryCut", []string{"-seed", "1"}, "D"},
 }
 
+// sabotageSizes are large enough for the seeds above to notice each switch.
+var sabotageSizes = strings.Fields("-cuts 10000 -enginecuts 1000 -logfaults 8 -txnseeds 2 -txnshare 0.1")
+
 // bite is how long a switch may stay unnoticed.
 const bite = time.Minute
 
@@ -49,7 +53,7 @@ func TestSabotage(t *testing.T) {
 			if !ok {
 				t.Fatal("no test is named for it")
 			}
-			args := append([]string{"-test.run", "^" + c.test + "$"}, c.args...)
+			args := slices.Concat([]string{"-test.run", "^" + c.test + "$"}, sabotageSizes, c.args)
 			begin := time.Now()
 			out, err := rerun(t, string(s), args)
 			var exit *exec.ExitError

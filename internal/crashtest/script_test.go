@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -137,6 +138,7 @@ func TestCommitAfterKillIsDurable(t *testing.T) {
 
 // A1 to A3, A5, A9, A10, C1, E3: a short life with everything in it, stopped in two ways after every operation.
 func TestEngineScriptSurvivesEveryCut(t *testing.T) {
+	testkit.LongOnly(t, "recovers an engine after every operation of a script")
 	start := startSeed(t)
 	cuts := 0
 	for _, keep := range []float64{0, 2} {

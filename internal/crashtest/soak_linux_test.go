@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -24,6 +25,7 @@ var soak = flag.Duration("soak", 0, "how long TestSoak goes on, on each file sys
 // deleted records, topics made and deleted, closed and opened again: nothing is lost that no policy takes, everything that goes wrong has an expected kind, the
 // process lives, and a closed engine has no file open and none mapped. What it uses is reported, every minute in the long form.
 func TestSoak(t *testing.T) {
+	testkit.LongOnly(t, "mounts file systems")
 	for _, fs := range []FileSystem{Tmpfs(64 << 20), FileSystems()[0]} {
 		t.Run(fs.Type, func(t *testing.T) {
 			if args := childArgs(); args != nil {

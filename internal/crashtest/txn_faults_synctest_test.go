@@ -10,12 +10,14 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
 
 var (
-	txnFaults   = flag.Int("txnfaults", 400, "runs of transactions in which an operation of the disk fails; CI: 1000")
+	txnFaults = testkit.SizeFlag("txnfaults", 30, 1000,
+		"runs of transactions in which an operation of the disk fails")
 	txnFaultRun = flag.Int("txnfaultrun", 0, "the only run of transactions with failing operations to do; 0: all")
 )
 

@@ -4,11 +4,13 @@ import (
 	"flag"
 	"testing"
 	"time"
+
+	"github.com/runnelmq/runnel/internal/testkit"
 )
 
 var (
-	txnSeeds = flag.Int("txnseeds", 2, "scripts of transactions; CI: 20")
-	txnShare = flag.Float64("txnshare", 0.1, "share of a script's operations after which its disk is cut at three levels; 1: all")
+	txnSeeds = testkit.SizeFlag("txnseeds", 1, 20, "scripts of transactions")
+	txnShare = flag.Float64("txnshare", 0.06, "share of a script's operations after which its disk is cut at three levels; 1: all")
 )
 
 // D1, D3, D4, D5, B2: whichever operation of the disk a stop comes after, and whatever of the unsynced is lost, a transaction in three partitions is seen as a whole or not at all, as it was acknowledged, and a group's

@@ -6,12 +6,13 @@
 // stream/streamtest and internal/crashtest from any floor.
 //
 //	5   cmd/…  bench/…  examples/…  internal/lint     programs; packages of one program may import each other
+//	    internal/installtest
 //	4   stream/wire  stream/cluster  stream/streamtest  internal/crashtest
 //	3   stream ─> internal/broker
 //	2   log  group  txn
 //	1   index  internal/meta
 //	0   internal/vfs  internal/batch  internal/wheel
-//	    internal/kafka                                bedrock
+//	    internal/kafka  internal/testkit              bedrock
 //
 // The rules, test files apart:
 //
@@ -20,11 +21,13 @@
 //	                files are used by internal/vfs only
 //	floors 0 to 4   the standard log is not imported, os.Exit is not called
 //	everywhere      franz-go is imported by stream/wire and stream/cluster only
+//	everywhere      internal/testkit is imported by internal/crashtest only
 //
 // The rules for all files:
 //
 //	the module's log is imported as rlog
 //	no test sleeps, save in virtual time (files named …_synctest_test.go)
+//	testing.Short is not used; every package with tests imports internal/testkit, which defines -long
 //	os, time and path/filepath are not imported by dot, since the rules above go by the name
 //
 // Directories with a go.mod of their own, testdata, and those whose name starts with a dot or an underscore are not read.

@@ -3,9 +3,12 @@ package lint
 import (
 	"io/fs"
 	"os"
+	"path"
 	"path/filepath"
 	"strings"
 	"testing"
+
+	_ "github.com/runnelmq/runnel/internal/testkit" // accepts -long
 )
 
 // The tree as it stands keeps to the floors and the rules.
@@ -16,6 +19,7 @@ func TestHouse(t *testing.T) {
 		t.Fatalf("%s is not the root of %s (%v)", root, module, err)
 	}
 	seen := map[string]bool{}
+	acceptsLong := map[string]bool{"internal/testkit": true} // by package with tests
 	err = filepath.WalkDir(root, func(name string, d fs.DirEntry, err error) error {
 		if err != nil {
 			return err
@@ -46,10 +50,18 @@ func TestHouse(t *testing.T) {
 			t.Error(f)
 		}
 		seen[rel] = true
+		if pkg := path.Dir(rel); strings.HasSuffix(rel, "_test.go") && !acceptsLong[pkg] {
+			acceptsLong[pkg] = strings.Contains(string(src), `"`+testkit+`"`)
+		}
 		return nil
 	})
 	if err != nil {
 		t.Fatal(err)
+	}
+	for pkg, ok := range acceptsLong {
+		if !ok {
+			t.Errorf("the tests of %s do not accept -long: import internal/testkit, as _ if it is not used", pkg)
+		}
 	}
 	for _, name := range []string{"internal/lint/doc.go", "internal/wheel/wheel.go"} {
 		if !seen[name] {
@@ -174,6 +186,13 @@ func TestRulesBite(t *testing.T) {
 		{"log/a.go", uses("time", "func() { time.Sleep(1) }"), ""},
 		{"log/a_test.go", uses("time", "time.Second"), ""},
 		{"log/a_test.go", imports(`. "time"`), dot},
+
+		{"log/a_test.go", uses("testing", "testing.Short()"), "not testing.Short"},
+		{"log/a_test.go", own("internal/testkit"), ""},
+		{"internal/kafka/a_test.go", own("internal/testkit"), ""},
+		{"internal/crashtest/a.go", own("internal/testkit"), ""},
+		{"stream/streamtest/a.go", own("internal/testkit"), "is for tests"},
+		{"internal/testkit/a.go", own("internal/kafka"), sideways},
 	} {
 		findings, err := check(tc.file, tc.src)
 		if err != nil {

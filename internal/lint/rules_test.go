@@ -11,7 +11,10 @@ import (
 	"strings"
 )
 
-const module = "github.com/runnelmq/runnel"
+const (
+	module  = "github.com/runnelmq/runnel"
+	testkit = module + "/internal/testkit"
+)
 
 const (
 	bedrock = -1
@@ -24,6 +27,7 @@ const (
 var places = map[string]int{
 	"internal/kafka":    bedrock,
 	"internal/sabotage": bedrock,
+	"internal/testkit":  bedrock,
 
 	"internal/vfs":   0,
 	"internal/batch": 0,
@@ -48,6 +52,8 @@ var places = map[string]int{
 	"bench/…":       program,
 	"examples/…":    program,
 	"internal/lint": program,
+
+	"internal/installtest": program,
 }
 
 // arrows are the imports between packages on one floor.
@@ -56,7 +62,7 @@ var arrows = map[string][]string{
 }
 
 // helpers are packages that test files import from any floor.
-var helpers = []string{"stream/streamtest", "internal/crashtest"}
+var helpers = []string{"stream/streamtest", "internal/crashtest", "internal/testkit"}
 
 // fileFuncs are the functions that touch files.
 var fileFuncs = map[string][]string{
@@ -153,6 +159,9 @@ func (f *file) checkImport(spec *ast.ImportSpec, imp, name string) {
 	if f.test {
 		return
 	}
+	if imp == testkit && f.pkg != "internal/crashtest" {
+		f.report(spec.Pos(), "internal/testkit is for tests: it defines flags")
+	}
 	if f.floor <= library {
 		if within(imp, "github.com/cockroachdb/pebble") && f.pkg != "internal/meta" && f.pkg != "internal/vfs" {
 			f.report(spec.Pos(), "pebble is for internal/meta and internal/vfs")
@@ -192,11 +201,12 @@ func (f *file) checkArrow(spec *ast.ImportSpec, to string) {
 func (f *file) checkUses(imp, name string) {
 	sleep := imp == "time" && f.test && !f.virtual
 	exit := imp == "os" && !f.test && f.floor <= faces
+	short := imp == "testing"
 	var files []string
 	if !f.test && f.floor <= library && f.pkg != "internal/vfs" {
 		files = fileFuncs[imp]
 	}
-	if !sleep && !exit && files == nil {
+	if !sleep && !exit && !short && files == nil {
 		return
 	}
 	ast.Inspect(f.ast, func(n ast.Node) bool {
@@ -210,6 +220,8 @@ func (f *file) checkUses(imp, name string) {
 		switch used := sel.Sel.Name; {
 		case sleep && used == "Sleep":
 			f.report(sel.Pos(), "a test sleeps: wait for the event, or use virtual time in a _synctest_test.go file")
+		case short && used == "Short":
+			f.report(sel.Pos(), "the short form is the default: use internal/testkit, not testing.Short")
 		case exit && used == "Exit":
 			f.report(sel.Pos(), "os.Exit is for programs")
 		case slices.Contains(files, used):

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -73,8 +74,8 @@ func TestFailureAtEveryOperation(t *testing.T) {
 	check(t, s.Close())
 	t.Logf("%d operations", count)
 	stride := 1
-	if testing.Short() {
-		stride = 5
+	if !testkit.Long() {
+		stride = 13
 	}
 	for _, reason := range []error{syscall.EIO, syscall.ENOSPC} {
 		for _, forever := range []bool{false, true} {

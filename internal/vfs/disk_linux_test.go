@@ -11,11 +11,14 @@ import (
 	"testing/synctest"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/runnelmq/runnel/internal/testkit"
 )
 
 // mount mounts a small file system for the test.
 func mount(t *testing.T, kind, options string) string {
 	t.Helper()
+	testkit.LongOnly(t, "mounts file systems")
 	if os.Getuid() != 0 {
 		t.Skip("mounting takes root")
 	}
@@ -167,6 +170,7 @@ func TestDiskFullLeavesTheOldSize(t *testing.T) {
 // mountExt4 makes and mounts an ext4 of 16 MiB.
 func mountExt4(t *testing.T) string {
 	t.Helper()
+	testkit.LongOnly(t, "mounts file systems")
 	if os.Getuid() != 0 {
 		t.Skip("mounting takes root")
 	}
@@ -221,6 +225,7 @@ func TestDiskWithoutFallocate(t *testing.T) {
 }
 
 func TestDiskFaultAhead(t *testing.T) {
+	testkit.LongOnly(t, "needs a kernel with MADV_POPULATE_WRITE")
 	synctest.Test(t, func(t *testing.T) {
 		d := testDisk(t)
 		f := mapped(t, d, 64<<20)

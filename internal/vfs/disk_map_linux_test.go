@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/runnelmq/runnel/internal/testkit"
 )
 
 // A file system that is mapped, and then turns out to be one that cannot reserve.
@@ -84,6 +86,7 @@ func TestDiskMapRefused(t *testing.T) {
 // F12: the budget is a quarter of the kernel's limit, looked up when the file system is made. The limit of the machine
 // is left alone: one thread is given another file to read.
 func TestDiskMapBudgetFollowsTheKernel(t *testing.T) {
+	testkit.LongOnly(t, "mounts file systems")
 	if os.Getuid() != 0 {
 		t.Skip("mounting takes root")
 	}

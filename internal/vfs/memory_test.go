@@ -6,6 +6,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+
+	"github.com/runnelmq/runnel/internal/testkit"
 )
 
 // One writer appends and publishes its end, readers check everything below it. The race detector watches: it sees
@@ -15,7 +17,8 @@ func TestSimConcurrentUse(t *testing.T)    { appendAndRead(t, NewSim(1), "/f") }
 
 func appendAndRead(t *testing.T, v FS, name string) {
 	f := must(v.Create(name, 4<<20))(t)
-	const size, entries = 24, 20_000
+	const size = 24
+	entries := testkit.Size[int64](4000, 20_000)
 	var end atomic.Int64
 	var wg sync.WaitGroup
 	for range 3 {
@@ -49,7 +52,7 @@ func appendAndRead(t *testing.T, v FS, name string) {
 		}
 	})
 	p := make([]byte, size)
-	for i := range int64(entries) {
+	for i := range entries {
 		if (i+1)*size > f.Size() {
 			if err := f.Reserve(2 * (i + 1) * size); err != nil {
 				t.Error(err)

@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/runnelmq/runnel/internal/testkit"
 )
 
 // silent keeps pebble's chatter out of the tests. Fatalf must not return here: the disk does not fail.
@@ -26,7 +28,7 @@ func openPebbleIn(t testing.TB, v FS, dir string) *pebble.DB {
 // Pebble on the adaptor loses no synced key, whatever survives of the rest, through two cuts in a row.
 func TestSimPebbleLosesNoSyncedKey(t *testing.T) {
 	seeds := uint64(200)
-	if testing.Short() || raceEnabled {
+	if !testkit.Long() || raceEnabled {
 		seeds = 20
 	}
 	for seed := range seeds {

@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/runnelmq/runnel/internal/testkit"
 )
 
 // render lists a disk for comparison.
@@ -33,7 +35,7 @@ func render(t testing.TB, s FS) string {
 }
 
 func TestSimKeepsWhatIsSynced(t *testing.T) {
-	for seed := range uint64(300) {
+	for seed := range testkit.Size[uint64](60, 300) {
 		s := NewSim(seed)
 		s.SetWriteBack(float64(seed%3) / 3)
 		r := rand.New(rand.NewPCG(seed, 1))

@@ -2,7 +2,6 @@ package wheel
 
 import (
 	"cmp"
-	"flag"
 	"fmt"
 	"math"
 	"math/rand/v2"
@@ -11,10 +10,13 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/runnelmq/runnel/internal/testkit"
 )
 
-var delayStep = flag.Int64("delaystep", 32, "one in so many of the delays of the highest level of TestFiresAtEveryDelay (3) "+
-	"and of TestFiresAtEveryDelayAlone (2) is tried; 1: all of them")
+var delayStep = testkit.SizeFlag("delaystep", 256, 32,
+	"one in so many of the delays of the highest level of TestFiresAtEveryDelay (3) "+
+		"and of TestFiresAtEveryDelayAlone (2) is tried; 1: all of them")
 
 // A shot is a timer, and what became of it.
 type shot struct {
@@ -141,7 +143,7 @@ func fireAlone(t *testing.T, now time.Duration, delays []time.Duration, idle boo
 // Every delay from nothing to twice what a level reaches fires once, at its tick.
 func TestFiresAtEveryDelay(t *testing.T) {
 	r := newRand(t)
-	for level, step := range []int64{1, 1, 1, *delayStep} {
+	for level, step := range []int64{1, 1, 1, int64(*delayStep)} {
 		t.Run(fmt.Sprintf("level=%d", level), func(t *testing.T) {
 			fireTogether(t, phases(r, level), func() []time.Duration { return delays(r, level, step) })
 		})
@@ -151,7 +153,7 @@ func TestFiresAtEveryDelay(t *testing.T) {
 // The same without any other timer.
 func TestFiresAtEveryDelayAlone(t *testing.T) {
 	r := newRand(t)
-	for level, step := range []int64{1, 1, *delayStep} {
+	for level, step := range []int64{1, 1, int64(*delayStep)} {
 		for _, idle := range []bool{false, true} {
 			t.Run(fmt.Sprintf("level=%d/idle=%v", level, idle), func(t *testing.T) {
 				for _, now := range phases(r, level) {

@@ -7,15 +7,14 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/runnelmq/runnel/internal/testkit"
 )
 
 // MODEL: random operations against a list that is sorted by time.
 func TestModel(t *testing.T) {
 	r := newRand(t)
-	rounds := 25
-	if testing.Short() {
-		rounds = 5
-	}
+	rounds := testkit.Size(5, 25)
 	for range rounds {
 		bubble(t, func(t *testing.T, w *Wheel) { model(t, w, r) })
 	}

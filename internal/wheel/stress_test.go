@@ -11,9 +11,11 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
+
+	"github.com/runnelmq/runnel/internal/testkit"
 )
 
-var manyTimers = flag.Int("timers", 1_000_000, "timers of TestManyTimers, with -short or the race detector at most 200 000; "+
+var manyTimers = flag.Int("timers", 1_000_000, "timers of TestManyTimers, without -long or with the race detector at most 200 000; "+
 	"a tenth of them is pending at once")
 
 // A storm is timers that come and go, in real time.
@@ -109,7 +111,7 @@ func (s *storm) run(r *rand.Rand, self, n int, longest time.Duration) {
 // cancelled by one Cancel that reports true, never both. In the end the wheel holds none.
 func TestManyTimers(t *testing.T) {
 	n := *manyTimers
-	if testing.Short() || raceEnabled {
+	if !testkit.Long() || raceEnabled {
 		n = min(n, 200_000)
 	}
 	n -= n % stormThreads

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
+
+	"github.com/runnelmq/runnel/internal/testkit"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -16,10 +18,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // Of a firing and a Cancel that reports true there is exactly one, however close they come.
 func TestEitherFiresOrIsCancelled(t *testing.T) {
 	w := New(Options{})
-	n := 5_000
-	if testing.Short() {
-		n = 1_000
-	}
+	n := testkit.Size(1_000, 5_000)
 	var wg sync.WaitGroup
 	var cancelled, fired atomic.Int64
 	for g := range 4 {

@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"go.uber.org/goleak"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -71,6 +72,7 @@ func onCluster(t *testing.T, s scenario) {
 // onFake runs fn beside a cluster of three brokers, which outlives every cleanup of t.
 func onFake(t *testing.T, fn func(t *testing.T, k *kfake.Cluster)) {
 	t.Helper()
+	testkit.LongOnly(t, "needs loopback TCP, and waits in real time")
 	k := must(kfake.NewCluster(kfake.NumBrokers(3)))(t)
 	t.Cleanup(k.Close)
 	fn(t, k)

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -179,6 +180,7 @@ func scenarioPromises(t *testing.T, c stream.Client, _ func() stream.Client) {
 
 // A program's keys go to the same partitions on the engine and on a cluster, where the Java client would send them.
 func TestSamePartitions(t *testing.T) {
+	testkit.LongOnly(t, "compares the engine with the fake cluster")
 	var placed [][]int32
 	onBoth(t, func(t *testing.T, c stream.Client, _ func() stream.Client) {
 		create(t, c, "t", 7)

@@ -8,6 +8,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	_ "github.com/runnelmq/runnel/internal/testkit" // accepts -long
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
