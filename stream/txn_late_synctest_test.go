@@ -2,6 +2,7 @@ package stream_test
 
 import (
 	"context"
+	"errors"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -202,7 +203,9 @@ func TestProcessIntoATopicThatIsNotThere(t *testing.T) {
 		for _, waits := range []bool{true, false} {
 			calls := 0
 			wantErr(t, eng.Process(t.Context(), processConfig("p"), func(ctx context.Context, tx stream.Txn, rs []stream.Record) error {
-				calls++
+				if calls++; calls > 1 {
+					return errors.Join(stream.ErrUnknownTopic, context.Canceled) // ends the retries
+				}
 				r := stream.Record{Topic: "mistyped"}
 				if waits {
 					_, err := tx.ProduceSync(ctx, &r)
@@ -211,7 +214,9 @@ func TestProcessIntoATopicThatIsNotThere(t *testing.T) {
 				tx.Produce(ctx, &r, nil)
 				return nil
 			}), stream.ErrUnknownTopic)
-			eq(t, "calls", calls, 1)
+			if calls != 1 {
+				t.Errorf("%d calls, want 1: Process must not retry when the output topic does not exist", calls)
+			}
 		}
 	})
 }
