@@ -67,3 +67,53 @@ func TestAutomaticCommitGoesOnAfterAnUnknownOne(t *testing.T) {
 		}
 	})
 }
+
+// A commit of unknown outcome does not count as done (E4). If it was lost, the next automatic commit repeats it, even
+// though the position has not moved.
+func TestAutomaticCommitRepeatsALostOne(t *testing.T) {
+	for _, then := range []string{"poll", "close"} {
+		t.Run(then, func(t *testing.T) {
+			onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+				fill(t, eng, tp("a", 0), 0, 10)
+				m := newMember(t, eng, stream.ConsumerConfig{CommitInterval: time.Minute})
+				eq(t, "polled", poll(t, m, 2), numbers(0, 2))
+				check(t, m.Commit(t.Context()))
+				eq(t, "polled", poll(t, m, 8), numbers(2, 10))
+				failing(d.Sim, "/meta/", vfs.OpWrite)
+				wantErr(t, m.Commit(t.Context()), stream.ErrOutcomeUnknown)
+				d.Inject(nil)
+				time.Sleep(2 * time.Minute)
+				eq(t, "offset after the lost commit", committed(t, m, tp("a", 0)), 2)
+				if then == "poll" {
+					eq(t, "polled", poll(t, m, 1), nil)
+				} else {
+					check(t, m.Close(t.Context()))
+				}
+				eq(t, "offset after the next automatic commit", offsetOf(t, eng, tp("a", 0)), 10)
+			})
+		})
+	}
+}
+
+// Asynchronous commits that are written together all report an unknown outcome of that write.
+func TestAsynchronousCommitsShareAnUnknownOutcome(t *testing.T) {
+	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+		fill(t, eng, tp("a", 0), 0, 10)
+		c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", ManualCommit: true})
+		errs := make(chan error, 3)
+		c.CommitAsync(at(1), func(_ stream.Offsets, err error) { // the others queue up behind this callback
+			report(t, err)
+			failing(d.Sim, "/meta/", vfs.OpWrite)
+			for i := range cap(errs) {
+				c.CommitAsync(at(int64(2+i)), func(_ stream.Offsets, err error) { errs <- err })
+			}
+		})
+		time.Sleep(time.Second)
+		d.Inject(nil)
+		time.Sleep(time.Minute)
+		eq(t, "callbacks", len(errs), cap(errs))
+		for range cap(errs) {
+			wantErr(t, <-errs, stream.ErrOutcomeUnknown)
+		}
+	})
+}

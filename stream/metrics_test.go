@@ -75,6 +75,18 @@ func TestMetricsCountWhatWasDone(t *testing.T) {
 	eq(t, "appended", values["runnel_log_append_records_total"], 2010)
 }
 
+// The engine's buffer memory is that of its open producers. A closed producer leaves only its counters.
+func TestMetricsDropTheBufferOfAClosedProducer(t *testing.T) {
+	eng := streamtest.New(t)
+	first := newProducer(t, eng, stream.ProducerConfig{BufferMemory: 1 << 20})
+	second := newProducer(t, eng, stream.ProducerConfig{BufferMemory: 2 << 20})
+	eq(t, "buffer memory of two producers", eng.Metrics().Producers[""].BufferMemory, 3<<20)
+	check(t, first.Close(t.Context()))
+	eq(t, "buffer memory after one has closed", eng.Metrics().Producers[""].BufferMemory, 2<<20)
+	check(t, second.Close(t.Context()))
+	eq(t, "buffer memory after both have closed", eng.Metrics().Producers[""].BufferMemory, 0)
+}
+
 // exposition reads Prometheus's text format, as far as it is used: every metric has its help and type before it.
 func exposition(t *testing.T, m stream.Metrics) map[string]float64 {
 	t.Helper()

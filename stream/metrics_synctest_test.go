@@ -1,0 +1,31 @@
+package stream_test
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/runnelmq/runnel/stream"
+)
+
+// A cancelled record counts as failed once, even if the rest of its batch fails later.
+func TestMetricsCountAFailedRecordOnce(t *testing.T) {
+	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+		p := newProducer(t, eng, stream.ProducerConfig{MaxInFlight: 1, DeliveryTimeout: time.Minute})
+		put(t, p, tp("a", 0), "opens the log")
+		release := d.hang()
+		defer release()
+		ctx, cancel := context.WithCancel(t.Context())
+		// The first record is in flight. The other two wait in one batch.
+		for _, ctx := range []context.Context{t.Context(), ctx, t.Context()} {
+			p.Produce(ctx, &stream.Record{Topic: "a"}, nil)
+			synctest.Wait()
+		}
+		cancel()
+		synctest.Wait()
+		eq(t, "failed records after one was cancelled", p.Metrics().Failed, 1)
+		time.Sleep(2 * time.Minute)
+		eq(t, "failed records after the other two timed out", p.Metrics().Failed, 3)
+	})
+}
