@@ -228,11 +228,13 @@ func (t *txn) write(r meta.Txn, offsets map[Offset]meta.Offset, sync bool) error
 		return err
 	}
 	t.mu.Lock()
-	defer t.mu.Unlock()
+	old := t.mu.rec
 	t.mu.rec = r
 	if t.mu.state != Ongoing {
 		t.mu.state = State(r.State)
 	}
+	t.mu.Unlock()
+	t.dropOwners(old)
 	return nil
 }
 
@@ -255,6 +257,7 @@ func (t *txn) settleDoubt() error {
 		return nil
 	}
 	t.mu.Lock()
+	old := t.mu.rec
 	t.mu.rec = r
 	open := t.mu.state == Ongoing
 	decided := open && landed && State(r.State).deciding()
@@ -262,6 +265,7 @@ func (t *txn) settleDoubt() error {
 		t.mu.state = State(r.State)
 	}
 	t.mu.Unlock()
+	t.dropOwners(old)
 	if decided {
 		t.decided()
 	}

@@ -159,12 +159,7 @@ func (t *txn) finish(ctx, slow context.Context) error {
 	if t.state() == Ongoing || !State(r.State).deciding() && len(r.Unfinished) == 0 {
 		return nil
 	}
-	owned := []int64{r.ProducerID}
-	for _, u := range r.Unfinished {
-		owned = append(owned, u.ProducerID)
-	}
 	if State(r.State).deciding() {
-		owned = append(owned, r.Last.ProducerID)
 		r.Partitions, r.Started = nil, 0
 		if r.State = string(CompleteAbort); r.Last.Commit {
 			r.State = string(CompleteCommit)
@@ -173,9 +168,6 @@ func (t *txn) finish(ctx, slow context.Context) error {
 	r.Unfinished = nil
 	if err := t.write(r, nil, false); err != nil {
 		return err
-	}
-	for _, id := range owned {
-		t.c.setOwner(id, nil)
 	}
 	t.c.o.Wheel.Cancel(&t.later)
 	return nil

@@ -2,8 +2,11 @@ package txn
 
 import (
 	"maps"
+	"math"
 	"slices"
 	"testing"
+
+	"github.com/runnelmq/runnel/internal/kafka"
 )
 
 // owners returns the producer ids in the map of transaction owners.
@@ -16,10 +19,21 @@ func (b *bed) owners() []int64 {
 // The map of owners does not grow: a finished transaction leaves no entry, however it has ended.
 func TestFinishedTransactionLeavesNoOwner(t *testing.T) {
 	for name, end := range map[string]func(p *producer){
-		"commit":  (*producer).commit,
-		"abort":   (*producer).abort,
-		"timeout": func(p *producer) { p.b.pass(timeout) },
-		"leave":   func(p *producer) { check(p.b, p.leave()) },
+		"commit":       (*producer).commit,
+		"abort":        (*producer).abort,
+		"timeout":      func(p *producer) { p.b.pass(timeout) },
+		"leave":        func(p *producer) { check(p.b, p.leave()) },
+		"new instance": func(p *producer) { p.began() },
+		"commit and new instance": func(p *producer) {
+			p.commit()
+			p.began()
+		},
+		"commit and Init of unknown outcome": func(p *producer) {
+			p.commit()
+			p.b.disk.Inject(failSync)
+			is(p.b, p.init(), kafka.ErrOutcomeUnknown)
+			p.b.heal()
+		},
 		"commit and restart": func(p *producer) {
 			p.commit()
 			p.b.restart(power)
@@ -40,4 +54,19 @@ func TestFinishedTransactionLeavesNoOwner(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A producer id whose epochs have run out leaves the map of owners, even if transactions follow without a pause.
+func TestExhaustedProducerIDLeavesNoOwner(t *testing.T) {
+	bubble(t, func(b *bed) {
+		b.at("x", math.MaxInt16-2)
+		p := b.native("x").began()
+		for range 2 {
+			p.wrote("v", p0)
+			p.commit()
+		}
+		if ids := b.owners(); !slices.Equal(ids, []int64{p.now.ID}) {
+			b.Fatalf("producer ids %v have an owner, want only %d", ids, p.now.ID)
+		}
+	})
 }

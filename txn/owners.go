@@ -1,0 +1,30 @@
+package txn
+
+import (
+	"slices"
+
+	"github.com/runnelmq/runnel/internal/meta"
+)
+
+// dropOwners removes the entries of the owners map that the record old needed and the current record does not.
+// The caller has taken t and does not hold t.mu.
+func (t *txn) dropOwners(old meta.Txn) {
+	now, open := t.record(), t.state() == Ongoing
+	drop := func(id int64) {
+		if needed := open && id == now.ProducerID || awaitsMarkers(now, id); !needed {
+			t.c.setOwner(id, nil)
+		}
+	}
+	if State(old.State).deciding() {
+		drop(old.Last.ProducerID)
+	}
+	for _, u := range old.Unfinished {
+		drop(u.ProducerID)
+	}
+}
+
+// awaitsMarkers reports whether r has a decision for this producer id whose markers may not be durable yet.
+func awaitsMarkers(r meta.Txn, id int64) bool {
+	return State(r.State).deciding() && r.Last.ProducerID == id ||
+		slices.ContainsFunc(r.Unfinished, func(u meta.TxnUnfinished) bool { return u.ProducerID == id })
+}
