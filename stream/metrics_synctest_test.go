@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -28,4 +29,22 @@ func TestMetricsCountAFailedRecordOnce(t *testing.T) {
 		time.Sleep(2 * time.Minute)
 		eq(t, "failed records after the other two timed out", p.Metrics().Failed, 3)
 	})
+}
+
+// A record whose sync fails counts as failed once, whichever call has sent it.
+func TestMetricsCountAFailedSync(t *testing.T) {
+	for name, produce := range verbs {
+		t.Run(name, func(t *testing.T) {
+			onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+				p := newProducer(t, eng, stream.ProducerConfig{})
+				put(t, p, tp("a", 0), "opens the log")
+				failing(d.Sim, "topics/a-0", vfs.OpSync)
+				_, err := produce(p, t.Context(), &stream.Record{Topic: "a"})
+				wantErr(t, err, stream.ErrOutcomeUnknown)
+				d.Inject(nil)
+				time.Sleep(time.Minute) // the partition recovers
+				eq(t, "failed records", p.Metrics().Failed, 1)
+			})
+		})
+	}
 }

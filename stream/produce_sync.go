@@ -46,6 +46,7 @@ func (p *producer) sendSync(ctx context.Context, r *Record) (Receipt, error) {
 	ln.mu.Unlock()
 	if err == nil && upto > 0 {
 		if err = p.waitDurable(ctx, life, upto); err != nil {
+			p.refused.Add(1) // counts as failed without the lock, which an append may hold for long
 			err = kafka.OutcomeUnknown(err)
 		}
 	}

@@ -36,7 +36,7 @@ type producer struct {
 	routing sync.Mutex            // held to change routes
 	buried  []*route              // to topics that have been deleted, with something on its way; routing is held
 	past    ProducerMetrics       // of routes that are gone; routing is held
-	refused atomic.Int64          // records that failed before they reached a lane
+	refused atomic.Int64          // failed records that no lane has counted
 
 	memory   memory
 	buffers  sync.Pool // *[]byte of BatchSize
