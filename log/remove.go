@@ -3,15 +3,25 @@ package rlog
 import (
 	"fmt"
 	"path"
+	"slices"
 
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// Remove removes the log of a partition of topicID from dir, where no Log may be open: the files that this package writes. partition.metadata, which says whose they are, goes last, so
-// that a call that was cut short can be repeated. What else lies in dir stays; left has its names. So does dir itself.
+// HasFiles reports whether dir holds files of a log other than partition.metadata.
+func HasFiles(fsys vfs.FS, dir string) (bool, error) {
+	infos, err := fsys.List(dir)
+	return slices.ContainsFunc(infos, func(i vfs.Info) bool {
+		return !i.Dir && isOwnName(i.Name) && i.Name != fileMetadata
+	}), err
+}
+
+// Remove removes the files of a log of topicID from dir, where no Log may be open. partition.metadata goes last, once
+// the removal of the others is durable, so an interrupted call can be repeated. dir stays, and so do entries that this
+// package does not write; left has their names.
 //
-// Errors: ErrStray if dir does not say that it is this topic's, and nothing has been removed then; fs.ErrNotExist if dir is missing; else the first error of the file system. Files that can be
-// removed are gone all the same.
+// Errors: ErrStray if dir does not carry this topic's id, and nothing is removed then; fs.ErrNotExist if dir is
+// missing; else the first error of the file system. Files that can be removed are gone all the same.
 func Remove(fsys vfs.FS, dir, topicID string) (left []string, err error) {
 	infos, err := fsys.List(dir)
 	if err != nil {
@@ -40,6 +50,9 @@ func Remove(fsys vfs.FS, dir, topicID string) (left []string, err error) {
 		}
 	}
 	if err != nil || have == nil {
+		return left, err
+	}
+	if err := fsys.SyncDir(dir); err != nil {
 		return left, err
 	}
 	return left, removeFile(fsys, path.Join(dir, fileMetadata))

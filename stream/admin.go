@@ -1,9 +1,11 @@
 package stream
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
+	"slices"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/broker"
@@ -125,6 +127,7 @@ func (a admin) Health(ctx context.Context, tps ...TopicPartition) ([]PartitionHe
 			return nil, err
 		}
 	}
+	deleting := a.e.b.Deleting()
 	out := make([]PartitionHealth, 0, len(tps))
 	for _, tp := range tps {
 		if err := ctx.Err(); err != nil {
@@ -135,10 +138,23 @@ func (a admin) Health(ctx context.Context, tps ...TopicPartition) ([]PartitionHe
 			continue // deleted meanwhile
 		}
 		if err != nil {
-			return nil, err
+			if deleting[tp] == nil {
+				return nil, err
+			}
+			out = append(out, PartitionHealth{tp, PartitionDeleting, deleting[tp]})
+			continue
 		}
 		s, why := p.Health()
 		out = append(out, PartitionHealth{tp, s, why})
+	}
+	if all {
+		live := len(out)
+		for tp, why := range deleting {
+			out = append(out, PartitionHealth{tp, PartitionDeleting, why})
+		}
+		slices.SortFunc(out[live:], func(x, y PartitionHealth) int {
+			return cmp.Or(cmp.Compare(x.Topic, y.Topic), cmp.Compare(x.Partition, y.Partition))
+		})
 	}
 	return out, nil
 }

@@ -149,6 +149,9 @@ type Admin interface {
 	// CreateTopic makes a topic, durably. Errors: ErrTopicExists, ErrInvalidTopic, ErrInvalidConfig, ErrInvalidPartitions.
 	CreateTopic(ctx context.Context, name string, c TopicConfig) error
 	// DeleteTopic ends a topic and removes its records and all offsets in it. Readers and writers get ErrUnknownTopic.
+	// Files that the engine did not write stay. A directory that cannot be removed is reported as PartitionDeleting and
+	// retried; the name can be used again at once. Errors: ErrUnknownTopic; ErrOutcomeUnknown; ErrStorage if the topic
+	// is deleted but its records may still be on the disk.
 	DeleteTopic(ctx context.Context, name string) error
 	// Topics describes topics; without names, all of them, by name.
 	Topics(ctx context.Context, names ...string) ([]TopicInfo, error)
@@ -185,6 +188,8 @@ type Admin interface {
 	// on. Errors: ErrNoTxn; ErrInvalidTxnState, its end is decided.
 	AbortTransaction(ctx context.Context, tp TopicPartition, producerID int64) error
 	// Health says what partitions can do, as far as anybody has noticed; of all partitions if none is named. It opens and reads none.
+	// The list of all partitions ends with those in PartitionDeleting, so a name appears twice if its topic was created
+	// again. A partition that is named has one entry: the live topic's, if there is one.
 	Health(ctx context.Context, tps ...TopicPartition) ([]PartitionHealth, error)
 }
 
@@ -202,6 +207,10 @@ const (
 	// PartitionFailed was taken offline by a storage error. Appends, and commits of what is not durable, are ErrPartitionFailed, and so is reading on from the durable end. The
 	// engine opens the partition again by itself when the disk works, through recovery: what was acknowledged as synced is there, of the rest the end may be missing.
 	PartitionFailed = kafka.PartitionFailed
+	// PartitionDeleting belongs to a deleted topic, and its directory could not be removed yet. The engine retries at
+	// least every 10 s and at each Open. When it succeeds, Events.PartitionState reports PartitionOK, unless a new
+	// partition of that name is in another state.
+	PartitionDeleting = kafka.PartitionDeleting
 )
 
 // PartitionHealth is the state of a partition.

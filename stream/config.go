@@ -68,7 +68,8 @@ type Events struct {
 	// segments, new producers. Other appends and reads go on. The engine opens the store again by itself when the disk works.
 	MetaFailed    func(err error)
 	MetaRecovered func()
-	// StrayDirectory: a partition directory that belongs to no topic has been renamed.
+	// StrayDirectory: a partition directory that belongs to no topic has been renamed. If that fails, to equals from
+	// and the engine retries.
 	StrayDirectory func(from, to string)
 	// OffsetClamped: an offset lay behind the log's end and has been taken as the end: one that was committed, in a directory put together from copies of different age, or
 	// a consumer's position, after a partition that failed was opened again without its last records.

@@ -8,6 +8,8 @@
 //     (readonly.go) takes no lock and writes no byte.
 //   - A topic that a call of CreateTopic has reported is there after a crash; one that DeleteTopic has reported is gone,
 //     and so are its records and everybody's offsets in it, also if the same name is made again.
+//   - A directory is removed only for a deletion that the metadata store knows of (delete.go). A directory that cannot
+//     be removed or set aside is reported and retried, and never fails Open.
 //   - A committed offset is durable only after the log is durable up to it.
 //   - A transaction that nobody can decide any more is aborted when its log is opened, before anybody appends.
 //   - A partition that fails, or is damaged, takes no other partition and no host process with it.
@@ -107,9 +109,8 @@ type Broker struct {
 		past     Counts       // of topics that have been deleted
 		changes  atomic.Int64 // raised after a change
 		watchers watchers
-		// deleting are topics whose deletion was interrupted by an error, by lower-case name; admin is held.
-		deleting map[string]meta.Topic
 	}
+	cleanup cleanup
 	names   names
 	clamped atomic.Int64
 	groups  *group.Coordinator
@@ -171,6 +172,7 @@ func Open(o Options) (_ *Broker, err error) {
 	if err := b.recover(); err != nil {
 		return nil, err
 	}
+	b.reportMissingDirs()
 	b.txns.Recover()
 	return b, nil
 }

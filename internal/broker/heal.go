@@ -1,7 +1,6 @@
 package broker
 
 import (
-	"strings"
 	"sync"
 	"time"
 
@@ -111,6 +110,9 @@ func (b *Broker) healMeta() error {
 func (b *Broker) resyncTopics() error {
 	b.admin.Lock()
 	defer b.admin.Unlock()
+	if err := b.recordDeletions(b.cleanup.pending()); err != nil {
+		return err
+	}
 	infos, err := b.meta.Topics()
 	if err != nil {
 		return err
@@ -120,24 +122,12 @@ func (b *Broker) resyncTopics() error {
 			return err
 		}
 	}
+	b.finishDeletions()
 	b.clean.now()
 	return nil
 }
 
 func (b *Broker) resyncTopic(info meta.Topic) error {
-	key := strings.ToLower(info.Name)
-	if d, ok := b.topics.deleting[key]; ok && d.ID == info.ID {
-		if info.State != meta.Deleting {
-			if err := b.meta.PutTopic(d); err != nil {
-				return err
-			}
-		}
-		if err := b.finishDelete(d); err != nil {
-			return err
-		}
-		delete(b.topics.deleting, key)
-		return nil
-	}
 	t, err := b.Topic(info.Name)
 	switch {
 	case err != nil:

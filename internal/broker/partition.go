@@ -146,6 +146,9 @@ func (p *Partition) open(last *Life) (*Life, error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := p.checkDir(st, len(skips) > 0); err != nil {
+		return nil, err
+	}
 	txns, err := p.txnIndexes()
 	if err != nil {
 		return nil, err

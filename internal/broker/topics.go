@@ -2,11 +2,7 @@ package broker
 
 import (
 	"crypto/rand"
-	"encoding/hex"
-	"errors"
 	"fmt"
-	"io/fs"
-	"path"
 	"slices"
 	"strconv"
 	"strings"
@@ -178,12 +174,10 @@ func (b *Broker) CreateTopic(name string, partitions int, config map[string]stri
 			return fmt.Errorf("%w: %q", kafka.ErrTopicExists, t.info.Name)
 		}
 	}
-	// The new topic takes the old one's key: nothing of the old one may be left that only that key tells of.
-	if old, ok := b.topics.deleting[strings.ToLower(name)]; ok {
-		if err := b.finishDelete(old); err != nil {
-			return fmt.Errorf("finish deleting topic %s: %w", old.Name, kafka.Storage(err))
-		}
-		delete(b.topics.deleting, strings.ToLower(name))
+	// The new topic overwrites the entry under its name, so an earlier deletion must have its own key by then.
+	earlier := b.cleanup.named(name)
+	if err := b.recordDeletions(earlier); err != nil {
+		return kafka.Certain(err)
 	}
 	info := meta.Topic{Name: name, Partitions: partitions, Config: config, State: meta.Live}
 	if _, err := rand.Read(info.ID[:]); err != nil {
@@ -197,6 +191,9 @@ func (b *Broker) CreateTopic(name string, partitions int, config map[string]stri
 	}
 	if err := b.addTopic(info); err != nil {
 		return err
+	}
+	for _, d := range earlier {
+		_ = b.finishDeletion(d) // a failure is reported and retried
 	}
 	b.clean.now()
 	return nil
@@ -266,104 +263,16 @@ func (b *Broker) addPartitions(t *Topic, total int) error {
 	return nil
 }
 
-// DeleteTopic ends a topic: from the moment that its state is durable it is gone for everybody; then its directories are renamed, then removed,
-// then its keys dropped. What a crash or an error interrupts is finished by the next Open.
-func (b *Broker) DeleteTopic(name string) error { return b.change(name, b.deleteTopic) }
-
-func (b *Broker) deleteTopic(t *Topic) error {
-	name := t.Name()
-	if err := b.meta.Err(); err != nil {
-		return err // nothing has happened yet
-	}
-	info := t.described()
-	info.State = meta.Deleting
-	err := b.meta.PutTopic(info)
-	// If that failed, the state may be durable all the same: nothing more may be acknowledged in the topic.
-	t.deleted.Store(true)
-	b.topics.Lock()
-	delete(b.topics.byName, name)
-	delete(b.topics.byID, info.ID)
-	for _, p := range t.Partitions() {
-		b.topics.past.add(p)
-	}
-	b.topics.Unlock()
-	b.changed()
-	for _, p := range t.Partitions() {
-		p.abandon()
-	}
-	if err != nil {
-		b.topics.deleting[strings.ToLower(name)] = info
-		return kafka.OutcomeUnknown(err)
-	}
-	if err := b.finishDelete(info); err != nil {
-		b.topics.deleting[strings.ToLower(name)] = info
-		return fmt.Errorf("topic %s is deleted, its files are not yet: %w", name, kafka.Storage(err))
-	}
-	return nil
-}
-
-// finishDelete removes the files and keys of a topic in state Deleting. It can be repeated after a crash at any step.
-func (b *Broker) finishDelete(info meta.Topic) error {
-	fsys, topics := b.o.FS, path.Join(b.o.Dir, dirTopics)
-	var doomed []string
-	for i := range info.Partitions {
-		tp := kafka.TopicPartition{Topic: info.Name, Partition: int32(i)}
-		dir := path.Join(topics, tp.String())
-		to := path.Join(topics, aside(tp.String(), hex.EncodeToString(info.ID[:]), suffixDelete))
-		if err := fsys.Rename(dir, to); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return err
-		}
-		doomed = append(doomed, to)
-	}
-	if err := fsys.SyncDir(topics); err != nil {
-		return err
-	}
-	for _, dir := range doomed {
-		if err := removeAll(fsys, dir); err != nil {
-			return err
-		}
-	}
-	if err := fsys.SyncDir(topics); err != nil {
-		return err
-	}
-	return b.meta.DropTopic(info)
-}
-
-// aside is Kafka's name for a directory that is no partition's any more: <name>.<unique><suffix>, with the name cut short if it must be.
-func aside(name, unique, suffix string) string { return vfs.FitName(name, "."+unique+suffix) }
-
-// removeAll removes a directory and the files in it; it may be missing.
-func removeAll(fsys vfs.FS, dir string) error {
-	infos, err := fsys.List(dir)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	for _, i := range infos {
-		if err := fsys.Remove(path.Join(dir, i.Name)); err != nil {
-			return err
-		}
-	}
-	return fsys.Remove(dir)
-}
-
 // loadTopics reads the topics, finishes deletions and sets aside directories that belong to no topic.
 func (b *Broker) loadTopics() error {
 	infos, err := b.meta.Topics()
 	if err != nil {
 		return err
 	}
-	b.topics.byName, b.topics.byID, b.topics.deleting = map[string]*Topic{}, map[meta.TopicID]*Topic{}, map[string]meta.Topic{}
+	b.topics.byName, b.topics.byID = map[string]*Topic{}, map[meta.TopicID]*Topic{}
 	for _, info := range infos {
 		if info.State == meta.Deleting {
-			if b.o.ReadOnly {
-				continue
-			}
-			if err := b.finishDelete(info); err != nil {
-				return fmt.Errorf("finish deleting topic %s: %w", info.Name, err)
-			}
+			b.cleanup.add(&deletion{topic: info}) // written by an older version
 			continue
 		}
 		t, err := b.newTopic(info)
@@ -374,35 +283,7 @@ func (b *Broker) loadTopics() error {
 		b.topics.byID[info.ID] = t
 	}
 	b.topics.changes.Store(1) // what is there from the beginning is older than every group's first member
-	if b.o.ReadOnly {
-		return nil
-	}
-	return b.setAsideStrays()
-}
-
-func (b *Broker) setAsideStrays() error {
-	topics := path.Join(b.o.Dir, dirTopics)
-	infos, err := b.o.FS.List(topics)
-	if err != nil {
-		return err
-	}
-	for _, i := range infos {
-		if !i.Dir || strings.HasSuffix(i.Name, suffixStray) {
-			continue
-		}
-		if strings.HasSuffix(i.Name, suffixDelete) {
-			// Its topic's keys are gone, or loadTopics would have removed it: a crash kept the directory.
-			if err := removeAll(b.o.FS, path.Join(topics, i.Name)); err != nil {
-				return err
-			}
-			continue
-		}
-		if _, err := b.Partition(parseDir(i.Name)); err != nil {
-			if err := b.setAside(i.Name); err != nil {
-				return err
-			}
-		}
-	}
+	b.startCleanup()
 	return nil
 }
 
@@ -421,24 +302,4 @@ func parseDir(name string) kafka.TopicPartition {
 		return kafka.TopicPartition{}
 	}
 	return tp
-}
-
-// setAside renames a directory that is not ours, so that nothing of it is used and nothing of it is lost.
-func (b *Broker) setAside(name string) error {
-	topics := path.Join(b.o.Dir, dirTopics)
-	from := path.Join(topics, name)
-	for i := 0; ; i++ {
-		to := path.Join(topics, aside(name, strconv.Itoa(i), suffixStray))
-		if _, err := b.o.FS.Stat(to); err == nil {
-			continue
-		}
-		if err := b.o.FS.Rename(from, to); err != nil {
-			return err
-		}
-		b.o.Logger.Warn("directory belongs to no topic, set aside", "from", from, "to", to)
-		if b.o.Events.StrayDirectory != nil {
-			b.o.Events.StrayDirectory(from, to)
-		}
-		return b.o.FS.SyncDir(topics)
-	}
 }

@@ -15,6 +15,8 @@ const (
 	// PartitionFailed was taken offline by a storage error: appends are ErrPartitionFailed, and what is not durable is not read. It is opened again, through recovery, when the disk
 	// works.
 	PartitionFailed
+	// PartitionDeleting belongs to a deleted topic, and its directory could not be removed yet. Removal is retried.
+	PartitionDeleting
 )
 
 func (s PartitionState) String() string {
@@ -27,6 +29,8 @@ func (s PartitionState) String() string {
 		return "damaged"
 	case PartitionFailed:
 		return "failed"
+	case PartitionDeleting:
+		return "deleting"
 	}
 	return fmt.Sprintf("PartitionState(%d)", int32(s))
 }

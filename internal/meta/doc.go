@@ -44,6 +44,8 @@
 //	+------+------------------------------------------+--------------------------------------------------+
 //	| 0x06 | transactional id                         | JSON: state, producer, last decision, partitions |
 //	+------+------------------------------------------+--------------------------------------------------+
+//	| 0x07 | topic id                                 | pending deletion, JSON as for 0x01               |
+//	+------+------------------------------------------+--------------------------------------------------+
 //
 // Crash behaviour is pebble's: after a crash the store holds every synced write and a prefix of the others. Close leaves
 // nothing to pebble's write-ahead log alone.

@@ -14,6 +14,7 @@ const (
 	spaceDirty     = 0x04
 	spaceGroup     = 0x05
 	spaceTxn       = 0x06
+	spaceDeletion  = 0x07
 )
 
 var (

@@ -211,6 +211,7 @@ func TestDropTopicDropsAllOfItAndNothingElse(t *testing.T) {
 		}
 	}
 	for k, dropped := range topics {
+		check(t, s.BeginDeletion(dropped))
 		check(t, s.DropTopic(dropped))
 		left, err := s.Topics()
 		check(t, err)

@@ -2,9 +2,11 @@ package meta
 
 import (
 	"encoding/base64"
+	"encoding/binary"
 	"encoding/hex"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -43,7 +45,8 @@ type TopicState string
 const (
 	// Live topics take records.
 	Live TopicState = "live"
-	// Deleting topics are gone for everybody; their files and keys are being removed.
+	// Deleting topics are gone; their files and keys are being removed. Older versions stored such a topic under its
+	// name, so Topics may return one. BeginDeletion converts it.
 	Deleting TopicState = "deleting"
 )
 
@@ -69,12 +72,17 @@ func (s *Store) PutTopic(t Topic) error {
 }
 
 // Topics returns all topics, in the order of their lower-case names.
-func (s *Store) Topics() ([]Topic, error) {
+func (s *Store) Topics() ([]Topic, error) { return s.topicsIn(spaceTopic) }
+
+// Deletions returns the topics whose deletion is pending, by id. With an error it returns those read so far.
+func (s *Store) Deletions() ([]Topic, error) { return s.topicsIn(spaceDeletion) }
+
+func (s *Store) topicsIn(space byte) ([]Topic, error) {
 	var ts []Topic
-	err := s.scan([]byte{spaceTopic}, func(suffix, v []byte) error {
+	err := s.scan([]byte{space}, func(suffix, v []byte) error {
 		var t Topic
 		if err := json.Unmarshal(v, &t); err != nil {
-			return fmt.Errorf("%w: metadata of topic %s: %w", kafka.ErrCorrupt, suffix, err)
+			return fmt.Errorf("%w: metadata of topic %q: %w", kafka.ErrCorrupt, suffix, err)
 		}
 		ts = append(ts, t)
 		return nil
@@ -82,12 +90,48 @@ func (s *Store) Topics() ([]Topic, error) {
 	return ts, err
 }
 
-// DropTopic removes a topic and every key of its partitions, durably and together.
-func (s *Store) DropTopic(t Topic) error {
-	b := s.NewBatch()
-	for _, space := range []byte{spacePartition, spaceDirty} {
-		b.deletePrefix(append([]byte{space}, t.ID[:]...))
+func deletionKey(id TopicID) []byte { return append([]byte{spaceDeletion}, id[:]...) }
+
+// BeginDeletion replaces the topic's entry by a pending deletion, durably and atomically. The name is free afterwards.
+// The call may be repeated until another topic takes the name.
+func (s *Store) BeginDeletion(t Topic) error {
+	t.State, t.Config = Deleting, nil
+	v, err := json.Marshal(t)
+	if err != nil {
+		return fmt.Errorf("topic %s: %w", t.Name, err)
 	}
+	b := s.NewBatch()
+	b.set(deletionKey(t.ID), v)
 	b.delete(topicKey(t.Name))
 	return b.Commit(true)
+}
+
+// DropPartitions removes every key of a deleted topic's partitions. The deletion stays pending. Not synced.
+func (s *Store) DropPartitions(id TopicID) error { return s.dropPartitions(id).Commit(false) }
+
+// DropTopic removes a pending deletion and every key of the topic's partitions, durably and atomically. A newer topic
+// of the same name stays.
+func (s *Store) DropTopic(t Topic) error {
+	b := s.dropPartitions(t.ID)
+	b.delete(deletionKey(t.ID))
+	return b.Commit(true)
+}
+
+func (s *Store) dropPartitions(id TopicID) *Batch {
+	b := s.NewBatch()
+	for _, space := range []byte{spacePartition, spaceDirty} {
+		b.deletePrefix(append([]byte{space}, id[:]...))
+	}
+	return b
+}
+
+// WrittenPartitions returns the numbers of the topic's partitions that have been appended to, in order.
+func (s *Store) WrittenPartitions(id TopicID) (ns []int32, err error) {
+	err = s.scan(append([]byte{spacePartition}, id[:]...), func(suffix, _ []byte) error {
+		if len(suffix) > 4 && suffix[4] == kindEpoch {
+			ns = append(ns, int32(binary.BigEndian.Uint32(suffix)))
+		}
+		return nil
+	})
+	return slices.Compact(ns), err
 }

@@ -1,0 +1,332 @@
+package broker
+
+import (
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync/atomic"
+
+	rlog "github.com/runnelmq/runnel/log"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/vfs"
+)
+
+// deletion is a deleted topic whose files or keys may still exist. Each step can be repeated after a crash or an error:
+//
+//  1. The topic's entry in meta becomes a pending deletion, keyed by topic id. No file is touched before.
+//  2. Each directory is renamed to <topic>-<partition>.<id>-delete, which frees its name. One that cannot be renamed,
+//     such as a mount point, stays in place.
+//  3. The log's files are removed if partition.metadata has the topic's id, and then the directory if it is empty.
+//  4. The pending deletion and the keys of the partitions are dropped.
+//
+// A new partition of the same name does not open while old records may lie under that name (checkDir). Once it may
+// open, the deletion leaves its directory alone (owns).
+type deletion struct {
+	topic       meta.Topic
+	recorded    bool                    // step 1 is known to be durable
+	keysDropped bool                    // ahead of step 4
+	last        atomic.Pointer[attempt] // nil before the first
+}
+
+// attempt is the result of steps 2 and 3, by partition number. It does not change once it is published.
+type attempt struct {
+	failed   map[int32]error // why the directory is still there
+	occupied map[int32]bool  // old records may lie under the partition's own name; nil: not known for any partition
+	err      error           // the first failure that may have left records on the disk
+}
+
+// doomedDir is a directory of a deleted topic.
+type doomedDir struct {
+	name      string // in topics/
+	partition int32
+	renamed   bool
+}
+
+func (d *deletion) partition(n int32) kafka.TopicPartition {
+	return kafka.TopicPartition{Topic: d.topic.Name, Partition: n}
+}
+
+// suffix ends the names of the renamed directories.
+func (d *deletion) suffix() string { return "." + hex.EncodeToString(d.topic.ID[:]) + suffixDelete }
+
+// occupies reports whether old records may lie under the name of partition n.
+func (d *deletion) occupies(n int32) bool {
+	a := d.last.Load()
+	return int(n) < d.topic.Partitions && (a == nil || a.occupied == nil || a.occupied[n])
+}
+
+// covers reports whether the deletion is still working on this name in topics/.
+func (d *deletion) covers(name string) bool {
+	if tp := parseDir(name); tp.Topic == d.topic.Name {
+		a := d.last.Load()
+		return d.occupies(tp.Partition) || a != nil && a.failed[tp.Partition] != nil
+	}
+	return strings.HasSuffix(name, d.suffix())
+}
+
+// fail notes that records of partition n may still be on the disk.
+func (a *attempt) fail(n int32, err error) {
+	a.failed[n] = kafka.Storage(err)
+	if a.err == nil {
+		a.err = a.failed[n]
+	}
+}
+
+// DeleteTopic deletes a topic, durably, and removes its files. What cannot be removed is reported and retried. The
+// error matches kafka.ErrStorage if the topic is deleted but its records may still be on the disk.
+func (b *Broker) DeleteTopic(name string) error { return b.change(name, b.deleteTopic) }
+
+func (b *Broker) deleteTopic(t *Topic) error {
+	if err := b.meta.Err(); err != nil {
+		return err // nothing has happened yet
+	}
+	d := &deletion{topic: t.described()}
+	b.cleanup.add(d)
+	err := b.recordDeletions([]*deletion{d})
+	// A write that failed may be durable all the same: nothing more may be acknowledged in the topic.
+	t.deleted.Store(true)
+	b.topics.Lock()
+	delete(b.topics.byName, t.Name())
+	delete(b.topics.byID, t.ID())
+	for _, p := range t.Partitions() {
+		b.topics.past.add(p)
+	}
+	b.topics.Unlock()
+	b.changed()
+	for _, p := range t.Partitions() {
+		p.abandon()
+	}
+	if err != nil {
+		b.cleanup.retry.need()
+		return kafka.OutcomeUnknown(err)
+	}
+	if err := b.finishDeletion(d); err != nil {
+		return fmt.Errorf("topic %s is deleted, its files are not yet: %w", t.Name(), kafka.Storage(err))
+	}
+	return nil
+}
+
+// recordDeletions performs step 1 where it is not known to be durable.
+func (b *Broker) recordDeletions(ds []*deletion) error {
+	for _, d := range ds {
+		if d.recorded {
+			continue
+		}
+		if err := b.meta.BeginDeletion(d.topic); err != nil {
+			return err
+		}
+		d.recorded = true
+	}
+	return nil
+}
+
+func (b *Broker) finishDeletions() {
+	for _, d := range b.cleanup.pending() {
+		_ = b.finishDeletion(d) // a failure is reported and retried
+	}
+}
+
+// finishDeletion performs the remaining steps, and schedules a retry if one fails. It returns nil if the topic's
+// records are gone, even if a directory is left.
+func (b *Broker) finishDeletion(d *deletion) error {
+	done := false
+	defer func() {
+		if !done {
+			b.cleanup.retry.need()
+		}
+	}()
+	// A later topic of this name may come back with its directories until its own deletion is durable.
+	if err := b.recordDeletions(b.cleanup.named(d.topic.Name)); err != nil {
+		return err
+	}
+	dirs, a := b.findDoomed(d)
+	b.removeDirs(d, dirs, a)
+	b.publish(d, a)
+	if len(a.failed) > 0 {
+		if !d.keysDropped { // committed offsets need not wait for the files
+			d.keysDropped = b.meta.DropPartitions(d.topic.ID) == nil
+		}
+		return a.err
+	}
+	if err := b.meta.DropTopic(d.topic); err != nil {
+		return err
+	}
+	b.cleanup.remove(d)
+	done = true
+	return nil
+}
+
+// inspectDeletion reports the directories that are left, in a read-only broker.
+func (b *Broker) inspectDeletion(d *deletion) {
+	dirs, a := b.findDoomed(d)
+	for _, dir := range dirs {
+		a.fail(dir.partition, fmt.Errorf("cannot remove %s: %w", b.inTopics(dir.name), kafka.ErrReadOnly))
+	}
+	b.publish(d, a)
+}
+
+// findDoomed begins an attempt: it returns the directories of the deleted topic.
+func (b *Broker) findDoomed(d *deletion) (dirs []doomedDir, a *attempt) {
+	a = &attempt{failed: map[int32]error{}}
+	infos, err := b.o.FS.List(b.inTopics(""))
+	if err != nil {
+		if last := d.last.Load(); last != nil {
+			a.failed, a.occupied = maps.Clone(last.failed), last.occupied
+		}
+		a.fail(0, err)
+		return nil, a
+	}
+	a.occupied = map[int32]bool{}
+	suffix, successor := d.suffix(), b.topicIgnoringCase(d.topic.Name)
+	for _, i := range infos {
+		name, renamed := strings.CutSuffix(i.Name, suffix)
+		tp := parseDir(name) // older versions cut the number off a long name; it is 0 then
+		if !renamed {
+			owned, err := b.owns(d, tp, successor)
+			if err != nil {
+				a.occupied[tp.Partition] = true
+				a.fail(tp.Partition, err)
+			}
+			if !owned {
+				continue
+			}
+		}
+		if info, err := b.o.FS.Stat(b.inTopics(i.Name)); err == nil && !info.Dir { // unlike List, Stat follows links
+			continue
+		}
+		if !renamed {
+			a.occupied[tp.Partition] = true
+		}
+		dirs = append(dirs, doomedDir{i.Name, tp.Partition, renamed})
+	}
+	return dirs, a
+}
+
+// owns reports whether the directory named tp is the deleted topic's. successor is the live topic of that name, or nil.
+func (b *Broker) owns(d *deletion, tp kafka.TopicPartition, successor *Topic) (bool, error) {
+	n := tp.Partition
+	if tp.Topic != d.topic.Name || int(n) >= d.topic.Partitions {
+		return false, nil
+	}
+	if id, err := rlog.Metadata(b.o.FS, b.inTopics(tp.String())); err == nil {
+		return id == d.topic.ID.String(), nil
+	}
+	if successor == nil || int(n) >= len(successor.Partitions()) {
+		return true, nil
+	}
+	// There is no id. The successor may be writing it right now, or may have lost it to damage.
+	if !d.occupies(n) {
+		return false, nil
+	}
+	st, err := b.meta.Partition(successor.Partitions()[n].id)
+	return err == nil && !written(st), err
+}
+
+// removeDirs performs steps 2 and 3. A directory that fails does not hold up the others.
+func (b *Broker) removeDirs(d *deletion, dirs []doomedDir, a *attempt) {
+	moved := false
+	for i, dir := range dirs {
+		// A long name loses the end of the topic, not the number that tells its directories apart.
+		to := vfs.FitName(d.topic.Name, fmt.Sprintf("-%d%s", dir.partition, d.suffix()))
+		if !dir.renamed && b.o.FS.Rename(b.inTopics(dir.name), b.inTopics(to)) == nil {
+			dirs[i].name, dirs[i].renamed, moved = to, true, true
+			delete(a.occupied, dir.partition)
+		}
+	}
+	if moved && !b.syncTopics(dirs, a) {
+		return
+	}
+	for _, dir := range dirs {
+		b.removeDir(d, dir, a)
+	}
+	if len(a.failed) == 0 {
+		b.syncTopics(dirs, a)
+	}
+}
+
+// syncTopics syncs topics/ and reports success. A failure counts for each of dirs, or for partition 0 without any.
+func (b *Broker) syncTopics(dirs []doomedDir, a *attempt) bool {
+	err := b.o.FS.SyncDir(b.inTopics(""))
+	if err == nil {
+		return true
+	}
+	for _, dir := range dirs {
+		a.fail(dir.partition, err)
+	}
+	if len(dirs) == 0 {
+		a.fail(0, err)
+	}
+	return false
+}
+
+// removeDir performs step 3 for one directory. One that holds a log without the topic's id is set aside instead.
+func (b *Broker) removeDir(d *deletion, dir doomedDir, a *attempt) {
+	name := b.inTopics(dir.name)
+	left, err := rlog.Remove(b.o.FS, name, d.topic.ID.String())
+	stray := errors.Is(err, rlog.ErrStray)
+	if stray {
+		err = b.setAside(dir.name)
+	} else if err == nil && !dir.renamed {
+		err = b.o.FS.SyncDir(name) // a new partition may move in, so the old id must not come back
+	}
+	if err != nil {
+		a.fail(dir.partition, err)
+		return
+	}
+	if !dir.renamed {
+		delete(a.occupied, dir.partition)
+	}
+	if stray {
+		return
+	}
+	if err := b.o.FS.Remove(name); err != nil {
+		if len(left) > 0 {
+			err = fmt.Errorf("%w; it holds entries that Runnel did not write, such as %q", err, left[0])
+		}
+		a.failed[dir.partition] = kafka.Storage(err)
+	}
+}
+
+// publish makes a the deletion's last attempt, and reports the partitions whose state has changed.
+func (b *Broker) publish(d *deletion, a *attempt) {
+	var before map[int32]error
+	if last := d.last.Swap(a); last != nil {
+		before = last.failed
+	}
+	for _, n := range slices.Sorted(maps.Keys(a.failed)) {
+		if before[n] != nil {
+			continue
+		}
+		tp, err := d.partition(n), a.failed[n]
+		b.o.Logger.Warn("cannot remove the directory of a deleted partition yet", "partition", tp, "error", err)
+		if b.o.Events.PartitionState != nil {
+			b.o.Events.PartitionState(tp, kafka.PartitionDeleting, err)
+		}
+	}
+	deleting := b.Deleting()
+	for _, n := range slices.Sorted(maps.Keys(before)) {
+		if tp := d.partition(n); deleting[tp] == nil {
+			b.reportDeleted(tp)
+		}
+	}
+}
+
+// reportDeleted ends PartitionDeleting. The event is left out if it would hide the state of a new partition.
+func (b *Broker) reportDeleted(tp kafka.TopicPartition) {
+	b.o.Logger.Info("partition deletion finished", "partition", tp)
+	if p, err := b.Partition(tp); err == nil {
+		p.health.Lock()
+		defer p.health.Unlock()
+		if p.state.Load() != int32(kafka.PartitionOK) {
+			return
+		}
+	}
+	if b.o.Events.PartitionState != nil {
+		b.o.Events.PartitionState(tp, kafka.PartitionOK, nil)
+	}
+}

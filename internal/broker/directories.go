@@ -1,0 +1,203 @@
+package broker
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"path"
+	"slices"
+	"strings"
+
+	rlog "github.com/runnelmq/runnel/log"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/vfs"
+)
+
+// This file matches the directories in topics/ with the partitions in meta. It removes nothing.
+
+// inTopics returns the path of an entry of topics/, or of topics/ itself for "".
+func (b *Broker) inTopics(name string) string { return path.Join(b.o.Dir, dirTopics, name) }
+
+// topicIgnoringCase returns the live topic with this name in any case, or nil.
+func (b *Broker) topicIgnoringCase(name string) *Topic {
+	b.topics.RLock()
+	defer b.topics.RUnlock()
+	for have, t := range b.topics.byName {
+		if strings.EqualFold(have, name) {
+			return t
+		}
+	}
+	return nil
+}
+
+// listed reports whether a result of List has exactly this name.
+func listed(infos []vfs.Info, name string) bool {
+	_, ok := slices.BinarySearchFunc(infos, name, func(i vfs.Info, s string) int { return strings.Compare(i.Name, s) })
+	return ok
+}
+
+// written reports whether a partition has been appended to.
+func written(st meta.Partition) bool { return st.Dirty || st.RecoveryPoint > 0 }
+
+func (p *Partition) dirMissing() bool {
+	_, err := p.b.o.FS.Stat(p.b.inTopics(p.tp.String()))
+	return errors.Is(err, fs.ErrNotExist)
+}
+
+// setAsideStrays sets aside the directories that belong to no partition and no pending deletion. A retry only takes up
+// those that failed before.
+func (b *Broker) setAsideStrays(retry bool) {
+	infos, err := b.o.FS.List(b.inTopics(""))
+	if err != nil {
+		b.o.Logger.Warn("cannot look for stray directories", "error", err)
+		return
+	}
+	var failed []string
+	for _, i := range infos {
+		if !i.Dir || retry && !slices.Contains(b.cleanup.strays, i.Name) || !b.isStray(i.Name, infos) {
+			continue
+		}
+		err := b.setAside(i.Name)
+		if err == nil {
+			continue
+		}
+		failed = append(failed, i.Name)
+		if retry {
+			continue
+		}
+		dir := b.inTopics(i.Name)
+		b.o.Logger.Warn("cannot set aside a directory that belongs to no topic; will retry", "dir", dir, "error", err)
+		if _, err := b.o.FS.Stat(dir); err == nil && b.o.Events.StrayDirectory != nil {
+			b.o.Events.StrayDirectory(dir, dir)
+		}
+	}
+	// A stray whose name a new partition has taken is left to checkDir until that partition has opened.
+	for _, name := range b.cleanup.strays {
+		if p := b.partitionOf(name, infos); p != nil && p.life.Load() == nil {
+			failed = append(failed, name)
+		}
+	}
+	b.cleanup.mu.Lock()
+	b.cleanup.strays = failed
+	b.cleanup.mu.Unlock()
+	if len(failed) > 0 {
+		b.cleanup.retry.need()
+	}
+}
+
+// isStray reports whether a directory has to be set aside. infos lists topics/.
+func (b *Broker) isStray(name string, infos []vfs.Info) bool {
+	return !strings.HasSuffix(name, suffixStray) && b.partitionOf(name, infos) == nil &&
+		!slices.ContainsFunc(b.cleanup.deletions, func(d *deletion) bool { return d.covers(name) })
+}
+
+// partitionOf returns the live partition that uses the directory with this name, or nil. infos lists topics/.
+func (b *Broker) partitionOf(name string, infos []vfs.Info) *Partition {
+	tp := parseDir(name)
+	if p, err := b.Partition(tp); err == nil {
+		return p
+	}
+	// On a file system that ignores case, the partition reaches the directory by a name that is not listed.
+	if t := b.topicIgnoringCase(tp.Topic); t != nil && int(tp.Partition) < len(t.Partitions()) {
+		if p := t.Partitions()[tp.Partition]; !listed(infos, p.tp.String()) && !p.dirMissing() {
+			return p
+		}
+	}
+	return nil
+}
+
+// setAside renames a directory to <name>.<n>-stray, so that nothing in it is used or lost.
+func (b *Broker) setAside(name string) error {
+	from := b.inTopics(name)
+	for i := 0; ; i++ {
+		to := b.inTopics(vfs.FitName(name, fmt.Sprintf(".%d%s", i, suffixStray)))
+		if _, err := b.o.FS.Stat(to); err == nil {
+			continue
+		}
+		if err := b.o.FS.Rename(from, to); err != nil {
+			return err
+		}
+		b.o.Logger.Warn("directory belongs to no topic, set aside", "from", from, "to", to)
+		if b.o.Events.StrayDirectory != nil {
+			b.o.Events.StrayDirectory(from, to)
+		}
+		return b.o.FS.SyncDir(b.inTopics(""))
+	}
+}
+
+// reportMissingDirs opens the partitions that have been appended to and have no directory, which reports the loss.
+func (b *Broker) reportMissingDirs() {
+	infos, err := b.o.FS.List(b.inTopics(""))
+	if err != nil {
+		return // each partition reports its own error when it is used
+	}
+	missing := func(p *Partition) bool { return !listed(infos, p.tp.String()) }
+	for _, t := range b.list() {
+		if !slices.ContainsFunc(t.Partitions(), missing) {
+			continue
+		}
+		ns, err := b.meta.WrittenPartitions(t.ID())
+		if err != nil {
+			b.o.Logger.Warn("cannot look for missing partition directories", "topic", t.Name(), "error", err)
+		}
+		for _, n := range ns {
+			if p := b.partition(meta.PartitionID{Topic: t.ID(), Partition: n}); p != nil && missing(p) {
+				if _, err := p.opened(); err != nil {
+					b.o.Logger.Error("partition directory is missing", "dir", b.inTopics(p.tp.String()))
+				}
+			}
+		}
+	}
+}
+
+// checkDir runs before the log is opened. It refuses a directory that may hold another topic's records, and a missing
+// one that the log would take for an empty partition. skipped says that SkipCorrupt has been called.
+func (p *Partition) checkDir(st meta.Partition, skipped bool) error {
+	b, name := p.b, p.tp.String()
+	dir := b.inTopics(name)
+	if written(st) {
+		if st.RecoveryPoint == 0 && st.LogStart == 0 && !skipped && p.dirMissing() {
+			return p.checkRenamed()
+		}
+		return nil
+	}
+	for _, d := range b.cleanup.named(p.tp.Topic) {
+		if d.topic.ID == p.id.Topic {
+			continue // its own deletion has just begun
+		}
+		// Names that differ in case share a directory only on some file systems.
+		if d.occupies(p.tp.Partition) && (d.topic.Name == p.tp.Topic || !p.dirMissing()) {
+			return fmt.Errorf("%s holds files of a deleted topic that cannot be moved or removed yet", dir)
+		}
+	}
+	if !b.cleanup.hasStray(name) || p.dirMissing() {
+		return nil
+	}
+	if has, err := rlog.HasFiles(b.o.FS, dir); err != nil || !has {
+		return err
+	}
+	return b.setAside(name)
+}
+
+// checkRenamed looks for the partition's log under a longer name. After a crash before the first recovery point,
+// nothing else tells a directory that was renamed from one that was never made.
+func (p *Partition) checkRenamed() error {
+	b, name := p.b, p.tp.String()
+	infos, err := b.o.FS.List(b.inTopics(""))
+	if err != nil {
+		return err
+	}
+	for _, i := range infos {
+		rest, ok := strings.CutPrefix(i.Name, name)
+		if !ok || rest == "" || '0' <= rest[0] && rest[0] <= '9' {
+			continue
+		}
+		if id, err := rlog.Metadata(b.o.FS, b.inTopics(i.Name)); err == nil && id == p.id.Topic.String() {
+			reason := fmt.Errorf("the directory was renamed to %s; the number of its records is unknown", i.Name)
+			return &kafka.CorruptError{TopicPartition: p.tp, From: 0, To: 1, File: b.inTopics(name), Reason: reason}
+		}
+	}
+	return nil
+}
