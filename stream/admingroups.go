@@ -99,7 +99,7 @@ func (a admin) DeleteOffsets(ctx context.Context, group string, tps ...TopicPart
 
 func (a admin) ResetOffsets(ctx context.Context, group string, to OffsetSpec, tps ...TopicPartition) (Offsets, error) {
 	d, err := a.e.b.DescribeGroup(group)
-	if err != nil && (len(tps) == 0 || !errors.Is(err, kafka.ErrUnknownGroup)) {
+	if err != nil && (len(tps) == 0 || !errors.Is(err, kafka.ErrUnknownGroup) && !errors.Is(err, kafka.ErrCorrupt)) {
 		return nil, err
 	}
 	if len(d.Members) > 0 {
@@ -111,12 +111,18 @@ func (a admin) ResetOffsets(ctx context.Context, group string, to OffsetSpec, tp
 		committed[tp] = o.Offset.Offset
 	}
 	if len(tps) == 0 {
+		if err := a.e.b.CheckOffsets(group); err != nil { // the list would be incomplete
+			return nil, err
+		}
 		for _, o := range d.Offsets {
 			tps = append(tps, o.Partition.TopicPartition())
 		}
 	}
 	out, err := a.each(ctx, tps, func(p *broker.Partition) (OffsetMetadata, bool, error) {
 		start, end, _, err := p.Bounds()
+		if err == nil && to.kind == specShift {
+			_, _, err = a.e.b.CommittedOffset(group, p) // a lost offset cannot be shifted
+		}
 		if err != nil {
 			return OffsetMetadata{}, false, err
 		}

@@ -54,7 +54,9 @@ var _ Client = (*Engine)(nil)
 // Open opens the engine in a directory, making it if it is missing; nil options are good options. The directory is locked: a second opener, in this or
 // another process, gets ErrLocked at once. After a crash Open recovers what was being written; see Events.TailCut.
 //
-// Other errors: ErrCorrupt if the metadata is missing or damaged, ErrInvalidConfig, those of the file system.
+// Other errors: ErrCorrupt if the metadata is missing, or so damaged that the topics, the leader epoch or the next
+// producer id are unknown (for other damage see SkipCorruptMetadata); ErrUnsupported if the directory has a newer
+// format; ErrInvalidConfig; those of the file system.
 func Open(dir string, o *Options) (*Engine, error) {
 	if dir == "" {
 		return nil, fmt.Errorf("%w: the directory has no name", kafka.ErrInvalidConfig)
@@ -260,14 +262,7 @@ func (e *Engine) SkipCorrupt(ctx context.Context, tp TopicPartition, from, to in
 	if err := p.SkipCorrupt(from, to); err != nil {
 		return kafka.Storage(err)
 	}
-	e.mu.Lock()
-	clients := slices.Collect(maps.Keys(e.mu.clients))
-	e.mu.Unlock()
-	for _, c := range clients {
-		if c, ok := c.(*consumer); ok {
-			c.forgive(tp)
-		}
-	}
+	e.resumeDamaged(tp)
 	return nil
 }
 

@@ -65,7 +65,8 @@ var (
 	ErrMetaFailed error = kafka.ErrMetaFailed
 	// ErrStorage: the disk could not be read or written; the message says where. What else can be read, can.
 	ErrStorage error = kafka.ErrStorage
-	// ErrCorrupt: bytes on the disk are not what was written; see CorruptError.
+	// ErrCorrupt: bytes on the disk are not what was written; see CorruptError. It is not retriable:
+	// see Engine.SkipCorrupt and Engine.SkipCorruptMetadata.
 	ErrCorrupt error = kafka.ErrCorrupt
 	// ErrTimeout: a configured time has passed.
 	ErrTimeout error = kafka.ErrTimeout

@@ -228,7 +228,7 @@ func (b *Broker) Close() error {
 	}
 	clean := map[meta.PartitionID]int64{}
 	all := true
-	var errs []error
+	errs := []error{b.restoreMeta()}
 	var mu sync.Mutex // of the three above
 	var ps []*Partition
 	for _, t := range b.list() {

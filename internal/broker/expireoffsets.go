@@ -56,6 +56,9 @@ func (b *Broker) expireOffsets(before int64) error {
 		}
 	}
 	for name, offsets := range old {
+		if _, ok := groups[name]; !ok && b.meta.GroupLost(name) {
+			continue // it may have had members a moment ago
+		}
 		err := b.groups.Hold(name, func(d group.Description) (removed bool, err error) {
 			return b.expireGroup(d, offsets, kept[name], before)
 		})
@@ -98,7 +101,7 @@ func (b *Broker) expireGroup(d group.Description, old []oldOffset, all int, befo
 			n++
 		}
 	}
-	if removed = n == all && len(d.Members) == 0; removed {
+	if removed = n == all && len(d.Members) == 0 && len(b.lostOffsets(d.Group)) == 0; removed {
 		batch.DeleteGroup(d.Group)
 	}
 	return removed, batch.Commit(true)

@@ -26,6 +26,7 @@ type DescribedGroup struct {
 }
 
 // DescribeGroups describes groups in the order of their names: all that have members, a past or offsets if none is named. A named one that has none of these is kafka.ErrUnknownGroup.
+// Offsets that damage has taken are left out; a named group of which nothing else is left is kafka.ErrCorrupt.
 func (b *Broker) DescribeGroups(names ...string) ([]DescribedGroup, error) {
 	if err := b.enterToRead(); err != nil {
 		return nil, err
@@ -60,6 +61,9 @@ func (b *Broker) DescribeGroups(names ...string) ([]DescribedGroup, error) {
 			if len(offsets[n]) == 0 {
 				if all {
 					continue // it has been deleted meanwhile
+				}
+				if err := b.checkOffsets(n); err != nil {
+					return nil, err
 				}
 				return nil, fmt.Errorf("%w: %s", kafka.ErrUnknownGroup, n)
 			}
@@ -117,6 +121,10 @@ func (b *Broker) DeleteGroup(name string) error {
 		if err != nil {
 			return false, err
 		}
+		for _, p := range b.lostOffsets(name) {
+			known = true
+			batch.DeleteOffset(p.id, name)
+		}
 		if !known {
 			return false, fmt.Errorf("%w: %s", kafka.ErrUnknownGroup, name)
 		}
@@ -139,7 +147,7 @@ func notEmpty(name string, err error) error {
 
 // DeleteOffsets removes committed offsets, durably. Of a topic that a member subscribes to it is kafka.ErrGroupSubscribed.
 func (b *Broker) DeleteOffsets(name string, ps []*Partition) error {
-	if _, err := b.DescribeGroup(name); err != nil {
+	if _, err := b.DescribeGroup(name); err != nil && !isMetaDamage(err) {
 		return err
 	}
 	if err := b.enterToChange(); err != nil {

@@ -97,6 +97,9 @@ func (b *Broker) healMeta() error {
 			b.o.Events.MetaRecovered()
 		}
 	}
+	if err := b.restoreMeta(); err != nil {
+		return err
+	}
 	if b.resync {
 		if err := b.resyncTopics(); err != nil {
 			return err

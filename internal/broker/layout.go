@@ -106,7 +106,10 @@ func (o *Options) openMeta(trouble func()) (*meta.Store, error) {
 			return nil, err
 		}
 	}
-	s, err := meta.Open(meta.Options{FS: o.FS, Dir: dir, Create: !made, Ballast: path.Join(o.Dir, fileBallast), Trouble: trouble})
+	s, err := meta.Open(meta.Options{
+		FS: o.FS, Dir: dir, Create: !made, Ballast: path.Join(o.Dir, fileBallast),
+		Trouble: trouble, Corrupt: o.metaCorrupt,
+	})
 	if err != nil {
 		return nil, err
 	}

@@ -113,7 +113,11 @@ func (o *Options) copyMeta(ground vfs.FS, trouble func()) (s *meta.Store, err er
 		if err != nil {
 			continue
 		}
-		if s, err = meta.Open(meta.Options{FS: ground, Dir: dir, Ballast: "/" + fileBallast, Trouble: trouble}); err == nil {
+		s, err = meta.Open(meta.Options{
+			FS: ground, Dir: dir, Origin: o.metaDir(), Ballast: "/" + fileBallast,
+			Trouble: trouble, Corrupt: o.metaCorrupt,
+		})
+		if err == nil {
 			return s, nil
 		}
 	}

@@ -79,6 +79,11 @@ func (p *Partition) verify(ctx context.Context, report func(*kafka.CorruptError)
 	f, err := p.Life()
 	var lost *kafka.CorruptError
 	if errors.As(err, &lost) {
+		if isMetaDamage(lost) { // say which records could not be verified
+			named := *lost
+			named.TopicPartition, named.From = p.tp, 0
+			lost = &named
+		}
 		report(lost)
 		return nil
 	}
@@ -98,7 +103,13 @@ func (b *Broker) verifyMeta(ctx context.Context, report func(*kafka.CorruptError
 		return err
 	}
 	defer b.leave()
-	err := b.meta.Verify(ctx)
+	found, err := b.meta.Verify(ctx)
+	if err == nil {
+		err = b.restoreMeta()
+	}
+	for _, d := range found {
+		report(d)
+	}
 	if errors.Is(err, kafka.ErrCorrupt) {
 		report(&kafka.CorruptError{From: -1, To: -1, File: b.o.metaDir(), Reason: err})
 		return nil

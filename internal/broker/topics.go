@@ -186,6 +186,9 @@ func (b *Broker) CreateTopic(name string, partitions int, config map[string]stri
 	if _, err := ParseConfig(config); err != nil {
 		return fmt.Errorf("topic %s: %w", name, err)
 	}
+	if err := b.meta.ExemptTopic(info.ID); err != nil {
+		return certain(err)
+	}
 	if err := b.meta.PutTopic(info); err != nil {
 		return err
 	}

@@ -88,6 +88,11 @@ func (p *Partition) endStrays(f *Life) {
 			}
 			continue
 		}
+		if p.b.decisionLost(t.ProducerID) {
+			p.b.o.Logger.Error("transaction stays open: its decision may be in damaged metadata",
+				"partition", p.tp, "producer", who, "offset", t.First)
+			continue
+		}
 		p.b.o.Logger.Info("transaction is aborted: its producer is gone", "partition", p.tp, "producer", who, "offset", t.First)
 		if _, err := f.mark(txn.Ending{ProducerID: t.ProducerID, Epoch: t.Epoch, MarkerEpoch: t.Epoch, CoordinatorEpoch: p.b.epoch.Load()}); err != nil {
 			p.b.txns.Stray(p.id, who)

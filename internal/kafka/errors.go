@@ -151,6 +151,7 @@ func (e *outcomeUnknown) Unwrap() []error {
 }
 
 // CorruptError says which offsets of a partition cannot be read, and where their bytes lie. It matches ErrCorrupt.
+// Damage of the metadata has no partition, and From and To are -1.
 type CorruptError struct {
 	TopicPartition
 	From, To int64  // offsets [From, To) are affected; To is -1 if nobody can tell
@@ -165,6 +166,9 @@ func (e *CorruptError) Error() string {
 		to = fmt.Sprint(e.To)
 	}
 	s := fmt.Sprintf("%s: offsets [%d,%s) are corrupt at byte %d of %s", e.TopicPartition, e.From, to, e.Pos, e.File)
+	if e.Topic == "" && e.From < 0 {
+		s = fmt.Sprintf("metadata is corrupt at byte %d of %s", e.Pos, e.File)
+	}
 	if e.Reason != nil {
 		s += ": " + e.Reason.Error()
 	}

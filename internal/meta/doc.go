@@ -13,7 +13,11 @@
 //     Heal has opened the database again. A commit that has met it matches kafka.ErrOutcomeUnknown too. What was synced
 //     before is there again. See guard.go for how pebble is kept from what it cannot bear.
 //   - A full disk is not a failure while there is a ballast to give back; Heal takes the space back.
-//   - Damage matches kafka.ErrCorrupt, whether pebble marks it as such or not.
+//   - Damage matches kafka.ErrCorrupt, whether pebble marks it as such or not. It does not stop the store.
+//   - A damaged table is replaced as soon as a read, a compaction or Verify meets it (isolate.go). One flipped bit in a
+//     block is corrected. Worse damage can leave a range of lost keys. Either is listed until a Repair ends it.
+//   - A key that may be lost never reads as an older value. It can be written again. See essential in damage.go for the
+//     keys that read as an error meanwhile; the others read as absent.
 //
 // Keys, all integers big-endian:
 //
@@ -45,6 +49,8 @@
 //	| 0x06 | transactional id                         | JSON: state, producer, last decision, partitions |
 //	+------+------------------------------------------+--------------------------------------------------+
 //	| 0x07 | topic id                                 | pending deletion, JSON as for 0x01               |
+//	| 0x01 | (nothing)                                | JSON: damaged places and their lost key ranges   |
+//	| 0xfe | a key in a lost range                    | its last readable value                          |
 //	+------+------------------------------------------+--------------------------------------------------+
 //
 // Crash behaviour is pebble's: after a crash the store holds every synced write and a prefix of the others. Close leaves

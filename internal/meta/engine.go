@@ -42,13 +42,24 @@ func (s *Store) Begin() (clean bool, incarnation int32, err error) {
 	if err != nil {
 		return false, 0, err
 	}
+	nextID, err := s.nextProducerID()
+	if err != nil {
+		return false, 0, err
+	}
+	if err := s.scan([]byte{spaceTopic}, func(_, _ []byte) error { return nil }); err != nil {
+		return false, 0, err // before anything is changed
+	}
+	b := s.NewBatch()
 	switch {
 	case !known: // the store is new
 		clean = true
+		nextID = max(nextID, firstProducerID)
+		b.set(keyProducerID, putInt64(nextID))
 	case !clean:
 		incarnation++
 	}
-	b := s.NewBatch()
+	s.unclaimedID.Store(nextID)
+	s.begun.Store(true)
 	b.set(keyIncarnation, binary.BigEndian.AppendUint32(nil, uint32(incarnation)))
 	b.delete(keyClean)
 	return clean, incarnation, b.Commit(true)
@@ -89,6 +100,9 @@ type Clock struct {
 	Held  time.Duration // for how long it has been in doubt
 }
 
+// lostClock stands for a clock that damage has taken. It is so old that retention doubts the wall clock.
+var lostClock = Clock{Wall: 1}
+
 // Clock returns what SetClock has recorded; zero if that is nothing.
 func (s *Store) Clock() (c Clock, err error) {
 	_, err = s.get(keyClock, func(v []byte) error {
@@ -100,14 +114,35 @@ func (s *Store) Clock() (c Clock, err error) {
 		}
 		return nil
 	})
+	if isLost(err) {
+		return lostClock, nil
+	}
 	return c, err
 }
 
 // SetClock records c, not synced.
-func (s *Store) SetClock(c Clock) error {
+func (s *Store) SetClock(c Clock) error { return s.set(keyClock, c.encode(), false) }
+
+func (c Clock) encode() []byte {
 	v := binary.BigEndian.AppendUint64(nil, uint64(c.Wall))
 	v = binary.BigEndian.AppendUint64(v, uint64(c.Ahead))
-	return s.set(keyClock, binary.BigEndian.AppendUint64(v, uint64(c.Held)), false)
+	return binary.BigEndian.AppendUint64(v, uint64(c.Held))
+}
+
+// firstProducerID is where the producer ids of a new store begin. A Kafka cluster counts from 0, so the ids in files
+// copied from a broker stay below it.
+const firstProducerID = 1 << 40
+
+// nextProducerID reads the first producer id that has not been claimed.
+func (s *Store) nextProducerID() (id int64, err error) {
+	_, err = s.get(keyProducerID, func(v []byte) (err error) {
+		id, err = getInt64("producer-id", v)
+		return err
+	})
+	if isLost(err) && s.begun.Load() {
+		return s.unclaimedID.Load(), nil
+	}
+	return id, err
 }
 
 // idBlock is how many producer ids are claimed at a time.
@@ -131,13 +166,11 @@ func (p *ProducerIDs) Next() (int64, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.mu.next == p.mu.end {
-		var first int64
-		if _, err := p.s.get(keyProducerID, func(v []byte) (err error) {
-			first, err = getInt64("producer-id", v)
-			return err
-		}); err != nil {
+		first, err := p.s.nextProducerID()
+		if err != nil {
 			return 0, err
 		}
+		p.s.unclaimedID.Store(first + idBlock)
 		if err := p.s.set(keyProducerID, putInt64(first+idBlock), true); err != nil {
 			return 0, err
 		}

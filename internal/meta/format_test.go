@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs/atomicfs"
 
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -29,7 +28,7 @@ func TestStoreOfANewerPebble(t *testing.T) {
 	check(t, s.Close())
 	m, v, err := atomicfs.LocateMarker(sim.Pebble(), dir, "format-version")
 	check(t, err)
-	check(t, m.Move(fmt.Sprintf("%03d", pebble.FormatNewest+1)))
+	check(t, m.Move(fmt.Sprintf("%03d", PebbleFormat+1)))
 	for range 2 {
 		if _, err := Open(Options{FS: sim, Dir: dir}); !errors.Is(err, kafka.ErrUnsupported) || errors.Is(err, kafka.ErrCorrupt) {
 			t.Fatalf("error %v", err)

@@ -73,7 +73,13 @@ func (b *Batch) SetGroup(name string, g Group) error {
 func (b *Batch) DeleteGroup(name string) { b.delete(groupKey(name)) }
 
 // DeleteOffset adds the removal of a group's committed offset in p to the batch.
-func (b *Batch) DeleteOffset(p PartitionID, group string) { b.delete(p.key(kindOffset, group)) }
+func (b *Batch) DeleteOffset(p PartitionID, group string) {
+	k := p.key(kindOffset, group)
+	b.delete(k)
+	if b.s.knownDamage().covers(k) {
+		b.delete(olderKey(k)) // a repair must not bring it back
+	}
+}
 
 // Offsets calls fn with every committed offset, of all groups. It goes through the keys of all partitions.
 func (s *Store) Offsets(fn func(p PartitionID, group string, o Offset) error) error {

@@ -41,9 +41,11 @@ func (s *Store) Names() (ns []NamedProducer, err error) {
 }
 
 // SetName records the producer id and epoch of a named producer, durably.
-func (s *Store) SetName(name string, n Name) error {
+func (s *Store) SetName(name string, n Name) error { return s.set(nameKey(name), n.encode(), true) }
+
+func (n Name) encode() []byte {
 	v := binary.BigEndian.AppendUint64(nil, uint64(n.ProducerID))
-	return s.set(nameKey(name), binary.BigEndian.AppendUint16(v, uint16(n.Epoch)), true)
+	return binary.BigEndian.AppendUint16(v, uint16(n.Epoch))
 }
 
 // Sequence is where a named producer stood in a partition: Sequence is the source's number of its last record

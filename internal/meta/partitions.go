@@ -77,9 +77,18 @@ type TxnIndex struct {
 	CRC     uint32
 }
 
+// dirty reports whether p has its dirty mark, or may have lost it.
+func (s *Store) dirty(p PartitionID) (bool, error) {
+	found, err := s.get(p.dirtyKey(), func([]byte) error { return nil })
+	if isLost(err) {
+		return true, nil
+	}
+	return found, err
+}
+
 // Partition reads what is known of p; zero for one that was never appended to.
 func (s *Store) Partition(p PartitionID) (st Partition, err error) {
-	if st.Dirty, err = s.get(p.dirtyKey(), func([]byte) error { return nil }); err != nil {
+	if st.Dirty, err = s.dirty(p); err != nil {
 		return st, err
 	}
 	if _, err = s.get(p.key(kindRecovery, ""), func(v []byte) (err error) {

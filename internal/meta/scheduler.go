@@ -12,8 +12,8 @@ import (
 // idle process would wake ten times a second.
 type scheduler struct {
 	pebble.CompactionScheduler
-	db     pebble.DBForCompaction
-	opened atomic.Bool
+	db      pebble.DBForCompaction
+	running atomic.Bool
 }
 
 func newScheduler() *scheduler {
@@ -23,12 +23,26 @@ func newScheduler() *scheduler {
 // Register is called by pebble's Open.
 func (s *scheduler) Register(goroutines int, db pebble.DBForCompaction) {
 	s.db = db
-	s.CompactionScheduler.Register(goroutines, db)
+	s.CompactionScheduler.Register(goroutines, pausable{db, &s.running})
 }
 
-// begin grants what was refused while the store was being opened: without that, a store that is opened and closed again and again is never compacted, until it takes no more writes.
-func (s *scheduler) begin() {
-	s.opened.Store(true)
+// pausable is the database as pebble's scheduler sees it, which asks for more work whenever a compaction ends.
+type pausable struct {
+	pebble.DBForCompaction
+	running *atomic.Bool
+}
+
+func (p pausable) Schedule(grant pebble.CompactionGrantHandle) bool {
+	return p.running.Load() && p.DBForCompaction.Schedule(grant)
+}
+
+// pause keeps new compactions from starting.
+func (s *scheduler) pause() { s.running.Store(false) }
+
+// resume grants what was refused while the store was paused or being opened. Without that, a store that is opened and
+// closed again and again is never compacted, until it takes no more writes.
+func (s *scheduler) resume() {
+	s.running.Store(true)
 	if waiting, _ := s.db.GetWaitingCompaction(); !waiting {
 		return
 	}
@@ -39,7 +53,7 @@ func (s *scheduler) begin() {
 
 // TrySchedule is asked before each compaction.
 func (s *scheduler) TrySchedule() (bool, pebble.CompactionGrantHandle) {
-	if !s.opened.Load() {
+	if !s.running.Load() {
 		return false, nil
 	}
 	return s.CompactionScheduler.TrySchedule()

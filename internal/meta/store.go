@@ -1,6 +1,8 @@
 package meta
 
 import (
+	"bytes"
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -26,6 +28,10 @@ type Options struct {
 	Ballast string // file that holds space back for the store; it is made, and missing now and then
 	// Trouble is called, from any goroutine and with locks held, when Heal has something to do. nil: nobody heals.
 	Trouble func()
+	// Corrupt is called once for each damaged place, from any goroutine and with locks held. It may be nil.
+	Corrupt func(*kafka.CorruptError)
+	// Origin is the directory that errors name, if Dir is a copy of it. Default: Dir.
+	Origin string
 }
 
 // Store is the open key space. All methods are safe for concurrent use; none may be called after Close.
@@ -38,24 +44,41 @@ type Store struct {
 	// life is held for reading while db is used, for writing while db and guard are exchanged.
 	life struct {
 		sync.RWMutex
-		db *pebble.DB // nil: closed, to be opened again
+		db          *pebble.DB // nil: closed, to be opened again
+		compactions *scheduler
 	}
+	// writes is held for reading by each change, and for writing to keep changes out. It is taken after life.
+	writes   sync.RWMutex
+	damage   atomic.Pointer[damageList] // changed with writes locked
+	reported sync.Map                   // places that Options.Corrupt has been told of
+	suspect  atomic.Bool                // a compaction has met damage that Heal has to isolate
+
+	begun       atomic.Bool  // Begin has read the keys that an engine cannot start without
+	unclaimedID atomic.Int64 // no producer id from here on has been handed out
 }
 
 // Open opens the store.
 func Open(o Options) (*Store, error) {
 	s := &Store{o: o, ballast: ballast{fs: o.FS, name: o.Ballast}}
+	s.o.Origin = cmp.Or(o.Origin, o.Dir)
+	s.damage.Store(new(damageList))
 	if err := s.ballast.fill(); err != nil {
 		s.trouble() // the store itself may fit
 	}
 	if err := s.open(o.Create); err != nil {
 		return nil, fmt.Errorf("open metadata store: %w", err)
 	}
+	if err := s.loadDamage(); err != nil {
+		return nil, errors.Join(fmt.Errorf("open metadata store: %w", err), s.Close())
+	}
 	return s, nil
 }
 
 // open opens the database; s.life is held, or nobody else knows s.
 func (s *Store) open(create bool) (err error) {
+	if err := s.checkFormat(); err != nil {
+		return err
+	}
 	g := &guard{FS: s.o.FS.Pebble(), full: s.giveSpace, failed: s.trouble}
 	l := &logger{g}
 	defer func() {
@@ -66,12 +89,13 @@ func (s *Store) open(create bool) (err error) {
 	}()
 	files := pebble.NewFileCache(1, maxOpenFiles) // our own: of one that pebble makes a failed Open leaves a goroutine behind
 	defer files.Unref()
+	compactions := newScheduler()
 	o := &pebble.Options{
 		FS:                    g,
 		FormatMajorVersion:    PebbleFormat,
 		ErrorIfNotExists:      !create,
 		Logger:                l,
-		EventListener:         &pebble.EventListener{BackgroundError: g.freeze},
+		EventListener:         s.listener(g, compactions),
 		MemTableSize:          memTableSize,
 		FileCache:             files,
 		MaxOpenFiles:          maxOpenFiles,
@@ -80,7 +104,6 @@ func (s *Store) open(create bool) (err error) {
 		// A commit must fail and not stall when pebble cannot flush.
 		MemTableStopWritesThreshold: 1000,
 	}
-	compactions := newScheduler()
 	o.Experimental.CompactionScheduler = compactions
 	db, err := pebble.Open(s.o.Dir, o)
 	if err == nil {
@@ -89,15 +112,29 @@ func (s *Store) open(create bool) (err error) {
 		}
 	}
 	if err != nil {
-		if uerr := s.unsupported(); uerr != nil {
-			return uerr
-		}
 		return fmt.Errorf("%w: %w", g.kind(err), err)
 	}
-	compactions.begin()
-	s.life.db = db
+	compactions.resume()
+	s.life.db, s.life.compactions = db, compactions
 	s.guard.Store(g)
 	return nil
+}
+
+// listener tells damage from a failing disk in pebble's background work. Only the latter stops the store.
+func (s *Store) listener(g *guard, compactions *scheduler) *pebble.EventListener {
+	return &pebble.EventListener{
+		// The default is Fatalf. The read or compaction gets the error too, and it is handled there.
+		DataCorruption: func(pebble.DataCorruptionInfo) {},
+		BackgroundError: func(err error) {
+			compactions.pause()
+			if !pebble.IsCorruptionError(err) {
+				g.freeze(err)
+				return
+			}
+			s.suspect.Store(true)
+			s.trouble()
+		},
+	}
 }
 
 // kind tells damage from a disk that fails, of an error of pebble's Open. Pebble marks only some damage as such; what did not come from the file system, or says that a
@@ -124,18 +161,18 @@ const maxOpenFiles = 64
 // with the version in RUNNEL (docs/FORMAT.md, "Changing the format").
 const PebbleFormat pebble.FormatMajorVersion = 24
 
-// unsupported is the error of a store that this program's pebble is too old to read; nil if that is not so.
-func (s *Store) unsupported() error {
+// checkFormat refuses a store with a format above PebbleFormat, even if this program's pebble could open it.
+func (s *Store) checkFormat() error {
 	v, err := atomicfs.ReadMarker(s.o.FS.Pebble(), s.o.Dir, "format-version")
 	if err != nil {
+		return nil // pebble reports it
+	}
+	if n, err := strconv.ParseUint(v, 10, 64); err != nil || n <= uint64(PebbleFormat) {
 		return nil
 	}
-	if n, err := strconv.ParseUint(v, 10, 64); err != nil || n <= uint64(pebble.FormatNewest) {
-		return nil
-	}
-	return fmt.Errorf("%w: %s has pebble's format %s, and this program is built with a pebble that reads up to %s: "+
-		"build it with the version of github.com/cockroachdb/pebble/v2 that wrote the directory, or a newer one",
-		kafka.ErrUnsupported, s.o.Dir, v, pebble.FormatNewest)
+	return fmt.Errorf("%w: %s has pebble's format %s, and this release of Runnel reads up to %s: "+
+		"open it with the versions of Runnel and github.com/cockroachdb/pebble/v2 that wrote it",
+		kafka.ErrUnsupported, s.o.Origin, v, PebbleFormat)
 }
 
 // memTableSize is how much is written between two flushes. Smaller in tests.
@@ -171,11 +208,17 @@ func (s *Store) Err() error {
 
 // Heal opens the database again after failed, which Err has returned (nil: it has not failed), and takes the ballast back that was given away. A failure that
 // came after that look is left for the next call: Trouble asks for it. Heal returns what could not be done yet: then it is to be called again, some time later.
+// It also isolates damage that a compaction has met.
 //
 // What was synced before the failure is there again; of the rest a prefix. The outcome of a commit that failed is known only by reading.
 func (s *Store) Heal(failed error) error {
 	if failed != nil && s.Err() != nil {
 		if err := s.reopen(); err != nil {
+			return err
+		}
+	}
+	if s.suspect.Load() {
+		if err := s.read(s.isolate); err != nil {
 			return err
 		}
 	}
@@ -255,7 +298,11 @@ func (s *Store) read(fn func(db *pebble.DB) error) error {
 
 // write is read for changes. Once a change has reached the database, an error matches kafka.ErrOutcomeUnknown too: it may have become durable.
 func (s *Store) write(fn func(db *pebble.DB) error) error {
-	return s.read(func(db *pebble.DB) error { return s.wrote(fn(db)) })
+	return s.read(func(db *pebble.DB) error {
+		s.writes.RLock()
+		defer s.writes.RUnlock()
+		return s.wrote(fn(db))
+	})
 }
 
 // wrote is the error of a change, which err came from; the life is held.
@@ -269,13 +316,16 @@ func (s *Store) wrote(err error) error {
 	return nil
 }
 
+// errTable marks damage that pebble has met in a table.
+var errTable = fmt.Errorf("metadata store: %w", kafka.ErrCorrupt)
+
 // readError is an error of pebble while it reads.
 func readError(err error) error {
 	if err == nil {
 		return nil
 	}
 	if pebble.IsCorruptionError(err) {
-		return fmt.Errorf("%w: %w: %w", kafka.ErrMetaFailed, kafka.ErrCorrupt, err)
+		return fmt.Errorf("%w: %w", errTable, err)
 	}
 	return fmt.Errorf("%w: %w", kafka.ErrMetaFailed, err)
 }
@@ -292,39 +342,59 @@ func (s *Store) set(k, v []byte, sync bool) error {
 }
 
 // get calls fn with the value of k, which is valid during the call only, and reports whether it is there. fn must not use the store.
+// An essential key that may be lost is a *kafka.CorruptError.
 func (s *Store) get(k []byte, fn func(v []byte) error) (found bool, err error) {
-	err = s.read(func(db *pebble.DB) error {
-		v, c, err := db.Get(k)
-		if errors.Is(err, pebble.ErrNotFound) {
-			return nil
-		}
-		if err != nil {
-			return readError(err)
-		}
-		found = true
-		err = fn(v)
-		if cerr := c.Close(); err == nil {
-			err = readError(cerr)
-		}
+	before := s.knownDamage()
+	err = s.readIsolating(func(db *pebble.DB) (err error) {
+		found, err = getFrom(db, k, fn)
 		return err
 	})
+	if err == nil && !found && essential(k) {
+		err = s.checkLost(before, keySpan(k))
+	}
 	return found && err == nil, err
 }
 
+func getFrom(db *pebble.DB, k []byte, fn func(v []byte) error) (found bool, err error) {
+	v, c, err := db.Get(k)
+	if errors.Is(err, pebble.ErrNotFound) {
+		return false, nil
+	}
+	if err != nil {
+		return false, readError(err)
+	}
+	err = fn(v)
+	if cerr := c.Close(); err == nil {
+		err = readError(cerr)
+	}
+	return true, err
+}
+
 // scan calls fn for every key with the prefix, in order; key (without the prefix) and value are valid during the call. fn must not use the store.
+// Lost keys are left out; see essentialScan for where they are an error.
 func (s *Store) scan(prefix []byte, fn func(suffix, v []byte) error) error {
-	return s.read(func(db *pebble.DB) error {
-		it, err := db.NewIter(&pebble.IterOptions{LowerBound: prefix, UpperBound: prefixEnd(prefix)})
+	before := s.knownDamage()
+	next := bytes.Clone(prefix) // a second attempt goes on from here
+	err := s.readIsolating(func(db *pebble.DB) error {
+		it, err := db.NewIter(&pebble.IterOptions{LowerBound: bytes.Clone(next), UpperBound: prefixEnd(prefix)})
 		if err != nil {
 			return readError(err)
 		}
 		for ok := it.First(); ok; ok = it.Next() {
+			if bytes.Equal(it.Key(), keyDamage) {
+				continue
+			}
 			if err := fn(it.Key()[len(prefix):], it.Value()); err != nil {
 				return errors.Join(err, it.Close())
 			}
+			next = append(append(next[:0], it.Key()...), 0)
 		}
 		return readError(it.Close())
 	})
+	if err == nil && essentialScan(prefix) {
+		err = s.checkLost(before, prefixSpan(prefix...))
+	}
+	return err
 }
 
 // prefixEnd returns the first key after all keys with the prefix, nil if there is none.
@@ -359,6 +429,8 @@ func (b *Batch) Begin() (wait func() error, err error) {
 	if err := b.s.enter(); err != nil {
 		return nil, err
 	}
+	b.s.writes.RLock()
+	defer b.s.writes.RUnlock()
 	if err := b.s.wrote(b.s.life.db.ApplyNoSyncWait(&b.b, pebble.Sync)); err != nil {
 		b.s.leave()
 		return nil, err

@@ -1,0 +1,246 @@
+package broker
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"path"
+
+	rlog "github.com/runnelmq/runnel/log"
+	"github.com/runnelmq/runnel/txn"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/meta"
+)
+
+// MetadataLoss says what SkipCorruptMetadata has given up; see stream.MetadataLoss.
+type MetadataLoss struct {
+	Damage         []*kafka.CorruptError
+	Offsets        []kafka.TopicPartition
+	OlderOffsets   map[string][]kafka.TopicPartition
+	Checkpoints    []kafka.TopicPartition
+	Groups         bool
+	NamedProducers bool
+	Transactions   bool
+}
+
+// metaCorrupt reports damage of the metadata store.
+func (o *Options) metaCorrupt(d *kafka.CorruptError) {
+	o.Logger.Error("metadata store is damaged; see Engine.SkipCorruptMetadata", "error", d)
+	if o.Events.Corrupt != nil {
+		o.Events.Corrupt(d)
+	}
+}
+
+// isMetaDamage reports whether err is about lost keys of the metadata store.
+func isMetaDamage(err error) bool {
+	var d *kafka.CorruptError
+	return errors.As(err, &d) && d.Topic == ""
+}
+
+// restoreMeta writes lost keys again that the engine has in memory. The next Open would fail without them.
+func (b *Broker) restoreMeta() error {
+	if !b.meta.NeedsRestore() {
+		return nil
+	}
+	b.admin.Lock()
+	defer b.admin.Unlock()
+	return b.restore(b.meta.NewRepair())
+}
+
+// restore is restoreMeta with b.admin held.
+func (b *Broker) restore(r *meta.Repair) error {
+	var topics []meta.Topic
+	for _, t := range b.list() {
+		topics = append(topics, t.described())
+	}
+	b.raising.Lock()
+	defer b.raising.Unlock()
+	return r.Restore(b.epoch.Load(), topics)
+}
+
+// SkipCorruptMetadata durably gives up the lost keys of the metadata store; see stream.Engine.SkipCorruptMetadata.
+func (b *Broker) SkipCorruptMetadata(ctx context.Context) (MetadataLoss, error) {
+	if err := b.enterToChange(); err != nil {
+		return MetadataLoss{}, err
+	}
+	defer b.leave()
+	b.admin.Lock()
+	defer b.admin.Unlock()
+	damage, err := b.meta.Verify(ctx)
+	if err != nil || len(damage) == 0 {
+		return MetadataLoss{}, err
+	}
+	r := b.meta.NewRepair()
+	if err := b.restore(r); err != nil {
+		return MetadataLoss{}, err
+	}
+	loss := MetadataLoss{Damage: damage, Groups: r.Groups()}
+	var ps []*Partition
+	for _, t := range b.list() {
+		ps = append(ps, t.Partitions()...)
+	}
+	for _, p := range ps {
+		if err := p.repairKeys(ctx, r, &loss); err != nil {
+			return MetadataLoss{}, fmt.Errorf("cannot give up the metadata of %s: %w", p.tp, err)
+		}
+	}
+	names, err := r.Names(b.openNames())
+	if err != nil {
+		return MetadataLoss{}, err
+	}
+	loss.NamedProducers = loss.NamedProducers || names
+	// Transactions come last: checking them needs the logs, and opening those needs the other keys.
+	if err := r.CommitExceptTxns(); err != nil {
+		return MetadataLoss{}, err
+	}
+	b.o.Logger.Warn("damaged metadata given up", "offsets", loss.Offsets, "checkpoints", loss.Checkpoints,
+		"groups", loss.Groups, "namedProducers", loss.NamedProducers)
+	for _, p := range ps {
+		p.clearMetaDamage()
+	}
+	txns := b.meta.TxnsLost()
+	if txns {
+		for _, p := range ps {
+			if err := p.checkTxnsEnded(ctx); err != nil {
+				return loss, fmt.Errorf("cannot give up the state of transactions: %w", err)
+			}
+		}
+	}
+	if err := r.Commit(); err != nil {
+		return loss, err
+	}
+	loss.Transactions = txns
+	return loss, nil
+}
+
+// repairKeys proposes values for the partition's lost keys, and adds to loss.
+func (p *Partition) repairKeys(ctx context.Context, r *meta.Repair, loss *MetadataLoss) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	lost, err := r.Partition(p.id)
+	if err != nil {
+		return err
+	}
+	if lost.Offsets {
+		loss.Offsets = append(loss.Offsets, p.tp)
+	}
+	for _, g := range lost.OlderOffsets {
+		if loss.OlderOffsets == nil {
+			loss.OlderOffsets = map[string][]kafka.TopicPartition{}
+		}
+		loss.OlderOffsets[g] = append(loss.OlderOffsets[g], p.tp)
+	}
+	loss.NamedProducers = loss.NamedProducers || lost.Sequences
+	if !lost.RecoveryPoint && !lost.LogStart {
+		return nil
+	}
+	if f := p.life.Load(); f != nil {
+		r.SetBounds(p.id, f.l.StartOffset(), f.l.EndOffset())
+		return f.l.Flush(ctx)
+	}
+	loss.Checkpoints = append(loss.Checkpoints, p.tp)
+	start, point, err := rlog.RebuildCheckpoints(ctx, rlog.Options{
+		FS: p.b.o.FS, Dir: path.Join(p.b.o.Dir, dirTopics, p.tp.String()), TopicID: p.id.Topic.String(),
+		Dirty: lost.Known.Dirty, LogStart: lost.Known.LogStart, RecoveryPoint: lost.Known.RecoveryPoint,
+		Epoch: p.b.epoch.Load(),
+	}, lost.RecoveryPoint)
+	if err == nil {
+		r.SetBounds(p.id, start, point)
+	}
+	return err
+}
+
+// openNames returns the named producers that have been opened since the engine was.
+func (b *Broker) openNames() map[string]meta.Name {
+	b.names.Lock()
+	defer b.names.Unlock()
+	open := map[string]meta.Name{}
+	for name, n := range b.names.byName {
+		n.mu.Lock()
+		last := meta.Name{ProducerID: n.mu.id, Epoch: n.mu.epoch}
+		n.mu.Unlock()
+		if last.Epoch == kafka.NoEpoch { // its epochs are used up
+			last.Epoch = math.MaxInt16
+		}
+		open[name] = last
+	}
+	return open
+}
+
+// clearMetaDamage lets a partition that lost keys have kept closed be opened again.
+func (p *Partition) clearMetaDamage() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if isMetaDamage(p.mu.err) {
+		p.mu.err = nil
+		p.forgive()
+	}
+}
+
+// checkTxnsEnded makes sure that the log needs no stored decision. Without one, an open transaction is aborted at the
+// next Open, and that would hide its records if it had been committed.
+func (p *Partition) checkTxnsEnded(ctx context.Context) error {
+	f, err := p.opened()
+	if err != nil {
+		return err
+	}
+	for _, t := range f.l.OpenTxns() {
+		producer := txn.Producer{ID: t.ProducerID, Epoch: t.Epoch}
+		_, decided := p.b.txns.Decided(p.id, producer)
+		if (decided || p.b.txns.Owner(producer) == "") && p.b.decisionLost(t.ProducerID) {
+			return fmt.Errorf("%w: %s has a transaction of producer %d from offset %d that may have been committed; "+
+				"save its records with ReadUncommitted, end it with Admin.AbortTransaction, and try again",
+				kafka.ErrCorrupt, p.tp, t.ProducerID, t.First)
+		}
+	}
+	return f.WaitDurable(ctx, f.EndOffset())
+}
+
+// decisionLost reports whether the store may have lost a decision about a transaction of this producer.
+func (b *Broker) decisionLost(producerID int64) bool {
+	if !b.meta.TxnsLost() {
+		return false
+	}
+	known := false
+	err := b.meta.Txns(func(_ string, t meta.Txn) error {
+		known = known || t.ProducerID == producerID
+		return nil
+	})
+	return err != nil || !known
+}
+
+// CheckOffsets returns kafka.ErrCorrupt if damage may have taken an offset of the group.
+func (b *Broker) CheckOffsets(group string) error {
+	if err := b.enter(); err != nil {
+		return err
+	}
+	defer b.leave()
+	return b.checkOffsets(group)
+}
+
+func (b *Broker) checkOffsets(group string) error {
+	for _, p := range b.lostOffsets(group) {
+		if _, _, err := b.meta.Offset(p.id, group); err != nil {
+			return fmt.Errorf("offset of group %s in %s: %w", group, p.tp, err)
+		}
+	}
+	return nil
+}
+
+// lostOffsets returns the partitions in which the group may have had an offset that cannot be read.
+func (b *Broker) lostOffsets(group string) (ps []*Partition) {
+	if !b.meta.Damaged() {
+		return nil
+	}
+	for _, t := range b.list() {
+		for _, p := range t.Partitions() {
+			if b.meta.OffsetLost(p.id, group) {
+				ps = append(ps, p)
+			}
+		}
+	}
+	return ps
+}

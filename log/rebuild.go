@@ -1,0 +1,76 @@
+package rlog
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/kafka"
+)
+
+// RebuildCheckpoints derives the log start offset of a closed log from its files, and its recovery point if pointLost
+// is set. It changes no file. o.LogStart and o.RecoveryPoint are lower bounds. Recovery from the derived point meets
+// only valid batches, so it cuts nothing.
+//
+// Errors: kafka.ErrCorrupt if the point is lost and the last segment has invalid bytes, which may be a torn tail or
+// damaged records; ctx's; those of the file system.
+func RebuildCheckpoints(ctx context.Context, o Options, pointLost bool) (logStart, point int64, err error) {
+	o.ReadOnly = true
+	l := &Log{o: o}
+	c, err := l.list()
+	if errors.Is(err, ErrStray) {
+		err = nil // the files are another topic's
+	}
+	if err != nil || len(c.bases) == 0 {
+		return o.LogStart, o.RecoveryPoint, err
+	}
+	logStart = max(o.LogStart, c.bases[0])
+	if !pointLost {
+		return logStart, o.RecoveryPoint, nil
+	}
+	for i, base := range slices.Backward(c.bases) {
+		if slices.Contains(c.swapped, base) {
+			break // only durable segments are compacted
+		}
+		name, last := fileName(o.Dir, base, suffixLog), i == len(c.bases)-1
+		end, valid, err := l.checkSegment(ctx, name, base)
+		switch {
+		case err != nil:
+			return 0, 0, err
+		case last && !valid:
+			return 0, 0, fmt.Errorf("%w: the recovery point is lost and %s has invalid bytes, so recovery might cut "+
+				"records; restore the directory from a backup, or save the files and delete the topic",
+				kafka.ErrCorrupt, name)
+		case !o.Dirty:
+			return logStart, max(end, o.RecoveryPoint), nil
+		case !last && (!valid || end != point) || end <= o.RecoveryPoint:
+			return logStart, max(point, o.RecoveryPoint), nil
+		}
+		point = base // as early as is safe: a crash may have lost the index files of sealed segments
+	}
+	return logStart, max(point, o.RecoveryPoint), nil
+}
+
+// checkSegment returns a segment's end offset, and whether it is valid batches followed by nothing but zeros.
+func (l *Log) checkSegment(ctx context.Context, name string, base int64) (end int64, valid bool, err error) {
+	f, err := l.o.FS.OpenRead(name)
+	if err != nil {
+		return 0, false, err
+	}
+	defer func() { err = errors.Join(err, f.Close(), ctx.Err()) }()
+	end, size := base, int64(0)
+	_, err = walk(f, 0, base, f.Size(), func(b batch.Batch, pos int64) bool {
+		if pos != size || checkPlace(b, end, l.o.Epoch) != nil {
+			return false
+		}
+		end, size = b.LastOffset()+1, pos+int64(len(b))
+		return ctx.Err() == nil
+	})
+	if err != nil {
+		return 0, false, err
+	}
+	tail, err := nonZero(f, size, f.Size())
+	return end, !tail, err
+}
