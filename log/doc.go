@@ -73,6 +73,7 @@
 //
 //  1. Segments below the recovery point are left alone. From it on batches are read in order, from the disk and not from what a failed sync
 //     may have left in the page cache; the log ends at the first one that is not whole: its length, checksum and offset must be right.
+//     Where no crash explains a bad batch, it is damage and the log goes on behind it, or the file is refused: see scan.go.
 //  2. Bytes behind that end that are not zero are copied to the quarantine, synced; segments behind it are moved there.
 //  3. If there was such a tail, the last segment is cut to the end and synced, so that nothing behind it can come back.
 //     Without one nothing is synced: what was found behind the recovery point waits for that like what is appended, also in

@@ -269,6 +269,8 @@ func (e *Engine) SkipCorrupt(ctx context.Context, tp TopicPartition, from, to in
 // Verify reads everything that the engine has stored, records, indexes, producer snapshots and metadata, and calls report for all damage, one call at a time. Damage of a file that
 // only helps to find records has no offsets (From equals To); that of the metadata has neither partition nor offsets (-1). The engine is used as before meanwhile. An error says why
 // Verify did not come to the end; nil says that everything was read, and whatever is wrong reported.
+//
+// Verify also logs every file in quarantine/, and reports those that hold whole batches: see ErrQuarantined.
 func (e *Engine) Verify(ctx context.Context, report func(*CorruptError)) error {
 	return kafka.Storage(e.b.Verify(ctx, report))
 }

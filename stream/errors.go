@@ -68,6 +68,9 @@ var (
 	// ErrCorrupt: bytes on the disk are not what was written; see CorruptError. It is not retriable:
 	// see Engine.SkipCorrupt and Engine.SkipCorruptMetadata.
 	ErrCorrupt error = kafka.ErrCorrupt
+	// ErrQuarantined is the reason of a CorruptError with which Engine.Verify reports a file in quarantine/ that holds
+	// whole batches. The partition works without them. Removing the file ends the report.
+	ErrQuarantined error = kafka.ErrQuarantined
 	// ErrTimeout: a configured time has passed.
 	ErrTimeout error = kafka.ErrTimeout
 	// ErrOutcomeUnknown: the record may or may not be kept.

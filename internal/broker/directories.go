@@ -42,7 +42,7 @@ func listed(infos []vfs.Info, name string) bool {
 func written(st meta.Partition) bool { return st.Dirty || st.RecoveryPoint > 0 }
 
 func (p *Partition) dirMissing() bool {
-	_, err := p.b.o.FS.Stat(p.b.inTopics(p.tp.String()))
+	_, err := p.b.o.FS.Stat(p.dir())
 	return errors.Is(err, fs.ErrNotExist)
 }
 
@@ -181,8 +181,8 @@ func (p *Partition) checkDir(st meta.Partition, skipped bool) error {
 	return b.setAside(name)
 }
 
-// checkRenamed looks for the partition's log under a longer name. After a crash before the first recovery point,
-// nothing else tells a directory that was renamed from one that was never made.
+// checkRenamed tells a directory that was moved from one that was never made, after a crash before the first recovery
+// point. It looks for the log under a longer name, and for a cache id, which only a directory that exists has.
 func (p *Partition) checkRenamed() error {
 	b, name := p.b, p.tp.String()
 	infos, err := b.o.FS.List(b.inTopics(""))
@@ -198,6 +198,10 @@ func (p *Partition) checkRenamed() error {
 			reason := fmt.Errorf("the directory was renamed to %s; the number of its records is unknown", i.Name)
 			return &kafka.CorruptError{TopicPartition: p.tp, From: 0, To: 1, File: b.inTopics(name), Reason: reason}
 		}
+	}
+	if id, _ := b.meta.CacheID(p.id); id != "" {
+		reason := errors.New("the directory is missing; the number of its records is unknown")
+		return &kafka.CorruptError{TopicPartition: p.tp, From: 0, To: 1, File: p.dir(), Reason: reason}
 	}
 	return nil
 }

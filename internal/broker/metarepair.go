@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"path"
 
 	rlog "github.com/runnelmq/runnel/log"
 	"github.com/runnelmq/runnel/txn"
@@ -143,7 +142,7 @@ func (p *Partition) repairKeys(ctx context.Context, r *meta.Repair, loss *Metada
 	}
 	loss.Checkpoints = append(loss.Checkpoints, p.tp)
 	start, point, err := rlog.RebuildCheckpoints(ctx, rlog.Options{
-		FS: p.b.o.FS, Dir: path.Join(p.b.o.Dir, dirTopics, p.tp.String()), TopicID: p.id.Topic.String(),
+		FS: p.b.o.FS, Dir: p.dir(), TopicID: p.id.Topic.String(),
 		Dirty: lost.Known.Dirty, LogStart: lost.Known.LogStart, RecoveryPoint: lost.Known.RecoveryPoint,
 		Epoch: p.b.epoch.Load(),
 	}, lost.RecoveryPoint)

@@ -210,7 +210,7 @@ func (p *Partition) open(last *Life) (*Life, error) {
 	return f, nil
 }
 
-func (p *Partition) dir() string { return path.Join(p.b.o.Dir, dirTopics, p.tp.String()) }
+func (p *Partition) dir() string { return p.b.inTopics(p.tp.String()) }
 
 // cacheIntact reports whether the page cache has lost nothing of the log since it was last marked dirty.
 func (p *Partition) cacheIntact() bool {

@@ -72,7 +72,7 @@ func (b *Broker) Verify(ctx context.Context, report func(*kafka.CorruptError)) e
 			}
 		}
 	}
-	return locked
+	return errors.Join(b.verifyQuarantine(ctx, report), locked)
 }
 
 func (p *Partition) verify(ctx context.Context, report func(*kafka.CorruptError)) error {

@@ -63,6 +63,7 @@ var (
 	ErrMetaFailed           = &Error{56, retriable, "metadata store failed"}
 	ErrStorage              = &Error{56, retriable, "storage error"}
 	ErrCorrupt              = &Error{2, 0, "data is corrupt"}
+	ErrQuarantined          = &Error{2, 0, "file is in quarantine"}
 	ErrTimeout              = &Error{7, retriable, "timed out"}
 	ErrOutcomeUnknown       = &Error{UnknownServerError, 0, "outcome is unknown: the record may or may not be kept"}
 	ErrRecordTooLarge       = &Error{10, 0, "record is too large"}
@@ -166,8 +167,13 @@ func (e *CorruptError) Error() string {
 		to = fmt.Sprint(e.To)
 	}
 	s := fmt.Sprintf("%s: offsets [%d,%s) are corrupt at byte %d of %s", e.TopicPartition, e.From, to, e.Pos, e.File)
-	if e.Topic == "" && e.From < 0 {
+	switch {
+	case e.Topic == "" && e.From < 0:
 		s = fmt.Sprintf("metadata is corrupt at byte %d of %s", e.Pos, e.File)
+	case errors.Is(e.Reason, ErrQuarantined):
+		s = e.File
+	case errors.Is(e.Reason, ErrUnsupported):
+		s = fmt.Sprintf("%s: cannot read byte %d of %s", e.TopicPartition, e.Pos, e.File)
 	}
 	if e.Reason != nil {
 		s += ": " + e.Reason.Error()

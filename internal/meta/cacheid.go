@@ -1,7 +1,5 @@
 package meta
 
-const kindCacheID = 'p'
-
 // SetCacheID records in which page cache p is about to be written (vfs.FS.CacheID). It is durable with the dirty mark
 // that follows.
 func (s *Store) SetCacheID(p PartitionID, id string) error {

@@ -30,6 +30,7 @@
 //	| 0x01 | topic name in lower case                 | JSON: name, id, partitions, config, state        |
 //	+------+----------+---------------+-----+---------+--------------------------------------------------+
 //	| 0x02 | topic id | partition i32 | 'r' |         | int64, recovery point                            |
+//	| 0x02 | topic id | partition i32 | 'p' |         | text, page cache in which it was marked dirty    |
 //	| 0x02 | topic id | partition i32 | 's' |         | int64, log start offset                          |
 //	| 0x02 | topic id | partition i32 | 'c' |         | int64, cleaner point: compacted up to there      |
 //	| 0x02 | topic id | partition i32 | 'k' | from    | int64: damage in [from, this) is given up (i64)  |

@@ -17,6 +17,7 @@ const (
 	kindEpoch    = 'e'
 	kindName     = 'n'
 	kindOffset   = 'o'
+	kindCacheID  = 'p'
 	kindRecovery = 'r'
 	kindSkip     = 'k'
 	kindStart    = 's'

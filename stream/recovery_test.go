@@ -1,0 +1,171 @@
+package stream_test
+
+import (
+	"bytes"
+	"encoding/binary"
+	"fmt"
+	"hash/crc32"
+	"log/slog"
+	"os"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/stream"
+)
+
+const firstSegment = "/data/topics/t-0/00000000000000000000.log"
+
+// killedWithFlippedBit returns the disk of an engine that was killed after 300 synced records and before its first
+// background sync. Record 239 has a flipped bit.
+func killedWithFlippedBit(t *testing.T) *vfs.Sim {
+	sim := vfs.NewSim(1)
+	w := &wreck{t: t, dir: "/data", seen: &cleanings{}}
+	defer w.close()
+	create(t, w.open(func(o *stream.Options) { o.FS, o.SyncInterval = sim, time.Hour }), "t", 1)
+	p := newProducer(t, w.eng, stream.ProducerConfig{})
+	for _, v := range numbers(0, 300) {
+		must(p.ProduceSync(t.Context(), &stream.Record{Topic: "t", Key: []byte("key " + v), Value: []byte(v)}))(t)
+	}
+	killed := sim.Crash()
+	f := must(killed.Open(firstSegment, 0))(t)
+	b := make([]byte, f.Size())
+	must(f.ReadAt(b, 0))(t)
+	must(f.WriteAt([]byte("K"), int64(bytes.Index(b, []byte("key 239")))))(t)
+	check(t, f.Sync())
+	check(t, f.Close())
+	return killed
+}
+
+// After a kill, a flipped bit costs its batch and not the records behind it, nor those that are appended later.
+func TestFlippedBitAfterAKillIsDamage(t *testing.T) {
+	sim, w := killedWithFlippedBit(t), newWreck(t)
+	w.dir = "/data"
+	onDisk := func(o *stream.Options) { o.FS, o.SyncInterval = sim, time.Hour }
+	w.open(onDisk)
+	eq(t, "events at open", len(w.seen.corrupt), 1)
+	eq(t, "Verify", w.verify(), []string{facts(w.seen.corrupt[0])})
+	got := w.read(tp("t", 0))
+	eq(t, "records", got.values, without(300, 239, 240))
+	eq(t, "errors", len(got.errs), 1)
+
+	p := newProducer(t, w.eng, stream.ProducerConfig{})
+	must(p.ProduceSync(t.Context(), &stream.Record{Topic: "t", Value: []byte("300")}))(t)
+	sim = sim.Cut(vfs.Cut{})
+	check(t, w.reopen(onDisk).SkipCorrupt(t.Context(), tp("t", 0), 239, 240))
+	eq(t, "after a loss of power", values(readAll(t, w.eng, tp("t", 0))), without(301, 239, 240))
+}
+
+// Where pages may have been lost, a bad batch ends the log. Events, the log and Verify say what was whole behind it.
+func TestWholeBatchesBehindACutAreReported(t *testing.T) {
+	for name, losePages := range map[string]func(*testing.T, *vfs.Sim) *vfs.Sim{
+		"loss of power": func(_ *testing.T, sim *vfs.Sim) *vfs.Sim { return sim.Cut(vfs.Cut{}) },
+		"failed sync": func(t *testing.T, sim *vfs.Sim) *vfs.Sim {
+			f := must(sim.Open(firstSegment, 0))(t)
+			sim.Inject(func(vfs.Op) error { return syscall.EIO })
+			wantErr(t, f.Sync(), syscall.EIO)
+			return sim.Crash()
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			sim, w := losePages(t, killedWithFlippedBit(t)), newWreck(t)
+			w.dir = "/data"
+			var logged strings.Builder
+			var file string
+			var cut []int64
+			w.open(func(o *stream.Options) {
+				o.FS, o.Logger = sim, slog.New(slog.NewTextHandler(&logged, nil))
+				o.Events.TailCut = func(_ stream.TopicPartition, _, _ int64, quarantine string) { file = quarantine }
+				o.Events.BatchesCut = func(_ stream.TopicPartition, end, batches, records int64, _ string) {
+					cut = append(cut, end, batches, records)
+				}
+			})
+			eq(t, "records", values(readAll(t, w.eng, tp("t", 0))), numbers(0, 239))
+			eq(t, "end, batches, records", cut, []int64{239, 60, 60})
+			eq(t, file, strings.HasSuffix(file, ".60-batches.tail"), true)
+			eq(t, "Verify", w.verify(), []string{"t-0 [239,239) " + file + " 0"})
+			check(t, w.eng.Verify(t.Context(), func(e *stream.CorruptError) {
+				wantErr(t, e, stream.ErrQuarantined)
+				containsAll(t, e, "60 whole batches")
+			}))
+			check(t, sim.Remove(file))
+			eq(t, "Verify without the file", len(w.verify()), 0)
+			w.close()
+			eq(t, logged.String(), strings.Contains(logged.String(), "whole_batches=60"), true)
+		})
+	}
+}
+
+// brokerBatch returns a batch whose one record has its offset for a value.
+func brokerBatch(offset int64, epoch int32, s batch.Stamp) []byte {
+	var b batch.Builder
+	b.Reset(nil)
+	b.Append(1, nil, fmt.Append(nil, offset), nil)
+	sealed := b.Seal(s)
+	sealed.SetOffset(offset, epoch)
+	return sealed
+}
+
+// withBrokerFiles returns a closed directory whose partition t-0 has been given these files.
+func withBrokerFiles(t *testing.T, files map[string][]byte) *wreck {
+	w := newWreck(t)
+	create(t, w.open(), "t", 2)
+	w.close()
+	check(t, os.Mkdir(w.path(tp("t", 0), ""), 0o700))
+	for name, b := range files {
+		check(t, os.WriteFile(w.path(tp("t", 0), name), b, 0o600))
+	}
+	return w
+}
+
+// A broker's files that the engine cannot read take their partition offline with the reason, and stay as they are.
+func TestBrokerFilesAreRefused(t *testing.T) {
+	const name = "00000000000000000000.log"
+	for reason, second := range map[string][]byte{
+		"gap from offset 1 to 5": brokerBatch(5, 0, batch.NoProducer()),
+		"leader epoch 4":         brokerBatch(1, 4, batch.NoProducer()),
+	} {
+		segment := append(brokerBatch(0, 0, batch.NoProducer()), second...)
+		w := withBrokerFiles(t, map[string][]byte{name: segment})
+		_, err := w.open().Admin().EndOffsets(t.Context(), tp("t", 0))
+		wantErr(t, err, stream.ErrUnsupported)
+		containsAll(t, err, reason, name)
+		eq(t, "Verify", w.verify(), []string{facts(w.corrupt(err))})
+		w.write(tp("t", 1), 0, 1)
+		w.close()
+		eq(t, "the file", must(os.ReadFile(w.path(tp("t", 0), name)))(t), segment)
+	}
+}
+
+// The producer snapshot of a broker's clean shutdown does not make readers of committed records miss an abort.
+func TestBrokerSnapshotHidesNoAbort(t *testing.T) {
+	abort := batch.Marker{}.Seal(nil, 0, 1, 1)
+	abort.SetOffset(1, 0)
+	snapshot := []byte{0, 1, 0, 0, 0, 0, 0, 0, 0, 0} // version 1, no producers
+	binary.BigEndian.PutUint32(snapshot[2:], crc32.Checksum(snapshot[6:], crc32.MakeTable(crc32.Castagnoli)))
+	w := withBrokerFiles(t, map[string][]byte{
+		"00000000000000000000.log": slices.Concat(
+			brokerBatch(0, 0, batch.Stamp{Attributes: batch.AttrTransactional}), abort),
+		"00000000000000000002.log":      brokerBatch(2, 0, batch.NoProducer()),
+		"00000000000000000003.snapshot": snapshot,
+	})
+	for range 2 {
+		c := newConsumer(t, w.reopen(), stream.ConsumerConfig{Reset: stream.ResetEarliest, Isolation: stream.ReadCommitted})
+		check(t, c.Assign(tp("t", 0)))
+		eq(t, "committed records", poll(t, c, 0), []string{"2"})
+		eq(t, "Verify", len(w.verify()), 0)
+	}
+}
+
+// A partition that is moved away after a kill, before its first recovery point, does not pass for an empty one.
+func TestDirectoryMovedAfterAKillIsMissed(t *testing.T) {
+	sim, w := killedWithFlippedBit(t), newWreck(t)
+	w.dir = "/data"
+	check(t, sim.Rename("/data/topics/t-0", "/elsewhere"))
+	_, err := w.open(func(o *stream.Options) { o.FS = sim }).Admin().EndOffsets(t.Context(), tp("t", 0))
+	containsAll(t, w.corrupt(err), "directory is missing")
+}
