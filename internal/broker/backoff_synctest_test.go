@@ -19,7 +19,6 @@ func TestRepairBacksOff(t *testing.T) {
 	for _, how := range []string{"fails", "is requested while it runs", "does not last"} {
 		synctest.Test(t, func(t *testing.T) {
 			w := wheel.New(wheel.Options{})
-			defer w.Close()
 			started, result := make(chan time.Time), make(chan error)
 			h := newHealer(w, func() error {
 				started <- time.Now()
@@ -47,6 +46,7 @@ func TestRepairBacksOff(t *testing.T) {
 					result <- nil
 				}
 			}
+			w.Close() // not deferred: it would wait for the running repair and hide the panic
 		})
 	}
 }
