@@ -90,7 +90,7 @@ func (b *bed) load() {
 	b.c, err = New(Options{
 		Store: b.store, Wheel: b.wheel, Logger: slog.New(slog.DiscardHandler), Logs: b.logs,
 		Now:           func() int64 { return time.Now().UnixMilli() },
-		NewProducerID: ids.Next,
+		NewProducerID: func() (int64, error) { id, err := ids.Next(); return id - 1<<40, err }, // short ids in traces
 		Epoch:         func() int32 { return b.epoch },
 		Unclean:       !clean,
 		Decided:       func() { b.decided.Add(1) },
