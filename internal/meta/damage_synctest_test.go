@@ -229,3 +229,21 @@ func TestFirstProducerID(t *testing.T) {
 		check(t, s.Close())
 	}
 }
+
+// No write is lost that runs while the tables are being replaced.
+func TestWritesBesideIsolation(t *testing.T) {
+	sim := offsetStore(t, 2000)
+	flipBits(t, sim, 20, 0xff)
+	s := open(t, sim)
+	defer s.Close()
+	done := make(chan error, 1)
+	go func() { _, err := s.Verify(t.Context()); done <- err }()
+	n := 0
+	for ; len(done) == 0; n++ {
+		check(t, s.SetName(fmt.Sprint(n), Name{}))
+	}
+	check(t, <-done)
+	if names, err := s.Names(); len(names) != n {
+		t.Fatalf("%d of %d names, error %v", len(names), n, err)
+	}
+}
