@@ -385,7 +385,7 @@ func TestVitalMetadataLostWhileOpen(t *testing.T) {
 		f.sim = f.sim.Crash()
 		f.open()
 		before := f.newestProducer().ProducerID
-		for range 20 { // until the new leader epoch is in a table
+		for range 60 { // until the new leader epoch is in a table
 			f.commitAll(f.b, 6)
 		}
 		synctest.Wait()
