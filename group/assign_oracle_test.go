@@ -8,6 +8,7 @@ import (
 
 	"github.com/runnelmq/runnel/group"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/testkit"
 )
 
 // nobody owns a partition, or more than one member says so.
@@ -202,7 +203,7 @@ func TestOracle(t *testing.T) {
 			}
 		}
 	})
-	if oneSeed() == 0 && *assignments > 100 && (tried < 20 || uniform < 20) {
+	if testkit.SeedOr(0) == 0 && *assignments > 100 && (tried < 20 || uniform < 20) {
 		t.Errorf("only %d of all tried, %d uniform", tried, uniform)
 	}
 }

@@ -2,7 +2,6 @@ package group_test
 
 import (
 	"cmp"
-	"flag"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -19,13 +18,10 @@ import (
 var assignments = testkit.SizeFlag("assignments", 100, 500,
 	"seeds of each random test of the assignors: 1 and so on; with -seed it is that one only")
 
-// oneSeed is the flag -seed, which the tests inside the package share; 0 if it is not given.
-func oneSeed() uint64 { return flag.Lookup("seed").Value.(flag.Getter).Get().(uint64) }
-
 // eachSeed runs f with a source of chance for each seed, and names the seed of a failure.
 func eachSeed(t *testing.T, f func(t *testing.T, rng *rand.Rand)) {
 	first, last := uint64(1), uint64(*assignments)
-	if s := oneSeed(); s != 0 {
+	if s := testkit.SeedOr(0); s != 0 {
 		first, last = s, s
 	}
 	for s := first; s <= last; s++ {

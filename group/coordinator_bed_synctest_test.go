@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/internal/wheel"
 )
@@ -47,7 +48,7 @@ func (b *bed) open() {
 	b.Helper()
 	var err error
 	b.store, err = meta.Open(meta.Options{FS: b.disk, Dir: "/meta", Create: true})
-	check(b, err)
+	testkit.Check(b, err)
 	o := b.o
 	o.Store, o.Wheel, o.Logger = b.store, wheel.New(wheel.Options{}), slog.New(slog.DiscardHandler)
 	if o.Now == nil {
@@ -300,7 +301,7 @@ func (b *bed) gather(as ...*actor) {
 			calls = append(calls, a.join())
 		}
 		for _, c := range calls {
-			check(b, c.answer().Err)
+			testkit.Check(b, c.answer().Err)
 		}
 	}
 }
@@ -321,7 +322,7 @@ func (b *bed) settle(as ...*actor) {
 		calls = append(calls, leader.sync())
 	}
 	for _, c := range calls {
-		check(b, c.answer().Err)
+		testkit.Check(b, c.answer().Err)
 	}
 	b.is(Stable, as...)
 }
@@ -337,7 +338,7 @@ func (b *bed) describe() Description {
 	b.Helper()
 	synctest.Wait()
 	d, err := b.c.Describe(groupName)
-	check(b, err)
+	testkit.Check(b, err)
 	return d
 }
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/testkit"
 )
 
 // No callback runs with a lock held: each may call the coordinator, and does so before the call that has led to it has returned.
@@ -93,7 +94,7 @@ func TestHold(t *testing.T) {
 			before := s.describe()
 			ran := 0
 			hold := func() (removed bool) {
-				check(s, s.c.Hold(groupName, func(d Description) (bool, error) {
+				testkit.Check(s, s.c.Hold(groupName, func(d Description) (bool, error) {
 					if ran++; before.State != Dead && !reflect.DeepEqual(d, before) {
 						s.Fatalf("%+v, it was %+v", d, before)
 					}
@@ -122,7 +123,7 @@ func TestHold(t *testing.T) {
 			p.r.MemberID = p.join().answer().MemberID
 			before = s.describe()
 			hold()
-			check(s, p.join().answer().Err)
+			testkit.Check(s, p.join().answer().Err)
 		})
 	}
 }
@@ -158,7 +159,7 @@ func TestNothingHappensWhileFenceRuns(t *testing.T) {
 					}
 					return nil
 				})
-				check(s, err)
+				testkit.Check(s, err)
 				<-entered
 				synctest.Wait()
 			})

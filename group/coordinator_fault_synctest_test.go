@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -33,7 +34,7 @@ func (b *bed) fail() {
 func (b *bed) heal() {
 	b.Helper()
 	b.disk.Inject(nil)
-	check(b, b.store.Heal(b.store.Err()))
+	testkit.Check(b, b.store.Recover(b.store.Err()))
 }
 
 // E2, F4: an assignment that cannot be written is nobody's: every Sync is answered with the reason, and the group rebalances, as often as it takes; when the store works again, so does the
@@ -137,11 +138,11 @@ func TestStaticMemberCannotBeWritten(t *testing.T) {
 			b.pass(session - moment)
 			b.heal()
 			next.r.MemberID = ""
-			check(b, next.join().answer().Err)
-			check(b, next.sync().answer().Err)
+			testkit.Check(b, next.join().answer().Err)
+			testkit.Check(b, next.sync().answer().Err)
 			b.is(Stable, leader, next)
 			leader.tells(0)
-			check(b, next.fence())
+			testkit.Check(b, next.fence())
 		})
 	})
 	t.Run("returns no id", func(t *testing.T) {
@@ -185,8 +186,8 @@ func TestEmptinessCannotBeWritten(t *testing.T) {
 				a, f := b.native("a"), b.foreign("f")
 				b.stable(a, f)
 				b.fail()
-				check(b, f.leave())
-				check(b, a.leave())
+				testkit.Check(b, f.leave())
+				testkit.Check(b, a.leave())
 				b.is(Empty)
 				last := b.describe().Generation
 				then(b)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/testkit"
 )
 
 // The protocol of a generation is, of those that all members know, the one that most of them like best.
@@ -71,11 +72,11 @@ func TestProtocolsChange(t *testing.T) {
 		a.r.Protocols = protocols("x")
 		b.wants(a.join().answer().Err, kafka.ErrInconsistentProtocol)
 		b.is(CompletingRebalance, a, f) // it is refused, not out
-		check(b, f.leave())
+		testkit.Check(b, f.leave())
 		if j := a.join().answer(); j.Err != nil || j.Protocol != "x" {
 			b.Fatalf("%+v", j)
 		}
-		check(b, a.leave())
+		testkit.Check(b, a.leave())
 		c := b.native("c")
 		c.r.ProtocolType, c.r.Protocols = "connect", protocols("eager")
 		if j := c.join().answer(); j.Err != nil || j.ProtocolType != "connect" || j.Protocol != "eager" {
@@ -91,8 +92,8 @@ func TestProtocolTypeOfAGroupThatSomebodyIsAboutToJoin(t *testing.T) {
 		b.stable(a, slow)
 		p.r.RequireMemberID, p.r.ProtocolType = true, ConsumerProtocol
 		p.r.MemberID = p.join().answer().MemberID
-		check(b, a.leave())
-		check(b, slow.leave()) // the last one; the rebalance waits for p
+		testkit.Check(b, a.leave())
+		testkit.Check(b, slow.leave()) // the last one; the rebalance waits for p
 		p.r.ProtocolType = "connect"
 		j := p.join()
 		b.pass(rebalance)
@@ -114,13 +115,13 @@ func TestGroupSize(t *testing.T) {
 		}
 		b.is(Stable, a, s)
 		next := s.again() // takes a place that is there
-		check(b, next.join().answer().Err)
+		testkit.Check(b, next.join().answer().Err)
 		joins := []*call[Joined]{p.join(), a.join(), next.join()}
 		for _, j := range joins {
-			check(b, j.answer().Err) // members of a full group go on
+			testkit.Check(b, j.answer().Err) // members of a full group go on
 		}
 		b.wants(b.native("more").join().answer().Err, kafka.ErrGroupFull)
-		check(b, a.leave())
+		testkit.Check(b, a.leave())
 		n := b.native("n")
 		n.join()
 		if !b.has(n) {
@@ -154,10 +155,10 @@ func TestLeader(t *testing.T) {
 		}
 		b.stable(as...)
 		leads(as[0], as...)
-		check(b, as[0].leave())
+		testkit.Check(b, as[0].leave())
 		joins := []*call[Joined]{as[3].join(), as[2].join(), as[1].join()}
 		for _, j := range joins {
-			check(b, j.answer().Err)
+			testkit.Check(b, j.answer().Err)
 		}
 		leads(as[1], as[1:]...)
 		b.settle(as[1:]...)
@@ -165,14 +166,14 @@ func TestLeader(t *testing.T) {
 		joins = []*call[Joined]{as[3].join(), as[2].join()}
 		b.pass(rebalance) // the leader does not come
 		for _, j := range joins {
-			check(b, j.answer().Err)
+			testkit.Check(b, j.answer().Err)
 		}
 		leads(as[2], as[2:]...)
 		n, m := b.native("n"), b.native("m")
 		as = append(as[2:], n, m)
 		joins = []*call[Joined]{n.join(), m.join(), as[0].join(), as[1].join()}
 		for _, j := range joins {
-			check(b, j.answer().Err)
+			testkit.Check(b, j.answer().Err)
 		}
 		leads(as[0], as...)
 		for _, last := range []*actor{n, m} {
@@ -185,7 +186,7 @@ func TestLeader(t *testing.T) {
 			}
 			joins = append(joins, last.join())
 			for _, j := range joins {
-				check(b, j.answer().Err)
+				testkit.Check(b, j.answer().Err)
 			}
 			leads(last, as...)
 		}
@@ -278,15 +279,15 @@ func TestDuplicates(t *testing.T) {
 		b.is(PreparingRebalance, leader, f, n)
 		leader.join()
 		for _, j := range joins[3:] {
-			check(b, j.answer().Err)
+			testkit.Check(b, j.answer().Err)
 		}
 		syncs := []*call[Synced]{f.sync(), f.sync(), n.sync()}
 		b.wants(syncs[0].answer().Err, kafka.ErrRebalance)
-		check(b, leader.sync().answer().Err)
+		testkit.Check(b, leader.sync().answer().Err)
 		for _, s := range syncs[1:] {
-			check(b, s.answer().Err)
+			testkit.Check(b, s.answer().Err)
 		}
-		check(b, f.sync().answer().Err) // once more
+		testkit.Check(b, f.sync().answer().Err) // once more
 		b.is(Stable, leader, f, n)
 	})
 }
@@ -334,8 +335,8 @@ func TestSince(t *testing.T) {
 		if !maps.Equal(first, a.r.Since) || !maps.Equal(a.joined().Since, want) || !maps.Equal(f.joined().Since, want) {
 			b.Fatalf("%v, then %v and %v", first, a.joined().Since, f.joined().Since)
 		}
-		check(b, a.leave())
-		check(b, f.leave())
+		testkit.Check(b, a.leave())
+		testkit.Check(b, f.leave())
 		if j := a.again().join().answer(); !maps.Equal(j.Since, a.r.Since) {
 			b.Fatalf("%+v", j)
 		}
@@ -354,8 +355,8 @@ func TestGenerationsRise(t *testing.T) {
 				}
 				last = j.Generation
 			}
-			check(b, a.leave())
-			check(b, f.leave())
+			testkit.Check(b, a.leave())
+			testkit.Check(b, f.leave())
 			d := b.describe()
 			if d.State != Empty || d.Generation <= last || d.EmptySince != time.Now().UnixMilli() {
 				b.Fatalf("%+v", d)

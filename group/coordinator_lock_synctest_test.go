@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/anishathalye/porcupine"
+
+	"github.com/runnelmq/runnel/internal/testkit"
 )
 
 // A lockInput is a commit in a partition; its output is whether it was accepted.
@@ -42,7 +44,7 @@ var ownership = porcupine.Model{
 
 // E1: whatever members do at the same moment, the commits that are accepted in a partition come from one member for each generation, and their times do not overlap.
 func TestPartitionsHaveOneOwner(t *testing.T) {
-	start := startSeed(t)
+	start := testkit.Seed(t)
 	ops, accepted := 0, 0
 	for s := start; s < start+uint64(*histories) && !t.Failed(); s++ {
 		bubble(t, Options{}, func(b *bed) {

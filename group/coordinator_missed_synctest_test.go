@@ -1,22 +1,26 @@
 package group
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+)
 
 // The Sync that comes with a Join is answered once: with the assignment of the generation that the Join has led to. A static member that misses the next generation, and keeps its place, hears nothing of that one.
 func TestSyncThatCameWithAJoinIsAnsweredOnce(t *testing.T) {
 	bubble(t, Options{}, func(b *bed) {
 		leader, s, n := b.foreign("leader"), b.native("s").as("i"), b.foreign("n")
 		leader.r.SessionTimeout = 10 * rebalance
-		check(b, leader.join().answer().Err)
+		testkit.Check(b, leader.join().answer().Err)
 		synced := newCall[Synced](b, nil)
 		s.r.Synced = synced.done
 		joins := []*call[Joined]{s.join(), leader.join()}
 		for _, j := range joins {
-			check(b, j.answer().Err)
+			testkit.Check(b, j.answer().Err)
 		}
 		synced.waits()
 		generation := leader.joined().Generation
-		check(b, leader.sync().answer().Err)
+		testkit.Check(b, leader.sync().answer().Err)
 		if y := synced.answer(); string(y.Assignment) != string(share(generation, s.r.MemberID)) {
 			b.Fatalf("%+v", y)
 		}
@@ -34,7 +38,7 @@ func TestSyncThatCameWithAJoinIsAnsweredOnce(t *testing.T) {
 		joins = []*call[Joined]{leader.join(), n.join()}
 		b.pass(rebalance)
 		for _, j := range joins {
-			check(b, j.answer().Err)
+			testkit.Check(b, j.answer().Err)
 		}
 		synced.answer()
 		// When it joins again it is answered anew.
@@ -42,7 +46,7 @@ func TestSyncThatCameWithAJoinIsAnsweredOnce(t *testing.T) {
 		s.r.Synced = again.done
 		joins = []*call[Joined]{s.join(), leader.join(), n.join()}
 		for _, j := range joins {
-			check(b, j.answer().Err)
+			testkit.Check(b, j.answer().Err)
 		}
 		generation = leader.joined().Generation
 		b.settleAmong(leader, n)
@@ -61,6 +65,6 @@ func (b *bed) settleAmong(leader *actor, as ...*actor) {
 		calls = append(calls, a.sync())
 	}
 	for _, c := range append(calls, leader.sync()) {
-		check(b, c.answer().Err)
+		testkit.Check(b, c.answer().Err)
 	}
 }

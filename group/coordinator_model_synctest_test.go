@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/testkit"
 )
 
 // A history is some players' life in a group, one thing after the other.
@@ -33,7 +34,7 @@ type history struct {
 // E1, E2, E6: random histories of native, foreign and static members that join, commit, pause, crash, leave and come back, over restarts of the coordinator, are what a model of the
 // protocol says, at every step; and when all behave, the group is stable, or empty, in the end.
 func TestHistories(t *testing.T) {
-	start := startSeed(t)
+	start := testkit.Seed(t)
 	counts := map[string]int{}
 	for s := start; s < start+uint64(*histories) && !t.Failed(); s++ {
 		bubble(t, Options{InitialDelay: time.Duration(s%2) * 3 * time.Second}, func(b *bed) {

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/testkit"
 )
 
 // A foreign member that is new gets an id to join with, which is good for its session timeout. A rebalance waits for it as for a member; a group that is stable does not care.
@@ -27,7 +28,7 @@ func TestPendingMember(t *testing.T) {
 			b.pass(session - moment)
 			id := p.r.MemberID
 			j := p.join().answer()
-			if check(b, j.Err); j.MemberID != id {
+			if testkit.Check(b, j.Err); j.MemberID != id {
 				b.Fatalf("%+v, want %s", j, id)
 			}
 			b.pass(session - moment)
@@ -58,7 +59,7 @@ func TestPendingMember(t *testing.T) {
 		bubble(t, Options{}, func(b *bed) {
 			a := b.native("a")
 			b.stable(a)
-			check(b, pend(b).leave())
+			testkit.Check(b, pend(b).leave())
 			b.is(Stable, a)
 			a.tells(0)
 		})
@@ -92,8 +93,8 @@ func TestPendingMember(t *testing.T) {
 			p := pend(b)
 			calls := []*call[Joined]{n.join(), a.join()}
 			calls[0].waits()
-			check(b, p.leave())
-			check(b, calls[0].answer().Err)
+			testkit.Check(b, p.leave())
+			testkit.Check(b, calls[0].answer().Err)
 			b.is(CompletingRebalance, a, n)
 		})
 	})
@@ -115,7 +116,7 @@ func TestPendingMember(t *testing.T) {
 		bubble(t, Options{}, func(b *bed) {
 			s := b.foreign("s").as("i")
 			s.r.RequireMemberID = true
-			check(b, s.join().answer().Err)
+			testkit.Check(b, s.join().answer().Err)
 		})
 	})
 }

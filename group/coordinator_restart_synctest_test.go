@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"testing"
 	"time"
+
+	"github.com/runnelmq/runnel/internal/testkit"
 )
 
 // eachStop runs fn for every way in which a process ends.
@@ -28,8 +30,8 @@ func TestRestartOfForeignMembers(t *testing.T) {
 			}
 			b.pass(session - moment)
 			for _, a := range []*actor{leader, f, s} {
-				check(b, a.beat())
-				check(b, a.fence())
+				testkit.Check(b, a.beat())
+				testkit.Check(b, a.fence())
 				if y := a.sync().answer(); string(y.Assignment) != string(share(before.Generation, a.r.MemberID)) || y.Protocol != "range" || y.ProtocolType != ConsumerProtocol {
 					b.Fatalf("%+v", y)
 				}
@@ -64,7 +66,7 @@ func TestRestartWithoutNativeMembers(t *testing.T) {
 			}
 			b.wants(a.beat(), unknown)
 			b.wants(a.fence(), unknown)
-			check(b, b.fence(Identity{Group: groupName, Generation: -1}))
+			testkit.Check(b, b.fence(Identity{Group: groupName, Generation: -1}))
 			next := b.native("next")
 			b.stable(next)
 			if d := b.describe(); d.Generation <= generation+1 {
@@ -79,7 +81,7 @@ func TestRestartWithoutNativeMembers(t *testing.T) {
 			b.is(PreparingRebalance, f, g)
 			b.wants(a.beat(), unknown)
 			b.wants(f.beat(), again)
-			check(b, g.fence())
+			testkit.Check(b, g.fence())
 			joins := []*call[Joined]{f.join(), g.join()}
 			for _, j := range joins {
 				if a := j.answer(); a.Err != nil || a.Generation <= generation || a.Leader != f.r.MemberID {
@@ -156,7 +158,7 @@ func TestRestartInTheMiddleOfARebalance(t *testing.T) {
 			n.r.MemberID = ""
 			joins := []*call[Joined]{n.join(), leader.join(), f.join(), s.join()}
 			for _, j := range joins {
-				check(b, j.answer().Err)
+				testkit.Check(b, j.answer().Err)
 			}
 			b.is(CompletingRebalance, leader, f, s, n)
 			sync := f.sync()
@@ -169,7 +171,7 @@ func TestRestartInTheMiddleOfARebalance(t *testing.T) {
 			b.wants(f.fence(), illegal)
 			b.wants(leader.sync().answer().Err, illegal)
 			b.wants(n.fence(), unknown)
-			check(b, b.fence(old))
+			testkit.Check(b, b.fence(old))
 			joins = []*call[Joined]{leader.join(), f.join(), s.join()}
 			for _, j := range joins {
 				if a := j.answer(); a.Generation <= stable.Generation {
@@ -194,7 +196,7 @@ func TestRestartBeforeTheFirstAssignment(t *testing.T) {
 			b.wants(f.beat(), unknown)
 			b.wants(s.fence(), unknown)
 			next := s.again()
-			check(b, next.join().answer().Err)
+			testkit.Check(b, next.join().answer().Err)
 		})
 	})
 }
@@ -206,7 +208,7 @@ func TestRestartOfAnEmptyGroup(t *testing.T) {
 			f := b.foreign("f")
 			b.stable(f)
 			generation := f.joined().Generation
-			check(b, f.leave())
+			testkit.Check(b, f.leave())
 			before := b.describe()
 			b.restart(how)
 			after := b.describe()
@@ -237,13 +239,13 @@ func TestNamesAndDescriptions(t *testing.T) {
 		past.r.Group = "past"
 		past.join()
 		past.sync()
-		check(b, past.leave())
+		testkit.Check(b, past.leave())
 		names, err := b.c.Names()
-		check(b, err)
+		testkit.Check(b, err)
 		got := map[string]State{}
 		for _, n := range names {
 			d, err := b.c.Describe(n)
-			check(b, err)
+			testkit.Check(b, err)
 			got[n] = d.State
 		}
 		if want := map[string]State{groupName: Stable, "new": CompletingRebalance, "past": Empty}; fmt.Sprint(got) != fmt.Sprint(want) || len(names) != 3 {
@@ -255,7 +257,7 @@ func TestNamesAndDescriptions(t *testing.T) {
 		}
 		for i, x := range []*actor{a, s} {
 			m := d.Members[i]
-			if m.InstanceID != x.r.InstanceID || m.ClientID != x.r.ClientID || m.Host != x.r.Host || m.Native != (x == a) || m.Waiting ||
+			if m.InstanceID != x.r.InstanceID || m.ClientID != x.r.ClientID || m.Host != x.r.Host || m.Local != (x == a) || m.Waiting ||
 				string(m.Metadata) != "says to range" || string(m.Assignment) != string(share(2, x.r.MemberID)) {
 				b.Fatalf("%+v", m)
 			}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/testkit"
 )
 
 // eachKind runs fn with foreign and with native members.
@@ -59,7 +60,7 @@ func TestStaticMemberComesBackWhileItsLastLifeWaits(t *testing.T) {
 		b.is(PreparingRebalance, leader, next)
 		joins = append(joins, leader.join())
 		for _, j := range joins {
-			check(b, j.answer().Err)
+			testkit.Check(b, j.answer().Err)
 		}
 		sync := next.sync()
 		third := next.again()
@@ -67,7 +68,7 @@ func TestStaticMemberComesBackWhileItsLastLifeWaits(t *testing.T) {
 		b.wants(sync.answer().Err, fenced)
 		b.is(PreparingRebalance, leader, third)
 		leader.join()
-		check(b, joins[0].answer().Err)
+		testkit.Check(b, joins[0].answer().Err)
 		b.settle(leader, third)
 	})
 }
@@ -136,7 +137,7 @@ func TestStaticMemberComesBackChanged(t *testing.T) {
 				b.is(PreparingRebalance, leader, next)
 				leader.tells(1)
 				leader.join()
-				check(b, j.answer().Err)
+				testkit.Check(b, j.answer().Err)
 				b.settle(leader, next)
 			})
 		})
@@ -165,7 +166,7 @@ func TestStaticMemberIsAwaited(t *testing.T) {
 			j := next.join()
 			j.waits()
 			leader.join()
-			check(b, j.answer().Err)
+			testkit.Check(b, j.answer().Err)
 			b.settle(leader, next)
 		})
 	})
@@ -173,8 +174,8 @@ func TestStaticMemberIsAwaited(t *testing.T) {
 		gone(t, func(b *bed, leader, s *actor) {
 			b.pass(session - moment)
 			next := s.again()
-			check(b, next.join().answer().Err)
-			check(b, next.sync().answer().Err)
+			testkit.Check(b, next.join().answer().Err)
+			testkit.Check(b, next.sync().answer().Err)
 			leader.tells(0)
 			if s.r.Notify == nil {
 				b.after(session, "it is out", func() bool { return !b.has(next) })
@@ -194,13 +195,13 @@ func TestStaticMemberIsAwaited(t *testing.T) {
 			b.pass(session / 2)
 			joins = append(joins, s.again().join())
 			for _, j := range joins {
-				check(b, j.answer().Err)
+				testkit.Check(b, j.answer().Err)
 			}
 		})
 	})
 	t.Run("removed", func(t *testing.T) {
 		gone(t, func(b *bed, leader, s *actor) {
-			check(b, b.c.Leave(groupName, "", "i"))
+			testkit.Check(b, b.c.Leave(groupName, "", "i"))
 			b.is(PreparingRebalance, leader)
 		})
 	})
@@ -220,8 +221,8 @@ func TestStaticMembersMissAGeneration(t *testing.T) {
 			b.Fatalf("%+v", j)
 		}
 		b.wants(s.beat(), illegal) // it has to join
-		check(b, leader.sync().answer().Err)
-		check(b, n.sync().answer().Err)
+		testkit.Check(b, leader.sync().answer().Err)
+		testkit.Check(b, n.sync().answer().Err)
 		b.pass(rebalance) // nor is it out for not having asked for its assignment
 		b.is(Stable, leader, s, n)
 		next := s.again()
@@ -229,7 +230,7 @@ func TestStaticMembersMissAGeneration(t *testing.T) {
 		if j.Err != nil || j.Generation != leader.joined().Generation {
 			b.Fatalf("%+v", j)
 		}
-		check(b, next.sync().answer().Err)
+		testkit.Check(b, next.sync().answer().Err)
 		b.is(Stable, leader, next, n)
 	})
 	bubble(t, Options{}, func(b *bed) {
@@ -238,7 +239,7 @@ func TestStaticMembersMissAGeneration(t *testing.T) {
 		b.stable(s1, s2)
 		n := b.native("n")
 		j := n.join()
-		check(b, n.leave())
+		testkit.Check(b, n.leave())
 		b.wants(j.answer().Err, kafka.ErrUnknownMember)
 		b.pass(3*rebalance - moment)
 		b.is(PreparingRebalance, s1, s2)
@@ -272,7 +273,7 @@ func TestNativeMembersAreTold(t *testing.T) {
 		for _, x := range []*actor{a, f, n} {
 			x.tells(0)
 		}
-		check(b, f.leave())
+		testkit.Check(b, f.leave())
 		f.tells(0)
 		a.tells(1)
 		n.tells(1)
@@ -289,7 +290,7 @@ func TestNativeMembersAreTold(t *testing.T) {
 		a, s := b.native("a"), b.native("s").as("i")
 		b.stable(a, s)
 		a.tells(1)
-		check(b, b.c.Leave(groupName, "", "i"))
+		testkit.Check(b, b.c.Leave(groupName, "", "i"))
 		a.tells(1)
 		s.tells(1)
 		b.wants(s.beat(), unknown)
@@ -310,12 +311,12 @@ func TestDetach(t *testing.T) {
 		next := s.again()
 		joins := []*call[Joined]{next.join(), a.join()}
 		for _, j := range joins {
-			check(b, j.answer().Err)
+			testkit.Check(b, j.answer().Err)
 		}
 		sync := next.sync()
 		b.detach(next)
 		b.wants(sync.answer().Err, kafka.ErrClosed)
-		check(b, a.sync().answer().Err)
+		testkit.Check(b, a.sync().answer().Err)
 		b.after(session, "it is out", func() bool { return !b.has(next) })
 		s.tells(0)
 		next.tells(0)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/testkit"
 )
 
 // A scene is a group in some state: a foreign, a native and a static member, of which the native one leads.
@@ -25,7 +26,7 @@ var scenes = []struct {
 	{Empty, func(s *scene) {
 		s.stable(s.leader, s.foreign, s.static)
 		for _, a := range []*actor{s.leader, s.foreign, s.static} {
-			check(s, a.leave())
+			testkit.Check(s, a.leave())
 		}
 	}},
 	{PreparingRebalance, func(s *scene) {
@@ -216,8 +217,8 @@ func TestSessionTimeoutBounds(t *testing.T) {
 				a = b.native("a")
 			}
 			a.r.SessionTimeout = d
-			check(b, a.join().answer().Err)
-			check(b, a.leave())
+			testkit.Check(b, a.join().answer().Err)
+			testkit.Check(b, a.leave())
 		}
 	})
 }
@@ -243,11 +244,11 @@ func TestFenceOfForeignTransactions(t *testing.T) {
 		t.Run(state.String(), func(t *testing.T) {
 			onScene(t, state, func(s *scene) {
 				ran := 0
-				fence := func(id Identity) error { return s.c.FenceForeignTxn(id, func() error { ran++; return nil }) }
-				check(s, fence(Identity{Group: groupName, Generation: -1}))
+				fence := func(id Identity) error { return s.c.FenceRemoteTxn(id, func() error { ran++; return nil }) }
+				testkit.Check(s, fence(Identity{Group: groupName, Generation: -1}))
 				want := 1
 				if state == CompletingRebalance || state == Stable {
-					check(s, fence(s.of(s.foreign)))
+					testkit.Check(s, fence(s.of(s.foreign)))
 					want++
 					old := s.of(s.foreign)
 					old.Generation--
@@ -316,13 +317,13 @@ func TestHowLongAGenerationLasts(t *testing.T) {
 			joins = append(joins, x.join())
 		}
 		for _, j := range joins {
-			check(b, j.answer().Err)
+			testkit.Check(b, j.answer().Err)
 		}
 		b.wants(b.fence(before), nil)
-		check(b, b.leader(a, f, n, m).sync().answer().Err)
+		testkit.Check(b, b.leader(a, f, n, m).sync().answer().Err)
 		b.is(Stable, a, f, n, m)
 		b.wants(b.fence(before), illegal)
-		check(b, a.sync().answer().Err)
+		testkit.Check(b, a.sync().answer().Err)
 		b.wants(a.fence(), nil)
 	})
 }
@@ -335,18 +336,18 @@ func TestNoCommitPastAGenerationThatWasMissed(t *testing.T) {
 		before := slow.identity()
 		joins := []*call[Joined]{n.join(), slow.join(), lead.join()}
 		for _, j := range joins {
-			check(b, j.answer().Err)
+			testkit.Check(b, j.answer().Err)
 		}
 		b.wants(b.fence(before), nil) // nobody has anything of it yet
-		check(b, lead.sync().answer().Err)
-		check(b, n.sync().answer().Err)
+		testkit.Check(b, lead.sync().answer().Err)
+		testkit.Check(b, n.sync().answer().Err)
 		b.wants(n.fence(), nil)
 		b.wants(b.fence(before), illegal)
 		// And the one after it begins, without slow having asked for its assignment.
 		joins = []*call[Joined]{lead.join(), n.join(), slow.join()}
 		b.wants(b.fence(before), illegal)
 		for _, j := range joins {
-			check(b, j.answer().Err)
+			testkit.Check(b, j.answer().Err)
 		}
 		b.is(CompletingRebalance, lead, slow, n)
 		b.wants(b.fence(before), illegal)

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/testkit"
 )
 
 // E2, E6: a foreign member that gives no sign of life for its session timeout is out, at that very tick, and the others hear of it. Every heartbeat, join, sync and commit begins
@@ -46,7 +47,7 @@ func TestSessionBeginsWithTheGeneration(t *testing.T) {
 		j := f.join()
 		b.pass(session / 2)
 		slow.join()
-		check(b, j.answer().Err)
+		testkit.Check(b, j.answer().Err)
 		b.after(session, "f is out", func() bool { return !b.has(f) })
 		b.is(PreparingRebalance, slow)
 	})
@@ -88,7 +89,7 @@ func TestWaitingMembersDoNotExpire(t *testing.T) {
 		a, slow := b.foreign("a"), b.native("slow")
 		b.stable(slow, a)
 		waiting := a.join() // unchanged, and a follower: at once
-		check(b, waiting.answer().Err)
+		testkit.Check(b, waiting.answer().Err)
 		n := b.foreign("n")
 		joins := []*call[Joined]{n.join(), a.join()}
 		b.pass(rebalance - moment) // of six sessions
@@ -98,7 +99,7 @@ func TestWaitingMembersDoNotExpire(t *testing.T) {
 		b.is(PreparingRebalance, slow, a, n)
 		joins = append(joins, slow.join())
 		for _, c := range joins {
-			check(b, c.answer().Err)
+			testkit.Check(b, c.answer().Err)
 		}
 		syncs := []*call[Synced]{a.sync(), n.sync()}
 		b.pass(rebalance - moment)
@@ -107,7 +108,7 @@ func TestWaitingMembersDoNotExpire(t *testing.T) {
 		}
 		syncs = append(syncs, slow.sync())
 		for _, c := range syncs {
-			check(b, c.answer().Err)
+			testkit.Check(b, c.answer().Err)
 		}
 		b.after(session, "a and n are out", func() bool { return !b.has(a) && !b.has(n) })
 	})
@@ -124,7 +125,7 @@ func TestJoinPhaseEnds(t *testing.T) {
 		}
 		b.stable(a, late, gone, static, patient)
 		late.tells(3) // whoever came
-		check(b, patient.leave())
+		testkit.Check(b, patient.leave())
 		late.tells(1)
 		a.r.RebalanceTimeout = 90 * time.Second
 		joined := a.join()
@@ -167,7 +168,7 @@ func TestSyncPhaseEnds(t *testing.T) {
 			a.tells(1)
 			leader.tells(2) // that a came, that it is out
 			b.wants(leader.sync().answer().Err, kafka.ErrUnknownMember)
-			check(b, a.join().answer().Err)
+			testkit.Check(b, a.join().answer().Err)
 			b.settle(a)
 		})
 	})
@@ -176,12 +177,12 @@ func TestSyncPhaseEnds(t *testing.T) {
 			leader, a, f := b.native("leader"), b.native("a"), b.foreign("f")
 			f.r.SessionTimeout = 10 * rebalance
 			b.gather(a, leader, f)
-			check(b, leader.sync().answer().Err)
+			testkit.Check(b, leader.sync().answer().Err)
 			b.pass(rebalance - moment)
 			b.is(Stable, leader, a, f)
 			a.tells(2)
 			leader.tells(1)
-			check(b, f.sync().answer().Err)
+			testkit.Check(b, f.sync().answer().Err)
 			b.after(moment, "a is out", func() bool { return !b.has(a) })
 			b.is(PreparingRebalance, leader, f)
 			a.tells(1)
@@ -193,9 +194,9 @@ func TestSyncPhaseEnds(t *testing.T) {
 		bubble(t, Options{}, func(b *bed) {
 			leader, a := b.native("leader"), b.native("a")
 			b.gather(leader, a)
-			check(b, leader.sync().answer().Err)
+			testkit.Check(b, leader.sync().answer().Err)
 			b.pass(rebalance - moment)
-			check(b, a.sync().answer().Err)
+			testkit.Check(b, a.sync().answer().Err)
 			b.pass(10 * rebalance)
 			b.is(Stable, leader, a)
 		})
@@ -252,10 +253,10 @@ func TestInitialDelay(t *testing.T) {
 			a := b.foreign("a")
 			a.join()
 			b.pass(delay)
-			check(b, a.sync().answer().Err)
+			testkit.Check(b, a.sync().answer().Err)
 			n := b.foreign("n").join()
 			a.join()
-			check(b, n.answer().Err)
+			testkit.Check(b, n.answer().Err)
 		})
 	})
 	t.Run("again when it was empty", func(t *testing.T) {
@@ -263,25 +264,25 @@ func TestInitialDelay(t *testing.T) {
 			a := b.foreign("a")
 			a.join()
 			b.pass(delay)
-			check(b, a.leave())
+			testkit.Check(b, a.leave())
 			j := b.foreign("b").join()
 			b.after(delay, "generation begins", j.answered)
 		})
 	})
 	t.Run("not for a native one", func(t *testing.T) {
 		bubble(t, o, func(b *bed) {
-			check(b, b.native("a").join().answer().Err)
+			testkit.Check(b, b.native("a").join().answer().Err)
 		})
 	})
 	t.Run("nobody is left", func(t *testing.T) {
 		bubble(t, o, func(b *bed) {
 			a := b.foreign("a")
 			j := a.join()
-			check(b, a.leave())
+			testkit.Check(b, a.leave())
 			b.wants(j.answer().Err, kafka.ErrUnknownMember)
 			b.is(Empty)
 			n := b.native("n")
-			check(b, n.join().answer().Err)
+			testkit.Check(b, n.join().answer().Err)
 		})
 	})
 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -15,7 +16,7 @@ var endings = map[string]func(b *bed) (end func()){
 	"it leaves": func(b *bed) func() {
 		f := b.foreign("f")
 		b.stable(f)
-		return func() { check(b, f.leave()) }
+		return func() { testkit.Check(b, f.leave()) }
 	},
 	"its session ends": func(b *bed) func() {
 		b.stable(b.foreign("f"))
@@ -25,14 +26,14 @@ var endings = map[string]func(b *bed) (end func()){
 		a, n := b.native("a"), b.native("n")
 		b.stable(a)
 		n.join()
-		check(b, n.leave()) // the rebalance that it has begun waits for a
+		testkit.Check(b, n.leave()) // the rebalance that it has begun waits for a
 		return func() { b.pass(rebalance) }
 	},
 	"it goes into a rebalance and leaves": func(b *bed) func() {
 		a, f := b.native("a"), b.foreign("f")
 		b.stable(a, f)
-		check(b, a.leave())
-		return func() { check(b, f.leave()) }
+		testkit.Check(b, a.leave())
+		return func() { testkit.Check(b, f.leave()) }
 	},
 }
 
@@ -73,7 +74,7 @@ func TestEmptinessThatTheStoreLoses(t *testing.T) {
 		b.is(Empty)
 		n := b.native("n")
 		j := n.join().answer()
-		if check(b, j.Err); j.Generation <= last || len(j.Members) != 1 {
+		if testkit.Check(b, j.Err); j.Generation <= last || len(j.Members) != 1 {
 			b.Fatalf("%+v after %d", j, last)
 		}
 		b.settle(n)
@@ -86,10 +87,10 @@ func TestStartDoesNotSyncEachGroup(t *testing.T) {
 		bubble(t, Options{}, func(b *bed) {
 			batch := b.store.NewBatch()
 			for i := range groups {
-				check(b, batch.SetGroup(fmt.Sprint("g", i), meta.Group{Type: ConsumerProtocol, Protocol: "range", Generation: 7, Leader: "m",
-					Members: []meta.GroupMember{{ID: "m", Native: true, RebalanceTimeout: rebalance.Milliseconds(), SessionTimeout: session.Milliseconds()}}}))
+				testkit.Check(b, batch.SetGroup(fmt.Sprint("g", i), meta.Group{Type: ConsumerProtocol, Protocol: "range", Generation: 7, Leader: "m",
+					Members: []meta.GroupMember{{ID: "m", Local: true, RebalanceTimeout: rebalance.Milliseconds(), SessionTimeout: session.Milliseconds()}}}))
 			}
-			check(b, batch.Commit(true))
+			testkit.Check(b, batch.Commit(true))
 			b.end()
 			b.disk = b.disk.Cut(vfs.Cut{})
 			var count atomic.Int32
@@ -104,7 +105,7 @@ func TestStartDoesNotSyncEachGroup(t *testing.T) {
 			for range 2 {
 				for i := range groups {
 					d, err := b.c.Describe(fmt.Sprint("g", i))
-					if check(b, err); d.State != Empty || d.Generation != 8 || len(d.Members) > 0 {
+					if testkit.Check(b, err); d.State != Empty || d.Generation != 8 || len(d.Members) > 0 {
 						b.Fatalf("%+v", d)
 					}
 				}

@@ -19,7 +19,7 @@ type Description struct {
 // MemberDescription is what a member of it is.
 type MemberDescription struct {
 	ID, InstanceID, ClientID, Host string
-	Native                         bool
+	Local                          bool
 	Metadata, Assignment           []byte // not to be changed
 	Waiting                        bool   // it has joined, and waits for the others
 }
@@ -45,7 +45,7 @@ func (c *Coordinator) Describe(name string) (Description, error) {
 func (g *group) describe() Description {
 	d := Description{Group: g.name, State: g.state, ProtocolType: g.kind, Protocol: g.proto, Generation: g.number, Leader: g.leader, EmptySince: g.empty}
 	for _, m := range g.members {
-		md := MemberDescription{ID: m.id, InstanceID: m.instance, ClientID: m.client, Host: m.host, Native: m.native, Assignment: m.assignment, Waiting: m.joining != nil}
+		md := MemberDescription{ID: m.id, InstanceID: m.instance, ClientID: m.client, Host: m.host, Local: m.native, Assignment: m.assignment, Waiting: m.joining != nil}
 		if p := m.protocol(g.proto); p != nil {
 			md.Metadata = p.Metadata
 		} else if len(m.protocols) > 0 { // before the first generation

@@ -268,7 +268,7 @@ func (g *group) load(r meta.Group) {
 	g.kind, g.proto, g.number, g.leader, g.empty = r.Type, r.Protocol, r.Generation, r.Leader, r.EmptySince
 	for _, w := range r.Members {
 		m := g.newMember(w.ID, w.InstanceID)
-		m.client, m.host, m.native = w.ClientID, w.Host, w.Native
+		m.client, m.host, m.native = w.ClientID, w.Host, w.Local
 		m.rebalanceTimeout = time.Duration(w.RebalanceTimeout) * time.Millisecond
 		m.sessionTimeout = time.Duration(w.SessionTimeout) * time.Millisecond
 		m.protocols = []Protocol{{r.Protocol, w.Metadata}}
@@ -302,7 +302,7 @@ func (g *group) revive() {
 func (g *group) save(sync bool) error {
 	r := meta.Group{Type: g.kind, Protocol: g.proto, Generation: g.number, Leader: g.leader, EmptySince: g.empty}
 	for _, m := range g.members {
-		w := meta.GroupMember{ID: m.id, InstanceID: m.instance, ClientID: m.client, Host: m.host, Native: m.native,
+		w := meta.GroupMember{ID: m.id, InstanceID: m.instance, ClientID: m.client, Host: m.host, Local: m.native,
 			RebalanceTimeout: m.rebalanceTimeout.Milliseconds(), SessionTimeout: m.sessionTimeout.Milliseconds(), Assignment: m.assignment}
 		if p := m.protocol(g.proto); p != nil {
 			w.Metadata = p.Metadata

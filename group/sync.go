@@ -176,9 +176,9 @@ func (g *group) known(id Identity) (*member, error) {
 // Errors: fn's; kafka.ErrUnknownMember, ErrIllegalGeneration, ErrFencedInstance, ErrRebalance (the next generation has begun, and its assignment is not there), ErrClosed.
 func (c *Coordinator) Fence(id Identity, fn func() error) error { return c.fence(id, false, fn) }
 
-// FenceForeignTxn is Fence for offsets in the transaction of a producer outside this process, which Kafka checks less: a generation may have begun without its assignment, and who does not say which member it is may commit
+// FenceRemoteTxn is Fence for offsets in the transaction of a producer outside this process, which Kafka checks less: a generation may have begun without its assignment, and who does not say which member it is may commit
 // beside members, since clients of older protocols cannot say it (KIP-447).
-func (c *Coordinator) FenceForeignTxn(id Identity, fn func() error) error {
+func (c *Coordinator) FenceRemoteTxn(id Identity, fn func() error) error {
 	return c.fence(id, true, fn)
 }
 

@@ -18,13 +18,12 @@ import (
 
 var (
 	rewrite = flag.Bool("rewrite", false, "write the golden files anew")
-	seed    = flag.Uint64("seed", 1, "first seed of the model tests")
 	rounds  = testkit.SizeFlag("rounds", 100, 300, "number of seeds of the model tests")
 )
 
 // eachSeed runs f with a source of chance for each seed, and names the seed of a failure.
 func eachSeed(t *testing.T, f func(t *testing.T, rng *rand.Rand)) {
-	for s := *seed; s < *seed+uint64(*rounds) && !t.Failed(); s++ {
+	for s := testkit.SeedOr(1); s < testkit.SeedOr(1)+uint64(*rounds) && !t.Failed(); s++ {
 		func() {
 			defer func() {
 				if t.Failed() {

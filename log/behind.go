@@ -1,4 +1,4 @@
-package rlog
+package log
 
 import (
 	"math"
@@ -8,14 +8,14 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// Behind says what lies from offset from up to offset to: how many records, and the timestamp in ms of the first of them, kafka.NoTimestamp if there is none. Offsets that hold no record do not count; nor do, if
+// Backlog says what lies from offset from up to offset to: how many records, and the timestamp in ms of the first of them, kafka.NoTimestamp if there is none. Offsets that hold no record do not count; nor do, if
 // committed is set, records of aborted transactions, and to is not above the last stable offset. It goes through the batches as far as compaction has come, where there may be holes, and through all of them if there are
 // markers; else it looks at one of those behind.
-func (l *Log) Behind(from, to int64, committed bool) (records, oldest int64, err error) {
+func (l *Log) Backlog(from, to int64, committed bool) (records, oldest int64, err error) {
 	c := l.NewCursor(from)
 	defer c.Close()
 	oldest = kafka.NoTimestamp
-	var decided Decided
+	var decided AbortFilter
 	dense := !l.controls.Load()
 	for {
 		at := c.Offset()
@@ -54,7 +54,7 @@ func (l *Log) recordsIn(f vfs.File, b batch.Batch, from, to int64, read bool) (n
 		return int64(b.Count()), 0, nil
 	}
 	var buf []byte
-	plain, err := new(batch.Decompressor).Plain(b, &buf, MaxPlain)
+	plain, err := new(batch.Decompressor).Decompress(b, &buf, MaxDecompressed)
 	if err != nil {
 		return 0, 0, err
 	}

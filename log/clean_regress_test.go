@@ -1,4 +1,4 @@
-package rlog
+package log
 
 import (
 	"bytes"
@@ -131,7 +131,7 @@ func TestSettleWaitsForRetain(t *testing.T) {
 	_ = l.fail(errors.New("disk"))
 	go func() {
 		defer close(settled)
-		l.Settle()
+		l.Quiesce()
 	}()
 	for range 1000 {
 		runtime.Gosched()
@@ -193,7 +193,7 @@ func TestReaderKeepsTheFileOfARemovedSegment(t *testing.T) {
 		t.Run(how, func(t *testing.T) {
 			e, _ := simEnv(t)
 			size := int64(len(plain(record{key: []byte("a"), value: []byte("1"), ts: 1})))
-			e.opts = func(o *Options) { o.SegmentBytes, o.Files = 2*size, NewFiles(1) }
+			e.opts = func(o *Options) { o.SegmentBytes, o.Files = 2*size, NewFileBudget(1) }
 			l := e.open()
 			defer l.Abandon()
 			put(t, l, "a=1", "b=1", "a=2", "b=2", "a=3", "c=1", "d=1", "e=1", "x=1")
@@ -234,14 +234,14 @@ func TestCompactManySegmentsWithFewFiles(t *testing.T) {
 	}
 	put(t, l, "x=1")
 	e.close(l)
-	files := NewFiles(budget)
+	files := NewFileBudget(budget)
 	e.opts = func(o *Options) { o.Files = files } // all of it would fit one segment now
 	sim.SetMaxOpen(2 * budget)
 	l = e.open()
 	defer l.Abandon()
 	most := 0
 	done, err := l.Compact(t.Context(), Compaction{Now: 10_000, Pace: func(int) error {
-		most = max(most, files.Open())
+		most = max(most, files.Count())
 		return nil
 	}})
 	if err != nil || len(done.Damaged) > 0 || done.To != segments || done.More {
@@ -267,7 +267,7 @@ func TestSwapFailsHalfWay(t *testing.T) {
 			l := e.open()
 			put(t, l, "a=1", "b=1", "a=2", "b=2", "c=1", "d=1", "x=1")
 			e.close(l)
-			e.opts = func(o *Options) { o.Files = NewFiles(1) }
+			e.opts = func(o *Options) { o.Files = NewFileBudget(1) }
 			l = e.open()
 			ready := false
 			compact := func() (err error) {

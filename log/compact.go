@@ -1,4 +1,4 @@
-package rlog
+package log
 
 import (
 	"context"
@@ -33,16 +33,16 @@ type Compacted struct {
 	More          bool // the key map was full: another pass would find more to do
 }
 
-// Dirt is what a pass would have to do.
-type Dirt struct {
+// Uncompacted is what a pass would have to do.
+type Uncompacted struct {
 	Clean, Dirty int64 // bytes of segments that were compacted before, and of those that could be
 	Oldest       int64 // timestamp in ms of the first dirty batch, -1 if there is none or nobody knows
 }
 
-// Dirty measures what a pass would have to do.
-func (l *Log) Dirty(now int64, minLag time.Duration) Dirt {
+// Uncompacted measures what a pass would have to do.
+func (l *Log) Uncompacted(now int64, minLag time.Duration) Uncompacted {
 	p := l.plan(now, minLag)
-	d := Dirt{Oldest: -1}
+	d := Uncompacted{Oldest: -1}
 	for _, s := range p.segments {
 		if s.next <= p.from {
 			d.Clean += s.sealedSize.Load()
@@ -126,7 +126,7 @@ func (l *Log) Compact(ctx context.Context, c Compaction) (done Compacted, err er
 			return done, err
 		}
 	}
-	pass := &pass{l: l, ctx: ctx, c: c, plan: p, done: &done, start: l.start.Load(), unread: math.MaxInt64, left: math.MaxInt64, filter: batch.Filter{Limit: MaxPlain}}
+	pass := &pass{l: l, ctx: ctx, c: c, plan: p, done: &done, start: l.start.Load(), unread: math.MaxInt64, left: math.MaxInt64, filter: batch.Filter{Limit: MaxDecompressed}}
 	err = pass.run()
 	if errors.Is(err, errMoved) {
 		err = l.closedErr()

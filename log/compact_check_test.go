@@ -1,4 +1,4 @@
-package rlog
+package log
 
 import (
 	"bytes"
@@ -78,7 +78,7 @@ func (c *cleanRun) checkBatch(b batch.Batch) error {
 func (c *cleanRun) between(b batch.Batch, at *int64, to int64) func(yield func(error) bool) {
 	return func(yield func(error) bool) {
 		var buf []byte
-		plain, err := new(batch.Decompressor).Plain(b, &buf, math.MaxInt32)
+		plain, err := new(batch.Decompressor).Decompress(b, &buf, math.MaxInt32)
 		if err != nil {
 			yield(err)
 			return
@@ -176,7 +176,7 @@ func (c *cleanRun) checkTimes() error {
 
 // checkDirt holds what Dirty says against the batch at which the next pass begins.
 func (c *cleanRun) checkDirt(clean bool) error {
-	d := c.l.Dirty(c.now, 0)
+	d := c.l.Uncompacted(c.now, 0)
 	if (d.Dirty == 0) != (d.Oldest < 0) || clean && d.Dirty > 0 {
 		return fmt.Errorf("it is clean (%t), and there is %+v", clean, d)
 	}
@@ -202,7 +202,7 @@ func (c *cleanRun) scan(from int64) (map[int64]bool, error) {
 			return recs, err
 		}
 		var buf []byte
-		plain, err := new(batch.Decompressor).Plain(b, &buf, math.MaxInt32)
+		plain, err := new(batch.Decompressor).Decompress(b, &buf, math.MaxInt32)
 		if err != nil {
 			return nil, err
 		}

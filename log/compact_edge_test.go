@@ -1,4 +1,4 @@
-package rlog
+package log
 
 import (
 	"bytes"
@@ -171,7 +171,7 @@ func TestCompactMinLag(t *testing.T) {
 	defer l.Abandon()
 	put(t, l, "a=1", "a=2", "a=3", "a=4", "a=5") // at 1000 to 1004 ms
 	lag := Compaction{Now: 2001, MinLag: 999 * time.Millisecond}
-	if d := l.Dirty(lag.Now, lag.MinLag); d.Oldest != 1000 || d.Dirty == 0 {
+	if d := l.Uncompacted(lag.Now, lag.MinLag); d.Oldest != 1000 || d.Dirty == 0 {
 		t.Fatalf("%+v", d)
 	}
 	done, err := l.Compact(context.Background(), lag)

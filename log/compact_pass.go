@@ -1,4 +1,4 @@
-package rlog
+package log
 
 import (
 	"context"
@@ -174,7 +174,7 @@ func (p *pass) mapBatch(b batch.Batch) error {
 		}
 		p.end = b.LastOffset() + 1 // one batch at least, or no pass would ever come behind it
 	}
-	plain, err := p.plainer.Plain(b, &p.plain, MaxPlain)
+	plain, err := p.plainer.Decompress(b, &p.plain, MaxDecompressed)
 	if err != nil {
 		return nil // nobody can read its records; they stay
 	}

@@ -1,4 +1,4 @@
-package rlog
+package log
 
 import (
 	"context"
@@ -16,7 +16,8 @@ var cleanLogs = testkit.SizeFlag("cleanlogs", 100, 10_000, "random logs that Tes
 // tombstone whose time is over; all else is at its offset as it was written, and a producer's last batches are known again.
 func TestCompactAsAModel(t *testing.T) {
 	n := *cleanLogs
-	s, r := seed(t)
+	s := testkit.Seed(t)
+	r := rand.New(rand.NewPCG(s, 0))
 	for i := range n {
 		c := newCleanRun(t, rand.New(rand.NewPCG(r.Uint64(), 1)))
 		if err := c.run(); err != nil {
@@ -28,7 +29,8 @@ func TestCompactAsAModel(t *testing.T) {
 // A12: a key map that is too small for a log takes several passes, which lead to what one would.
 func TestCompactWithASmallMap(t *testing.T) {
 	n := testkit.Size(2, 4)
-	s, r := seed(t)
+	s := testkit.Seed(t)
+	r := rand.New(rand.NewPCG(s, 0))
 	for i := range n {
 		c := newCleanRun(t, rand.New(rand.NewPCG(r.Uint64(), 2)))
 		c.keys, c.segment = 2000+c.r.IntN(4000), 32<<10
@@ -85,7 +87,8 @@ func (c *cleanRun) narrow() error {
 // A10, A12: segments that are trimmed away at any moment of a pass end neither the pass nor the log, and are no damage.
 func TestCompactBesideTrim(t *testing.T) {
 	n := 60
-	s, r := seed(t)
+	s := testkit.Seed(t)
+	r := rand.New(rand.NewPCG(s, 0))
 	for i := range n {
 		c := newCleanRun(t, rand.New(rand.NewPCG(r.Uint64(), 3)))
 		c.segment, c.keys = 1<<10, 5

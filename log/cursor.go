@@ -1,4 +1,4 @@
-package rlog
+package log
 
 import (
 	"errors"
@@ -24,15 +24,15 @@ type Cursor struct {
 	due  int64 // base offset of that batch, -1 if it is not known
 	w    walker
 
-	Check Checking
+	Check ChecksumMode
 }
 
-// Checking says when the checksum of a batch is checked.
-type Checking int8
+// ChecksumMode says when the checksum of a batch is checked.
+type ChecksumMode int8
 
 const (
 	// CheckOnce: when it is first read since the log was opened.
-	CheckOnce Checking = iota
+	CheckOnce ChecksumMode = iota
 	// CheckAlways: each time, since somebody may have truncated the file.
 	CheckAlways
 	// CheckLater: by the cursor's user. Until then nothing of the batch is to be believed but its length and place.

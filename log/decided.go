@@ -1,4 +1,4 @@
-package rlog
+package log
 
 import (
 	"slices"
@@ -37,8 +37,8 @@ func (u undone) has(b batch.Batch) bool {
 	return i < len(ts) && ts[i].FirstOffset <= b.BaseOffset()
 }
 
-// Decided tells a reader of committed records which batches hold others. The zero value is ready; it is for one reader that goes forward, and may be used again anywhere in the same log.
-type Decided struct {
+// AbortFilter tells a reader of committed records which batches hold others. The zero value is ready; it is for one reader that goes forward, and may be used again anywhere in the same log.
+type AbortFilter struct {
 	undone   undone
 	from, to int64 // offsets that undone is of
 	all      []index.AbortedTxn
@@ -48,7 +48,7 @@ type Decided struct {
 const decidedAtOnce = 1 << 20
 
 // Aborted reports whether a batch that c has just returned is of an aborted transaction; limit, which is behind the batch, is not above the last stable offset.
-func (d *Decided) Aborted(c *Cursor, b batch.Batch, limit int64) (aborted bool, err error) {
+func (d *AbortFilter) Aborted(c *Cursor, b batch.Batch, limit int64) (aborted bool, err error) {
 	defer vfs.Catch(vfs.Arm(), c.File(), &err)
 	if !b.Transactional() || b.Control() {
 		return false, nil

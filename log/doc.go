@@ -1,4 +1,4 @@
-// Package rlog (imported as rlog, in directory log) keeps one partition as an ordered row of segment files: append,
+// Package log keeps one partition as an ordered row of segment files: append,
 // read, flush, roll, recover, retain, compact, verify. It is exported for reading and carries no promise of compatibility.
 //
 // # Invariants
@@ -96,4 +96,4 @@
 //
 // No goroutine and no timer belongs to this package: nothing is flushed unless somebody calls Flush, WaitDurable or Close, and
 // nothing removed or compacted unless somebody calls Retain, TrimTo or Compact.
-package rlog
+package log

@@ -1,4 +1,4 @@
-package rlog
+package log
 
 import (
 	"context"
@@ -78,10 +78,10 @@ func failSyncs(h *hookFS) (heal func()) {
 
 // reopenFailed opens the log again as the broker does after a failure.
 func (e *env) reopenFailed(old *Log) (*Log, error) {
-	old.Settle()
+	old.Quiesce()
 	e.epoch++
 	e.opts = func(o *Options) {
-		o.Believe, o.DurableEndKnown = old.Believed(), old.DurableEndKnown()
+		o.TrustedEnd, o.DurableEndKnown = old.TrustedEnd(), old.DurableEndKnown()
 		o.RecoveryPoint = max(o.RecoveryPoint, old.DurableEnd())
 	}
 	defer func() { e.opts = nil }()
@@ -115,7 +115,7 @@ func TestAppendUnderWayWhenASyncFails(t *testing.T) {
 	settled := make(chan struct{})
 	go func() {
 		defer close(settled)
-		l.Settle()
+		l.Quiesce()
 	}()
 	for range 1000 {
 		runtime.Gosched()
@@ -203,8 +203,8 @@ func TestBelievedIncludesEverySync(t *testing.T) {
 	if err := l.WaitDurable(context.Background(), 2); err == nil {
 		t.Fatal("synced")
 	}
-	l.Settle()
-	if end := l.Believed(); end == nil || *end != 1 {
+	l.Quiesce()
+	if end := l.TrustedEnd(); end == nil || *end != 1 {
 		t.Fatalf("believed up to %v", end)
 	}
 	l.Abandon()
@@ -277,8 +277,8 @@ func TestBelievedIfSomethingElseFailedFirst(t *testing.T) {
 	if err := l.WaitDurable(context.Background(), 2); err == nil {
 		t.Fatal("synced")
 	}
-	l.Settle()
-	if end := l.Believed(); end == nil || *end != 1 {
+	l.Quiesce()
+	if end := l.TrustedEnd(); end == nil || *end != 1 {
 		t.Fatalf("believed up to %v", end)
 	}
 	l.Abandon()

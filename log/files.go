@@ -1,4 +1,4 @@
-package rlog
+package log
 
 import (
 	"sync"
@@ -7,9 +7,9 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// Files bounds the segment files that the logs of an engine have open together. Those that nobody has used for a while are closed, the unsynced ones after a sync, and opened again when
+// FileBudget bounds the segment files that the logs of an engine have open together. Those that nobody has used for a while are closed, the unsynced ones after a sync, and opened again when
 // somebody needs them. A file that is being read or written is never closed, so there may be more for a moment.
-type Files struct {
+type FileBudget struct {
 	most int64
 	n    atomic.Int64 // in mu.open
 	mu   struct {
@@ -18,18 +18,18 @@ type Files struct {
 	}
 }
 
-// NewFiles returns a budget of so many files.
-func NewFiles(most int) *Files {
-	f := &Files{most: int64(most)}
+// NewFileBudget returns a budget of so many files.
+func NewFileBudget(most int) *FileBudget {
+	f := &FileBudget{most: int64(most)}
 	f.mu.open = map[*segment]*Log{}
 	return f
 }
 
-// Open is how many files are open.
-func (f *Files) Open() int { return int(f.n.Load()) }
+// Count is how many files are open.
+func (f *FileBudget) Count() int { return int(f.n.Load()) }
 
 // share is how many files one user may have open at once.
-func (f *Files) share() int {
+func (f *FileBudget) share() int {
 	const most = 32
 	if f == nil {
 		return most
@@ -37,11 +37,11 @@ func (f *Files) share() int {
 	return int(min(max(f.most/8, 2), most))
 }
 
-// Tight reports whether somebody waits for files to be closed: who can do without one lets go of it.
-func (f *Files) Tight() bool { return f.n.Load() >= f.most }
+// AtLimit reports whether somebody waits for files to be closed: who can do without one lets go of it.
+func (f *FileBudget) AtLimit() bool { return f.n.Load() >= f.most }
 
 // opened counts the file of s, and closes others if they are too many.
-func (f *Files) opened(s *segment, l *Log) {
+func (f *FileBudget) opened(s *segment, l *Log) {
 	if f == nil {
 		return
 	}
@@ -55,7 +55,7 @@ func (f *Files) opened(s *segment, l *Log) {
 	}
 }
 
-func (f *Files) closed(s *segment) {
+func (f *FileBudget) closed(s *segment) {
 	if f == nil {
 		return
 	}
@@ -72,7 +72,7 @@ type victim struct {
 }
 
 // evict closes n files, if so many can be closed.
-func (f *Files) evict(n int) {
+func (f *FileBudget) evict(n int) {
 	for range 2 { // the second time, those too that have been used since the last time
 		for _, v := range f.victims(n + n/2 + 1) {
 			if n > 0 && v.l.closeCold(v.s) {
@@ -86,7 +86,7 @@ func (f *Files) evict(n int) {
 }
 
 // victims returns up to n segments that have not been used since victims last came by. Maps are walked in random order, which is as good as any among those.
-func (f *Files) victims(n int) (vs []victim) {
+func (f *FileBudget) victims(n int) (vs []victim) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for s, l := range f.mu.open {
@@ -123,7 +123,7 @@ func (l *Log) closeCold(s *segment) bool {
 // patient is a file system that tries once more, after files have been closed, if the process has too many open.
 type patient struct {
 	vfs.FS
-	files *Files
+	files *FileBudget
 }
 
 func (p patient) SyncDir(dir string) error {
@@ -134,7 +134,7 @@ func (p patient) SyncDir(dir string) error {
 func (p patient) again(open func() (vfs.File, error)) (vfs.File, error) {
 	f, err := open()
 	if vfs.IsTooManyOpen(err) {
-		p.files.evict(p.files.Open()/4 + 1)
+		p.files.evict(p.files.Count()/4 + 1)
 		f, err = open()
 	}
 	return f, err

@@ -1,4 +1,4 @@
-package rlog
+package log
 
 import (
 	"testing"
@@ -10,13 +10,13 @@ import (
 // file WaitDurable takes all records for durable, and a power cut must not take one of them.
 func TestActiveFileIsSyncedBeforeItIsClosed(t *testing.T) {
 	e, sim := simEnv(t)
-	e.opts = func(o *Options) { o.Files = NewFiles(1) }
+	e.opts = func(o *Options) { o.Files = NewFileBudget(1) }
 	l := e.open()
 	defer func() { l.Abandon() }()
 	want := []record{val(0, 10), val(1, 10)}
 	mustAppend(t, l, plain(want...))
 	l.o.Files.evict(1)
-	if n := l.o.Files.Open(); n != 0 {
+	if n := l.o.Files.Count(); n != 0 {
 		t.Fatalf("%d files are open: this test needs the active one closed", n)
 	}
 	wait(t, l)

@@ -1,4 +1,4 @@
-package rlog
+package log
 
 import (
 	"context"
@@ -157,8 +157,8 @@ func (l *Log) sync(target int64) error {
 	return nil
 }
 
-// Prove syncs the log also if nothing needs it: nil says that the disk works. For a log that nobody appends to yet.
-func (l *Log) Prove() error {
+// ProbeSync syncs the log also if nothing needs it: nil says that the disk works. For a log that nobody appends to yet.
+func (l *Log) ProbeSync() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if s := l.segments.Load().active; s != nil {

@@ -1,12 +1,10 @@
-package rlog
+package log
 
 import (
 	"bytes"
 	"context"
 	"fmt"
 	"maps"
-	"math/rand/v2"
-	"os"
 	"path"
 	"strconv"
 	"testing"
@@ -232,20 +230,6 @@ func wait(t testing.TB, l *Log) {
 	if err := l.WaitDurable(context.Background(), l.EndOffset()); err != nil {
 		t.Fatal(err)
 	}
-}
-
-// seed is RUNNEL_SEED, or drawn; it is printed when the test fails.
-func seed(t testing.TB) (uint64, *rand.Rand) {
-	s := rand.Uint64()
-	if v, err := strconv.ParseUint(os.Getenv("RUNNEL_SEED"), 10, 64); err == nil {
-		s = v
-	}
-	t.Cleanup(func() {
-		if t.Failed() {
-			t.Logf("RUNNEL_SEED=%d", s)
-		}
-	})
-	return s, rand.New(rand.NewPCG(s, 0))
 }
 
 // note enters a batch that is in the log.

@@ -1,4 +1,4 @@
-package rlog
+package log
 
 import (
 	"fmt"
@@ -44,7 +44,7 @@ func history(t testing.TB, e *env, rng *rand.Rand, n int) []record {
 
 // A13: the offset for a time is that of the first record at or after it, in offset order.
 func TestOffsetForTimeIsALinearScan(t *testing.T) {
-	_, rng := seed(t)
+	rng := testkit.Rand(t)
 	for range 20 {
 		e := memEnv(t)
 		all := history(t, e, rng, 400)
@@ -115,7 +115,7 @@ func checkTimes(t testing.TB, l *Log, all []record, rng *rand.Rand, n int) {
 
 // A14: whatever happens to an index file, the answers are the same.
 func TestIndexesAreHints(t *testing.T) {
-	_, rng := seed(t)
+	rng := testkit.Rand(t)
 	rounds := testkit.Size(10, 60)
 	for range rounds {
 		e := memEnv(t)
@@ -203,7 +203,7 @@ func (e *env) has(name string) bool {
 
 // A14, after a crash: the indexes of the segment that is recovered are as little trusted.
 func TestIndexesAreHintsInRecovery(t *testing.T) {
-	_, rng := seed(t)
+	rng := testkit.Rand(t)
 	for range 60 {
 		e := memEnv(t)
 		all := history(t, e, rng, 120)
@@ -236,7 +236,7 @@ func TestIndexesAreHintsInRecovery(t *testing.T) {
 // The producers of a log are the same whether they come from snapshots or from the records (C3), and repeated batches are answered
 // as they were the first time (C1), gaps and old epochs refused (C2).
 func TestProducerState(t *testing.T) {
-	_, rng := seed(t)
+	rng := testkit.Rand(t)
 	for range 30 {
 		e := memEnv(t)
 		e.opts = func(o *Options) { o.SegmentBytes = 2 << 10 }

@@ -1,5 +1,5 @@
 //go:build !invariants
 
-package rlog
+package log
 
 func (l *Log) assertOffsets(int64) {}

@@ -1,6 +1,6 @@
 //go:build invariants
 
-package rlog
+package log
 
 import "fmt"
 

@@ -1,4 +1,4 @@
-package rlog
+package log
 
 import (
 	"fmt"
@@ -22,8 +22,8 @@ const (
 	DefaultSegmentAge   = 7 * 24 * time.Hour // segment.ms
 	snapshotEvery       = 64 << 20           // bytes of log between producer snapshots inside a segment
 
-	// MaxPlain is the greatest size to which the records of a compressed batch may be decompressed: larger ones cannot be read.
-	MaxPlain = 256 << 20
+	// MaxDecompressed is the greatest size to which the records of a compressed batch may be decompressed: larger ones cannot be read.
+	MaxDecompressed = 256 << 20
 )
 
 // Checkpoints is where a log keeps what must not be lost with its files. Implemented over package meta by the broker.
@@ -79,7 +79,7 @@ type Options struct {
 	ReadOnly      bool               // nothing is written; see Refresh
 	// Believe, if it is set, is the offset at which the log ends at the latest: recovery takes what lies there and behind out of the way, whole or not. It is Believed
 	// of the log that was open before in this process, and failed.
-	Believe *int64
+	TrustedEnd *int64
 	// DurableEndKnown says that no sync has covered anything behind RecoveryPoint (see Log.DurableEndKnown). Bytes there
 	// that cannot be read end the log then. Otherwise they may be acknowledged records, and Open fails.
 	DurableEndKnown bool
@@ -99,7 +99,7 @@ type Options struct {
 	// Syncs bounds the syncs that run at once; shared by the logs of an engine. nil: no bound.
 	Syncs chan struct{}
 	// Files bounds the files that are open; shared by the logs of an engine. nil: no bound.
-	Files *Files
+	Files *FileBudget
 	// Advanced is called after the durable end has moved. It must not call back into the log.
 	Advanced func()
 }
@@ -222,8 +222,8 @@ func (l *Log) failSync(err error) error {
 	return l.fail(err)
 }
 
-// Settle waits for the append, the sync and the change of segments that may be under way in a log that has failed: none begins behind them.
-func (l *Log) Settle() {
+// Quiesce waits for the append, the sync and the change of segments that may be under way in a log that has failed: none begins behind them.
+func (l *Log) Quiesce() {
 	l.shape.Lock()
 	defer l.shape.Unlock()
 	l.mu.Lock()
@@ -232,19 +232,19 @@ func (l *Log) Settle() {
 	<-l.flush.running
 }
 
-// Believed is the end of what a log that has failed may be opened with in the same process, nil for all of it. After a failed sync it is the durable end, unless the log is Unproven: pages behind it
+// TrustedEnd is the end of what a log that has failed may be opened with in the same process, nil for all of it. After a failed sync it is the durable end, unless the log is Unproven: pages behind it
 // that somebody has mapped stay in memory, look clean and are not what the disk has, also after they have been written and synced again.
-func (l *Log) Believed() *int64 {
-	if l.syncFailed.Load() && !l.Unproven() {
+func (l *Log) TrustedEnd() *int64 {
+	if l.syncFailed.Load() && !l.NeedsReread() {
 		end := l.durable.Load()
 		return &end
 	}
 	return nil
 }
 
-// Unproven reports whether a sync has failed before any has covered what the log was opened with: recovery has found it behind the recovery point, and it may have been durable for long. Only the disk
+// NeedsReread reports whether a sync has failed before any has covered what the log was opened with: recovery has found it behind the recovery point, and it may have been durable for long. Only the disk
 // knows, and it is asked when nobody has the file mapped any more: see Released.
-func (l *Log) Unproven() bool { return l.syncFailed.Load() && !l.DurableEndKnown() }
+func (l *Log) NeedsReread() bool { return l.syncFailed.Load() && !l.DurableEndKnown() }
 
 // DurableEndKnown reports whether DurableEnd is exact. After recovery it is only a lower bound until the first sync.
 func (l *Log) DurableEndKnown() bool {

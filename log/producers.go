@@ -1,4 +1,4 @@
-package rlog
+package log
 
 import (
 	"fmt"
@@ -145,9 +145,9 @@ func (l *Log) NextSequence(producerID int64, epoch int16) int32 {
 // ProducerExpiry is the time after its last batch in which a producer may repeat it (producer.id.expiration.ms).
 const ProducerExpiry = 24 * time.Hour
 
-// Forget drops what is known of producers that have not appended for ProducerExpiry, now being the wall clock in ms; it is called now and then. Of those that have not appended since
+// ExpireProducers drops what is known of producers that have not appended for ProducerExpiry, now being the wall clock in ms; it is called now and then. Of those that have not appended since
 // the log was opened the timestamp of the last batch tells. If there are any, settle is called before: what only their state tells has to be known elsewhere then.
-func (l *Log) Forget(now int64, settle func() error) error {
+func (l *Log) ExpireProducers(now int64, settle func() error) error {
 	old := l.forgettable(now)
 	if len(old) == 0 {
 		return nil

@@ -1,4 +1,4 @@
-package rlog
+package log
 
 import (
 	"testing"
@@ -43,7 +43,7 @@ func TestForgetBesideAppends(t *testing.T) {
 				}
 				forgotten(t, l) // from now on its time counts
 				time.Sleep(ProducerExpiry + time.Second)
-				if err := l.Forget(time.Now().UnixMilli(), settle); err != nil {
+				if err := l.ExpireProducers(time.Now().UnixMilli(), settle); err != nil {
 					t.Fatal(err)
 				}
 				if !tc.during {

@@ -1,4 +1,4 @@
-package rlog
+package log
 
 import (
 	"bytes"
@@ -23,11 +23,11 @@ type Cut struct {
 	File       string // segment file that held the bytes
 	Pos, Bytes int64  // their position and number, reserved space included
 	Quarantine string // file that holds them now; "" if a failing disk took no copy
-	Whole             // what is whole among them
+	BatchCount        // what is whole among them
 }
 
-// Whole counts batches whose checksums match, and their records.
-type Whole struct {
+// BatchCount counts batches whose checksums match, and their records.
+type BatchCount struct {
 	Batches, Records int64
 	end              int64 // position behind the last of them
 }
@@ -64,9 +64,9 @@ func (l *Log) cut(s *segment, tail bool, later []int64) error {
 func (l *Log) cutTail(s *segment, f vfs.File) (err error) {
 	pos := s.written.Load()
 	c := Cut{End: l.end.Load(), File: s.name(suffixLog), Pos: pos, Bytes: f.Size() - pos}
-	c.Whole, _ = countWhole(f, pos, c.End) // as far as it can be read
+	c.BatchCount, _ = countWhole(f, pos, c.End) // as far as it can be read
 	// Bytes that were never durable are copied if the disk allows it. They must not keep the partition offline.
-	if c.Quarantine, err = l.copyTail(f, c); err != nil && l.o.Believe == nil && !l.o.DurableEndKnown {
+	if c.Quarantine, err = l.copyTail(f, c); err != nil && l.o.TrustedEnd == nil && !l.o.DurableEndKnown {
 		return err
 	}
 	if !sabotage.On(sabotage.KeepTail) {
@@ -82,7 +82,7 @@ func (l *Log) cutTail(s *segment, f vfs.File) (err error) {
 }
 
 // countWhole counts the whole batches of f from pos on, where offset due is expected; with an error, those before it.
-func countWhole(f vfs.File, pos, due int64) (n Whole, err error) {
+func countWhole(f vfs.File, pos, due int64) (n BatchCount, err error) {
 	defer vfs.Catch(vfs.Arm(), f, &err)
 	w := walker{f: f, limit: f.Size()}
 	for pos < w.limit && err == nil {
@@ -116,7 +116,7 @@ func (l *Log) copyTail(f vfs.File, c Cut) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	err = copyReadable(out, f, c.Pos, c.Whole.end)
+	err = copyReadable(out, f, c.Pos, c.BatchCount.end)
 	if err == nil {
 		err = out.Sync()
 	}
@@ -175,7 +175,7 @@ func (l *Log) moveAway(base, end int64) error {
 		return err
 	}
 	c := Cut{End: end, File: name, Bytes: f.Size()}
-	c.Whole, _ = countWhole(f, 0, base) // as far as it can be read
+	c.BatchCount, _ = countWhole(f, 0, base) // as far as it can be read
 	dirty, err := nonZero(f, 0, c.Bytes)
 	dirty = dirty || err != nil
 	if err := f.Close(); err != nil {
@@ -243,7 +243,7 @@ type Quarantined struct {
 	kafka.TopicPartition       // from the file's name, in which a very long topic name is cut short
 	Offset               int64 // at which the log ended, or the segment's base offset
 	File                 string
-	Whole
+	BatchCount
 	Err error // why the file could not be read to its end
 }
 
@@ -270,7 +270,7 @@ func ListQuarantine(ctx context.Context, fsys vfs.FS, dir string, fn func(Quaran
 		}
 		f, err := fsys.OpenRead(q.File)
 		if err == nil {
-			q.Whole, err = countWhole(f, 0, q.Offset)
+			q.BatchCount, err = countWhole(f, 0, q.Offset)
 			err = errors.Join(err, f.Close())
 		}
 		if q.Err = err; !errors.Is(err, fs.ErrNotExist) {

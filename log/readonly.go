@@ -1,4 +1,4 @@
-package rlog
+package log
 
 import (
 	"bytes"
@@ -279,8 +279,8 @@ func (l *Log) newestSnapshot(end int64) (producers, int64, error) {
 	return producers{}, l.start.Load(), nil
 }
 
-// Metadata reads the topic id of a partition's directory; fs.ErrNotExist if it says none.
-func Metadata(fsys vfs.FS, dir string) (topicID string, err error) {
+// ReadTopicID reads the topic id of a partition's directory; fs.ErrNotExist if it says none.
+func ReadTopicID(fsys vfs.FS, dir string) (topicID string, err error) {
 	b, err := readFile(fsys, path.Join(dir, fileMetadata))
 	if err != nil {
 		return "", err

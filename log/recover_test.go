@@ -1,4 +1,4 @@
-package rlog
+package log
 
 import (
 	"bytes"
@@ -11,6 +11,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -152,7 +153,7 @@ func TestEpochRises(t *testing.T) {
 // A8: damage below the recovery point, in any field of any batch, is reported to who reads it, with its place, and to
 // nobody else; its bytes stay; what lies around it is read.
 func TestDamageBelowTheRecoveryPoint(t *testing.T) {
-	_, rng := seed(t)
+	rng := testkit.Rand(t)
 	const n = 300
 	build := func(t *testing.T) (*env, []record, []byte) {
 		e := memEnv(t)
@@ -381,7 +382,7 @@ func TestQuarantineOfALongName(t *testing.T) {
 
 // Metadata that is older than the segments, as in a directory put together from copies: everything is read anew.
 func TestRecoveryOverSeveralSegments(t *testing.T) {
-	_, rng := seed(t)
+	rng := testkit.Rand(t)
 	for range 10 {
 		e := memEnv(t)
 		all := history(t, e, rng, 300)

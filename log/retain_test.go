@@ -1,4 +1,4 @@
-package rlog
+package log
 
 import (
 	"context"
@@ -391,7 +391,8 @@ func (m *retainModel) retain(r Retention) (held int) {
 // opened again, and a second run at the same moment removes nothing.
 func TestRetainAsAModel(t *testing.T) {
 	n := testkit.Size(100, 400)
-	s, r := seed(t)
+	s := testkit.Seed(t)
+	r := rand.New(rand.NewPCG(s, 0))
 	for i := range n {
 		if err := retainRun(t, r); err != nil {
 			t.Fatalf("run %d from seed %d: %v", i, s, err)

@@ -1,4 +1,4 @@
-package rlog
+package log
 
 import "github.com/google/btree"
 

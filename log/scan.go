@@ -1,4 +1,4 @@
-package rlog
+package log
 
 import (
 	"errors"
@@ -71,7 +71,7 @@ func (l *Log) scan(s *segment, later []int64) (*scanner, error) {
 func (sc *scanner) scanBatches() (err error) {
 	defer vfs.Catch(vfs.Arm(), sc.w.f, &err)
 	o := &sc.l.o
-	for more := true; more && err == nil && (o.Believe == nil || sc.next < *o.Believe); {
+	for more := true; more && err == nil && (o.TrustedEnd == nil || sc.next < *o.TrustedEnd); {
 		b, bad := sc.w.whole(sc.pos)
 		if sabotage.On(sabotage.IgnoreCRC) && errors.Is(bad, batch.ErrCRC) {
 			bad = nil

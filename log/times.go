@@ -1,4 +1,4 @@
-package rlog
+package log
 
 import (
 	"errors"
@@ -9,8 +9,8 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// Found is a record found by its timestamp.
-type Found struct {
+// TimeOffset is a record found by its timestamp.
+type TimeOffset struct {
 	Offset      int64
 	Timestamp   int64 // ms
 	LeaderEpoch int32
@@ -18,7 +18,7 @@ type Found struct {
 
 // OffsetForTime finds the first record whose timestamp is at or after t (in ms) and whose offset is below limit, as Kafka's ListOffsets does;
 // ok is false if there is none. Timestamps need not rise: the record is the first in offset order.
-func (l *Log) OffsetForTime(t, limit int64) (found Found, ok bool, err error) {
+func (l *Log) OffsetForTime(t, limit int64) (found TimeOffset, ok bool, err error) {
 	for {
 		r := l.segments.Load()
 		found, ok, err = l.offsetForTime(r, t, min(limit, l.end.Load()))
@@ -27,18 +27,18 @@ func (l *Log) OffsetForTime(t, limit int64) (found Found, ok bool, err error) {
 			return found, ok, err
 		}
 		if l.closing.Load() {
-			return Found{}, false, l.closedErr()
+			return TimeOffset{}, false, l.closedErr()
 		}
 	}
 }
 
-func (l *Log) offsetForTime(r *row, t, limit int64) (found Found, ok bool, err error) {
+func (l *Log) offsetForTime(r *row, t, limit int64) (found TimeOffset, ok bool, err error) {
 	start := l.start.Load()
 	if limit <= start {
-		return Found{}, false, nil
+		return TimeOffset{}, false, nil
 	}
 	if r.find(start) == nil {
-		return Found{}, false, l.missing(r, start)
+		return TimeOffset{}, false, l.missing(r, start)
 	}
 	for s := r.find(start); s != nil && s.base < limit; s = r.after(s.base) {
 		found, ok, err = l.timeInSegment(s, t, limit)
@@ -46,27 +46,27 @@ func (l *Log) offsetForTime(r *row, t, limit int64) (found Found, ok bool, err e
 			return found, ok, err
 		}
 	}
-	return Found{}, false, nil
+	return TimeOffset{}, false, nil
 }
 
-func (l *Log) timeInSegment(s *segment, t, limit int64) (found Found, ok bool, err error) {
+func (l *Log) timeInSegment(s *segment, t, limit int64) (found TimeOffset, ok bool, err error) {
 	c := l.NewCursor(max(s.base, l.start.Load()))
 	if err := c.stand(s); err != nil {
 		c.Close()
-		return Found{}, false, err
+		return TimeOffset{}, false, err
 	}
 	defer c.Close()
 	if sealed := s.sealedSize.Load() >= 0; sealed {
 		x, err := l.loaded(s, c.w.f)
 		if err != nil {
-			return Found{}, false, err
+			return TimeOffset{}, false, err
 		}
 		if !x.holes && greatest(x).Timestamp < t {
-			return Found{}, false, nil
+			return TimeOffset{}, false, nil
 		}
 	}
 	if from, err := l.beforeTime(s, c.w.f, t); err != nil {
-		return Found{}, false, err
+		return TimeOffset{}, false, err
 	} else if from > c.next {
 		c.MoveTo(from)
 	}
@@ -74,7 +74,7 @@ func (l *Log) timeInSegment(s *segment, t, limit int64) (found Found, ok bool, e
 	for {
 		b, err := c.Next(end)
 		if b == nil || err != nil {
-			return Found{}, false, err
+			return TimeOffset{}, false, err
 		}
 		if found, ok, err := firstAt(c.File(), b, t, l.start.Load(), limit); ok || err != nil {
 			return found, ok, err
@@ -106,22 +106,22 @@ func (l *Log) beforeTime(s *segment, f vfs.File, t int64) (offset int64, err err
 }
 
 // firstAt finds the first record of b at or after time t and offset start, and below limit.
-func firstAt(f vfs.File, b batch.Batch, t, start, limit int64) (found Found, ok bool, err error) {
+func firstAt(f vfs.File, b batch.Batch, t, start, limit int64) (found TimeOffset, ok bool, err error) {
 	defer vfs.Catch(vfs.Arm(), f, &err)
 	if b.MaxTimestamp() < t || b.Control() {
-		return Found{}, false, nil
+		return TimeOffset{}, false, nil
 	}
 	var buf []byte
-	plain, err := new(batch.Decompressor).Plain(b, &buf, MaxPlain)
+	plain, err := new(batch.Decompressor).Decompress(b, &buf, MaxDecompressed)
 	if err != nil {
-		return Found{}, false, err
+		return TimeOffset{}, false, err
 	}
 	it := plain.Iter()
 	var r batch.Record
 	for it.Next(&r) && r.Offset < limit {
 		if r.Timestamp >= t && r.Offset >= start {
-			return Found{r.Offset, r.Timestamp, b.LeaderEpoch()}, true, nil
+			return TimeOffset{r.Offset, r.Timestamp, b.LeaderEpoch()}, true, nil
 		}
 	}
-	return Found{}, false, it.Err()
+	return TimeOffset{}, false, it.Err()
 }

@@ -1,4 +1,4 @@
-package rlog
+package log
 
 import (
 	"fmt"
@@ -110,8 +110,8 @@ func (l *Log) LastStableOffset() int64 {
 	return min(end, l.undecided.Load())
 }
 
-// Ending is the end of a transaction in this partition.
-type Ending struct {
+// TxnEnd is the end of a transaction in this partition.
+type TxnEnd struct {
 	ProducerID int64
 	Epoch      int16 // of the transaction's batches
 	// MarkerEpoch is the producer's epoch from now on. If it is greater (KIP-890), a batch of the transaction that comes late is refused, and the same Ending a second time has no effect.
@@ -119,9 +119,9 @@ type Ending struct {
 	batch.Marker
 }
 
-// Mark ends a transaction: it appends the marker, also if the producer has written nothing here, for what may still come. It is Appended.Duplicate if that was done before: Last is not before the
+// AppendMarker ends a transaction: it appends the marker, also if the producer has written nothing here, for what may still come. It is Appended.Duplicate if that was done before: Last is not before the
 // marker then. Errors: kafka.ErrFenced if the producer, or the coordinator, has gone on to a later epoch; ErrConcurrentTxns if it has an earlier transaction open, whose marker has to come first; those of Append.
-func (l *Log) Mark(e Ending) (Appended, error) {
+func (l *Log) AppendMarker(e TxnEnd) (Appended, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if err := l.writable(); err != nil {

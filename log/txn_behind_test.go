@@ -1,4 +1,4 @@
-package rlog
+package log
 
 import (
 	"fmt"
@@ -6,13 +6,15 @@ import (
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/testkit"
 )
 
 // B2: how many records lie between two offsets, and how old the first is, says a count of those that a reader would get, of committed ones or of all: markers, holes of compaction, and for the one
 // also records of aborted transactions, do not count.
 func TestBehindOfTransactionsAsAModel(t *testing.T) {
 	n := max(*txnHistories/4, 20)
-	s, r := seed(t)
+	s := testkit.Seed(t)
+	r := rand.New(rand.NewPCG(s, 0))
 	for i := range n {
 		h := newTxnRun(t, rand.New(rand.NewPCG(r.Uint64(), 11)))
 		if err := h.behind(); err != nil {
@@ -88,7 +90,7 @@ func (h *txnRun) checkBehind() error {
 				}
 			}
 		}
-		if n, ts, err := h.l.Behind(from, to, only); n != want || ts != oldest || err != nil {
+		if n, ts, err := h.l.Backlog(from, to, only); n != want || ts != oldest || err != nil {
 			return fmt.Errorf("B2: from %d to %d (committed only: %t) there are %d records from %d on, want %d from %d on, %w", from, to, only, n, ts, want, oldest, err)
 		}
 	}

@@ -1,4 +1,4 @@
-package rlog
+package log
 
 import (
 	"context"
@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -15,7 +16,8 @@ import (
 // stays, whatever was aborted or is undecided behind it; what was aborted goes; markers and open transactions stay; committed records are read as before.
 func TestCompactTransactionsAsAModel(t *testing.T) {
 	n := max(*txnHistories/25, 8)
-	s, r := seed(t)
+	s := testkit.Seed(t)
+	r := rand.New(rand.NewPCG(s, 0))
 	for i := range n {
 		h := newTxnRun(t, rand.New(rand.NewPCG(r.Uint64(), 10)))
 		if err := h.compactions(); err != nil {
@@ -130,7 +132,7 @@ func (h *txnRun) checkCompacted(to int64, all bool) error {
 	var want []committed
 	for i := range h.m.all {
 		w := &h.m.all[i]
-		if w.control && w.base >= start && markers[w.base] != (Ending{ProducerID: w.id, MarkerEpoch: w.epoch, Marker: markerOf(w)}) {
+		if w.control && w.base >= start && markers[w.base] != (TxnEnd{ProducerID: w.id, MarkerEpoch: w.epoch, Marker: markerOf(w)}) {
 			return fmt.Errorf("A12: instead of marker %+v there is %+v", *w, markers[w.base])
 		}
 		for j, rec := range w.recs {
@@ -180,8 +182,8 @@ func (h *txnRun) lastCommitted(k *txnKnown, to int64) map[string]int64 {
 }
 
 // contents are the records of a log, whatever has become of them, and its markers.
-func (h *txnRun) contents(from int64) (map[int64]record, map[int64]Ending, error) {
-	have, markers := map[int64]record{}, map[int64]Ending{}
+func (h *txnRun) contents(from int64) (map[int64]record, map[int64]TxnEnd, error) {
+	have, markers := map[int64]record{}, map[int64]TxnEnd{}
 	c := h.l.NewCursor(from)
 	defer c.Close()
 	for {
@@ -194,7 +196,7 @@ func (h *txnRun) contents(from int64) (map[int64]record, map[int64]Ending, error
 			if err != nil {
 				return nil, nil, err
 			}
-			markers[b.BaseOffset()] = Ending{ProducerID: b.ProducerID(), MarkerEpoch: b.ProducerEpoch(), Marker: m}
+			markers[b.BaseOffset()] = TxnEnd{ProducerID: b.ProducerID(), MarkerEpoch: b.ProducerEpoch(), Marker: m}
 			continue
 		}
 		recs, err := committedIn(c, b, from, nil)

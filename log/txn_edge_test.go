@@ -1,4 +1,4 @@
-package rlog
+package log
 
 import (
 	"context"
@@ -29,7 +29,7 @@ func TestAbortedBesideTrim(t *testing.T) {
 		fill(t, l)
 		c := l.NewCursor(0)
 		defer c.Close()
-		var d Decided
+		var d AbortFilter
 		for read := 0; read < 3; read++ {
 			limit := l.LastStableOffset()
 			b, err := c.Next(limit)
@@ -350,7 +350,7 @@ func TestDamageDecidesNothing(t *testing.T) {
 	mustMark(t, l, ending(1, 0, true))
 	c := l.NewCursor(0)
 	defer c.Close()
-	var d Decided
+	var d AbortFilter
 	is := func(damage bool) bool {
 		t.Helper()
 		limit := l.LastStableOffset()

@@ -1,4 +1,4 @@
-package rlog
+package log
 
 import (
 	"slices"
@@ -12,7 +12,7 @@ import (
 // forgotten is whom the log knows when producers that have been away for too long have been forgotten.
 func forgotten(t *testing.T, l *Log) (ids []int64) {
 	t.Helper()
-	if err := l.Forget(time.Now().UnixMilli(), func() error { return nil }); err != nil {
+	if err := l.ExpireProducers(time.Now().UnixMilli(), func() error { return nil }); err != nil {
 		t.Fatal(err)
 	}
 	for _, p := range l.Producers() {

@@ -1,4 +1,4 @@
-package rlog
+package log
 
 import (
 	"bytes"
@@ -21,13 +21,13 @@ func txnBatch(id int64, epoch int16, seq int32, recs ...record) batch.Batch {
 func kv(key, value string) record { return record{[]byte(key), []byte(value), 1000} }
 
 // ending is the end of a transaction, after which the producer has the next epoch.
-func ending(id int64, epoch int16, commit bool) Ending {
-	return Ending{ProducerID: id, Epoch: epoch, MarkerEpoch: epoch + 1, Marker: batch.Marker{Commit: commit}}
+func ending(id int64, epoch int16, commit bool) TxnEnd {
+	return TxnEnd{ProducerID: id, Epoch: epoch, MarkerEpoch: epoch + 1, Marker: batch.Marker{Commit: commit}}
 }
 
-func mustMark(t testing.TB, l *Log, e Ending) Appended {
+func mustMark(t testing.TB, l *Log, e TxnEnd) Appended {
 	t.Helper()
-	a, err := l.Mark(e)
+	a, err := l.AppendMarker(e)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -44,12 +44,12 @@ type committed struct {
 func readCommitted(l *Log, from, limit int64) (recs []committed, err error) {
 	c := l.NewCursor(from)
 	defer c.Close()
-	recs, err = readBy(c, new(Decided), limit)
+	recs, err = readBy(c, new(AbortFilter), limit)
 	return slices.DeleteFunc(recs, func(r committed) bool { return r.offset < from || r.offset >= limit }), err
 }
 
 // readBy reads on, whole batches.
-func readBy(c *Cursor, d *Decided, limit int64) (recs []committed, err error) {
+func readBy(c *Cursor, d *AbortFilter, limit int64) (recs []committed, err error) {
 	for {
 		from := c.Offset()
 		b, err := c.Next(limit)

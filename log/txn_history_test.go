@@ -1,4 +1,4 @@
-package rlog
+package log
 
 import (
 	"context"
@@ -19,7 +19,8 @@ var txnHistories = testkit.SizeFlag("txnhistories", 100, 10_000,
 // every moment the last stable offset, the aborted and the open transactions, the producers, and what a reader of committed records gets, are what a list of all that was appended says.
 func TestTransactionsAsAModel(t *testing.T) {
 	n := *txnHistories
-	s, r := seed(t)
+	s := testkit.Seed(t)
+	r := rand.New(rand.NewPCG(s, 0))
 	for i := range n {
 		h := newTxnRun(t, rand.New(rand.NewPCG(r.Uint64(), 7)))
 		if err := h.run(); err != nil {
@@ -47,7 +48,7 @@ type txnRun struct {
 // txnReader reads committed records, now and then, as long as the log is open.
 type txnReader struct {
 	c *Cursor
-	d Decided
+	d AbortFilter
 }
 
 // txnClient is a producer.
@@ -167,13 +168,13 @@ func (h *txnRun) append(c *txnClient, txn bool) error {
 }
 
 func (h *txnRun) mark(c *txnClient) error {
-	e := Ending{ProducerID: c.id, Epoch: c.epoch, MarkerEpoch: c.epoch, Marker: batch.Marker{Commit: h.r.IntN(2) == 0, CoordinatorEpoch: int32(len(h.m.all) / 10)}}
+	e := TxnEnd{ProducerID: c.id, Epoch: c.epoch, MarkerEpoch: c.epoch, Marker: batch.Marker{Commit: h.r.IntN(2) == 0, CoordinatorEpoch: int32(len(h.m.all) / 10)}}
 	if c.bumps {
 		e.MarkerEpoch++
 	}
 	h.step = fmt.Sprintf("mark %+v", e)
 	w := txnWritten{base: h.m.end(), last: h.m.end(), id: c.id, epoch: e.MarkerEpoch, seq: kafka.NoSequence, time: h.now, txn: true, control: true, commit: e.Commit, coordinator: e.CoordinatorEpoch}
-	a, err := h.l.Mark(e)
+	a, err := h.l.AppendMarker(e)
 	if err != nil || a.Duplicate || a.Base != w.base || a.Last != w.base {
 		return fmt.Errorf("%+v, %w", a, err)
 	}
@@ -182,7 +183,7 @@ func (h *txnRun) mark(c *txnClient) error {
 		return nil
 	}
 	if c.epoch, c.seq = e.MarkerEpoch, 0; h.r.IntN(4) == 0 {
-		if a, err := h.l.Mark(e); err != nil || !a.Duplicate || a.Last < w.last {
+		if a, err := h.l.AppendMarker(e); err != nil || !a.Duplicate || a.Last < w.last {
 			return fmt.Errorf("a second time: %+v, %w", a, err)
 		}
 	}

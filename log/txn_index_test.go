@@ -1,4 +1,4 @@
-package rlog
+package log
 
 import (
 	"bytes"
@@ -19,7 +19,8 @@ import (
 // not what it was is made anew, once, and said to be.
 func TestTxnIndexesAreHints(t *testing.T) {
 	n := testkit.Size(20, 400)
-	s, r := seed(t)
+	s := testkit.Seed(t)
+	r := rand.New(rand.NewPCG(s, 0))
 	for i := range n {
 		h := newTxnRun(t, rand.New(rand.NewPCG(r.Uint64(), 9)))
 		if err := h.hints(); err != nil {

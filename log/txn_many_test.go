@@ -1,4 +1,4 @@
-package rlog
+package log
 
 import (
 	"fmt"
@@ -34,7 +34,7 @@ func TestManyAbortedTransactionsAreReadOnce(t *testing.T) {
 	defer l.Abandon()
 	c := l.NewCursor(0)
 	defer c.Close()
-	var d Decided
+	var d AbortFilter
 	limit := l.LastStableOffset()
 	batches, asked, entries, seen := 0, 0, 0, 0
 	for {

@@ -1,4 +1,4 @@
-package rlog
+package log
 
 import (
 	"errors"
@@ -53,7 +53,7 @@ func TestBatchBesideAnOpenTransaction(t *testing.T) {
 			refused(t, l, kafka.ErrInvalidTxnState, func() (Appended, error) { return l.Append(beside(seq)) })
 		}
 		mustAppend(t, l, makeBatch([]record{kv("k", "other")}, batch.Stamp{ProducerID: 2}))
-		mustMark(t, l, Ending{ProducerID: 1, Marker: batch.Marker{Commit: true}})
+		mustMark(t, l, TxnEnd{ProducerID: 1, Marker: batch.Marker{Commit: true}})
 		mustAppend(t, l, beside(1))
 		wantValues(t, l, "in", "other", "beside")
 	})
@@ -114,9 +114,9 @@ func TestMarkOfAnOldEpoch(t *testing.T) {
 	}, func(t *testing.T, l *Log) {
 		e := ending(1, 6, false)
 		e.CoordinatorEpoch = 3
-		refused(t, l, kafka.ErrFenced, func() (Appended, error) { return l.Mark(e) })
-		e = Ending{ProducerID: 1, Epoch: 4, MarkerEpoch: 4, Marker: batch.Marker{CoordinatorEpoch: 4}}
-		refused(t, l, kafka.ErrFenced, func() (Appended, error) { return l.Mark(e) })
+		refused(t, l, kafka.ErrFenced, func() (Appended, error) { return l.AppendMarker(e) })
+		e = TxnEnd{ProducerID: 1, Epoch: 4, MarkerEpoch: 4, Marker: batch.Marker{CoordinatorEpoch: 4}}
+		refused(t, l, kafka.ErrFenced, func() (Appended, error) { return l.AppendMarker(e) })
 		e = ending(1, 6, true)
 		e.CoordinatorEpoch = 4
 		mustMark(t, l, e)
@@ -165,7 +165,7 @@ func TestMarkOfAnUnknownProducer(t *testing.T) {
 	for _, bump := range []int16{0, 1} {
 		lives(t, func(t *testing.T, l *Log) {
 			mustAppend(t, l, plain(kv("k", "x")))
-			e := Ending{ProducerID: 9, Epoch: 2, MarkerEpoch: 2 + bump, Marker: batch.Marker{CoordinatorEpoch: 6}}
+			e := TxnEnd{ProducerID: 9, Epoch: 2, MarkerEpoch: 2 + bump, Marker: batch.Marker{CoordinatorEpoch: 6}}
 			if a := mustMark(t, l, e); a.Duplicate || a.Base != 1 || a.Last != 1 {
 				t.Fatalf("%+v", a)
 			}
@@ -181,7 +181,7 @@ func TestMarkOfAnUnknownProducer(t *testing.T) {
 				refused(t, l, kafka.ErrFenced, func() (Appended, error) { return l.Append(txnBatch(9, 2, 0, kv("k", "late"))) })
 			}
 			mustAppend(t, l, txnBatch(9, 2+bump, 0, kv("k", "y")))
-			mustMark(t, l, Ending{ProducerID: 9, Epoch: 2 + bump, MarkerEpoch: 3 + bump, Marker: batch.Marker{Commit: true, CoordinatorEpoch: 6}})
+			mustMark(t, l, TxnEnd{ProducerID: 9, Epoch: 2 + bump, MarkerEpoch: 3 + bump, Marker: batch.Marker{Commit: true, CoordinatorEpoch: 6}})
 			wantValues(t, l, "x", "y")
 		})
 	}
@@ -194,7 +194,7 @@ func TestProducersAfterReopen(t *testing.T) {
 		mustAppend(t, l, txnBatch(1, 0, 0, kv("k", "a")))
 		mustMark(t, l, ending(1, 0, true))
 		mustAppend(t, l, txnBatch(2, 4, 0, kv("k", "b"), kv("k", "c")))
-		mustMark(t, l, Ending{ProducerID: 2, Epoch: 4, MarkerEpoch: 4, Marker: batch.Marker{CoordinatorEpoch: 2}})
+		mustMark(t, l, TxnEnd{ProducerID: 2, Epoch: 4, MarkerEpoch: 4, Marker: batch.Marker{CoordinatorEpoch: 2}})
 		mustAppend(t, l, txnBatch(3, 0, 0, kv("k", "d")))
 		before = fmt.Sprint(l.Producers(), l.OpenTxns())
 	}, func(t *testing.T, l *Log) {
@@ -235,7 +235,7 @@ func TestMarkOnAFullDisk(t *testing.T) {
 	}
 	id := int64(n - 100)
 	for err = nil; err == nil && id < n; id++ {
-		_, err = l.Mark(ending(id, 0, true))
+		_, err = l.AppendMarker(ending(id, 0, true))
 	}
 	if id--; !errors.Is(err, kafka.ErrDiskFull) || !kafka.IsRetriable(err) || l.Err() != nil {
 		t.Fatal(err, l.Err())

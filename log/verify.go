@@ -1,4 +1,4 @@
-package rlog
+package log
 
 import (
 	"context"
@@ -157,7 +157,7 @@ func (v *verifier) batch(w *walker, pos, due int64) (b batch.Batch, err error) {
 	if b, err = w.wholeAt(pos, due, v.l.o.Epoch); err != nil {
 		return nil, err
 	}
-	plain, err := v.plainer.Plain(b, &v.plain, MaxPlain)
+	plain, err := v.plainer.Decompress(b, &v.plain, MaxDecompressed)
 	if err != nil {
 		return nil, err
 	}

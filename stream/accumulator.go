@@ -38,7 +38,7 @@ func (a *accumulator) idle() bool {
 }
 
 // accumulate returns the lane's accumulator, which is made when there is something to accumulate. The lane is locked.
-func (p *producer) accumulate(ln *lane) *accumulator {
+func (p *producer) accumulate(ln *partitionProducer) *accumulator {
 	a := ln.mu.acc
 	if a == nil {
 		a = &accumulator{}
@@ -51,7 +51,7 @@ func (p *producer) accumulate(ln *lane) *accumulator {
 }
 
 // buffer puts a record into the open batch of its lane, waiting for memory if there is none. An error means that it is not there and has no answer.
-func (p *producer) buffer(ctx context.Context, ln *lane, r *Record, e entry) error {
+func (p *producer) buffer(ctx context.Context, ln *partitionProducer, r *Record, e entry) error {
 	e.acks = p.acks(r)
 	ln.mu.Lock()
 	if p.fill(ctx, ln, r, &e) {
@@ -74,7 +74,7 @@ func (p *producer) buffer(ctx context.Context, ln *lane, r *Record, e entry) err
 }
 
 // putOrMiss is put, and hands over what is full then.
-func (p *producer) putOrMiss(ctx context.Context, ln *lane, r *Record, e entry, held int64) (need int64, err error) {
+func (p *producer) putOrMiss(ctx context.Context, ln *partitionProducer, r *Record, e entry, held int64) (need int64, err error) {
 	if need, err = p.put(ctx, ln, r, e, held); err != nil {
 		p.miss(ln, r, err)
 	}
@@ -89,13 +89,13 @@ func (p *producer) putOrMiss(ctx context.Context, ln *lane, r *Record, e entry, 
 }
 
 // miss takes note of a record that is not sent. The lane is locked.
-func (p *producer) miss(ln *lane, r *Record, err error) {
+func (p *producer) miss(ln *partitionProducer, r *Record, err error) {
 	ln.mu.missed.note(r.Sequence, err)
 	p.dropMissed(ln)
 }
 
 // fill is put of most records: of a producer without a name, with neither headers nor a time nor a context of their own, into a batch that has room. It reports whether it has done so.
-func (p *producer) fill(ctx context.Context, ln *lane, r *Record, e *entry) bool {
+func (p *producer) fill(ctx context.Context, ln *partitionProducer, r *Record, e *entry) bool {
 	a := ln.mu.acc
 	if a == nil || a.open == nil {
 		return false
@@ -116,7 +116,7 @@ func (p *producer) fill(ctx context.Context, ln *lane, r *Record, e *entry) bool
 
 // put puts a record into the open batch, if there is memory: held bytes of it are the caller's and become the batch's, or are given back; need is how much has to be waited for otherwise. The
 // lane is locked.
-func (p *producer) put(ctx context.Context, ln *lane, r *Record, e entry, held int64) (need int64, err error) {
+func (p *producer) put(ctx context.Context, ln *partitionProducer, r *Record, e entry, held int64) (need int64, err error) {
 	a := p.accumulate(ln)
 	headers, size, err := p.admit(ctx, ln, r, &e)
 	b := a.open
@@ -168,7 +168,7 @@ func (p *producer) put(ctx context.Context, ln *lane, r *Record, e entry, held i
 }
 
 // admit says whether a record can be sent: with which headers, and how many bytes it takes at most.
-func (p *producer) admit(ctx context.Context, ln *lane, r *Record, e *entry) (headers []Header, size int, err error) {
+func (p *producer) admit(ctx context.Context, ln *partitionProducer, r *Record, e *entry) (headers []Header, size int, err error) {
 	if p.closed.Load() {
 		return nil, 0, kafka.ErrClosed
 	}
@@ -176,7 +176,7 @@ func (p *producer) admit(ctx context.Context, ln *lane, r *Record, e *entry) (he
 		return nil, 0, kafka.ContextError(ctx)
 	}
 	if ln.p.Topic().Deleted() { // nobody flushes a lane of an older life of the topic
-		return nil, 0, ln.p.Gone()
+		return nil, 0, ln.p.DeletedError()
 	}
 	a := ln.mu.acc
 	if p.name != nil && a.idle() {
@@ -184,7 +184,7 @@ func (p *producer) admit(ctx context.Context, ln *lane, r *Record, e *entry) (he
 		if err := p.enter(ln); err != nil {
 			return nil, 0, err
 		}
-		a.accepted = ln.mu.state.Last()
+		a.accepted = ln.mu.state.LastSequence()
 		p.leave(ln)
 	}
 	e.sequence = r.Sequence
@@ -203,12 +203,12 @@ func (p *producer) admit(ctx context.Context, ln *lane, r *Record, e *entry) (he
 const leastRecord = 8
 
 // full is the size at which a batch is full.
-func (p *producer) full(ln *lane) int {
+func (p *producer) full(ln *partitionProducer) int {
 	return min(p.c.BatchSize, p.limit, ln.p.Topic().MaxMessageBytes())
 }
 
 // openBatch opens a batch that holds so much of the producer's memory.
-func (p *producer) openBatch(ln *lane, held int64) *producerBatch {
+func (p *producer) openBatch(ln *partitionProducer, held int64) *producerBatch {
 	b := p.batches.Get().(*producerBatch)
 	if held == int64(p.c.BatchSize) {
 		b.buf = p.buffers.Get().(*[]byte)
@@ -240,7 +240,7 @@ func (a *accumulator) closeFull() {
 }
 
 // arm sees to it that the open batch goes when it has lingered.
-func (p *producer) arm(ln *lane) {
+func (p *producer) arm(ln *partitionProducer) {
 	a := ln.mu.acc
 	if p.c.Linger > 0 && p.memory.waits.Load() == 0 {
 		p.e.b.Wheel().Schedule(&a.linger, p.c.Linger)
@@ -255,7 +255,7 @@ func (p *producer) arm(ln *lane) {
 const busyDelay = time.Millisecond
 
 // look hands over what has lingered.
-func (p *producer) look(ln *lane) {
+func (p *producer) look(ln *partitionProducer) {
 	ln.mu.Lock()
 	defer ln.mu.Unlock()
 	a := ln.mu.acc
@@ -280,7 +280,7 @@ func (p *producer) look(ln *lane) {
 // press hands over all open batches, since somebody waits for their memory.
 func (p *producer) press() {
 	p.promises.hurry()
-	p.eachLane(func(ln *lane) {
+	p.eachLane(func(ln *partitionProducer) {
 		ln.mu.Lock()
 		defer ln.mu.Unlock()
 		if a := ln.mu.acc; a != nil && a.open != nil {
@@ -291,7 +291,7 @@ func (p *producer) press() {
 }
 
 // ask makes a sender look at a lane, which is locked.
-func (p *producer) ask(ln *lane) {
+func (p *producer) ask(ln *partitionProducer) {
 	if a := ln.mu.acc; !a.asked {
 		a.asked, a.filled = true, false
 		p.senders.add(ln)

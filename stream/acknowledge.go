@@ -12,7 +12,7 @@ import (
 const maxAckers = 4
 
 // acknowledge waits until the first batch in flight of a lane is durable, and answers all that are. It is an acker's work, who has the lane's acking.
-func (p *producer) acknowledge(ln *lane) {
+func (p *producer) acknowledge(ln *partitionProducer) {
 	ln.mu.Lock()
 	defer ln.mu.Unlock()
 	a := ln.mu.acc
@@ -31,7 +31,7 @@ func (p *producer) acknowledge(ln *lane) {
 }
 
 // answerUpTo answers the batches in flight that are durable in a life, or that were waited for in vain: those up to an offset, if err says why.
-func (p *producer) answerUpTo(ln *lane, life *broker.Life, upto int64, err error) {
+func (p *producer) answerUpTo(ln *partitionProducer, life *broker.LogHandle, upto int64, err error) {
 	a := ln.mu.acc
 	for a.inflight.len() > 0 {
 		b := a.inflight.all()[0]
@@ -90,7 +90,7 @@ func (p *producer) answer(e *entry, rec Receipt, err error) {
 }
 
 // armDeadline has the lane looked at when its oldest batch is too old.
-func (p *producer) armDeadline(ln *lane) {
+func (p *producer) armDeadline(ln *partitionProducer) {
 	a := ln.mu.acc
 	oldest := a.open
 	if a.closed.len() > 0 {
@@ -112,7 +112,7 @@ func (p *producer) disarmDeadline(a *accumulator) {
 }
 
 // expire answers what has been on its way for longer than DeliveryTimeout.
-func (p *producer) expire(ln *lane) {
+func (p *producer) expire(ln *partitionProducer) {
 	ln.mu.Lock()
 	defer ln.mu.Unlock()
 	a := ln.mu.acc
@@ -137,7 +137,7 @@ func (p *producer) expire(ln *lane) {
 }
 
 // fail answers batches that have not been handed over. The lane is locked.
-func (p *producer) fail(ln *lane, which func(b *producerBatch) bool, why func(b *producerBatch) error) {
+func (p *producer) fail(ln *partitionProducer, which func(b *producerBatch) bool, why func(b *producerBatch) error) {
 	a := ln.mu.acc
 	for {
 		if a.closed.len() == 0 && a.open != nil && which(a.open) {
@@ -153,7 +153,7 @@ func (p *producer) fail(ln *lane, which func(b *producerBatch) bool, why func(b 
 }
 
 // giveUp answers all that is in a lane with kafka.ErrClosed: Close waits no longer.
-func (p *producer) giveUp(ln *lane) {
+func (p *producer) giveUp(ln *partitionProducer) {
 	ln.mu.Lock()
 	defer ln.mu.Unlock()
 	a := ln.mu.acc
@@ -171,7 +171,7 @@ func (p *producer) giveUp(ln *lane) {
 }
 
 // rest ends what goes on in a lane by itself, after the last batch that somebody hands over has its answer.
-func (p *producer) rest(ln *lane) {
+func (p *producer) rest(ln *partitionProducer) {
 	ln.mu.Lock()
 	defer ln.mu.Unlock()
 	a := ln.mu.acc

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	rlog "github.com/runnelmq/runnel/log"
+	"github.com/runnelmq/runnel/log"
 
 	"github.com/runnelmq/runnel/internal/kafka"
 )
@@ -46,7 +46,7 @@ func (a admin) Producers(ctx context.Context, tps ...TopicPartition) ([]Producer
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
-		var known []rlog.ProducerState
+		var known []log.ProducerState
 		p, err := a.e.b.Partition(tp)
 		if err == nil {
 			known, err = p.Producers()

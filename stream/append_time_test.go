@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -16,7 +17,7 @@ func TestRecordsGetTheTimeOfTheirAppend(t *testing.T) {
 		now.Store(1_700_000_000_000)
 		clock := func(o *stream.Options) { o.WallClock = func() time.Time { return time.UnixMilli(now.Load()) } }
 		eng := g.open(clock)
-		check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{Config: map[string]string{"message.timestamp.type": "LogAppendTime"}}))
+		testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{Config: map[string]string{"message.timestamp.type": "LogAppendTime"}}))
 		var want []int64
 		send := func(at int64, codec stream.Compression) {
 			t.Helper()
@@ -24,8 +25,8 @@ func TestRecordsGetTheTimeOfTheirAppend(t *testing.T) {
 			defer p.Close(context.Background())
 			for name, produce := range verbs {
 				own := time.UnixMilli(1_000_000_000_000) // long ago
-				rec := must(produce(p, t.Context(), &stream.Record{Topic: "a", Key: []byte("k"), Value: make([]byte, 300), Timestamp: own}))(t)
-				eq(t, name, rec.Timestamp.UnixMilli(), at)
+				rec := testkit.Must(produce(p, t.Context(), &stream.Record{Topic: "a", Key: []byte("k"), Value: make([]byte, 300), Timestamp: own}))(t)
+				testkit.Eq(t, name, rec.Timestamp.UnixMilli(), at)
 				want = append(want, at)
 			}
 		}
@@ -42,14 +43,14 @@ func TestRecordsGetTheTimeOfTheirAppend(t *testing.T) {
 		for _, r := range readAll(t, eng, tp("a", 0)) {
 			got = append(got, r.Timestamp.UnixMilli())
 		}
-		eq(t, "timestamps", got, want)
-		o := must(eng.Admin().OffsetsForTime(t.Context(), time.UnixMilli(1_700_000_000_001), tp("a", 0)))(t)
-		eq(t, "offset for a time", o[tp("a", 0)].Offset, int64(len(verbs)))
+		testkit.Eq(t, "timestamps", got, want)
+		o := testkit.Must(eng.Admin().OffsetsForTime(t.Context(), time.UnixMilli(1_700_000_000_001), tp("a", 0)))(t)
+		testkit.Eq(t, "offset for a time", o[tp("a", 0)].Offset, int64(len(verbs)))
 		// And their own again.
-		check(t, eng.Admin().AlterTopic(t.Context(), "a", map[string]string{"message.timestamp.type": "CreateTime"}))
+		testkit.Check(t, eng.Admin().AlterTopic(t.Context(), "a", map[string]string{"message.timestamp.type": "CreateTime"}))
 		p := newProducer(t, eng, stream.ProducerConfig{})
-		rec := must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Timestamp: time.UnixMilli(77)}))(t)
-		eq(t, "its own time", rec.Timestamp.UnixMilli(), 77)
+		rec := testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Timestamp: time.UnixMilli(77)}))(t)
+		testkit.Eq(t, "its own time", rec.Timestamp.UnixMilli(), 77)
 		wantErr(t, eng.Admin().AlterTopic(t.Context(), "a", map[string]string{"message.timestamp.type": "now"}), stream.ErrInvalidConfig)
 	})
 }

@@ -5,6 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -14,27 +15,27 @@ func TestBorrowedRecordsOutliveTheLoop(t *testing.T) {
 	for _, deleted := range []bool{false, true} {
 		t.Run(map[bool]string{true: "segment deleted", false: "segment there"}[deleted], func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				eng := must(stream.Open(t.TempDir(), &stream.Options{MinFree: -1, CleanInterval: time.Second}))(t)
-				defer func() { check(t, eng.Close()) }()
-				check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{SegmentBytes: 1 << 12}))
+				eng := testkit.Must(stream.Open(t.TempDir(), &stream.Options{MinFree: -1, CleanInterval: time.Second}))(t)
+				defer func() { testkit.Check(t, eng.Close()) }()
+				testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{SegmentBytes: 1 << 12}))
 				fill(t, eng, tp("a", 0), 0, 5000)
 				c := newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}, Reset: stream.ResetEarliest, Borrow: true})
 				var got []stream.Record
 				for r, err := range c.Records(t.Context()) {
-					check(t, err)
+					testkit.Check(t, err)
 					if got = append(got, r); len(got) == 3 {
 						break
 					}
 				}
 				next := numbers(3, 4)
 				if deleted {
-					check(t, eng.Admin().DeleteRecords(t.Context(), map[stream.TopicPartition]int64{tp("a", 0): 4999}))
+					testkit.Check(t, eng.Admin().DeleteRecords(t.Context(), map[stream.TopicPartition]int64{tp("a", 0): 4999}))
 					next = numbers(4999, 5000)
 				}
 				time.Sleep(time.Minute)
 				synctest.Wait()
-				eq(t, "yielded", values(got), numbers(0, 3))
-				eq(t, "polled", poll(t, c, 1), next)
+				testkit.Eq(t, "yielded", values(got), numbers(0, 3))
+				testkit.Eq(t, "polled", poll(t, c, 1), next)
 			})
 		})
 	}

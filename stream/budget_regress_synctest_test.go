@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -33,8 +34,8 @@ func TestMoreSegmentsThanFilesAreCompacted(t *testing.T) {
 		if n := len(readAll(t, g.eng, a)); n > 100 {
 			t.Errorf("%d records are left of 50 keys", n)
 		}
-		eq(t, "passes", len(g.seen.compactions()) > 0, true)
-		eq(t, "events of damage", len(g.seen.damages()), 0)
+		testkit.Eq(t, "passes", len(g.seen.compactions()) > 0, true)
+		testkit.Eq(t, "events of damage", len(g.seen.damages()), 0)
 	})
 }
 
@@ -52,12 +53,12 @@ func TestOthersAppendWhileManySegmentsAreCompacted(t *testing.T) {
 		p := newProducer(t, g.eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()})
 		for range 100 {
 			for i := range int32(others) {
-				must(p.ProduceSync(t.Context(), &stream.Record{Topic: "b", Partition: i, Value: make([]byte, 100)}))(t)
+				testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "b", Partition: i, Value: make([]byte, 100)}))(t)
 			}
 			g.wait(10 * time.Second)
 		}
-		eq(t, "passes", len(g.seen.compactions()) > 0, true)
-		eq(t, "events of damage", len(g.seen.damages()), 0)
+		testkit.Eq(t, "passes", len(g.seen.compactions()) > 0, true)
+		testkit.Eq(t, "events of damage", len(g.seen.damages()), 0)
 	})
 }
 
@@ -76,21 +77,21 @@ func TestPollsOfOneRecordOverManyPartitions(t *testing.T) {
 					for k := range rs {
 						rs[k] = stream.Record{Topic: "a", Partition: i, Value: fmt.Append(nil, i, k)}
 					}
-					must(p.ProduceAll(t.Context(), rs, nil))(t)
+					testkit.Must(p.ProduceAll(t.Context(), rs, nil))(t)
 				}
 				c := newConsumer(t, g.eng, stream.ConsumerConfig{Reset: stream.ResetEarliest, Topics: []string{"a"}, Borrow: borrow})
 				next := map[int32]int64{}
 				for range partitions * batch {
-					rs := must(c.Poll(t.Context(), 1))(t)
-					eq(t, "records", len(rs), 1)
+					rs := testkit.Must(c.Poll(t.Context(), 1))(t)
+					testkit.Eq(t, "records", len(rs), 1)
 					r := rs[0]
-					eq(t, "offset", r.Offset, next[r.Partition])
-					eq(t, "value", string(r.Value), fmt.Sprint(r.Partition, r.Offset))
+					testkit.Eq(t, "offset", r.Offset, next[r.Partition])
+					testkit.Eq(t, "value", string(r.Value), fmt.Sprint(r.Partition, r.Offset))
 					next[r.Partition]++
 				}
-				eq(t, "partitions", len(next), partitions)
-				must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: partitions - 1}))(t)
-				check(t, c.Close(t.Context()))
+				testkit.Eq(t, "partitions", len(next), partitions)
+				testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: partitions - 1}))(t)
+				testkit.Check(t, c.Close(t.Context()))
 			})
 		})
 	}
@@ -116,9 +117,9 @@ func TestAppendWhileNoFileIsLeft(t *testing.T) {
 		if written == 0 || written == tries {
 			t.Fatalf("%d of %d appends had a file", written, tries)
 		}
-		eq(t, "state", must(g.eng.Admin().Health(t.Context(), a))(t)[0].State, stream.PartitionOK)
+		testkit.Eq(t, "state", testkit.Must(g.eng.Admin().Health(t.Context(), a))(t)[0].State, stream.PartitionOK)
 		g.sim().SetMaxOpen(0)
-		must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
-		eq(t, "records", len(readAll(t, g.eng, a)), 1+written+1)
+		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+		testkit.Eq(t, "records", len(readAll(t, g.eng, a)), 1+written+1)
 	})
 }

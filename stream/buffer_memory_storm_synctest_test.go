@@ -11,13 +11,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
 
 // F14: 64 goroutines share a small buffer by all verbs, with records of all sizes: each gets its turn, nothing fails.
 func TestManyGoroutinesShareASmallBuffer(t *testing.T) {
-	r := newRand(t)
+	r := testkit.Rand(t)
 	for _, c := range []stream.ProducerConfig{
 		{BatchSize: 1}, {BatchSize: 512}, {BatchSize: smallBuffer}, {BatchSize: 300, Linger: time.Hour, DeliveryTimeout: 9 * time.Hour}, {BatchSize: 1000, MaxInFlight: 1, Compression: stream.CompressionLZ4},
 		{BatchSize: 2000, Linger: time.Millisecond, Compression: stream.CompressionZstd, Acks: stream.AcksWritten},
@@ -57,13 +58,13 @@ func TestManyGoroutinesShareASmallBuffer(t *testing.T) {
 				})
 			}
 			wg.Wait()
-			check(t, p.Flush(t.Context()))
-			eq(t, "answers", promised.Load(), 64*each)
+			testkit.Check(t, p.Flush(t.Context()))
+			testkit.Eq(t, "answers", promised.Load(), 64*each)
 			total := int64(0)
 			for n := range int32(5) {
 				total += endOf(t, eng, tp("a", n))
 			}
-			eq(t, "records", total, 64*each)
+			testkit.Eq(t, "records", total, 64*each)
 			d.onSync(nil)
 			everythingFits(t, p)
 		})
@@ -72,7 +73,7 @@ func TestManyGoroutinesShareASmallBuffer(t *testing.T) {
 
 // F14: whatever fails, all memory comes back: cancelled and refused records, a full disk, failing syncs, timeouts, a topic that is deleted, calls that give up waiting.
 func TestBufferMemoryComesBackWhateverFails(t *testing.T) {
-	r := newRand(t)
+	r := testkit.Rand(t)
 	for round := range 20 {
 		seed := r.Uint64()
 		onSlowDisk(t, 3, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
@@ -145,8 +146,8 @@ func TestBufferMemoryComesBackWhateverFails(t *testing.T) {
 			})
 			wg.Wait()
 			time.Sleep(15 * time.Second) // partitions that failed are opened again
-			check(t, p.Flush(t.Context()))
-			eq(t, fmt.Sprintf("round %d, seed %d: answers", round, seed), answered.Load(), sent.Load())
+			testkit.Check(t, p.Flush(t.Context()))
+			testkit.Eq(t, fmt.Sprintf("round %d, seed %d: answers", round, seed), answered.Load(), sent.Load())
 			d.onSync(nil)
 			everythingFits(t, p)
 		})
@@ -165,9 +166,9 @@ func TestRecordLargerThanTheBuffer(t *testing.T) {
 					if !errors.Is(err, stream.ErrBufferFull) && !errors.Is(err, stream.ErrRecordTooLarge) {
 						t.Fatal(err)
 					}
-					eq(t, "end", endOf(t, eng, tp("a", 0)), 0)
+					testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 0)
 				}
-				eq(t, "waited", time.Since(begin), 0)
+				testkit.Eq(t, "waited", time.Since(begin), 0)
 				everythingFits(t, p)
 			})
 		})

@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -22,11 +23,11 @@ const (
 // everythingFits proves that the whole buffer is free: a record that needs all of it goes through at once.
 func everythingFits(t *testing.T, p stream.Producer) {
 	t.Helper()
-	check(t, p.Flush(t.Context()))
+	testkit.Check(t, p.Flush(t.Context()))
 	for range 3 {
 		begin := time.Now()
-		must(p.ProduceAll(t.Context(), []stream.Record{{Topic: "a", Value: make([]byte, wholeValue)}}, nil))(t)
-		eq(t, "time that it took", time.Since(begin), 0)
+		testkit.Must(p.ProduceAll(t.Context(), []stream.Record{{Topic: "a", Value: make([]byte, wholeValue)}}, nil))(t)
+		testkit.Eq(t, "time that it took", time.Since(begin), 0)
 	}
 }
 
@@ -37,7 +38,7 @@ func TestMaxBlockIsExact(t *testing.T) {
 			t.Run(fmt.Sprintf("%s %v", name, block), func(t *testing.T) {
 				onSlowDisk(t, 2, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 					p := newProducer(t, eng, stream.ProducerConfig{BufferMemory: smallBuffer, BatchSize: 512, MaxInFlight: 1, MaxBlock: block, DeliveryTimeout: time.Hour, Partitioner: stream.ManualPartitioner()})
-					must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+					testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 					release := d.hang()
 					defer release()
 					a := newAnswers(t)
@@ -55,7 +56,7 @@ func TestMaxBlockIsExact(t *testing.T) {
 					if block == 0 {
 						want = time.Minute
 					}
-					eq(t, "Produce waited", took, max(want, 0))
+					testkit.Eq(t, "Produce waited", took, max(want, 0))
 					wantErr(t, a.next().err, stream.ErrBufferFull)
 					// In the other partition nothing is on its way, and yet there is no memory. A ProduceSync needs none there.
 					for n := range int32(2) {
@@ -65,17 +66,17 @@ func TestMaxBlockIsExact(t *testing.T) {
 						begin := time.Now()
 						_, err := produce(p, t.Context(), &stream.Record{Topic: "a", Partition: n, Value: make([]byte, 400)})
 						wantErr(t, err, stream.ErrBufferFull)
-						eq(t, "retriable", stream.IsRetriable(err), true)
-						eq(t, "unknown", errors.Is(err, stream.ErrOutcomeUnknown), false)
-						eq(t, name+" waited", time.Since(begin), max(want, 0))
+						testkit.Eq(t, "retriable", stream.IsRetriable(err), true)
+						testkit.Eq(t, "unknown", errors.Is(err, stream.ErrOutcomeUnknown), false)
+						testkit.Eq(t, name+" waited", time.Since(begin), max(want, 0))
 					}
 					release()
 					for i, got := range a.some(filled) {
-						check(t, got.err)
-						eq(t, "order", got.n, i)
+						testkit.Check(t, got.err)
+						testkit.Eq(t, "order", got.n, i)
 					}
-					eq(t, "end", endOf(t, eng, tp("a", 0)), int64(1+filled))
-					eq(t, "end of the other", endOf(t, eng, tp("a", 1)), 0)
+					testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), int64(1+filled))
+					testkit.Eq(t, "end of the other", endOf(t, eng, tp("a", 1)), 0)
 					everythingFits(t, p)
 				})
 			})
@@ -89,7 +90,7 @@ func TestContextEndsTheWaitForMemory(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 				p := newProducer(t, eng, stream.ProducerConfig{BufferMemory: smallBuffer, BatchSize: 512, MaxInFlight: 1, MaxBlock: time.Hour, DeliveryTimeout: 3 * time.Hour})
-				must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+				testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 				release := d.hang()
 				defer release()
 				a := newAnswers(t)
@@ -120,14 +121,14 @@ func TestContextEndsTheWaitForMemory(t *testing.T) {
 					p.Produce(fill, &stream.Record{Topic: "a", Value: make([]byte, 400)}, b.promise(n))
 					n++
 				}
-				eq(t, "Produce ended after", time.Since(b.begin), time.Second)
+				testkit.Eq(t, "Produce ended after", time.Since(b.begin), time.Second)
 				begin := time.Now()
 				ctx, cancel := context.WithTimeout(t.Context(), 11*time.Second)
 				defer cancel()
 				_, err := produce(p, ctx, &stream.Record{Topic: "a", Value: make([]byte, wholeValue)})
 				wantErr(t, err, context.DeadlineExceeded)
-				eq(t, "unknown", errors.Is(err, stream.ErrOutcomeUnknown), false)
-				eq(t, "waited", time.Since(begin), 11*time.Second)
+				testkit.Eq(t, "unknown", errors.Is(err, stream.ErrOutcomeUnknown), false)
+				testkit.Eq(t, "waited", time.Since(begin), 11*time.Second)
 				release()
 				everythingFits(t, p)
 			})
@@ -141,7 +142,7 @@ func TestLargeRecordIsNotStarvedBySmallOnes(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 				p := newProducer(t, eng, stream.ProducerConfig{BufferMemory: smallBuffer, BatchSize: 256, MaxInFlight: 1, MaxBlock: time.Hour, DeliveryTimeout: 3 * time.Hour})
-				must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+				testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 				release := d.hang()
 				defer release()
 				var wg sync.WaitGroup
@@ -186,13 +187,13 @@ func TestFullBufferEndsLingering(t *testing.T) {
 			p.Produce(t.Context(), &stream.Record{Topic: "a", Value: make([]byte, 100)}, a.promise(i))
 		}
 		p.Produce(t.Context(), &stream.Record{Topic: "a", Value: make([]byte, wholeValue)}, a.promise(200))
-		eq(t, "waited", time.Since(a.begin), 0)
+		testkit.Eq(t, "waited", time.Since(a.begin), 0)
 		synctest.Wait()
 		if len(a.list) < 180 {
 			t.Fatalf("%d of 200 records have gone", len(a.list))
 		}
 		for _, got := range a.some(201) {
-			check(t, got.err)
+			testkit.Check(t, got.err)
 			if got.at != 0 && got.at != time.Hour {
 				t.Fatalf("answered after %v", got.at)
 			}
@@ -205,7 +206,7 @@ func TestFullBufferEndsLingering(t *testing.T) {
 func TestPromiseThatProducesDoesNotWaitForMemory(t *testing.T) {
 	onSlowDisk(t, 2, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		p := newProducer(t, eng, stream.ProducerConfig{BufferMemory: smallBuffer, BatchSize: 512, MaxInFlight: 1, MaxBlock: time.Hour, DeliveryTimeout: 2 * time.Hour, Partitioner: stream.ManualPartitioner()})
-		must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 		release := d.hang()
 		defer release()
 		inner, outer := newAnswers(t), newAnswers(t)
@@ -235,8 +236,8 @@ func TestPromiseThatProducesDoesNotWaitForMemory(t *testing.T) {
 		wantErr(t, outer.next().err, context.Canceled)
 		for i, got := range inner.some(3) {
 			wantErr(t, got.err, stream.ErrBufferFull)
-			eq(t, "order", got.n, i)
-			eq(t, "answered after", got.at, time.Second)
+			testkit.Eq(t, "order", got.n, i)
+			testkit.Eq(t, "answered after", got.at, time.Second)
 		}
 		stop()
 		wg.Wait()

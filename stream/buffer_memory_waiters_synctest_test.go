@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -45,7 +46,7 @@ func TestWaiterIsWokenWhenTheOneBeforeGivesUp(t *testing.T) {
 				}
 				release()
 				wantErr(t, <-large, tc.want)
-				check(t, <-small)
+				testkit.Check(t, <-small)
 				everythingFits(t, p)
 			})
 		})

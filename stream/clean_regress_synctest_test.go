@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -25,7 +26,7 @@ func TestRetentionInShortLives(t *testing.T) {
 		if n := g.segmentsOf(a); n > 10 {
 			t.Errorf("after five days %d segments are left, retention is two", n)
 		}
-		eq(t, "events", len(g.seen.jumps), 0)
+		testkit.Eq(t, "events", len(g.seen.jumps), 0)
 	})
 }
 
@@ -42,12 +43,12 @@ func TestRetentionInOfficeHours(t *testing.T) {
 			g.wait(8 * time.Hour)
 		}
 		day()
-		eq(t, "bounds after a day", g.bounds(a), [2]int64{0, 3})
+		testkit.Eq(t, "bounds after a day", g.bounds(a), [2]int64{0, 3})
 		for range 4 {
 			day()
 		}
-		eq(t, "bounds after five days", g.bounds(a), [2]int64{3, 3})
-		eq(t, "events", len(g.seen.jumps), 0)
+		testkit.Eq(t, "bounds after five days", g.bounds(a), [2]int64{3, 3})
+		testkit.Eq(t, "events", len(g.seen.jumps), 0)
 	})
 }
 
@@ -72,9 +73,9 @@ func TestRetentionAfterTheClockIsRightAgain(t *testing.T) {
 				right(g)
 				g.write(a, 3, 0)
 				g.wait(110 * time.Minute)
-				eq(t, "bounds before two hours are over", g.bounds(a), [2]int64{0, 3})
+				testkit.Eq(t, "bounds before two hours are over", g.bounds(a), [2]int64{0, 3})
 				g.wait(30 * time.Minute)
-				eq(t, "bounds behind two hours", g.bounds(a), [2]int64{3, 3})
+				testkit.Eq(t, "bounds behind two hours", g.bounds(a), [2]int64{3, 3})
 			})
 		})
 	}
@@ -84,12 +85,12 @@ func TestRetentionAfterTheClockIsRightAgain(t *testing.T) {
 func (g *timed) holes(p stream.TopicPartition) (n int, damage []*stream.CorruptError) {
 	g.t.Helper()
 	c := newConsumer(g.t, g.eng, stream.ConsumerConfig{Reset: stream.ResetEarliest})
-	check(g.t, c.Assign(p))
+	testkit.Check(g.t, c.Assign(p))
 	for range 100 {
 		rs, err := c.Poll(g.t.Context(), 0)
 		n += len(rs)
 		if err == nil && len(rs) == 0 {
-			check(g.t, c.Close(g.t.Context()))
+			testkit.Check(g.t, c.Close(g.t.Context()))
 			return n, damage
 		}
 		var d *stream.CorruptError
@@ -97,7 +98,7 @@ func (g *timed) holes(p stream.TopicPartition) (n int, damage []*stream.CorruptE
 			damage = append(damage, d)
 			err = c.Seek(p, d.To)
 		}
-		check(g.t, err)
+		testkit.Check(g.t, err)
 	}
 	g.t.Fatal("a hundred polls did not come to the end")
 	return
@@ -113,21 +114,21 @@ func TestSkippedDamageLeavesThePartitionHealthy(t *testing.T) {
 		g.damage(a, 3)
 		g.open()
 		n, damage := g.holes(a)
-		eq(t, "records", n, 29)
-		eq(t, "holes", len(damage), 1)
-		state := func() stream.PartitionState { return must(g.eng.Admin().Health(t.Context(), a))(t)[0].State }
-		eq(t, "state", state(), stream.PartitionDamaged)
-		check(t, g.eng.SkipCorrupt(t.Context(), a, damage[0].From, damage[0].To))
-		eq(t, "state", state(), stream.PartitionOK)
+		testkit.Eq(t, "records", n, 29)
+		testkit.Eq(t, "holes", len(damage), 1)
+		state := func() stream.PartitionState { return testkit.Must(g.eng.Admin().Health(t.Context(), a))(t)[0].State }
+		testkit.Eq(t, "state", state(), stream.PartitionDamaged)
+		testkit.Check(t, g.eng.SkipCorrupt(t.Context(), a, damage[0].From, damage[0].To))
+		testkit.Eq(t, "state", state(), stream.PartitionOK)
 		told := len(g.seen.damages())
 		for range 2 {
 			reports := 0
-			check(t, g.eng.Verify(t.Context(), func(*stream.CorruptError) { reports++ }))
-			eq(t, "reports", reports, 1)
-			eq(t, "state after Verify", state(), stream.PartitionOK)
+			testkit.Check(t, g.eng.Verify(t.Context(), func(*stream.CorruptError) { reports++ }))
+			testkit.Eq(t, "reports", reports, 1)
+			testkit.Eq(t, "state after Verify", state(), stream.PartitionOK)
 			g.reopen()
 		}
-		eq(t, "events", len(g.seen.damages()), told)
+		testkit.Eq(t, "events", len(g.seen.damages()), told)
 	})
 }
 
@@ -142,14 +143,14 @@ func TestSkipDoesNotShrink(t *testing.T) {
 		g.damage(a, 4)
 		g.open()
 		_, damage := g.holes(a)
-		eq(t, "holes", len(damage), 2)
-		check(t, g.eng.SkipCorrupt(t.Context(), a, 1, 5))
+		testkit.Eq(t, "holes", len(damage), 2)
+		testkit.Check(t, g.eng.SkipCorrupt(t.Context(), a, 1, 5))
 		for _, to := range []int64{2, 5, 3} {
-			check(t, g.eng.SkipCorrupt(t.Context(), a, 1, to))
+			testkit.Check(t, g.eng.SkipCorrupt(t.Context(), a, 1, to))
 			for range 2 {
 				n, damage := g.holes(a)
-				eq(t, "records", n, 5)
-				eq(t, "holes", len(damage), 0)
+				testkit.Eq(t, "records", n, 5)
+				testkit.Eq(t, "holes", len(damage), 0)
 				g.reopen()
 			}
 		}
@@ -162,10 +163,10 @@ func TestReadOnlyPollSeesWhatAnotherEngineAppends(t *testing.T) {
 		a := tp("a", 0)
 		g.topic("a", stream.TopicConfig{})
 		g.write(a, 1, 0)
-		ro := must(stream.Open("/data", &stream.Options{FS: g.fs, ReadOnly: true}))(t)
+		ro := testkit.Must(stream.Open("/data", &stream.Options{FS: g.fs, ReadOnly: true}))(t)
 		c := newConsumer(t, ro, stream.ConsumerConfig{Reset: stream.ResetEarliest, MaxWait: time.Hour})
-		check(t, c.Assign(a))
-		eq(t, "records", len(must(c.Poll(t.Context(), 10))(t)), 1)
+		testkit.Check(t, c.Assign(a))
+		testkit.Eq(t, "records", len(testkit.Must(c.Poll(t.Context(), 10))(t)), 1)
 		written := make(chan struct{})
 		from := time.Now()
 		go func() {
@@ -173,13 +174,13 @@ func TestReadOnlyPollSeesWhatAnotherEngineAppends(t *testing.T) {
 			time.Sleep(time.Minute)
 			g.write(a, 1, 0)
 		}()
-		eq(t, "records", len(must(c.Poll(t.Context(), 10))(t)), 1)
+		testkit.Eq(t, "records", len(testkit.Must(c.Poll(t.Context(), 10))(t)), 1)
 		if d := time.Since(from); d > 61*time.Second {
 			t.Errorf("what was appended after a minute was seen after %v", d)
 		}
 		<-written
-		check(t, c.Close(t.Context()))
-		check(t, ro.Close())
+		testkit.Check(t, c.Close(t.Context()))
+		testkit.Check(t, ro.Close())
 	})
 }
 
@@ -189,7 +190,7 @@ func TestReadOnlyEngineCleansNothing(t *testing.T) {
 		a := tp("a", 0)
 		g.topic("a", stream.TopicConfig{Retention: time.Hour})
 		g.write(a, 30, 0)
-		check(t, trim(g.eng, a, 10))
+		testkit.Check(t, trim(g.eng, a, 10))
 		g.close()
 		time.Sleep(20 * 24 * time.Hour)
 		ops := g.sim().Ops()
@@ -197,13 +198,13 @@ func TestReadOnlyEngineCleansNothing(t *testing.T) {
 		g.open(func(o *stream.Options) {
 			o.ReadOnly, o.Logger = true, slog.New(slog.NewTextHandler(&out, &slog.HandlerOptions{Level: slog.LevelWarn}))
 		})
-		eq(t, "bounds", g.bounds(a), [2]int64{10, 30})
+		testkit.Eq(t, "bounds", g.bounds(a), [2]int64{10, 30})
 		g.wait(10 * time.Minute)
-		eq(t, "bounds", g.bounds(a), [2]int64{10, 30})
+		testkit.Eq(t, "bounds", g.bounds(a), [2]int64{10, 30})
 		g.close()
-		eq(t, "warnings", out.String(), "")
-		eq(t, "events", len(g.seen.jumps), 0)
-		eq(t, "changes of the disk", g.sim().Ops()-ops, 0)
+		testkit.Eq(t, "warnings", out.String(), "")
+		testkit.Eq(t, "events", len(g.seen.jumps), 0)
+		testkit.Eq(t, "changes of the disk", g.sim().Ops()-ops, 0)
 	})
 }
 
@@ -229,9 +230,9 @@ func TestDamageOfANamedProducersRecordsStopsNothing(t *testing.T) {
 				g.damage(a, 1)
 				g.open()
 				g.write(a, 1, 0)
-				check(t, remove(g, a))
-				eq(t, "bounds", g.bounds(a), [2]int64{61, 61})
-				eq(t, "events", len(g.seen.damages()), 1)
+				testkit.Check(t, remove(g, a))
+				testkit.Eq(t, "bounds", g.bounds(a), [2]int64{61, 61})
+				testkit.Eq(t, "events", len(g.seen.damages()), 1)
 			})
 		})
 	}

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -56,7 +57,7 @@ func medianQuantile(rounds [][]time.Duration, q float64) float64 {
 
 func produceWhileCleaning(b *testing.B, acks stream.Acks, clean bool) []time.Duration {
 	dir, err := os.MkdirTemp(b.TempDir(), "")
-	check(b, err)
+	testkit.Check(b, err)
 	defer os.RemoveAll(dir)
 	fillToClean(b, dir)
 
@@ -64,13 +65,13 @@ func produceWhileCleaning(b *testing.B, acks stream.Acks, clean bool) []time.Dur
 	eng, err := stream.Open(dir, &stream.Options{Events: stream.Events{
 		Compacted: func(stream.TopicPartition, int64, int64, int64, int64) { compacted.Add(1) },
 	}})
-	check(b, err)
+	testkit.Check(b, err)
 	defer eng.Close()
 	create(b, eng, "p", 1)
 	p, err := eng.NewProducer(b.Context(), stream.ProducerConfig{Acks: acks})
-	check(b, err)
+	testkit.Check(b, err)
 	if clean {
-		check(b, eng.Admin().AlterTopic(b.Context(), "c", map[string]string{"cleanup.policy": "compact"}))
+		testkit.Check(b, eng.Admin().AlterTopic(b.Context(), "c", map[string]string{"cleanup.policy": "compact"}))
 		awaitCleaned(b, filepath.Join(dir, "topics", "c-0"))
 	}
 	took := produceTimed(b, p, acks)
@@ -84,10 +85,10 @@ func produceWhileCleaning(b *testing.B, acks stream.Acks, clean bool) []time.Dur
 // fillToClean makes a log with a record of 126 bytes for each of 400 000 keys, and several more for most. It is closed, so all of it is on the disk.
 func fillToClean(b *testing.B, dir string) {
 	eng, err := stream.Open(dir, nil)
-	check(b, err)
-	check(b, eng.Admin().CreateTopic(b.Context(), "c", stream.TopicConfig{SegmentBytes: 16 << 20}))
+	testkit.Check(b, err)
+	testkit.Check(b, eng.Admin().CreateTopic(b.Context(), "c", stream.TopicConfig{SegmentBytes: 16 << 20}))
 	p, err := eng.NewProducer(b.Context(), stream.ProducerConfig{Acks: stream.AcksWritten})
-	check(b, err)
+	testkit.Check(b, err)
 	r := rand.New(rand.NewPCG(1, 1))
 	rs := make([]stream.Record, 1000)
 	var out []stream.Result
@@ -97,9 +98,9 @@ func fillToClean(b *testing.B, dir string) {
 			rs[i] = stream.Record{Topic: "c", Key: key, Value: value}
 		}
 		out, err = p.ProduceAll(b.Context(), rs, out)
-		check(b, err)
+		testkit.Check(b, err)
 	}
-	check(b, eng.Close())
+	testkit.Check(b, eng.Close())
 }
 
 // awaitCleaned waits until compaction has begun to rewrite segments.
@@ -110,7 +111,7 @@ func awaitCleaned(b *testing.B, dir string) {
 	defer look.Stop()
 	for {
 		found, err := filepath.Glob(filepath.Join(dir, "*.cleaned"))
-		check(b, err)
+		testkit.Check(b, err)
 		if len(found) > 0 {
 			return
 		}
@@ -132,7 +133,7 @@ func produceTimed(b *testing.B, p stream.Producer, acks stream.Acks) (took []tim
 		now := time.Now()
 		_, err := p.ProduceSync(ctx, rec)
 		took = append(took, time.Since(now))
-		check(b, err)
+		testkit.Check(b, err)
 		for due := at + 10*time.Microsecond; ; {
 			if at = time.Since(begin); acks == stream.AcksSynced || at >= due {
 				break
@@ -145,13 +146,13 @@ func produceTimed(b *testing.B, p stream.Producer, acks stream.Acks) (took []tim
 // wantProduced reads what was sent.
 func wantProduced(b *testing.B, eng *stream.Engine, n int) {
 	c, err := eng.NewConsumer(b.Context(), stream.ConsumerConfig{Topics: []string{"p"}, Reset: stream.ResetEarliest, MaxWait: -1})
-	check(b, err)
+	testkit.Check(b, err)
 	rs := make([]stream.Record, 1000)
 	var key, value []byte
 	at := 0
 	for k := len(rs); k > 0; at += k {
 		k, err = c.PollInto(b.Context(), rs)
-		check(b, err)
+		testkit.Check(b, err)
 		for i := range rs[:k] {
 			key, value = randomRecord(key, value, int64(at+i))
 			if !bytes.Equal(rs[i].Key, key) || !bytes.Equal(rs[i].Value, value) {
@@ -162,5 +163,5 @@ func wantProduced(b *testing.B, eng *stream.Engine, n int) {
 	if at != n {
 		b.Fatalf("%d records of %d", at, n)
 	}
-	check(b, c.Close(b.Context()))
+	testkit.Check(b, c.Close(b.Context()))
 }

@@ -132,7 +132,7 @@ func TestEverythingIsErrClosedAfterClose(t *testing.T) {
 		fill(t, eng, tp("a", 0), 0, 5)
 		open := func() (p stream.Producer, c stream.Consumer) {
 			p = newProducer(t, eng, stream.ProducerConfig{Name: "n"})
-			must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 			c = newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest})
 			poll(t, c, 1)
 			return p, c
@@ -147,23 +147,23 @@ func TestEverythingIsErrClosedAfterClose(t *testing.T) {
 		}
 		p, c := open()
 		for range 3 {
-			check(t, p.Close(t.Context()))
-			check(t, c.Close(t.Context()))
+			testkit.Check(t, p.Close(t.Context()))
+			testkit.Check(t, c.Close(t.Context()))
 		}
 		closed("producer", producerCalls(p))
 		closed("consumer", consumerCalls(c))
-		eq(t, "assignment", len(c.Assignment()), 0)
+		testkit.Eq(t, "assignment", len(c.Assignment()), 0)
 
 		p, c = open()
 		for range 3 {
-			check(t, eng.Close())
+			testkit.Check(t, eng.Close())
 		}
 		closed("producer of a closed engine", producerCalls(p))
 		closed("consumer of a closed engine", consumerCalls(c))
 		closed("engine", engineCalls(eng))
-		check(t, p.Close(t.Context()))
-		check(t, c.Close(t.Context()))
-		check(t, p.Flush(t.Context()))
+		testkit.Check(t, p.Close(t.Context()))
+		testkit.Check(t, c.Close(t.Context()))
+		testkit.Check(t, p.Flush(t.Context()))
 		goleak.VerifyNone(t)
 	})
 }
@@ -229,8 +229,8 @@ func TestSecondCloseWaitsForTheFirst(t *testing.T) {
 			if !ended {
 				t.Errorf("the second Close returned (%v) while the first waited for a promise", err)
 			}
-			check(t, err)
-			check(t, <-first)
+			testkit.Check(t, err)
+			testkit.Check(t, <-first)
 		})
 	}
 }
@@ -250,7 +250,7 @@ func TestEngineCloseWaitsForAConsumersClose(t *testing.T) {
 		create(t, eng, "a", 1)
 		fill(t, eng, tp("a", 0), 0, 5)
 		c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest})
-		eq(t, "polled", len(poll(t, c, 5)), 5)
+		testkit.Eq(t, "polled", len(poll(t, c, 5)), 5)
 		syncing, release := make(chan struct{}), make(chan struct{})
 		var once sync.Once
 		g.sim.Inject(func(op vfs.Op) error {
@@ -269,10 +269,10 @@ func TestEngineCloseWaitsForAConsumersClose(t *testing.T) {
 		if err := <-first; err != nil {
 			t.Errorf("the consumer's Close: %v", err)
 		}
-		check(t, <-closed)
+		testkit.Check(t, <-closed)
 		g.sim.Inject(nil)
 		eng = g.reopen()
-		eq(t, "committed", committed(t, newConsumer(t, eng, stream.ConsumerConfig{Group: "g"}), tp("a", 0)), 5)
+		testkit.Eq(t, "committed", committed(t, newConsumer(t, eng, stream.ConsumerConfig{Group: "g"}), tp("a", 0)), 5)
 	})
 }
 
@@ -280,11 +280,11 @@ func TestEngineCloseWaitsForAConsumersClose(t *testing.T) {
 func TestCloseRacesWithAllCalls(t *testing.T) {
 	rounds := testkit.Size(4, 100)
 	for range rounds {
-		eng := must(stream.OpenMemory(nil))(t)
+		eng := testkit.Must(stream.OpenMemory(nil))(t)
 		create(t, eng, "a", 1)
 		p := newProducer(t, eng, stream.ProducerConfig{Name: "own", Acks: stream.AcksWritten})
 		c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, MaxWait: forever, CommitInterval: 1})
-		must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 		var wg sync.WaitGroup
 		begin := make(chan struct{})
 		all := append(append(engineCalls(eng), producerCalls(p)...), consumerCalls(c)...)
@@ -321,7 +321,7 @@ func TestCloseRacesWithAllCalls(t *testing.T) {
 		}
 		close(begin)
 		wg.Wait()
-		check(t, eng.Close())
+		testkit.Check(t, eng.Close())
 	}
 	goleak.VerifyNone(t)
 }
@@ -355,7 +355,7 @@ func TestErrorsDuringCloseTellWhatBecameOfTheRecord(t *testing.T) {
 				})
 			}
 			<-begun
-			check(t, eng.Close())
+			testkit.Check(t, eng.Close())
 			wg.Wait()
 			eng = g.open()
 			there := map[string]bool{}

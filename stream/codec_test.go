@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -25,18 +26,18 @@ func roundTrip[T any](t *testing.T, c stream.Codec[T], bytes string, vs ...T) {
 	raw := newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}, Reset: stream.ResetEarliest})
 	typed := stream.NewTypedConsumer(newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}, Reset: stream.ResetEarliest, Borrow: true}), stream.StringCodec(), c)
 	for _, v := range vs {
-		must(p.ProduceSync(t.Context(), &stream.TypedRecord[string, T]{Topic: "a", Key: "k", Value: v}))(t)
+		testkit.Must(p.ProduceSync(t.Context(), &stream.TypedRecord[string, T]{Topic: "a", Key: "k", Value: v}))(t)
 	}
-	eq(t, "bytes", string(must(raw.Poll(t.Context(), 1))(t)[0].Value), bytes)
+	testkit.Eq(t, "bytes", string(testkit.Must(raw.Poll(t.Context(), 1))(t)[0].Value), bytes)
 	var got []T
 	for len(got) < len(vs) {
-		for _, r := range must(typed.Poll(t.Context(), 10))(t) {
-			eq(t, "key", r.Key, "k")
+		for _, r := range testkit.Must(typed.Poll(t.Context(), 10))(t) {
+			testkit.Eq(t, "key", r.Key, "k")
 			got = append(got, r.Value)
 		}
 	}
-	check(t, typed.Close(t.Context())) // what was borrowed is gone, what was decoded is not
-	eq(t, "values", got, vs)
+	testkit.Check(t, typed.Close(t.Context())) // what was borrowed is gone, what was decoded is not
+	testkit.Eq(t, "values", got, vs)
 }
 
 func TestCodecsBringValuesBack(t *testing.T) {

@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -17,9 +18,9 @@ func TestCodecsInTwoBubbles(t *testing.T) {
 				create(t, eng, "a", 1)
 				p := newProducer(t, eng, stream.ProducerConfig{Compression: codec})
 				for range 3 {
-					must(p.ProduceAll(t.Context(), []stream.Record{{Topic: "a", Value: []byte(value)}}, nil))(t)
+					testkit.Must(p.ProduceAll(t.Context(), []stream.Record{{Topic: "a", Value: []byte(value)}}, nil))(t)
 				}
-				eq(t, "values", values(readAll(t, eng, tp("a", 0))), []string{value, value, value})
+				testkit.Eq(t, "values", values(readAll(t, eng, tp("a", 0))), []string{value, value, value})
 			})
 		}
 	}

@@ -112,7 +112,7 @@ func (c *consumer) leftOut(tp TopicPartition, err error) {
 }
 
 // automatic returns what an automatic commit covers of a track; c.mu is held.
-func (c *consumer) automatic(t *track) (o broker.Commit, due bool, err error) {
+func (c *consumer) automatic(t *partitionConsumer) (o broker.Commit, due bool, err error) {
 	if t.position < 0 || t.p.Topic().Deleted() {
 		return o, false, nil
 	}
@@ -124,7 +124,7 @@ func (c *consumer) automatic(t *track) (o broker.Commit, due bool, err error) {
 		o.Offset = min(o.Offset, t.body)
 	}
 	if t.committed == unknownOffset {
-		if c.e.b.Holder(c.c.Group, t.p) != "" {
+		if c.e.b.PendingOffsetTxn(c.c.Group, t.p) != "" {
 			return o, false, nil // whether that lies higher shows when it is decided
 		}
 		at, ok, err := c.e.b.CommittedOffset(c.c.Group, t.p)
@@ -287,7 +287,7 @@ func (c *consumer) commitsOf(o Offsets) (id committer, cs []broker.Commit, err e
 		}
 		switch t := c.mu.byTP[tp]; {
 		case t != nil && t.p != p: // another topic of that name, with other records
-			return id, nil, t.p.Gone()
+			return id, nil, t.p.DeletedError()
 		case t == nil && c.grouped() && !id.out:
 			return id, nil, fmt.Errorf("%w: %s", kafka.ErrNotAssigned, tp)
 		}

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -41,12 +42,12 @@ func TestAsynchronousCommitsAreMadeTogether(t *testing.T) {
 			want = append(want, fmt.Sprint(i, " ", 2*i+1, " <nil>"))
 		}
 		synctest.Wait()
-		eq(t, "answers while the disk is busy", len(a.said()), 0)
+		testkit.Eq(t, "answers while the disk is busy", len(a.said()), 0)
 		synced()
 		release()
 		synctest.Wait()
-		eq(t, "answers", a.said(), want)
-		eq(t, "committed", committed(t, c, tp("a", 0)), 999)
+		testkit.Eq(t, "answers", a.said(), want)
+		testkit.Eq(t, "committed", committed(t, c, tp("a", 0)), 999)
 		if n := synced(); n > 4 {
 			t.Errorf("the store was synced %d times", n)
 		}
@@ -86,16 +87,16 @@ func TestWrongAsynchronousCommitFailsAlone(t *testing.T) {
 					last := int64(0)
 					for i := range cap(answers) {
 						s := <-answers
-						eq(t, "number", s.n, i)
-						eq(t, "offsets", s.o, os[i])
+						testkit.Eq(t, "number", s.n, i)
+						testkit.Eq(t, "offsets", s.o, os[i])
 						if i == bad {
 							wantErr(t, s.err, wrong.err)
 							continue
 						}
-						check(t, s.err)
+						testkit.Check(t, s.err)
 						last = int64(10 + i)
 					}
-					eq(t, "committed", committed(t, c, tp("a", 0)), last)
+					testkit.Eq(t, "committed", committed(t, c, tp("a", 0)), last)
 				})
 			})
 		}

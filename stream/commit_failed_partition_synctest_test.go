@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -31,35 +32,35 @@ func TestAutomaticCommitLeavesOutWhatFailsMeanwhile(t *testing.T) {
 					met++
 					fail()
 					synctest.Wait() // no attempt to open it is under way
-					for _, f := range must(sim.List("/data/topics/a-0"))(t) {
-						check(t, sim.Remove("/data/topics/a-0/"+f.Name))
+					for _, f := range testkit.Must(sim.List("/data/topics/a-0"))(t) {
+						testkit.Check(t, sim.Remove("/data/topics/a-0/"+f.Name))
 					}
 					sim.Inject(nil)
 					time.Sleep(15 * time.Second) // it is opened again, and has lost what was durable
 				}
-				must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+				testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 				fill(t, eng, tp("a", 0), 1, 5)
 				fill(t, eng, tp("a", 1), 0, 5)
 				c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Reset: stream.ResetEarliest, CommitInterval: time.Second})
-				check(t, c.Assign(tp("a", 0), tp("a", 1)))
-				eq(t, "polled", len(poll(t, c, 99)), 10)
+				testkit.Check(t, c.Assign(tp("a", 0), tp("a", 1)))
+				testkit.Eq(t, "polled", len(poll(t, c, 99)), 10)
 				fail()
 				sim.Inject(nil)
 				time.Sleep(15 * time.Second) // it is there again
 				fill(t, eng, tp("a", 1), 5, 6)
 				if then == "close" {
-					check(t, c.Close(t.Context()))
+					testkit.Check(t, c.Close(t.Context()))
 				} else {
 					_, err := c.Poll(t.Context(), 99)
 					var part *stream.PartitionError
 					if !errors.As(err, &part) || part.TopicPartition != tp("a", 0) {
 						t.Errorf("error %v", err)
 					}
-					eq(t, "read on", poll(t, c, 99), numbers(5, 6))
+					testkit.Eq(t, "read on", poll(t, c, 99), numbers(5, 6))
 				}
-				eq(t, "met", met, 1)
+				testkit.Eq(t, "met", met, 1)
 				offsets := groupOf(t, eng).Offsets
-				eq(t, "committed", offsets[tp("a", 1)].Offset, 5)
+				testkit.Eq(t, "committed", offsets[tp("a", 1)].Offset, 5)
 				if o, ok := offsets[tp("a", 0)]; ok {
 					t.Errorf("of the failed one %d is committed", o.Offset)
 				}

@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -26,10 +27,10 @@ func TestCommitKeepsItsPlaceBetweenAsynchronousOnes(t *testing.T) {
 				c.CommitAsync(at(3), a.done("last"))
 				synctest.Wait()
 				release()
-				check(t, <-ended)
+				testkit.Check(t, <-ended)
 				synctest.Wait()
-				eq(t, "answers", len(a.said()), before+2)
-				eq(t, "committed", committed(t, c, tp("a", 0)), 3)
+				testkit.Eq(t, "answers", len(a.said()), before+2)
+				testkit.Eq(t, "committed", committed(t, c, tp("a", 0)), 3)
 			})
 		})
 	}
@@ -53,7 +54,7 @@ func TestAutomaticCommitOnItsWayDoesNotGoBack(t *testing.T) {
 			onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 				fill(t, eng, tp("a", 0), 0, 10)
 				m := newMember(t, eng, stream.ConsumerConfig{CommitInterval: time.Second})
-				eq(t, "polled", poll(t, m, 5), numbers(0, 5))
+				testkit.Eq(t, "polled", poll(t, m, 5), numbers(0, 5))
 				time.Sleep(time.Second)
 				release := d.hang()
 				defer release()
@@ -66,9 +67,9 @@ func TestAutomaticCommitOnItsWayDoesNotGoBack(t *testing.T) {
 				ended := commit(t, m)
 				synctest.Wait()
 				release()
-				check(t, <-ended)
-				check(t, <-polled)
-				eq(t, "committed", committed(t, m, tp("a", 0)), 8)
+				testkit.Check(t, <-ended)
+				testkit.Check(t, <-polled)
+				testkit.Eq(t, "committed", committed(t, m, tp("a", 0)), 8)
 			})
 		})
 	}

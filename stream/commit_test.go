@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
@@ -20,25 +21,25 @@ func TestCommitCoversWhatPollReturned(t *testing.T) {
 		fill(t, eng, tp("a", 1), 0, 5)
 		conf := stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, ManualCommit: true}
 		c := newConsumer(t, eng, conf)
-		eq(t, "nothing committed", len(must(c.Committed(ctx))(t)), 0)
-		eq(t, "polled", len(poll(t, c, 7)), 7)
-		eq(t, "polling commits nothing", len(must(c.Committed(ctx))(t)), 0)
-		check(t, c.Commit(ctx))
-		before := must(c.Committed(ctx))(t)
-		eq(t, "records covered", before[tp("a", 0)].Offset+before[tp("a", 1)].Offset, 7)
-		eq(t, "named partition", must(c.Committed(ctx, tp("a", 1)))(t)[tp("a", 1)], before[tp("a", 1)])
+		testkit.Eq(t, "nothing committed", len(testkit.Must(c.Committed(ctx))(t)), 0)
+		testkit.Eq(t, "polled", len(poll(t, c, 7)), 7)
+		testkit.Eq(t, "polling commits nothing", len(testkit.Must(c.Committed(ctx))(t)), 0)
+		testkit.Check(t, c.Commit(ctx))
+		before := testkit.Must(c.Committed(ctx))(t)
+		testkit.Eq(t, "records covered", before[tp("a", 0)].Offset+before[tp("a", 1)].Offset, 7)
+		testkit.Eq(t, "named partition", testkit.Must(c.Committed(ctx, tp("a", 1)))(t)[tp("a", 1)], before[tp("a", 1)])
 		_, err := c.Committed(ctx, tp("a", 2))
 		wantErr(t, err, stream.ErrUnknownTopic)
-		eq(t, "polled", len(poll(t, c, 2)), 2)
-		check(t, c.Close(ctx)) // ManualCommit: commits nothing
+		testkit.Eq(t, "polled", len(poll(t, c, 2)), 2)
+		testkit.Check(t, c.Close(ctx)) // ManualCommit: commits nothing
 
 		eng = g.reopen()
 		c = newConsumer(t, eng, conf)
-		eq(t, "committed after reopening", must(c.Committed(ctx))(t), before)
+		testkit.Eq(t, "committed after reopening", testkit.Must(c.Committed(ctx))(t), before)
 		for p, o := range before {
-			eq(t, "position", must(c.Position(p))(t), o.Offset)
+			testkit.Eq(t, "position", testkit.Must(c.Position(p))(t), o.Offset)
 		}
-		eq(t, "rest", len(poll(t, c, 10)), 3)
+		testkit.Eq(t, "rest", len(poll(t, c, 10)), 3)
 	})
 }
 
@@ -49,20 +50,20 @@ func TestCommitRecordsTakesTheGreatestOfEachPartition(t *testing.T) {
 		fill(t, eng, tp("a", 0), 0, 5)
 		fill(t, eng, tp("a", 1), 0, 5)
 		c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, ManualCommit: true})
-		rs := must(c.Poll(t.Context(), 10))(t)
+		rs := testkit.Must(c.Poll(t.Context(), 10))(t)
 		want := map[stream.TopicPartition]int64{tp("a", 0): -1, tp("a", 1): -1}
 		// The order in which they are handed in does not matter.
-		check(t, c.CommitRecords(t.Context(), rs[6], rs[5], rs[1], rs[3], rs[2]))
+		testkit.Check(t, c.CommitRecords(t.Context(), rs[6], rs[5], rs[1], rs[3], rs[2]))
 		for _, r := range []stream.Record{rs[6], rs[5], rs[1], rs[3], rs[2]} {
 			p := tp(r.Topic, r.Partition)
 			want[p] = max(want[p], r.Offset+1)
 		}
 		for p, o := range want {
-			eq(t, p.String(), committed(t, c, p), o)
+			testkit.Eq(t, p.String(), committed(t, c, p), o)
 		}
-		check(t, c.CommitRecords(t.Context()))
-		check(t, c.CommitRecords(t.Context(), rs[0])) // explicit commits may go back
-		eq(t, "after going back", committed(t, c, tp(rs[0].Topic, rs[0].Partition)), rs[0].Offset+1)
+		testkit.Check(t, c.CommitRecords(t.Context()))
+		testkit.Check(t, c.CommitRecords(t.Context(), rs[0])) // explicit commits may go back
+		testkit.Eq(t, "after going back", committed(t, c, tp(rs[0].Topic, rs[0].Partition)), rs[0].Offset+1)
 		wantErr(t, c.CommitRecords(t.Context(), stream.Record{Topic: "a", Offset: 5}), stream.ErrOffsetOutOfRange)
 		wantErr(t, c.CommitRecords(t.Context(), stream.Record{Topic: "b"}), stream.ErrUnknownTopic)
 	})
@@ -78,8 +79,8 @@ func TestCommitOffsetsAnywhereInTheLog(t *testing.T) {
 		c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g"})
 		longest := strings.Repeat("m", 4096)
 		for _, o := range []stream.OffsetMetadata{{Offset: 5, LeaderEpoch: 3, Metadata: longest}, {Offset: 0, LeaderEpoch: -1}, {Offset: 3, Metadata: "ä\x00"}} {
-			check(t, c.CommitOffsets(ctx, stream.Offsets{tp("a", 0): o}))
-			eq(t, "committed", must(c.Committed(ctx, tp("a", 0)))(t)[tp("a", 0)], o)
+			testkit.Check(t, c.CommitOffsets(ctx, stream.Offsets{tp("a", 0): o}))
+			testkit.Eq(t, "committed", testkit.Must(c.Committed(ctx, tp("a", 0)))(t)[tp("a", 0)], o)
 		}
 		for name, tc := range map[string]struct {
 			o    stream.Offsets
@@ -98,11 +99,11 @@ func TestCommitOffsetsAnywhereInTheLog(t *testing.T) {
 		ended, cancel := context.WithCancel(ctx)
 		cancel()
 		wantErr(t, c.CommitOffsets(ended, stream.Offsets{tp("a", 1): {}}), context.Canceled)
-		check(t, c.CommitOffsets(ctx, nil))
+		testkit.Check(t, c.CommitOffsets(ctx, nil))
 		eng = g.reopen()
 		c = newConsumer(t, eng, stream.ConsumerConfig{Group: "g"})
-		eq(t, "committed", must(c.Committed(ctx, tp("a", 0), tp("a", 1)))(t), stream.Offsets{tp("a", 0): {Offset: 3, Metadata: "ä\x00"}})
-		eq(t, "another group", committed(t, newConsumer(t, eng, stream.ConsumerConfig{Group: "h"}), tp("a", 0)), -1)
+		testkit.Eq(t, "committed", testkit.Must(c.Committed(ctx, tp("a", 0), tp("a", 1)))(t), stream.Offsets{tp("a", 0): {Offset: 3, Metadata: "ä\x00"}})
+		testkit.Eq(t, "another group", committed(t, newConsumer(t, eng, stream.ConsumerConfig{Group: "h"}), tp("a", 0)), -1)
 	})
 }
 
@@ -114,10 +115,10 @@ func TestCommitMakesTheLogDurableFirst(t *testing.T) {
 		fill(t, eng, tp("a", 0), 0, 5)
 		c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest})
 		durable := newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}, Reset: stream.ResetEarliest, Visibility: stream.Durable})
-		eq(t, "polled", poll(t, c, 5), numbers(0, 5))
-		eq(t, "not durable yet", poll(t, durable, 5), []string{})
-		check(t, c.Commit(t.Context()))
-		eq(t, "durable", poll(t, durable, 5), numbers(0, 5))
+		testkit.Eq(t, "polled", poll(t, c, 5), numbers(0, 5))
+		testkit.Eq(t, "not durable yet", poll(t, durable, 5), []string{})
+		testkit.Check(t, c.Commit(t.Context()))
+		testkit.Eq(t, "durable", poll(t, durable, 5), numbers(0, 5))
 	})
 }
 
@@ -145,12 +146,12 @@ func TestCloseCommitsWhatPollsReturned(t *testing.T) {
 				poll(t, c, 3)
 				poll(t, c, 1)
 				if how == "consumer" {
-					check(t, c.Close(t.Context()))
+					testkit.Check(t, c.Close(t.Context()))
 				}
 				eng = g.reopen()
 				c = newConsumer(t, eng, conf)
-				eq(t, "committed", committed(t, c, tp("a", 0)), 4)
-				eq(t, "next", poll(t, c, 1), numbers(4, 5))
+				testkit.Eq(t, "committed", committed(t, c, tp("a", 0)), 4)
+				testkit.Eq(t, "next", poll(t, c, 1), numbers(4, 5))
 			})
 		})
 	}
@@ -160,26 +161,26 @@ func TestCloseCommitsWhatPollsReturned(t *testing.T) {
 func TestAutomaticCommitsNeverGoBack(t *testing.T) {
 	for name, rewind := range map[string]func(t *testing.T, eng *stream.Engine, c stream.Consumer) stream.Consumer{
 		"Seek by the same consumer": func(t *testing.T, eng *stream.Engine, c stream.Consumer) stream.Consumer {
-			check(t, c.Seek(tp("a", 0), 2))
+			testkit.Check(t, c.Seek(tp("a", 0), 2))
 			return c
 		},
 		"Seek by the next consumer": func(t *testing.T, eng *stream.Engine, c stream.Consumer) stream.Consumer {
-			check(t, c.Close(t.Context()))
+			testkit.Check(t, c.Close(t.Context()))
 			c = newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}})
-			check(t, c.Seek(tp("a", 0), 2))
+			testkit.Check(t, c.Seek(tp("a", 0), 2))
 			return c
 		},
 		"Seek after Assign": func(t *testing.T, eng *stream.Engine, c stream.Consumer) stream.Consumer {
-			check(t, c.Unsubscribe())
-			check(t, c.Assign(tp("a", 0)))
-			check(t, c.SeekToStart())
+			testkit.Check(t, c.Unsubscribe())
+			testkit.Check(t, c.Assign(tp("a", 0)))
+			testkit.Check(t, c.SeekToStart())
 			return c
 		},
 		"Position, then Seek": func(t *testing.T, eng *stream.Engine, c stream.Consumer) stream.Consumer {
-			check(t, c.Unsubscribe())
-			check(t, c.Assign(tp("a", 0)))
-			eq(t, "position", must(c.Position(tp("a", 0)))(t), 6)
-			check(t, c.SeekToStart())
+			testkit.Check(t, c.Unsubscribe())
+			testkit.Check(t, c.Assign(tp("a", 0)))
+			testkit.Eq(t, "position", testkit.Must(c.Position(tp("a", 0)))(t), 6)
+			testkit.Check(t, c.SeekToStart())
 			return c
 		},
 	} {
@@ -189,14 +190,14 @@ func TestAutomaticCommitsNeverGoBack(t *testing.T) {
 			fill(t, eng, tp("a", 0), 0, 9)
 			c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest})
 			poll(t, c, 6)
-			check(t, c.Commit(t.Context()))
+			testkit.Check(t, c.Commit(t.Context()))
 			c = rewind(t, eng, c)
 			if got := poll(t, c, 2); len(got) != 2 || got[0] > "2" {
 				t.Fatalf("after going back: %v", got)
 			}
-			check(t, c.Close(t.Context()))
+			testkit.Check(t, c.Close(t.Context()))
 			look := newConsumer(t, eng, stream.ConsumerConfig{Group: "g"})
-			eq(t, "committed", committed(t, look, tp("a", 0)), 6)
+			testkit.Eq(t, "committed", committed(t, look, tp("a", 0)), 6)
 		})
 	}
 }
@@ -208,12 +209,12 @@ func TestSeekAndCommitGoesBack(t *testing.T) {
 	fill(t, eng, tp("a", 0), 0, 9)
 	c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest})
 	poll(t, c, 6)
-	check(t, c.Commit(t.Context()))
-	check(t, c.Seek(tp("a", 0), 2))
-	check(t, c.Commit(t.Context()))
-	eq(t, "committed", committed(t, c, tp("a", 0)), 2)
-	check(t, c.CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {Offset: 1}}))
-	eq(t, "committed", committed(t, c, tp("a", 0)), 1)
+	testkit.Check(t, c.Commit(t.Context()))
+	testkit.Check(t, c.Seek(tp("a", 0), 2))
+	testkit.Check(t, c.Commit(t.Context()))
+	testkit.Eq(t, "committed", committed(t, c, tp("a", 0)), 2)
+	testkit.Check(t, c.CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {Offset: 1}}))
+	testkit.Eq(t, "committed", committed(t, c, tp("a", 0)), 1)
 }
 
 // A position behind the log end is the reset policy's to deal with at the next poll. It is no reason for Poll or Close to fail.
@@ -225,14 +226,14 @@ func TestSeekBehindTheEndDoesNotBreakAutomaticCommits(t *testing.T) {
 			fill(t, eng, tp("a", 0), 0, 5)
 			fill(t, eng, tp("a", 1), 0, 5)
 			c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, CommitInterval: 1})
-			eq(t, "polled", len(poll(t, c, 10)), 10)
-			check(t, c.Seek(tp("a", 0), 100))
+			testkit.Eq(t, "polled", len(poll(t, c, 10)), 10)
+			testkit.Check(t, c.Seek(tp("a", 0), 100))
 			if then == "poll" {
-				eq(t, "polled", poll(t, c, 10), numbers(0, 5))
+				testkit.Eq(t, "polled", poll(t, c, 10), numbers(0, 5))
 			}
-			check(t, c.Close(t.Context()))
+			testkit.Check(t, c.Close(t.Context()))
 			look := newConsumer(t, eng, stream.ConsumerConfig{Group: "g"})
-			eq(t, "committed in the other partition", committed(t, look, tp("a", 1)), 5)
+			testkit.Eq(t, "committed in the other partition", committed(t, look, tp("a", 1)), 5)
 		})
 	}
 }
@@ -247,7 +248,7 @@ func TestFailedPartitionDoesNotStopTheOthers(t *testing.T) {
 		fill(t, eng, tp("a", 0), 0, 5)
 		fill(t, eng, tp("a", 1), 0, 5)
 		c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, CommitInterval: 1})
-		eq(t, "polled", len(poll(t, c, 10)), 10)
+		testkit.Eq(t, "polled", len(poll(t, c, 10)), 10)
 		g.sim.Inject(func(op vfs.Op) error {
 			if op.Kind == vfs.OpSync && strings.Contains(op.Name, "/a-0/") {
 				return errors.New("injected")
@@ -264,7 +265,7 @@ func TestFailedPartitionDoesNotStopTheOthers(t *testing.T) {
 			}
 			got = append(got, values(rs)...)
 		}
-		eq(t, "the other partition", got, numbers(5, 6))
-		eq(t, "its commit", committed(t, c, tp("a", 1)) >= 5, true)
+		testkit.Eq(t, "the other partition", got, numbers(5, 6))
+		testkit.Eq(t, "its commit", committed(t, c, tp("a", 1)) >= 5, true)
 	})
 }

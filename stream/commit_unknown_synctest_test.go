@@ -5,6 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -27,24 +28,24 @@ func TestAutomaticCommitDoesNotGoBackBehindAnUnknownOne(t *testing.T) {
 				onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 					fill(t, eng, tp("a", 0), 0, 10)
 					m := newMember(t, eng, stream.ConsumerConfig{CommitInterval: 3 * time.Minute})
-					eq(t, "polled", poll(t, m, 2), numbers(0, 2))
-					check(t, m.Commit(t.Context()))
-					eq(t, "polled", poll(t, m, 6), numbers(2, 8))
+					testkit.Eq(t, "polled", poll(t, m, 2), numbers(0, 2))
+					testkit.Check(t, m.Commit(t.Context()))
+					testkit.Eq(t, "polled", poll(t, m, 6), numbers(2, 8))
 					failing(d.Sim, "/meta/", vfs.OpSync)
 					wantErr(t, commit(t, m), stream.ErrOutcomeUnknown)
 					d.Inject(nil)
 					time.Sleep(time.Minute)
-					eq(t, "committed, as it turns out", committed(t, m, tp("a", 0)), 8)
-					check(t, m.Seek(tp("a", 0), 4))
-					eq(t, "polled", poll(t, m, 1), numbers(4, 5))
+					testkit.Eq(t, "committed, as it turns out", committed(t, m, tp("a", 0)), 8)
+					testkit.Check(t, m.Seek(tp("a", 0), 4))
+					testkit.Eq(t, "polled", poll(t, m, 1), numbers(4, 5))
 					if then == "poll" {
 						time.Sleep(3 * time.Minute)
-						eq(t, "polled", poll(t, m, 1), numbers(5, 6))
-						eq(t, "committed by a poll", committed(t, m, tp("a", 0)), 8)
+						testkit.Eq(t, "polled", poll(t, m, 1), numbers(5, 6))
+						testkit.Eq(t, "committed by a poll", committed(t, m, tp("a", 0)), 8)
 					}
-					check(t, m.Close(t.Context()))
+					testkit.Check(t, m.Close(t.Context()))
 					synctest.Wait()
-					eq(t, "committed", groupOf(t, eng).Offsets[tp("a", 0)].Offset, 8)
+					testkit.Eq(t, "committed", groupOf(t, eng).Offsets[tp("a", 0)].Offset, 8)
 				})
 			})
 		}
@@ -56,14 +57,14 @@ func TestAutomaticCommitGoesOnAfterAnUnknownOne(t *testing.T) {
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		fill(t, eng, tp("a", 0), 0, 10)
 		m := newMember(t, eng, stream.ConsumerConfig{CommitInterval: time.Minute})
-		eq(t, "polled", poll(t, m, 5), numbers(0, 5))
+		testkit.Eq(t, "polled", poll(t, m, 5), numbers(0, 5))
 		failing(d.Sim, "/meta/", vfs.OpSync)
 		wantErr(t, m.CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {Offset: 1}}), stream.ErrOutcomeUnknown)
 		d.Inject(nil)
 		for n := range 3 {
 			time.Sleep(2 * time.Minute)
-			eq(t, "polled", poll(t, m, 1), numbers(5+n, 6+n))
-			eq(t, "committed", committed(t, m, tp("a", 0)), int64(5+n))
+			testkit.Eq(t, "polled", poll(t, m, 1), numbers(5+n, 6+n))
+			testkit.Eq(t, "committed", committed(t, m, tp("a", 0)), int64(5+n))
 		}
 	})
 }
@@ -76,20 +77,20 @@ func TestAutomaticCommitRepeatsALostOne(t *testing.T) {
 			onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 				fill(t, eng, tp("a", 0), 0, 10)
 				m := newMember(t, eng, stream.ConsumerConfig{CommitInterval: time.Minute})
-				eq(t, "polled", poll(t, m, 2), numbers(0, 2))
-				check(t, m.Commit(t.Context()))
-				eq(t, "polled", poll(t, m, 8), numbers(2, 10))
+				testkit.Eq(t, "polled", poll(t, m, 2), numbers(0, 2))
+				testkit.Check(t, m.Commit(t.Context()))
+				testkit.Eq(t, "polled", poll(t, m, 8), numbers(2, 10))
 				failing(d.Sim, "/meta/", vfs.OpWrite)
 				wantErr(t, m.Commit(t.Context()), stream.ErrOutcomeUnknown)
 				d.Inject(nil)
 				time.Sleep(2 * time.Minute)
-				eq(t, "offset after the lost commit", committed(t, m, tp("a", 0)), 2)
+				testkit.Eq(t, "offset after the lost commit", committed(t, m, tp("a", 0)), 2)
 				if then == "poll" {
-					eq(t, "polled", poll(t, m, 1), nil)
+					testkit.Eq(t, "polled", poll(t, m, 1), nil)
 				} else {
-					check(t, m.Close(t.Context()))
+					testkit.Check(t, m.Close(t.Context()))
 				}
-				eq(t, "offset after the next automatic commit", offsetOf(t, eng, tp("a", 0)), 10)
+				testkit.Eq(t, "offset after the next automatic commit", offsetOf(t, eng, tp("a", 0)), 10)
 			})
 		})
 	}
@@ -111,7 +112,7 @@ func TestAsynchronousCommitsShareAnUnknownOutcome(t *testing.T) {
 		time.Sleep(time.Second)
 		d.Inject(nil)
 		time.Sleep(time.Minute)
-		eq(t, "callbacks", len(errs), cap(errs))
+		testkit.Eq(t, "callbacks", len(errs), cap(errs))
 		for range cap(errs) {
 			wantErr(t, <-errs, stream.ErrOutcomeUnknown)
 		}

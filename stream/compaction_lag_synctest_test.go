@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -26,8 +27,8 @@ func TestMinCompactionLag(t *testing.T) {
 			g.wait(9 * time.Minute)
 		}
 		g.wait(4 * time.Minute) // 58 minutes
-		eq(t, "passes", len(g.seen.compactions()), 0)
-		eq(t, "records", len(readAll(t, g.eng, a)), 300)
+		testkit.Eq(t, "passes", len(g.seen.compactions()), 0)
+		testkit.Eq(t, "records", len(readAll(t, g.eng, a)), 300)
 		for i := range 5 {
 			g.wait(9 * time.Minute)
 			rs := readAll(t, g.eng, a)
@@ -38,7 +39,7 @@ func TestMinCompactionLag(t *testing.T) {
 					n++
 				}
 			}
-			eq(t, "young records", int64(n), 300-young)
+			testkit.Eq(t, "young records", int64(n), 300-young)
 			if old := len(rs) - n; old > 45 {
 				t.Errorf("%d of %d old records are left", old, young)
 			}
@@ -64,22 +65,22 @@ func TestMaxCompactionLag(t *testing.T) {
 		g.keyed(a, 100, 5)
 		g.keyed(b, 100, 5)
 		g.wait(119 * time.Minute)
-		eq(t, "passes", len(g.seen.compactions()), 0)
+		testkit.Eq(t, "passes", len(g.seen.compactions()), 0)
 		g.wait(2 * time.Minute)
-		eq(t, "records", len(readAll(t, g.eng, a)), 5)
+		testkit.Eq(t, "records", len(readAll(t, g.eng, a)), 5)
 		for range 5 {
 			g.keyed(a, 100, 5)
 			g.wait(119 * time.Minute)
-			eq(t, "records", len(readAll(t, g.eng, a)), 105)
+			testkit.Eq(t, "records", len(readAll(t, g.eng, a)), 105)
 			g.wait(2 * time.Minute)
-			eq(t, "records", len(readAll(t, g.eng, a)), 5)
+			testkit.Eq(t, "records", len(readAll(t, g.eng, a)), 5)
 		}
 		g.wait(24 * time.Hour)
-		eq(t, "records without the limit", len(readAll(t, g.eng, b)), 100)
+		testkit.Eq(t, "records without the limit", len(readAll(t, g.eng, b)), 100)
 		for _, p := range g.seen.compactions() {
-			eq(t, "partition", p.tp, a)
+			testkit.Eq(t, "partition", p.tp, a)
 		}
-		eq(t, "end", endOf(t, g.eng, a), 600)
+		testkit.Eq(t, "end", endOf(t, g.eng, a), 600)
 	})
 }
 
@@ -87,7 +88,7 @@ func TestMaxCompactionLag(t *testing.T) {
 func (g *timed) sealedBytes(p stream.TopicPartition) (n int64) {
 	g.t.Helper()
 	var last int64
-	for _, i := range must(g.fs.List("/data/topics/" + p.String()))(g.t) { // by name
+	for _, i := range testkit.Must(g.fs.List("/data/topics/" + p.String()))(g.t) { // by name
 		if strings.HasSuffix(i.Name, ".log") {
 			n, last = n+last, i.Size
 		}
@@ -105,7 +106,7 @@ func TestDirtyRatio(t *testing.T) {
 				p := newProducer(t, g.eng, stream.ProducerConfig{Acks: stream.AcksWritten})
 				write := func(n, keys int) {
 					for i := range n {
-						must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Key: fmt.Append(nil, i%keys), Value: []byte(strings.Repeat("v", 40))}))(t)
+						testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Key: fmt.Append(nil, i%keys), Value: []byte(strings.Repeat("v", 40))}))(t)
 					}
 				}
 				write(200, 100)
@@ -160,7 +161,7 @@ func TestCleanRate(t *testing.T) {
 		if took < least || took > 3*least+31*time.Second {
 			t.Errorf("a pass over %d of %d bytes, of which %d stayed, took %v", p.before, before, p.after, took)
 		}
-		eq(t, "from", p.from, 0)
+		testkit.Eq(t, "from", p.from, 0)
 		if p.to < 1500 || p.after >= p.before {
 			t.Errorf("the event says %+v", p)
 		}
@@ -174,9 +175,9 @@ func TestCleanRate(t *testing.T) {
 		if d := time.Since(at); d > 100*time.Millisecond {
 			t.Errorf("Close took %v", d)
 		}
-		eq(t, "passes", len(g.seen.compactions()), n)
+		testkit.Eq(t, "passes", len(g.seen.compactions()), n)
 		g.open()
-		eq(t, "end", endOf(t, g.eng, a), 4000)
+		testkit.Eq(t, "end", endOf(t, g.eng, a), 4000)
 		if n := len(readAll(t, g.eng, a)); n > records {
 			t.Errorf("%d records are there, before there were %d", n, records)
 		}
@@ -200,7 +201,7 @@ func TestCompactedEvents(t *testing.T) {
 			g.wait(time.Minute)
 			size, _ = logBytes(t, g.fs, "/data", a)
 			for _, p := range g.seen.compactions()[seen:] {
-				eq(t, "partition", p.tp, a)
+				testkit.Eq(t, "partition", p.tp, a)
 				if p.from != next || p.to <= p.from || p.to > endOf(t, g.eng, a) {
 					t.Fatalf("a pass over [%d,%d), the last ended at %d", p.from, p.to, next)
 				}

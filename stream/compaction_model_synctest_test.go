@@ -88,15 +88,15 @@ func (c *compactedTopic) change(n, keys int) {
 			rs = append(rs, r)
 			n--
 		}
-		out := must(p.ProduceAll(t.Context(), rs, nil))(t)
+		out := testkit.Must(p.ProduceAll(t.Context(), rs, nil))(t)
 		for i, r := range rs {
 			h := c.parts[r.Partition]
-			eq(t, "offset", out[i].Receipt.Offset, int64(len(h.sent)))
+			testkit.Eq(t, "offset", out[i].Receipt.Offset, int64(len(h.sent)))
 			r.Offset = int64(len(h.sent))
 			h.sent = append(h.sent, r)
 		}
 	}
-	check(t, p.Close(t.Context()))
+	testkit.Check(t, p.Close(t.Context()))
 }
 
 // check reads every partition.
@@ -107,7 +107,7 @@ func (c *compactedTopic) check(where string) (records int) {
 	for i, h := range c.parts {
 		p := tp(c.name, int32(i))
 		b := c.g.bounds(p)
-		eq(t, where+": end", b[1], int64(len(h.sent)))
+		testkit.Eq(t, where+": end", b[1], int64(len(h.sent)))
 		if b[0] < h.start {
 			t.Fatalf("%s: the log start went back from %d to %d", where, h.start, b[0])
 		}
@@ -119,12 +119,12 @@ func (c *compactedTopic) check(where string) (records int) {
 		if len(h.sent) > 0 {
 			from := h.start + c.r.Int64N(int64(len(h.sent))-h.start+1)
 			cons := newConsumer(t, c.g.eng, stream.ConsumerConfig{MaxWait: -1, Borrow: c.r.IntN(2) == 0})
-			check(t, cons.Assign(p))
-			check(t, cons.Seek(p, from))
+			testkit.Check(t, cons.Assign(p))
+			testkit.Check(t, cons.Seek(p, from))
 			want := slices.DeleteFunc(slices.Clone(got), func(r stream.Record) bool { return r.Offset < from })
 			n := 0
 			for {
-				rs := must(cons.Poll(t.Context(), 1+c.r.IntN(20)))(t)
+				rs := testkit.Must(cons.Poll(t.Context(), 1+c.r.IntN(20)))(t)
 				if len(rs) == 0 {
 					break
 				}
@@ -135,16 +135,16 @@ func (c *compactedTopic) check(where string) (records int) {
 					n++
 				}
 			}
-			eq(t, where+": records from the middle", n, len(want))
-			eq(t, where+": position", must(cons.Position(p))(t), int64(len(h.sent)))
-			check(t, cons.Close(t.Context()))
+			testkit.Eq(t, where+": records from the middle", n, len(want))
+			testkit.Eq(t, where+": position", testkit.Must(cons.Position(p))(t), int64(len(h.sent)))
+			testkit.Check(t, cons.Close(t.Context()))
 		}
 	}
 	p := newProducer(t, c.g.eng, stream.ProducerConfig{Name: "n"})
 	for i := range c.parts {
-		eq(t, where+": last sequence", must(p.LastSequence(t.Context(), tp(c.name, int32(i))))(t), c.named[i])
+		testkit.Eq(t, where+": last sequence", testkit.Must(p.LastSequence(t.Context(), tp(c.name, int32(i))))(t), c.named[i])
 	}
-	check(t, p.Close(t.Context()))
+	testkit.Check(t, p.Close(t.Context()))
 	return records
 }
 
@@ -172,7 +172,7 @@ func newCompactedTopic(g *timed, r *rand.Rand, name string, partitions int) *com
 // A12, C1: whatever is put and deleted, and however the engine stops in between, a compacted topic holds the last value of every key; readers cross its holes from everywhere; where
 // the named producer stands is kept. It gets small.
 func TestCompactedTopicAsAModel(t *testing.T) {
-	r := newRand(t)
+	r := testkit.Rand(t)
 	rounds := testkit.Size(2, 6)
 	for range rounds {
 		policy := []stream.Cleanup{stream.CleanupCompact, stream.CleanupCompactDelete}[r.IntN(2)]
@@ -231,7 +231,7 @@ func TestTombstonesGo(t *testing.T) {
 		g.topic("a", stream.TopicConfig{Cleanup: stream.CleanupCompact, DeleteRetention: time.Hour, Config: map[string]string{"min.cleanable.dirty.ratio": "0"}})
 		p := newProducer(t, g.eng, stream.ProducerConfig{})
 		put := func(key string, value []byte) {
-			must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Key: []byte(key), Value: value}))(t)
+			testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Key: []byte(key), Value: value}))(t)
 		}
 		// others fill the segment, so that it is compacted.
 		others := func() {
@@ -252,22 +252,22 @@ func TestTombstonesGo(t *testing.T) {
 		put("empty", []byte("value"))
 		put("empty", []byte{})
 		others()
-		eq(t, "value", find("gone"), []string{"value false"})
+		testkit.Eq(t, "value", find("gone"), []string{"value false"})
 		put("gone", nil)
 		others()
-		eq(t, "tombstone", find("gone"), []string{" true"})
+		testkit.Eq(t, "tombstone", find("gone"), []string{" true"})
 		for range 5 {
 			g.wait(10 * time.Minute)
 			others()
-			eq(t, "tombstone", find("gone"), []string{" true"})
+			testkit.Eq(t, "tombstone", find("gone"), []string{" true"})
 		}
 		g.reopen()
 		p = newProducer(t, g.eng, stream.ProducerConfig{})
 		g.wait(20 * time.Minute)
 		others()
 		others()
-		eq(t, "tombstone", find("gone"), nil)
-		eq(t, "an empty value", find("empty"), []string{" false"})
+		testkit.Eq(t, "tombstone", find("gone"), nil)
+		testkit.Eq(t, "an empty value", find("empty"), []string{" false"})
 	})
 }
 
@@ -288,26 +288,26 @@ func TestCompactedTopicWantsKeys(t *testing.T) {
 			wantErr(t, <-got, stream.ErrInvalidRecord)
 			out, err := p.ProduceAll(ctx, []stream.Record{{Topic: name, Key: []byte("k")}, {Topic: name}, {Topic: name, Key: []byte{}}}, nil)
 			wantErr(t, err, stream.ErrInvalidRecord)
-			eq(t, "results", []error{out[0].Err, out[2].Err}, []error{nil, nil})
+			testkit.Eq(t, "results", []error{out[0].Err, out[2].Err}, []error{nil, nil})
 			wantErr(t, out[1].Err, stream.ErrInvalidRecord)
 			typed := stream.NewTypedProducer(p, nullableCodec{}, nullableCodec{}) // its keys are never none
-			must(typed.ProduceSync(ctx, &stream.TypedRecord[string, string]{Topic: name, Key: "no key", Value: "value"}))(t)
-			must(typed.Tombstone(ctx, name, "no key"))(t)
+			testkit.Must(typed.ProduceSync(ctx, &stream.TypedRecord[string, string]{Topic: name, Key: "no key", Value: "value"}))(t)
+			testkit.Must(typed.Tombstone(ctx, name, "no key"))(t)
 			named := newProducer(t, g.eng, stream.ProducerConfig{Name: "n"})
 			_, err = named.ProduceSync(ctx, &stream.Record{Topic: name, Sequence: 1})
 			wantErr(t, err, stream.ErrInvalidRecord)
-			eq(t, "last sequence", must(named.LastSequence(ctx, tp(name, 0)))(t), 0)
-			must(named.ProduceSync(ctx, &stream.Record{Topic: name, Key: []byte("k"), Sequence: 1}))(t)
-			eq(t, "records", len(readAll(t, g.eng, tp(name, 0))), 5)
+			testkit.Eq(t, "last sequence", testkit.Must(named.LastSequence(ctx, tp(name, 0)))(t), 0)
+			testkit.Must(named.ProduceSync(ctx, &stream.Record{Topic: name, Key: []byte("k"), Sequence: 1}))(t)
+			testkit.Eq(t, "records", len(readAll(t, g.eng, tp(name, 0))), 5)
 			// From the moment that the policy changes.
 			g.alter(name, map[string]string{"cleanup.policy": "delete"})
-			must(p.ProduceSync(ctx, &stream.Record{Topic: name}))(t)
+			testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: name}))(t)
 			g.alter(name, nil, "cleanup.policy")
-			must(p.ProduceSync(ctx, &stream.Record{Topic: name}))(t)
+			testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: name}))(t)
 			g.alter(name, map[string]string{"cleanup.policy": "compact"})
 			_, err = p.ProduceSync(ctx, &stream.Record{Topic: name})
 			wantErr(t, err, stream.ErrInvalidRecord)
-			check(t, errors.Join(p.Close(ctx), named.Close(ctx)))
+			testkit.Check(t, errors.Join(p.Close(ctx), named.Close(ctx)))
 		}
 	})
 }
@@ -336,33 +336,33 @@ func TestCommitsInHoles(t *testing.T) {
 		}
 		for from := int64(0); from <= 100; from++ {
 			c := newConsumer(t, g.eng, stream.ConsumerConfig{Group: "g", Reset: stream.ResetNone, ManualCommit: true, MaxWait: -1})
-			check(t, c.Assign(a))
-			check(t, c.CommitOffsets(ctx, stream.Offsets{a: {Offset: from, LeaderEpoch: -1}}))
-			check(t, c.Close(ctx))
+			testkit.Check(t, c.Assign(a))
+			testkit.Check(t, c.CommitOffsets(ctx, stream.Offsets{a: {Offset: from, LeaderEpoch: -1}}))
+			testkit.Check(t, c.Close(ctx))
 			c = newConsumer(t, g.eng, stream.ConsumerConfig{Group: "g", Reset: stream.ResetNone, ManualCommit: true, MaxWait: -1})
-			check(t, c.Assign(a))
-			eq(t, "committed", committed(t, c, a), from)
+			testkit.Check(t, c.Assign(a))
+			testkit.Eq(t, "committed", committed(t, c, a), from)
 			i := slices.IndexFunc(all, func(r stream.Record) bool { return r.Offset >= from })
-			rs := must(c.Poll(ctx, 1))(t)
+			rs := testkit.Must(c.Poll(ctx, 1))(t)
 			if i < 0 {
-				eq(t, "records", len(rs), 0)
+				testkit.Eq(t, "records", len(rs), 0)
 				continue
 			}
-			eq(t, "offset", rs[0].Offset, all[i].Offset)
-			eq(t, "position", must(c.Position(a))(t), all[i].Offset+1)
-			check(t, c.CommitRecords(ctx, rs...))
-			eq(t, "committed", committed(t, c, a), all[i].Offset+1)
-			check(t, c.Close(ctx))
+			testkit.Eq(t, "offset", rs[0].Offset, all[i].Offset)
+			testkit.Eq(t, "position", testkit.Must(c.Position(a))(t), all[i].Offset+1)
+			testkit.Check(t, c.CommitRecords(ctx, rs...))
+			testkit.Eq(t, "committed", committed(t, c, a), all[i].Offset+1)
+			testkit.Check(t, c.Close(ctx))
 		}
-		eq(t, "start", startOf(t, g.eng, a), 0)
-		at := must(g.eng.Admin().OffsetsForTime(ctx, time.UnixMilli(0), a))(t)
-		eq(t, "offset of a time", at[a].Offset, all[0].Offset)
+		testkit.Eq(t, "start", startOf(t, g.eng, a), 0)
+		at := testkit.Must(g.eng.Admin().OffsetsForTime(ctx, time.UnixMilli(0), a))(t)
+		testkit.Eq(t, "offset of a time", at[a].Offset, all[0].Offset)
 	})
 }
 
 // A12: the policy changes to and fro in the middle of passes; whatever it was, nothing is lost that the last value of a key is.
 func TestPolicyChangesInTheMiddleOfAPass(t *testing.T) {
-	r := newRand(t)
+	r := testkit.Rand(t)
 	inTime(t, func(t *testing.T, g *timed) {
 		g.reopen(func(o *stream.Options) { o.CleanRate, o.CleanInterval = 4<<10, time.Second })
 		g.topic("a", stream.TopicConfig{Partitions: 2, Cleanup: stream.CleanupCompact, Config: map[string]string{"min.cleanable.dirty.ratio": "0"}})
@@ -391,7 +391,7 @@ func TestPolicyChangesInTheMiddleOfAPass(t *testing.T) {
 		n := len(g.seen.compactions())
 		c.change(200, 20)
 		g.wait(time.Hour)
-		eq(t, "passes", len(g.seen.compactions()), n)
+		testkit.Eq(t, "passes", len(g.seen.compactions()), n)
 		c.check("at the end")
 	})
 }
@@ -412,7 +412,7 @@ func TestPassOfATopicThatIsNotCompactedAnyMore(t *testing.T) {
 			g.alter("a", map[string]string{"cleanup.policy": "delete"})
 			is := len(readAll(t, g.eng, a))
 			g.wait(time.Hour)
-			eq(t, "records", len(readAll(t, g.eng, a)), is)
+			testkit.Eq(t, "records", len(readAll(t, g.eng, a)), is)
 			if is < 20 {
 				t.Fatalf("%d records: the pass had ended before", is)
 			}

@@ -29,7 +29,7 @@ func TestReadersWhileTheTopicIsCompacted(t *testing.T) {
 			once.Do(func() { close(passed) })
 		}
 		eng := g.open(func(o *stream.Options) { o.CleanInterval, o.Events = time.Millisecond, events })
-		check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{SegmentBytes: 1 << 10, Cleanup: stream.CleanupCompact, Config: map[string]string{"min.cleanable.dirty.ratio": "0"}}))
+		testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{SegmentBytes: 1 << 10, Cleanup: stream.CleanupCompact, Config: map[string]string{"min.cleanable.dirty.ratio": "0"}}))
 		done := make(chan struct{})
 		ends := make(chan error, 5)
 		ctx, cancel := context.WithCancel(t.Context())
@@ -51,7 +51,7 @@ func TestReadersWhileTheTopicIsCompacted(t *testing.T) {
 			go func() { ends <- readCompacted(ctx, eng, i%2 == 0, done) }()
 		}
 		for range 5 {
-			check(t, <-ends)
+			testkit.Check(t, <-ends)
 		}
 		for _, d := range seen.damages() {
 			t.Error(d)

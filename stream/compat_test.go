@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -30,5 +31,5 @@ func TestPartitionStatesAreStable(t *testing.T) {
 		stream.PartitionOK, stream.PartitionDiskFull, stream.PartitionDamaged, stream.PartitionFailed,
 		stream.PartitionDeleting,
 	}
-	eq(t, "states", fmt.Sprintf("%d %[1]q", states), `[0 1 2 3 4] ["ok" "disk full" "damaged" "failed" "deleting"]`)
+	testkit.Eq(t, "states", fmt.Sprintf("%d %[1]q", states), `[0 1 2 3 4] ["ok" "disk full" "damaged" "failed" "deleting"]`)
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -17,11 +18,11 @@ func BenchmarkProduceCompressed(b *testing.B) {
 	for name, codec := range map[string]stream.Compression{"lz4": stream.CompressionLZ4, "zstd": stream.CompressionZstd, "snappy": stream.CompressionSnappy, "gzip": stream.CompressionGzip} {
 		b.Run(name, func(b *testing.B) {
 			eng, err := stream.OpenMemory(nil)
-			check(b, err)
+			testkit.Check(b, err)
 			defer eng.Close()
 			create(b, eng, "a", 1)
 			p, err := eng.NewProducer(b.Context(), stream.ProducerConfig{Acks: stream.AcksWritten, Compression: codec})
-			check(b, err)
+			testkit.Check(b, err)
 			const records = 100_000
 			values := textLike(records)
 			// The batches, as the producer makes them.
@@ -49,12 +50,12 @@ func BenchmarkProduceCompressed(b *testing.B) {
 					r.Value = v
 					p.Produce(context.Background(), r, nil)
 				}
-				check(b, p.Flush(b.Context()))
+				testkit.Check(b, p.Flush(b.Context()))
 				took = append(took, time.Since(begin))
 				begin = time.Now()
 				for _, bt := range plain {
 					packed, err := c.Compress(buf, bt)
-					check(b, err)
+					testkit.Check(b, err)
 					buf = packed[:0]
 				}
 				bare = append(bare, time.Since(begin))

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -29,14 +30,14 @@ func TestAssignReadsThesePartitionsAndKeepsPositionsOfThoseThatStay(t *testing.T
 		wantErr(t, c.Assign(tp("a", -1)), stream.ErrUnknownTopic)
 		wantErr(t, c.Assign(tp("c", 0)), stream.ErrUnknownTopic)
 
-		check(t, c.Assign(tp("b", 0), tp("a", 1), tp("b", 0)))
-		eq(t, "assignment, by topic and number", c.Assignment(), []stream.TopicPartition{tp("a", 1), tp("b", 0)})
-		eq(t, "polled", len(poll(t, c, 20)), 10)
+		testkit.Check(t, c.Assign(tp("b", 0), tp("a", 1), tp("b", 0)))
+		testkit.Eq(t, "assignment, by topic and number", c.Assignment(), []stream.TopicPartition{tp("a", 1), tp("b", 0)})
+		testkit.Eq(t, "polled", len(poll(t, c, 20)), 10)
 		fill(t, eng, tp("b", 0), 5, 6)
-		check(t, c.Assign(tp("a", 0), tp("b", 0)))
-		got := values(must(c.Poll(t.Context(), 20))(t))
+		testkit.Check(t, c.Assign(tp("a", 0), tp("b", 0)))
+		got := values(testkit.Must(c.Poll(t.Context(), 20))(t))
 		slices.Sort(got)
-		eq(t, "polled", got, numbers(0, 6))
+		testkit.Eq(t, "polled", got, numbers(0, 6))
 		_, err = c.Position(tp("a", 1))
 		wantErr(t, err, stream.ErrNotAssigned)
 		wantErr(t, c.Seek(tp("a", 1), 0), stream.ErrNotAssigned)
@@ -44,7 +45,7 @@ func TestAssignReadsThesePartitionsAndKeepsPositionsOfThoseThatStay(t *testing.T
 		wantErr(t, c.SeekToEnd(tp("a", 1)), stream.ErrNotAssigned)
 		wantErr(t, c.SeekToTime(t.Context(), time.Unix(0, 0), tp("a", 1)), stream.ErrNotAssigned)
 
-		check(t, c.Unsubscribe())
+		testkit.Check(t, c.Unsubscribe())
 		_, err = c.Poll(t.Context(), 1)
 		wantErr(t, err, stream.ErrNoSubscription)
 	})
@@ -56,29 +57,29 @@ func TestGroupOfOne(t *testing.T) {
 		ctx := t.Context()
 		create(t, eng, "a", 2)
 		c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}})
-		eq(t, "assignment", c.Assignment(), []stream.TopicPartition{tp("a", 0), tp("a", 1)})
+		testkit.Eq(t, "assignment", c.Assignment(), []stream.TopicPartition{tp("a", 0), tp("a", 1)})
 		if m := c.Group(); m.Group != "g" || m.MemberID == "" || m.Generation < 0 {
 			t.Fatalf("%+v", m)
 		}
 		second := newConsumer(t, eng, stream.ConsumerConfig{Group: "g"})
-		eq(t, "group without a subscription", second.Group().MemberID, "")
-		check(t, second.Assign(tp("a", 0))) // as in Kafka: no membership
-		eq(t, "group after Assign", second.Group().MemberID, "")
-		check(t, second.Unsubscribe())
+		testkit.Eq(t, "group without a subscription", second.Group().MemberID, "")
+		testkit.Check(t, second.Assign(tp("a", 0))) // as in Kafka: no membership
+		testkit.Eq(t, "group after Assign", second.Group().MemberID, "")
+		testkit.Check(t, second.Unsubscribe())
 		newConsumer(t, eng, stream.ConsumerConfig{Group: "h", Topics: []string{"a"}})
-		eq(t, "generation", c.Group().Generation, 1)
+		testkit.Eq(t, "generation", c.Group().Generation, 1)
 
 		// The next member gets everything at once after Unsubscribe, Assign and Close.
-		check(t, c.Unsubscribe())
-		check(t, second.Subscribe("a"))
-		eq(t, "assignment after Unsubscribe", len(second.Assignment()), 2)
-		check(t, second.Assign(tp("a", 0)))
-		check(t, c.Subscribe("a"))
-		eq(t, "assignment after Assign", len(c.Assignment()), 2)
-		check(t, c.Close(ctx))
-		check(t, second.Subscribe("a"))
-		eq(t, "assignment after Close", len(second.Assignment()), 2)
-		eq(t, "group without a group", newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}}).Group(), stream.GroupMetadata{Generation: -1})
+		testkit.Check(t, c.Unsubscribe())
+		testkit.Check(t, second.Subscribe("a"))
+		testkit.Eq(t, "assignment after Unsubscribe", len(second.Assignment()), 2)
+		testkit.Check(t, second.Assign(tp("a", 0)))
+		testkit.Check(t, c.Subscribe("a"))
+		testkit.Eq(t, "assignment after Assign", len(c.Assignment()), 2)
+		testkit.Check(t, c.Close(ctx))
+		testkit.Check(t, second.Subscribe("a"))
+		testkit.Eq(t, "assignment after Close", len(second.Assignment()), 2)
+		testkit.Eq(t, "group without a group", newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}}).Group(), stream.GroupMetadata{Generation: -1})
 	})
 }
 
@@ -95,26 +96,26 @@ func TestSubscriptionTakesInWhatIsMadeLater(t *testing.T) {
 			if reset == stream.ResetNone {
 				group = "g" // gives the partitions that are there an offset
 				c := newConsumer(t, eng, stream.ConsumerConfig{Group: group})
-				check(t, c.CommitOffsets(t.Context(), stream.Offsets{tp("there2", 0): {}, tp("grows2", 0): {}}))
+				testkit.Check(t, c.CommitOffsets(t.Context(), stream.Offsets{tp("there2", 0): {}, tp("grows2", 0): {}}))
 			}
 			named := newConsumer(t, eng, stream.ConsumerConfig{Group: group, Reset: reset, Topics: []string{"there" + suffix, "grows" + suffix, "later" + suffix}})
 			pattern := newConsumer(t, eng, stream.ConsumerConfig{Reset: reset})
 			if reset == stream.ResetNone {
 				pattern = newConsumer(t, eng, stream.ConsumerConfig{Group: "g2", Reset: reset})
-				check(t, pattern.CommitOffsets(t.Context(), stream.Offsets{tp("there2", 0): {}, tp("grows2", 0): {}}))
+				testkit.Check(t, pattern.CommitOffsets(t.Context(), stream.Offsets{tp("there2", 0): {}, tp("grows2", 0): {}}))
 			}
-			check(t, pattern.SubscribeRegexp(regexp.MustCompile("[a-z]+"+suffix)))
+			testkit.Check(t, pattern.SubscribeRegexp(regexp.MustCompile("[a-z]+"+suffix)))
 			for _, c := range []stream.Consumer{named, pattern} {
-				eq(t, "nothing yet", poll(t, c, 10), []string{})
+				testkit.Eq(t, "nothing yet", poll(t, c, 10), []string{})
 			}
-			check(t, eng.Admin().AddPartitions(t.Context(), "grows"+suffix, 2))
+			testkit.Check(t, eng.Admin().AddPartitions(t.Context(), "grows"+suffix, 2))
 			create(t, eng, "later"+suffix, 1)
 			fill(t, eng, tp("grows"+suffix, 1), 0, 1)
 			fill(t, eng, tp("later"+suffix, 0), 1, 2)
 			for _, c := range []stream.Consumer{named, pattern} {
 				got := poll(t, c, 10)
 				slices.Sort(got)
-				eq(t, "what was made later", got, numbers(0, 2))
+				testkit.Eq(t, "what was made later", got, numbers(0, 2))
 			}
 		}
 	})
@@ -142,7 +143,7 @@ func TestSubscribeRegexpMatchesWholeNames(t *testing.T) {
 		{"(a|ab)(c|bcd|b)?", []string{"a", "ab", "abc"}},
 		{"a.*?", []string{"a", "ab", "abc"}},
 	} {
-		check(t, c.SubscribeRegexp(regexp.MustCompile(tc.re)))
+		testkit.Check(t, c.SubscribeRegexp(regexp.MustCompile(tc.re)))
 		var got []string
 		for _, a := range c.Assignment() {
 			got = append(got, a.Topic)
@@ -160,16 +161,16 @@ func TestPollTakesUpToItsLimit(t *testing.T) {
 		fill(t, eng, tp("a", 0), 0, 1200)
 		for _, borrow := range []bool{false, true} {
 			c := newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}, Reset: stream.ResetEarliest, Borrow: borrow})
-			eq(t, "one", poll(t, c, 1), numbers(0, 1))
-			eq(t, "two", poll(t, c, 2), numbers(1, 3))
-			eq(t, "max 0 is 500", poll(t, c, 0), numbers(3, 503))
-			eq(t, "max -1 is 500", poll(t, c, -1), numbers(503, 1003))
+			testkit.Eq(t, "one", poll(t, c, 1), numbers(0, 1))
+			testkit.Eq(t, "two", poll(t, c, 2), numbers(1, 3))
+			testkit.Eq(t, "max 0 is 500", poll(t, c, 0), numbers(3, 503))
+			testkit.Eq(t, "max -1 is 500", poll(t, c, -1), numbers(503, 1003))
 			buf := make([]stream.Record, 100)
-			n := must(c.PollInto(t.Context(), buf))(t)
-			eq(t, "PollInto", values(buf[:n]), numbers(1003, 1103))
-			eq(t, "into nothing", must(c.PollInto(t.Context(), nil))(t), 0)
-			eq(t, "rest", poll(t, c, 1000), numbers(1103, 1200))
-			eq(t, "no more", poll(t, c, 1000), []string{})
+			n := testkit.Must(c.PollInto(t.Context(), buf))(t)
+			testkit.Eq(t, "PollInto", values(buf[:n]), numbers(1003, 1103))
+			testkit.Eq(t, "into nothing", testkit.Must(c.PollInto(t.Context(), nil))(t), 0)
+			testkit.Eq(t, "rest", poll(t, c, 1000), numbers(1103, 1200))
+			testkit.Eq(t, "no more", poll(t, c, 1000), []string{})
 		}
 	})
 }
@@ -191,10 +192,10 @@ func TestPollIntoWritesWholeRecords(t *testing.T) {
 	for _, borrow := range []bool{false, true} {
 		read := func(dst []stream.Record) stream.Record {
 			c := newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}, Reset: stream.ResetEarliest, Borrow: borrow})
-			eq(t, "records", must(c.PollInto(t.Context(), dst))(t), 1)
+			testkit.Eq(t, "records", testkit.Must(c.PollInto(t.Context(), dst))(t), 1)
 			return dst[0]
 		}
-		eq(t, "record", read([]stream.Record{old}), read(make([]stream.Record, 1)))
+		testkit.Eq(t, "record", read([]stream.Record{old}), read(make([]stream.Record, 1)))
 	}
 }
 
@@ -203,12 +204,12 @@ func TestPollBoundsBytesButReturnsARecordOfAnySize(t *testing.T) {
 	create(t, eng, "a", 1)
 	p := newProducer(t, eng, stream.ProducerConfig{})
 	for range 6 {
-		must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Key: make([]byte, 400), Value: make([]byte, 600)}))(t)
+		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Key: make([]byte, 400), Value: make([]byte, 600)}))(t)
 	}
 	for maxBytes, want := range map[int]int{1: 1, 1000: 1, 1001: 2, 2000: 2, 2001: 3} {
 		c := newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}, Reset: stream.ResetEarliest, MaxBytes: maxBytes})
 		// The bound is not exceeded by more than one record.
-		if got := len(must(c.Poll(t.Context(), 10))(t)); got < 1 || got > want {
+		if got := len(testkit.Must(c.Poll(t.Context(), 10))(t)); got < 1 || got > want {
 			t.Errorf("MaxBytes %d: %d records", maxBytes, got)
 		}
 	}
@@ -224,11 +225,11 @@ func TestPollTakesPartitionsInTurn(t *testing.T) {
 	c := newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}, Reset: stream.ResetEarliest})
 	seen := map[int32]int{}
 	for range 3 {
-		for _, r := range must(c.Poll(t.Context(), 10))(t) {
+		for _, r := range testkit.Must(c.Poll(t.Context(), 10))(t) {
 			seen[r.Partition]++
 		}
 	}
-	eq(t, "records", seen, map[int32]int{0: 10, 1: 10, 2: 10})
+	testkit.Eq(t, "records", seen, map[int32]int{0: 10, 1: 10, 2: 10})
 }
 
 func TestPollEndsWithItsContext(t *testing.T) {
@@ -244,8 +245,8 @@ func TestPollEndsWithItsContext(t *testing.T) {
 		fill(t, eng, tp("a", 0), 0, 1)
 		_, err := c.Poll(ctx, 1)
 		wantErr(t, err, context.Canceled) // although there is a record
-		eq(t, "a failed poll moved no position", must(c.Position(tp("a", 0)))(t), 0)
-		eq(t, "the record", poll(t, c, 1), numbers(0, 1))
+		testkit.Eq(t, "a failed poll moved no position", testkit.Must(c.Position(tp("a", 0)))(t), 0)
+		testkit.Eq(t, "the record", poll(t, c, 1), numbers(0, 1))
 	})
 }
 
@@ -258,8 +259,8 @@ func TestPollIsWokenByARecord(t *testing.T) {
 		for i := range 200 {
 			got := make(chan []stream.Record)
 			go func() { rs, err := c.Poll(t.Context(), 1); report(t, err); got <- rs }()
-			must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: []byte(strconv.Itoa(i))}))(t)
-			eq(t, "polled", values(<-got), numbers(i, i+1))
+			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: []byte(strconv.Itoa(i))}))(t)
+			testkit.Eq(t, "polled", values(<-got), numbers(i, i+1))
 		}
 	})
 }
@@ -271,16 +272,16 @@ func TestPauseKeepsRecordsBackAndResumeGivesThem(t *testing.T) {
 		fill(t, eng, tp("a", n), int(n), int(n)+1)
 	}
 	c := newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}, Reset: stream.ResetEarliest})
-	eq(t, "paused", c.Paused(), []stream.TopicPartition(nil))
+	testkit.Eq(t, "paused", c.Paused(), []stream.TopicPartition(nil))
 	c.Pause(tp("a", 2), tp("a", 0), tp("a", 2), tp("b", 0))
-	eq(t, "paused", c.Paused(), []stream.TopicPartition{tp("a", 0), tp("a", 2)})
-	eq(t, "polled", poll(t, c, 10), []string{"1"})
-	eq(t, "position of a paused one", must(c.Position(tp("a", 0)))(t), 0)
-	check(t, c.Seek(tp("a", 2), 0)) // Seek does not resume what the caller paused
-	eq(t, "polled", poll(t, c, 10), []string{})
+	testkit.Eq(t, "paused", c.Paused(), []stream.TopicPartition{tp("a", 0), tp("a", 2)})
+	testkit.Eq(t, "polled", poll(t, c, 10), []string{"1"})
+	testkit.Eq(t, "position of a paused one", testkit.Must(c.Position(tp("a", 0)))(t), 0)
+	testkit.Check(t, c.Seek(tp("a", 2), 0)) // Seek does not resume what the caller paused
+	testkit.Eq(t, "polled", poll(t, c, 10), []string{})
 	c.Resume(tp("a", 2))
-	eq(t, "paused", c.Paused(), []stream.TopicPartition{tp("a", 0)})
-	eq(t, "polled", poll(t, c, 10), []string{"2"})
+	testkit.Eq(t, "paused", c.Paused(), []stream.TopicPartition{tp("a", 0)})
+	testkit.Eq(t, "polled", poll(t, c, 10), []string{"2"})
 
 	// A poll that waits is woken by Resume.
 	blocked := newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}, Reset: stream.ResetEarliest, MaxWait: forever})
@@ -288,7 +289,7 @@ func TestPauseKeepsRecordsBackAndResumeGivesThem(t *testing.T) {
 	got := make(chan []stream.Record)
 	go func() { rs, err := blocked.Poll(t.Context(), 1); report(t, err); got <- rs }()
 	blocked.Resume(tp("a", 1))
-	eq(t, "resumed", values(<-got), []string{"1"})
+	testkit.Eq(t, "resumed", values(<-got), []string{"1"})
 }
 
 // One partition that cannot be read does not stop the others; it is passed over until Seek or Resume.
@@ -300,9 +301,9 @@ func TestPartitionErrorStopsOnePartition(t *testing.T) {
 		fill(t, eng, tp("a", 1), 1, 2)
 		for _, way := range []string{"Seek", "Resume"} {
 			c := newConsumer(t, eng, stream.ConsumerConfig{Reset: stream.ResetNone})
-			check(t, c.Assign(tp("a", 0), tp("a", 1)))
-			check(t, c.Seek(tp("a", 0), 9))
-			check(t, c.Seek(tp("a", 1), 0))
+			testkit.Check(t, c.Assign(tp("a", 0), tp("a", 1)))
+			testkit.Check(t, c.Seek(tp("a", 0), 9))
+			testkit.Check(t, c.Seek(tp("a", 1), 0))
 			var got []string
 			var part *stream.PartitionError
 			for range 2 {
@@ -315,13 +316,13 @@ func TestPartitionErrorStopsOnePartition(t *testing.T) {
 					t.Fatalf("%v, %v", rs, err)
 				}
 			}
-			eq(t, "the good partition", got, []string{"1"})
-			eq(t, "facts", []any{part.TopicPartition, part.Offset}, []any{tp("a", 0), 9})
-			eq(t, "paused", c.Paused(), []stream.TopicPartition{tp("a", 0)})
-			eq(t, "passed over", poll(t, c, 10), []string{})
+			testkit.Eq(t, "the good partition", got, []string{"1"})
+			testkit.Eq(t, "facts", []any{part.TopicPartition, part.Offset}, []any{tp("a", 0), 9})
+			testkit.Eq(t, "paused", c.Paused(), []stream.TopicPartition{tp("a", 0)})
+			testkit.Eq(t, "passed over", poll(t, c, 10), []string{})
 			if way == "Seek" {
-				check(t, c.Seek(tp("a", 0), 0))
-				eq(t, "after Seek", poll(t, c, 10), []string{"0"})
+				testkit.Check(t, c.Seek(tp("a", 0), 0))
+				testkit.Eq(t, "after Seek", poll(t, c, 10), []string{"0"})
 			} else {
 				c.Resume(tp("a", 0))
 				_, err := c.Poll(t.Context(), 10)

@@ -58,17 +58,17 @@ type consumer struct {
 		changes    int64 // of the topics, when the subscription was last followed
 		member     membership
 		watched    pollWatch
-		lenders    []*track // given up since the last poll, whose records may still be borrowed
-		tracks     []*track // assigned, by topic and number
-		byTP       map[TopicPartition]*track
+		lenders    []*partitionConsumer // given up since the last poll, whose records may still be borrowed
+		tracks     []*partitionConsumer // assigned, by topic and number
+		byTP       map[TopicPartition]*partitionConsumer
 		turn       int // where the next poll begins
 		lastCommit time.Time
 	}
-	arena    []byte             // see copy; c.polling is held
-	plainer  batch.Decompressor // c.polling is held
-	scratch  []Record           // of Poll; c.polling is held
-	watching []*track           // by the poll that waits; c.polling is held
-	runs     []run              // of the last collect; c.polling is held
+	arena    []byte               // see copy; c.polling is held
+	plainer  batch.Decompressor   // c.polling is held
+	scratch  []Record             // of Poll; c.polling is held
+	watching []*partitionConsumer // by the poll that waits; c.polling is held
+	runs     []run                // of the last collect; c.polling is held
 }
 
 // NewConsumer returns a consumer of this engine.
@@ -155,7 +155,7 @@ func (c *consumer) Assign(tps ...TopicPartition) error {
 // assign makes ps the assignment; what stays keeps its position.
 func (c *consumer) assign(ps []*broker.Partition) {
 	old := c.mu.byTP
-	c.mu.byTP = make(map[TopicPartition]*track, len(ps))
+	c.mu.byTP = make(map[TopicPartition]*partitionConsumer, len(ps))
 	c.mu.tracks = nil
 	for _, p := range ps {
 		tp := p.TopicPartition()
@@ -179,12 +179,12 @@ func (c *consumer) assign(ps []*broker.Partition) {
 		}
 		t.leave()
 	}
-	slices.SortFunc(c.mu.tracks, func(a, b *track) int { return a.tp.Compare(b.tp) })
+	slices.SortFunc(c.mu.tracks, func(a, b *partitionConsumer) int { return a.tp.Compare(b.tp) })
 	c.waiter.Wake()
 }
 
 // track finds an assigned partition; c.mu is held.
-func (c *consumer) track(tp TopicPartition) (*track, error) {
+func (c *consumer) track(tp TopicPartition) (*partitionConsumer, error) {
 	t := c.mu.byTP[tp]
 	if t == nil {
 		return nil, fmt.Errorf("%w: %s", kafka.ErrNotAssigned, tp)
@@ -193,11 +193,11 @@ func (c *consumer) track(tp TopicPartition) (*track, error) {
 }
 
 // selected returns the tracks of tps, all if there are none; c.mu is held.
-func (c *consumer) selected(tps []TopicPartition) ([]*track, error) {
+func (c *consumer) selected(tps []TopicPartition) ([]*partitionConsumer, error) {
 	if len(tps) == 0 {
 		return slices.Clone(c.mu.tracks), nil
 	}
-	var ts []*track
+	var ts []*partitionConsumer
 	for _, tp := range tps {
 		t, err := c.track(tp)
 		if err != nil {
@@ -246,8 +246,8 @@ func (c *consumer) setPaused(tps []TopicPartition, paused bool) {
 	c.waiter.Wake()
 }
 
-// forgive goes on in a partition that was passed over since it is damaged: some of the damage has been given up.
-func (c *consumer) forgive(tp TopicPartition) {
+// clearDamage goes on in a partition that was passed over since it is damaged: some of the damage has been given up.
+func (c *consumer) clearDamage(tp TopicPartition) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if t := c.mu.byTP[tp]; t != nil && errors.Is(t.failure, kafka.ErrCorrupt) {

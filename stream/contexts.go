@@ -96,7 +96,7 @@ type watched struct {
 const maxWatched = 8
 
 // watch answers records of the batch when their contexts end, from now on. The lane is locked.
-func (p *producer) watch(ln *lane, b *producerBatch) {
+func (p *producer) watch(ln *partitionProducer, b *producerBatch) {
 	c, a := &b.contexts, ln.mu.acc
 	changed := func() { p.cancelled(ln) }
 	if c.watched < len(c.each) {
@@ -129,7 +129,7 @@ func (a *accumulator) unwatch() {
 }
 
 // cancelled answers the records whose contexts have ended, and that have not been handed over.
-func (p *producer) cancelled(ln *lane) {
+func (p *producer) cancelled(ln *partitionProducer) {
 	ln.mu.Lock()
 	defer ln.mu.Unlock()
 	ln.mu.acc.each(func(b *producerBatch) { b.dropCancelled(p) })

@@ -4,18 +4,18 @@ import "sync"
 
 // crew are goroutines that are made when there is work, and end when there is none: nobody waits for a lane that has nothing to do.
 type crew struct {
-	work func(ln *lane)
+	work func(ln *partitionProducer)
 	most int // goroutines
 	mu   struct {
 		sync.Mutex
-		queue   fifo[*lane]
+		queue   fifo[*partitionProducer]
 		running int
 		ended   chan struct{} // closed when the last one has ended; made by who waits
 	}
 }
 
 // add makes somebody work on a lane.
-func (c *crew) add(ln *lane) {
+func (c *crew) add(ln *partitionProducer) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.mu.queue.push(ln)

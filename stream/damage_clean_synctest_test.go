@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -16,29 +17,29 @@ import (
 func (g *timed) damage(p stream.TopicPartition, offset int64) string {
 	g.t.Helper()
 	dir := path.Join("/data/topics", p.String())
-	for _, i := range must(g.fs.List(dir))(g.t) {
+	for _, i := range testkit.Must(g.fs.List(dir))(g.t) {
 		if !strings.HasSuffix(i.Name, ".log") {
 			continue
 		}
 		name := path.Join(dir, i.Name)
-		f := must(g.fs.Open(name, 0))(g.t)
+		f := testkit.Must(g.fs.Open(name, 0))(g.t)
 		b := make([]byte, i.Size)
-		must(f.ReadAt(b, 0))(g.t)
+		testkit.Must(f.ReadAt(b, 0))(g.t)
 		for pos := 0; pos < len(b); {
 			n, err := batch.Peek(b[pos:])
 			if err != nil {
 				break
 			}
 			if at := batch.Batch(b[pos : pos+n]); at.BaseOffset() <= offset && offset <= at.LastOffset() {
-				must(f.WriteAt([]byte{b[pos+n-1] ^ 0xff}, int64(pos+n-1)))(g.t)
-				check(g.t, f.Sync())
-				check(g.t, f.Close())
+				testkit.Must(f.WriteAt([]byte{b[pos+n-1] ^ 0xff}, int64(pos+n-1)))(g.t)
+				testkit.Check(g.t, f.Sync())
+				testkit.Check(g.t, f.Close())
 				g.keepTime(name, i)
 				return name
 			}
 			pos += n
 		}
-		check(g.t, f.Close())
+		testkit.Check(g.t, f.Close())
 	}
 	g.t.Fatalf("offset %d is in no file", offset)
 	return ""
@@ -47,7 +48,7 @@ func (g *timed) damage(p stream.TopicPartition, offset int64) string {
 // keepTime gives a file the modification time that it had: damage of a disk does not change it.
 func (g *timed) keepTime(name string, i vfs.Info) {
 	g.t.Helper()
-	check(g.t, g.fs.SetModTime(name, i.ModTime))
+	testkit.Check(g.t, g.fs.SetModTime(name, i.ModTime))
 }
 
 // F7, A12: a damaged segment of a compacted topic is passed over and told once; the others are compacted as ever, in this life of the engine and in later ones, and its bytes stay.
@@ -61,23 +62,23 @@ func TestCompactionPassesOverDamage(t *testing.T) {
 		g.keyed(b, 200, 5)
 		g.close()
 		file := g.damage(a, 67)
-		size := must(g.fs.Stat(file))(t).Size
+		size := testkit.Must(g.fs.Stat(file))(t).Size
 		g.open()
 		g.wait(30 * time.Minute)
-		eq(t, "events before anybody has looked", len(g.seen.damages()), 0)
+		testkit.Eq(t, "events before anybody has looked", len(g.seen.damages()), 0)
 		g.wait(45 * time.Minute)
-		eq(t, "events", len(g.seen.damages()), 1)
+		testkit.Eq(t, "events", len(g.seen.damages()), 1)
 		d := g.seen.damages()[0]
 		if d.TopicPartition != a || d.From > 67 || d.To <= 67 || d.File != file {
 			t.Errorf("the event says %v", d)
 		}
-		eq(t, "size of the damaged file", must(g.fs.Stat(file))(t).Size, size)
+		testkit.Eq(t, "size of the damaged file", testkit.Must(g.fs.Stat(file))(t).Size, size)
 		if n := len(readAll(t, g.eng, b)); n > 20 {
 			t.Errorf("%d records of the other topic are left", n)
 		}
 		count := func() int {
 			c := newConsumer(t, g.eng, stream.ConsumerConfig{Reset: stream.ResetEarliest})
-			check(t, c.Assign(a))
+			testkit.Check(t, c.Assign(a))
 			n, last := 0, map[string]int64{}
 			for range 100 {
 				rs, err := c.Poll(t.Context(), 0)
@@ -86,14 +87,14 @@ func TestCompactionPassesOverDamage(t *testing.T) {
 				}
 				if err != nil {
 					wantErr(t, err, stream.ErrCorrupt)
-					check(t, c.Seek(a, 68))
+					testkit.Check(t, c.Seek(a, 68))
 				}
 				for _, r := range rs {
 					n++
 					last[string(r.Key)] = r.Offset
 				}
 			}
-			check(t, c.Close(t.Context()))
+			testkit.Check(t, c.Close(t.Context()))
 			end := endOf(t, g.eng, a)
 			for i := range int64(5) {
 				if o := last[fmt.Sprint((end-5+i)%5)]; o != end-5+i {
@@ -112,7 +113,7 @@ func TestCompactionPassesOverDamage(t *testing.T) {
 				t.Errorf("%d records are left", n)
 			}
 		}
-		eq(t, "events", len(g.seen.damages()), 1)
+		testkit.Eq(t, "events", len(g.seen.damages()), 1)
 		g.reopen()
 		g.keyed(a, 100, 5)
 		g.wait(2 * time.Hour)
@@ -120,12 +121,12 @@ func TestCompactionPassesOverDamage(t *testing.T) {
 			t.Errorf("%d records are left", n)
 		}
 		// Given up, it is still nobody's to rewrite, and nobody is told again.
-		check(t, g.eng.SkipCorrupt(t.Context(), a, 67, 68))
+		testkit.Check(t, g.eng.SkipCorrupt(t.Context(), a, 67, 68))
 		n := len(g.seen.damages())
 		g.keyed(a, 100, 5)
 		g.wait(2 * time.Hour)
-		eq(t, "events", len(g.seen.damages()), n)
-		eq(t, "errors", len(readAll(t, g.eng, a)) < 35, true)
+		testkit.Eq(t, "events", len(g.seen.damages()), n)
+		testkit.Eq(t, "errors", len(readAll(t, g.eng, a)) < 35, true)
 	})
 }
 
@@ -147,14 +148,14 @@ func TestRetentionPassesOverDamage(t *testing.T) {
 				}
 				g.wait(30 * time.Hour)
 				if name == "deletion" {
-					check(t, trim(g.eng, a, 50))
-					eq(t, "log start", startOf(t, g.eng, a), 50)
-					check(t, trim(g.eng, a, -1))
+					testkit.Check(t, trim(g.eng, a, 50))
+					testkit.Eq(t, "log start", startOf(t, g.eng, a), 50)
+					testkit.Check(t, trim(g.eng, a, -1))
 				}
 				if start := startOf(t, g.eng, a); start < 72 { // behind the damage
 					t.Errorf("the log starts at %d", start)
 				}
-				eq(t, "end", endOf(t, g.eng, a), 100)
+				testkit.Eq(t, "end", endOf(t, g.eng, a), 100)
 				readAll(t, g.eng, a)
 			})
 		})

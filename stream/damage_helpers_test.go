@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -40,14 +41,14 @@ func (w *wreck) open(change ...func(*stream.Options)) *stream.Engine {
 	for _, f := range change {
 		f(&o)
 	}
-	w.eng = must(stream.Open(w.dir, &o))(w.t)
+	w.eng = testkit.Must(stream.Open(w.dir, &o))(w.t)
 	return w.eng
 }
 
 func (w *wreck) close() {
 	w.t.Helper()
 	if w.eng != nil {
-		check(w.t, w.eng.Close())
+		testkit.Check(w.t, w.eng.Close())
 		w.eng = nil
 	}
 }
@@ -63,9 +64,9 @@ func (w *wreck) write(p stream.TopicPartition, first, end int) {
 	w.t.Helper()
 	pr := newProducer(w.t, w.eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner(), Acks: stream.AcksWritten})
 	for i := first; i < end; i++ {
-		must(pr.ProduceSync(w.t.Context(), &stream.Record{Topic: p.Topic, Partition: p.Partition, Key: fmt.Append(nil, i%5), Value: fmt.Appendf(nil, "%d", i)}))(w.t)
+		testkit.Must(pr.ProduceSync(w.t.Context(), &stream.Record{Topic: p.Topic, Partition: p.Partition, Key: fmt.Append(nil, i%5), Value: fmt.Appendf(nil, "%d", i)}))(w.t)
 	}
-	check(w.t, pr.Close(w.t.Context()))
+	testkit.Check(w.t, pr.Close(w.t.Context()))
 }
 
 // path is that of a file of a partition.
@@ -76,7 +77,7 @@ func (w *wreck) path(p stream.TopicPartition, name string) string {
 // files returns the paths of a partition's files with a suffix, in order.
 func (w *wreck) files(p stream.TopicPartition, suffix string) []string {
 	w.t.Helper()
-	names := must(filepath.Glob(w.path(p, "*"+suffix)))(w.t)
+	names := testkit.Must(filepath.Glob(w.path(p, "*"+suffix)))(w.t)
 	slices.Sort(names)
 	return names
 }
@@ -85,7 +86,7 @@ func (w *wreck) files(p stream.TopicPartition, suffix string) []string {
 func (w *wreck) batches(p stream.TopicPartition) (ps []place) {
 	w.t.Helper()
 	for _, file := range w.files(p, ".log") {
-		b := must(os.ReadFile(file))(w.t)
+		b := testkit.Must(os.ReadFile(file))(w.t)
 		for pos := 0; pos < len(b); {
 			n, err := batch.Peek(b[pos:])
 			if err != nil {
@@ -123,8 +124,8 @@ func (w *wreck) zero(file string, pos, n int64) {
 
 func (w *wreck) change(file string, f func(b []byte) []byte) {
 	w.t.Helper()
-	b := must(os.ReadFile(file))(w.t)
-	check(w.t, os.WriteFile(file, f(b), 0o600))
+	b := testkit.Must(os.ReadFile(file))(w.t)
+	testkit.Check(w.t, os.WriteFile(file, f(b), 0o600))
 }
 
 // A reading is what a consumer gets of a partition from its start.
@@ -137,8 +138,8 @@ type reading struct {
 func (w *wreck) read(p stream.TopicPartition) (got reading) {
 	w.t.Helper()
 	c := newConsumer(w.t, w.eng, stream.ConsumerConfig{Reset: stream.ResetEarliest})
-	defer func() { check(w.t, c.Close(w.t.Context())) }()
-	check(w.t, c.Assign(p))
+	defer func() { testkit.Check(w.t, c.Close(w.t.Context())) }()
+	testkit.Check(w.t, c.Assign(p))
 	for range 1000 {
 		rs, err := c.Poll(w.t.Context(), 0)
 		if err == nil && len(rs) == 0 {
@@ -148,7 +149,7 @@ func (w *wreck) read(p stream.TopicPartition) (got reading) {
 		if err != nil {
 			ce := w.corrupt(err)
 			got.errs = append(got.errs, ce)
-			check(w.t, c.Seek(p, ce.To))
+			testkit.Check(w.t, c.Seek(p, ce.To))
 		}
 	}
 	w.t.Fatal("a thousand polls did not come to the end")
@@ -173,7 +174,7 @@ func facts(e *stream.CorruptError) string {
 // verify returns what Verify reports, in order.
 func (w *wreck) verify() (found []string) {
 	w.t.Helper()
-	check(w.t, w.eng.Verify(w.t.Context(), func(e *stream.CorruptError) {
+	testkit.Check(w.t, w.eng.Verify(w.t.Context(), func(e *stream.CorruptError) {
 		if !errors.Is(e, stream.ErrCorrupt) || e.Reason == nil {
 			w.t.Errorf("%v has no reason", e)
 		}

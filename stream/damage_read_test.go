@@ -7,6 +7,7 @@ import (
 	"os"
 	"testing"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -40,8 +41,8 @@ func TestDamagedRecords(t *testing.T) {
 		"a segment cut short": {-1, -1, func(w *wreck, a stream.TopicPartition) {
 			w.change(w.files(a, ".log")[2], func(b []byte) []byte { return b[:len(b)/2] })
 		}},
-		"an empty segment":       {-1, -1, func(w *wreck, a stream.TopicPartition) { check(w.t, os.Truncate(w.files(a, ".log")[2], 0)) }},
-		"a segment that is gone": {-1, -1, func(w *wreck, a stream.TopicPartition) { check(w.t, os.Remove(w.files(a, ".log")[2])) }},
+		"an empty segment":       {-1, -1, func(w *wreck, a stream.TopicPartition) { testkit.Check(w.t, os.Truncate(w.files(a, ".log")[2], 0)) }},
+		"a segment that is gone": {-1, -1, func(w *wreck, a stream.TopicPartition) { testkit.Check(w.t, os.Remove(w.files(a, ".log")[2])) }},
 	}
 	for name, form := range forms {
 		t.Run(name, func(t *testing.T) {
@@ -62,53 +63,53 @@ func TestDamagedRecords(t *testing.T) {
 			}
 			from, to := got.errs[0].From, got.errs[len(got.errs)-1].To
 			if form.from >= 0 {
-				eq(t, "damaged offsets", [2]int64{from, to}, [2]int64{form.from, form.to})
+				testkit.Eq(t, "damaged offsets", [2]int64{from, to}, [2]int64{form.from, form.to})
 			} else if to-from > 16 || from < 10 {
 				t.Fatalf("damaged are [%d,%d)", from, to)
 			}
-			eq(t, "records", got.values, without(100, int(from), int(to)))
+			testkit.Eq(t, "records", got.values, without(100, int(from), int(to)))
 			next := from
 			for _, e := range got.errs {
-				eq(t, "partition", e.TopicPartition, a)
-				eq(t, "offset", e.From, next)
+				testkit.Eq(t, "partition", e.TopicPartition, a)
+				testkit.Eq(t, "offset", e.From, next)
 				next = e.To
 			}
 			for _, p := range was {
 				if p.base == from && name != "a segment that is gone" {
-					eq(t, "place", facts(got.errs[0]), facts(&stream.CorruptError{TopicPartition: a, From: from, To: got.errs[0].To, File: p.file, Pos: p.pos}))
+					testkit.Eq(t, "place", facts(got.errs[0]), facts(&stream.CorruptError{TopicPartition: a, From: from, To: got.errs[0].To, File: p.file, Pos: p.pos}))
 				}
 			}
 			again := w.read(a)
-			eq(t, "records read again", again.values, got.values)
-			eq(t, "errors", len(again.errs), len(got.errs))
-			eq(t, "events", len(w.seen.damages()), len(got.errs))
-			h := must(eng.Admin().Health(t.Context(), a, b))(t)
-			eq(t, "states", []stream.PartitionState{h[0].State, h[1].State}, []stream.PartitionState{stream.PartitionDamaged, stream.PartitionOK})
-			eq(t, "the other partition", w.read(b).values, numbers(0, 30))
+			testkit.Eq(t, "records read again", again.values, got.values)
+			testkit.Eq(t, "errors", len(again.errs), len(got.errs))
+			testkit.Eq(t, "events", len(w.seen.damages()), len(got.errs))
+			h := testkit.Must(eng.Admin().Health(t.Context(), a, b))(t)
+			testkit.Eq(t, "states", []stream.PartitionState{h[0].State, h[1].State}, []stream.PartitionState{stream.PartitionDamaged, stream.PartitionOK})
+			testkit.Eq(t, "the other partition", w.read(b).values, numbers(0, 30))
 			w.write(a, 100, 105)
 			w.write(b, 30, 35)
-			eq(t, "end", endOf(t, eng, a), 105)
+			testkit.Eq(t, "end", endOf(t, eng, a), 105)
 
 			// Half of it given up is not all of it.
 			wantErr(t, eng.SkipCorrupt(t.Context(), a, to, from), stream.ErrOffsetOutOfRange)
 			wantErr(t, eng.SkipCorrupt(t.Context(), a, from, from), stream.ErrOffsetOutOfRange)
 			wantErr(t, eng.SkipCorrupt(t.Context(), a, -1, to), stream.ErrOffsetOutOfRange)
 			if to-from > 1 && len(got.errs) == 1 {
-				check(t, eng.SkipCorrupt(t.Context(), a, from, from+1))
+				testkit.Check(t, eng.SkipCorrupt(t.Context(), a, from, from+1))
 				if len(w.read(a).errs) == 0 {
 					t.Error("half of the damage was given up, and nobody tells of the rest")
 				}
 			}
-			check(t, eng.SkipCorrupt(t.Context(), a, from, to))
-			check(t, eng.SkipCorrupt(t.Context(), a, from, to))
+			testkit.Check(t, eng.SkipCorrupt(t.Context(), a, from, to))
+			testkit.Check(t, eng.SkipCorrupt(t.Context(), a, from, to))
 			for range 2 {
 				now := w.read(a)
-				eq(t, "records", now.values, append(without(100, int(from), int(to)), numbers(100, 105)...))
-				eq(t, "errors", len(now.errs), 0)
+				testkit.Eq(t, "records", now.values, append(without(100, int(from), int(to)), numbers(100, 105)...))
+				testkit.Eq(t, "errors", len(now.errs), 0)
 				eng = w.reopen()
 			}
 			w.write(a, 105, 107)
-			eq(t, "end", endOf(t, eng, a), 107)
+			testkit.Eq(t, "end", endOf(t, eng, a), 107)
 		})
 	}
 }
@@ -131,7 +132,7 @@ func TestSkipCorruptResumesConsumers(t *testing.T) {
 			ctx := t.Context()
 
 			polls := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Reset: stream.ResetEarliest, Borrow: borrow, ManualCommit: true})
-			check(t, polls.Assign(a, b))
+			testkit.Check(t, polls.Assign(a, b))
 			var mine []string
 			var failed error
 			for range 300 {
@@ -152,17 +153,17 @@ func TestSkipCorruptResumesConsumers(t *testing.T) {
 			if !errors.As(failed, &pe) {
 				t.Fatalf("error %v", failed)
 			}
-			eq(t, "error", facts(w.corrupt(failed)), facts(&stream.CorruptError{TopicPartition: a, From: 33, To: 34, File: at.file, Pos: at.pos}))
-			eq(t, "where", []any{pe.TopicPartition, pe.Offset}, []any{a, int64(33)})
-			eq(t, "position", must(polls.Position(a))(t), 33)
-			eq(t, "paused", polls.Paused(), []stream.TopicPartition{a})
-			eq(t, "records", mine, numbers(0, 33))
-			check(t, polls.Commit(ctx))
-			eq(t, "committed", committed(t, polls, a), 33)
+			testkit.Eq(t, "error", facts(w.corrupt(failed)), facts(&stream.CorruptError{TopicPartition: a, From: 33, To: 34, File: at.file, Pos: at.pos}))
+			testkit.Eq(t, "where", []any{pe.TopicPartition, pe.Offset}, []any{a, int64(33)})
+			testkit.Eq(t, "position", testkit.Must(polls.Position(a))(t), 33)
+			testkit.Eq(t, "paused", polls.Paused(), []stream.TopicPartition{a})
+			testkit.Eq(t, "records", mine, numbers(0, 33))
+			testkit.Check(t, polls.Commit(ctx))
+			testkit.Eq(t, "committed", committed(t, polls, a), 33)
 
 			// The range goes on with the other partition, and with this one when it may.
 			ranges := newConsumer(t, eng, stream.ConsumerConfig{Reset: stream.ResetEarliest, Borrow: borrow, MaxWait: forever})
-			check(t, ranges.Assign(a, b))
+			testkit.Check(t, ranges.Assign(a, b))
 			type step struct {
 				r   stream.Record
 				err error
@@ -187,32 +188,32 @@ func TestSkipCorruptResumesConsumers(t *testing.T) {
 				s := <-steps
 				if s.err != nil {
 					told++
-					eq(t, "error", w.corrupt(s.err).From, 33)
+					testkit.Eq(t, "error", w.corrupt(s.err).From, 33)
 					continue
 				}
 				ranged = append(ranged, string(s.r.Value))
 			}
-			check(t, eng.SkipCorrupt(ctx, a, 33, 34))
-			eq(t, "paused", len(polls.Paused()), 0)
+			testkit.Check(t, eng.SkipCorrupt(ctx, a, 33, 34))
+			testkit.Eq(t, "paused", len(polls.Paused()), 0)
 			ranged = nil
 			for len(ranged) < 26 {
 				s := <-steps
-				check(t, s.err)
+				testkit.Check(t, s.err)
 				ranged = append(ranged, string(s.r.Value))
 			}
-			eq(t, "records of the range", ranged, numbers(34, 60))
+			testkit.Eq(t, "records of the range", ranged, numbers(34, 60))
 			cancel()
 			for range steps {
 			}
 
 			mine = nil
 			for range 100 {
-				mine = append(mine, values(must(polls.Poll(ctx, 7))(t))...)
+				mine = append(mine, values(testkit.Must(polls.Poll(ctx, 7))(t))...)
 			}
-			eq(t, "records", mine, numbers(34, 60))
-			check(t, polls.Close(ctx))
-			check(t, ranges.Close(ctx))
-			eq(t, "events", len(w.seen.damages()), 1)
+			testkit.Eq(t, "records", mine, numbers(34, 60))
+			testkit.Check(t, polls.Close(ctx))
+			testkit.Check(t, ranges.Close(ctx))
+			testkit.Eq(t, "events", len(w.seen.damages()), 1)
 		})
 	}
 }
@@ -222,15 +223,18 @@ func TestLostEnd(t *testing.T) {
 	forms := map[string]func(w *wreck, a stream.TopicPartition){
 		"cut": func(w *wreck, a stream.TopicPartition) {
 			b := w.batch(a, 101)
-			check(w.t, os.Truncate(b.file, b.pos+3))
+			testkit.Check(w.t, os.Truncate(b.file, b.pos+3))
 		},
-		"gone": func(w *wreck, a stream.TopicPartition) { f := w.files(a, ".log"); check(w.t, os.Remove(f[len(f)-1])) },
+		"gone": func(w *wreck, a stream.TopicPartition) {
+			f := w.files(a, ".log")
+			testkit.Check(w.t, os.Remove(f[len(f)-1]))
+		},
 		"two gone": func(w *wreck, a stream.TopicPartition) {
 			f := w.files(a, ".log")
-			check(w.t, os.Remove(f[len(f)-1]))
-			check(w.t, os.Remove(f[len(f)-2]))
+			testkit.Check(w.t, os.Remove(f[len(f)-1]))
+			testkit.Check(w.t, os.Remove(f[len(f)-2]))
 		},
-		"all gone": func(w *wreck, a stream.TopicPartition) { check(w.t, os.RemoveAll(w.path(a, ""))) },
+		"all gone": func(w *wreck, a stream.TopicPartition) { testkit.Check(w.t, os.RemoveAll(w.path(a, ""))) },
 		"zeroed": func(w *wreck, a stream.TopicPartition) {
 			b := w.batch(a, 101)
 			s, _ := os.Stat(b.file)
@@ -238,11 +242,11 @@ func TestLostEnd(t *testing.T) {
 		},
 		"empty": func(w *wreck, a stream.TopicPartition) {
 			f := w.files(a, ".log")
-			check(w.t, os.Truncate(f[len(f)-1], 0))
+			testkit.Check(w.t, os.Truncate(f[len(f)-1], 0))
 		},
 		"half a byte": func(w *wreck, a stream.TopicPartition) {
 			b := w.batch(a, 104)
-			check(w.t, os.Truncate(b.file, b.pos+b.size-1))
+			testkit.Check(w.t, os.Truncate(b.file, b.pos+b.size-1))
 		},
 	}
 	for name, damage := range forms {
@@ -255,12 +259,12 @@ func TestLostEnd(t *testing.T) {
 			w.write(a, 0, 105)
 			w.write(b, 0, 10)
 			named := newProducer(t, eng, stream.ProducerConfig{Name: "n", Partitioner: stream.ManualPartitioner()})
-			must(named.ProduceSync(ctx, &stream.Record{Topic: "a", Partition: 1, Sequence: 3}))(t)
+			testkit.Must(named.ProduceSync(ctx, &stream.Record{Topic: "a", Partition: 1, Sequence: 3}))(t)
 			w.close()
 			damage(w, a)
 			bytes := map[string]string{}
 			for _, f := range w.files(a, ".log") {
-				bytes[f] = string(must(os.ReadFile(f))(t))
+				bytes[f] = string(testkit.Must(os.ReadFile(f))(t))
 			}
 			eng = w.open()
 			_, err := eng.Admin().EndOffsets(ctx, a)
@@ -271,11 +275,11 @@ func TestLostEnd(t *testing.T) {
 			kept := lost.From
 			switch name {
 			case "cut", "zeroed":
-				eq(t, "the end", kept, 101)
+				testkit.Eq(t, "the end", kept, 101)
 			case "half a byte":
-				eq(t, "the end", kept, 104)
+				testkit.Eq(t, "the end", kept, 104)
 			case "all gone":
-				eq(t, "the end", kept, 0)
+				testkit.Eq(t, "the end", kept, 0)
 			}
 			p := newProducer(t, eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()})
 			_, err = p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("new")})
@@ -284,7 +288,7 @@ func TestLostEnd(t *testing.T) {
 				t.Errorf("nothing was appended, and the error is %v", err)
 			}
 			c := newConsumer(t, eng, stream.ConsumerConfig{Reset: stream.ResetEarliest})
-			check(t, c.Assign(a, b))
+			testkit.Check(t, c.Assign(a, b))
 			var other, got []string
 			var failed error
 			for range 20 {
@@ -293,11 +297,11 @@ func TestLostEnd(t *testing.T) {
 				failed = errors.Join(failed, err)
 			}
 			w.corrupt(failed)
-			eq(t, "the other partition", other, append(numbers(0, 10), ""))
-			must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Partition: 1}))(t)
+			testkit.Eq(t, "the other partition", other, append(numbers(0, 10), ""))
+			testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Partition: 1}))(t)
 
 			for _, f := range w.files(a, ".log") {
-				if b := string(must(os.ReadFile(f))(t)); b != bytes[f] {
+				if b := string(testkit.Must(os.ReadFile(f))(t)); b != bytes[f] {
 					t.Errorf("%s had %d bytes, and has %d", f, len(bytes[f]), len(b))
 				}
 			}
@@ -308,20 +312,20 @@ func TestLostEnd(t *testing.T) {
 				_, err = eng.Admin().EndOffsets(ctx, a)
 				wantErr(t, err, stream.ErrCorrupt)
 			}
-			check(t, eng.SkipCorrupt(ctx, a, kept, 105))
-			eq(t, "end", endOf(t, eng, a), 105)
-			rc := must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("new")}))(t)
-			eq(t, "offset", rc.Offset, 105)
+			testkit.Check(t, eng.SkipCorrupt(ctx, a, kept, 105))
+			testkit.Eq(t, "end", endOf(t, eng, a), 105)
+			rc := testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("new")}))(t)
+			testkit.Eq(t, "offset", rc.Offset, 105)
 			for range 20 {
-				got = append(got, values(must(c.Poll(ctx, 0))(t))...)
+				got = append(got, values(testkit.Must(c.Poll(ctx, 0))(t))...)
 			}
 			want := append(append([]string{""}, numbers(0, int(kept))...), "new") // and what has come into the other
-			eq(t, "records of the consumer that was told", len(got), len(want))
+			testkit.Eq(t, "records of the consumer that was told", len(got), len(want))
 			for range 2 {
 				now := w.read(a)
-				eq(t, "records", now.values, append(numbers(0, int(kept)), "new"))
-				eq(t, "errors", len(now.errs), 0)
-				eq(t, "bounds", [2]int64{startOf(t, eng, a), endOf(t, eng, a)}, [2]int64{0, 106})
+				testkit.Eq(t, "records", now.values, append(numbers(0, int(kept)), "new"))
+				testkit.Eq(t, "errors", len(now.errs), 0)
+				testkit.Eq(t, "bounds", [2]int64{startOf(t, eng, a), endOf(t, eng, a)}, [2]int64{0, 106})
 				eng = w.reopen()
 			}
 		})

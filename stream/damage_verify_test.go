@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -27,15 +28,15 @@ func TestVerifyOfAHealthyDirectory(t *testing.T) {
 		eng := g.open(options)
 		verify := func() {
 			t.Helper()
-			check(t, eng.Verify(context.Background(), func(e *stream.CorruptError) { t.Error(e) }))
+			testkit.Check(t, eng.Verify(context.Background(), func(e *stream.CorruptError) { t.Error(e) }))
 		}
 		verify()
 		small(t, eng, "plain", 2)
 		small(t, eng, "empty", 2)
-		check(t, eng.Admin().CreateTopic(ctx, "old", stream.TopicConfig{SegmentBytes: 1 << 10, RetentionBytes: 4000}))
-		check(t, eng.Admin().CreateTopic(ctx, "keys", stream.TopicConfig{SegmentBytes: 1 << 10, Cleanup: stream.CleanupCompact, Config: map[string]string{"min.cleanable.dirty.ratio": "0"}}))
+		testkit.Check(t, eng.Admin().CreateTopic(ctx, "old", stream.TopicConfig{SegmentBytes: 1 << 10, RetentionBytes: 4000}))
+		testkit.Check(t, eng.Admin().CreateTopic(ctx, "keys", stream.TopicConfig{SegmentBytes: 1 << 10, Cleanup: stream.CleanupCompact, Config: map[string]string{"min.cleanable.dirty.ratio": "0"}}))
 		write := func(n int) {
-			p := must(eng.NewProducer(context.Background(), stream.ProducerConfig{Name: "n", Acks: stream.AcksWritten}))(t)
+			p := testkit.Must(eng.NewProducer(context.Background(), stream.ProducerConfig{Name: "n", Acks: stream.AcksWritten}))(t)
 			for i := range n {
 				for _, topic := range []string{"plain", "old", "keys"} {
 					if _, err := p.ProduceSync(context.Background(), &stream.Record{Topic: topic, Key: fmt.Append(nil, i%9), Value: bytes.Repeat([]byte("v"), i%300)}); err != nil {
@@ -48,7 +49,7 @@ func TestVerifyOfAHealthyDirectory(t *testing.T) {
 		}
 		write(50)
 		verify()
-		check(t, trim(eng, tp("plain", 0), 13))
+		testkit.Check(t, trim(eng, tp("plain", 0), 13))
 		verify()
 		eng = g.reopen(options)
 		verify()
@@ -71,7 +72,7 @@ func TestVerifyOfAHealthyDirectory(t *testing.T) {
 		}
 		if g.sim != nil {
 			next := g.sim.Crash()
-			check(t, eng.Close())
+			testkit.Check(t, eng.Close())
 			g.fs, g.sim, g.eng = next, next, nil
 			eng = g.open(options)
 			verify()
@@ -79,7 +80,7 @@ func TestVerifyOfAHealthyDirectory(t *testing.T) {
 		gone, cancel := context.WithCancel(ctx)
 		cancel()
 		wantErr(t, eng.Verify(gone, func(*stream.CorruptError) {}), context.Canceled)
-		check(t, eng.Close())
+		testkit.Check(t, eng.Close())
 		wantErr(t, eng.Verify(ctx, func(*stream.CorruptError) {}), stream.ErrClosed)
 	})
 }
@@ -122,7 +123,7 @@ func TestVerifyReportsAllDamage(t *testing.T) {
 			lost[1] = p.next
 		}
 	}
-	check(t, os.Remove(gone))
+	testkit.Check(t, os.Remove(gone))
 	eng = w.open()
 	found := w.verify()
 	// Two batches side by side are one damage or two; the file that is gone is told by its name.
@@ -135,16 +136,16 @@ func TestVerifyReportsAllDamage(t *testing.T) {
 	missing := fmt.Sprintf("%v [%d,%d)", b, lost[0], lost[1])
 	n := len(found)
 	found = slices.DeleteFunc(found, func(f string) bool { return strings.HasPrefix(f, missing) })
-	eq(t, "reports of the missing file", n-len(found), 1)
+	testkit.Eq(t, "reports of the missing file", n-len(found), 1)
 	slices.Sort(found)
 	slices.Sort(want)
-	eq(t, "reports", strings.Join(found, "\n"), strings.Join(want, "\n"))
-	for _, h := range must(eng.Admin().Health(t.Context()))(t) {
+	testkit.Eq(t, "reports", strings.Join(found, "\n"), strings.Join(want, "\n"))
+	for _, h := range testkit.Must(eng.Admin().Health(t.Context()))(t) {
 		is := h.TopicPartition == a || h.TopicPartition == b || h.TopicPartition == c
-		eq(t, fmt.Sprint("damaged ", h.TopicPartition), h.State == stream.PartitionDamaged, is)
+		testkit.Eq(t, fmt.Sprint("damaged ", h.TopicPartition), h.State == stream.PartitionDamaged, is)
 	}
 	// Asked again, and with one given up, it says the same.
-	check(t, eng.SkipCorrupt(t.Context(), a, 64, 65))
+	testkit.Check(t, eng.SkipCorrupt(t.Context(), a, 64, 65))
 	if again := w.verify(); len(again) != n {
 		t.Errorf("%d reports, and now %d", n, len(again))
 	}
@@ -157,7 +158,7 @@ func TestVerifyReportsDamagedHints(t *testing.T) {
 			t.Run(suffix+" "+how, func(t *testing.T) {
 				w := newWreck(t)
 				eng := w.open()
-				check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{SegmentBytes: 4 << 10, Config: map[string]string{"index.interval.bytes": "256"}}))
+				testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{SegmentBytes: 4 << 10, Config: map[string]string{"index.interval.bytes": "256"}}))
 				a := tp("a", 0)
 				w.write(a, 0, 200)
 				w.close()
@@ -177,7 +178,7 @@ func TestVerifyReportsDamagedHints(t *testing.T) {
 				found := w.verify()
 				if len(found) == 0 || !strings.Contains(strings.Join(found, "\n"), filepath.ToSlash(file)) {
 					// The engine may have made it anew when it was opened: then it is whole.
-					b := must(os.ReadFile(file))(t)
+					b := testkit.Must(os.ReadFile(file))(t)
 					t.Errorf("nobody tells; the file has %d bytes; reports %v", len(b), found)
 				}
 				for _, f := range found {
@@ -186,9 +187,9 @@ func TestVerifyReportsDamagedHints(t *testing.T) {
 						t.Errorf("report %s", f)
 					}
 				}
-				eq(t, "records", w.read(a).values, numbers(0, 200))
-				h := must(eng.Admin().Health(t.Context(), a))(t)
-				eq(t, "state", h[0].State, stream.PartitionOK)
+				testkit.Eq(t, "records", w.read(a).values, numbers(0, 200))
+				h := testkit.Must(eng.Admin().Health(t.Context(), a))(t)
+				testkit.Eq(t, "state", h[0].State, stream.PartitionOK)
 			})
 		}
 	}
@@ -201,17 +202,17 @@ func flipBit(t *testing.T, name string, at func(size int64) int64) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return
 	}
-	check(t, err)
+	testkit.Check(t, err)
 	defer f.Close()
 	var b [1]byte
-	size := must(f.Stat())(t).Size()
+	size := testkit.Must(f.Stat())(t).Size()
 	pos := at(size)
 	if pos >= size {
 		return
 	}
-	must(f.ReadAt(b[:], pos))(t)
+	testkit.Must(f.ReadAt(b[:], pos))(t)
 	b[0] ^= 0x10
-	must(f.WriteAt(b[:], pos))(t)
+	testkit.Must(f.WriteAt(b[:], pos))(t)
 }
 
 // F7: damage of the metadata is reported too, without a partition and offsets: by Open, or, of what is damaged under a running engine, by Verify.
@@ -228,7 +229,7 @@ func TestVerifyReportsDamagedMetadata(t *testing.T) {
 			w.write(tp("a", 1), 0, 100)
 			w.close()
 			damage := func() {
-				tables := must(filepath.Glob(filepath.Join(w.dir, "meta", "*.sst")))(t)
+				tables := testkit.Must(filepath.Glob(filepath.Join(w.dir, "meta", "*.sst")))(t)
 				if len(tables) == 0 {
 					t.Fatal("no tables")
 				}
@@ -278,10 +279,10 @@ func TestDirectoryRemovedUnderTheEngine(t *testing.T) {
 		t.Run(what, func(t *testing.T) {
 			dir := t.TempDir()
 			data := filepath.Join(dir, "data")
-			eng := must(stream.Open(data, &stream.Options{MinFree: -1, CleanInterval: time.Millisecond}))(t)
+			eng := testkit.Must(stream.Open(data, &stream.Options{MinFree: -1, CleanInterval: time.Millisecond}))(t)
 			ctx := t.Context()
-			check(t, eng.Admin().CreateTopic(ctx, "a", stream.TopicConfig{SegmentBytes: 1 << 10, RetentionBytes: 20_000}))
-			check(t, eng.Admin().CreateTopic(ctx, "k", stream.TopicConfig{SegmentBytes: 1 << 10, Cleanup: stream.CleanupCompact, Config: map[string]string{"min.cleanable.dirty.ratio": "0"}}))
+			testkit.Check(t, eng.Admin().CreateTopic(ctx, "a", stream.TopicConfig{SegmentBytes: 1 << 10, RetentionBytes: 20_000}))
+			testkit.Check(t, eng.Admin().CreateTopic(ctx, "k", stream.TopicConfig{SegmentBytes: 1 << 10, Cleanup: stream.CleanupCompact, Config: map[string]string{"min.cleanable.dirty.ratio": "0"}}))
 			p := newProducer(t, eng, stream.ProducerConfig{Acks: stream.AcksWritten})
 			write := func(n int) (failed int) {
 				for i := range n {
@@ -293,7 +294,7 @@ func TestDirectoryRemovedUnderTheEngine(t *testing.T) {
 				}
 				return failed
 			}
-			eq(t, "failures", write(100), 0)
+			testkit.Eq(t, "failures", write(100), 0)
 			switch what {
 			case "all":
 				_ = os.RemoveAll(data) // the cleaner may make a file meanwhile
@@ -302,7 +303,7 @@ func TestDirectoryRemovedUnderTheEngine(t *testing.T) {
 			case "partition":
 				_ = os.RemoveAll(filepath.Join(data, "topics", "a-0"))
 			case "segments":
-				for _, f := range must(filepath.Glob(filepath.Join(data, "topics", "*", "*")))(t) {
+				for _, f := range testkit.Must(filepath.Glob(filepath.Join(data, "topics", "*", "*")))(t) {
 					_ = os.Remove(f)
 				}
 			}
@@ -344,7 +345,7 @@ func TestDirectoryRemovedUnderTheEngine(t *testing.T) {
 				return
 			}
 			_, _ = again.Admin().EndOffsets(ctx, tp("a", 0))
-			check(t, again.Close())
+			testkit.Check(t, again.Close())
 		})
 	}
 }

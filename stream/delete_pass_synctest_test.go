@@ -5,6 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -19,11 +20,11 @@ func TestDeleteTopicInTheMiddleOfAPass(t *testing.T) {
 			g.keyed(a, 300, 10)
 			g.wait(time.Duration(1+7*life) * time.Second)
 			at := time.Now()
-			check(t, g.eng.Admin().DeleteTopic(t.Context(), "a"))
+			testkit.Check(t, g.eng.Admin().DeleteTopic(t.Context(), "a"))
 			if d := time.Since(at); d > time.Second {
 				t.Errorf("DeleteTopic took %v", d)
 			}
-			eq(t, "directories", len(must(g.fs.List("/data/topics"))(t)), 0)
+			testkit.Eq(t, "directories", len(testkit.Must(g.fs.List("/data/topics"))(t)), 0)
 		}
 		gone := time.Now()
 		g.topic("b", config)
@@ -32,7 +33,7 @@ func TestDeleteTopicInTheMiddleOfAPass(t *testing.T) {
 		g.wait(10 * time.Minute)
 		g.keyed(b, 300, 10)
 		g.wait(10 * time.Minute)
-		eq(t, "records", len(readAll(t, g.eng, a)) <= 20, true)
+		testkit.Eq(t, "records", len(readAll(t, g.eng, a)) <= 20, true)
 		if n := len(readAll(t, g.eng, b)); n > 30 {
 			t.Errorf("%d records of another topic are left", n)
 		}

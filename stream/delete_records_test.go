@@ -18,7 +18,7 @@ import (
 // small makes a topic with segments of 1 KiB.
 func small(t testing.TB, eng *stream.Engine, topic string, partitions int) {
 	t.Helper()
-	check(t, eng.Admin().CreateTopic(t.Context(), topic, stream.TopicConfig{Partitions: partitions, SegmentBytes: 1 << 10}))
+	testkit.Check(t, eng.Admin().CreateTopic(t.Context(), topic, stream.TopicConfig{Partitions: partitions, SegmentBytes: 1 << 10}))
 }
 
 // trim deletes the records of a partition before an offset.
@@ -39,12 +39,12 @@ func TestDeleteRecords(t *testing.T) {
 		fill(t, eng, tp("a", 1), 0, 50)
 		start := int64(0)
 		for _, step := range []struct{ ask, want int64 }{{0, 0}, {1, 1}, {57, 57}, {30, 57}, {57, 57}, {99, 99}, {100, 100}, {123, 123}, {0, 123}} {
-			check(t, trim(eng, a, step.ask))
-			check(t, trim(eng, a, step.ask))
+			testkit.Check(t, trim(eng, a, step.ask))
+			testkit.Check(t, trim(eng, a, step.ask))
 			start = step.want
-			eq(t, "log start", startOf(t, eng, a), start)
-			eq(t, "records", values(readAll(t, eng, a)), numbers(int(start), 140))
-			eq(t, "end", endOf(t, eng, a), 140)
+			testkit.Eq(t, "log start", startOf(t, eng, a), start)
+			testkit.Eq(t, "records", values(readAll(t, eng, a)), numbers(int(start), 140))
+			testkit.Eq(t, "end", endOf(t, eng, a), 140)
 		}
 		for _, bad := range []int64{141, 1 << 40, -2, -1 << 40} {
 			wantErr(t, trim(eng, a, bad), stream.ErrOffsetOutOfRange)
@@ -52,22 +52,22 @@ func TestDeleteRecords(t *testing.T) {
 		wantErr(t, trim(eng, tp("a", 7), 0), stream.ErrUnknownTopic)
 		wantErr(t, trim(eng, tp("b", 0), 0), stream.ErrUnknownTopic)
 		eng = g.reopen()
-		eq(t, "log start", startOf(t, eng, a), 123)
-		eq(t, "records", values(readAll(t, eng, a)), numbers(123, 140))
+		testkit.Eq(t, "log start", startOf(t, eng, a), 123)
+		testkit.Eq(t, "records", values(readAll(t, eng, a)), numbers(123, 140))
 
 		// To the end: nothing is left, offsets go on, and it holds for ever.
-		check(t, trim(eng, a, -1))
-		check(t, trim(eng, a, -1))
-		check(t, trim(eng, a, 140))
-		eq(t, "log start", startOf(t, eng, a), 140)
-		eq(t, "records", len(readAll(t, eng, a)), 0)
+		testkit.Check(t, trim(eng, a, -1))
+		testkit.Check(t, trim(eng, a, -1))
+		testkit.Check(t, trim(eng, a, 140))
+		testkit.Eq(t, "log start", startOf(t, eng, a), 140)
+		testkit.Eq(t, "records", len(readAll(t, eng, a)), 0)
 		eng = g.reopen()
-		eq(t, "log start", startOf(t, eng, a), 140)
+		testkit.Eq(t, "log start", startOf(t, eng, a), 140)
 		fill(t, eng, a, 140, 150)
-		eq(t, "records", values(readAll(t, eng, a)), numbers(140, 150))
+		testkit.Eq(t, "records", values(readAll(t, eng, a)), numbers(140, 150))
 		eng = g.reopen()
-		eq(t, "records", values(readAll(t, eng, a)), numbers(140, 150))
-		eq(t, "records of the other", values(readAll(t, eng, tp("a", 1))), numbers(0, 50))
+		testkit.Eq(t, "records", values(readAll(t, eng, a)), numbers(140, 150))
+		testkit.Eq(t, "records of the other", values(readAll(t, eng, tp("a", 1))), numbers(0, 50))
 		for _, base := range g.segments(a)[:1] {
 			if base < 100 {
 				t.Errorf("segments %v are left", g.segments(a))
@@ -89,30 +89,30 @@ func TestDeleteRecordsOfSeveralPartitions(t *testing.T) {
 	wantErr(t, err, stream.ErrUnknownTopic)
 	containsAll(t, err, "a-1", "a-9", "gone")
 	for i, want := range []int64{20, 0, 60, 0} {
-		eq(t, "log start", startOf(t, eng, tp("a", int32(i))), want)
+		testkit.Eq(t, "log start", startOf(t, eng, tp("a", int32(i))), want)
 	}
 	gone, cancel := context.WithCancel(ctx)
 	cancel()
 	wantErr(t, eng.Admin().DeleteRecords(gone, map[stream.TopicPartition]int64{tp("a", 3): 5}), context.Canceled)
-	eq(t, "log start", startOf(t, eng, tp("a", 3)), 0)
-	check(t, eng.Admin().DeleteRecords(ctx, nil))
-	check(t, eng.Close())
+	testkit.Eq(t, "log start", startOf(t, eng, tp("a", 3)), 0)
+	testkit.Check(t, eng.Admin().DeleteRecords(ctx, nil))
+	testkit.Check(t, eng.Close())
 	wantErr(t, trim(eng, tp("a", 0), 30), stream.ErrClosed)
 }
 
 func openMemory(t *testing.T) *stream.Engine {
 	t.Helper()
-	eng := must(stream.OpenMemory(nil))(t)
-	t.Cleanup(func() { check(t, eng.Close()) })
+	eng := testkit.Must(stream.OpenMemory(nil))(t)
+	t.Cleanup(func() { testkit.Check(t, eng.Close()) })
 	return eng
 }
 
 // A11, A2: what DeleteRecords has reported survives a loss of power, also where the records had only been written; the log start never leads the log.
 func TestDeleteRecordsIsDurable(t *testing.T) {
-	r := newRand(t)
+	r := testkit.Rand(t)
 	for range 20 {
 		sim := vfs.NewSim(r.Uint64())
-		eng := must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1}))(t)
+		eng := testkit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1}))(t)
 		small(t, eng, "a", 1)
 		a := tp("a", 0)
 		n, start := 0, int64(0)
@@ -121,21 +121,21 @@ func TestDeleteRecordsIsDurable(t *testing.T) {
 			fill(t, eng, a, n, n+more) // AcksWritten
 			n += more
 			start = r.Int64N(int64(n) + 1)
-			check(t, trim(eng, a, start))
+			testkit.Check(t, trim(eng, a, start))
 		}
 		start = startOf(t, eng, a)
 		next := sim.Cut(vfs.Cut{Seed: r.Uint64(), Keep: []float64{0, -1}[r.IntN(2)]})
-		check(t, eng.Close())
-		eng = must(stream.Open("/data", &stream.Options{FS: next, MinFree: -1}))(t)
-		eq(t, "log start", startOf(t, eng, a), start)
+		testkit.Check(t, eng.Close())
+		eng = testkit.Must(stream.Open("/data", &stream.Options{FS: next, MinFree: -1}))(t)
+		testkit.Eq(t, "log start", startOf(t, eng, a), start)
 		end := endOf(t, eng, a)
 		if end < start {
 			t.Fatalf("the log starts at %d and ends at %d", start, end)
 		}
-		eq(t, "records", values(readAll(t, eng, a)), numbers(int(start), int(end)))
+		testkit.Eq(t, "records", values(readAll(t, eng, a)), numbers(int(start), int(end)))
 		fill(t, eng, a, int(end), int(end)+3)
-		eq(t, "records", values(readAll(t, eng, a)), numbers(int(start), int(end)+3))
-		check(t, eng.Close())
+		testkit.Eq(t, "records", values(readAll(t, eng, a)), numbers(int(start), int(end)+3))
+		testkit.Check(t, eng.Close())
 	}
 }
 
@@ -225,7 +225,7 @@ func TestDeleteRecordsUnderLiveReadersAndWriters(t *testing.T) {
 		writers.Wait()
 		end.Store(true)
 		all.Wait()
-		eq(t, "end", endOf(t, eng, a), int64(2*total))
+		testkit.Eq(t, "end", endOf(t, eng, a), int64(2*total))
 	})
 }
 
@@ -238,7 +238,7 @@ func TestDeleteRecordsWhileTheDiskFails(t *testing.T) {
 		for i := range 100 {
 			fill(t, eng, a, i, i+1)
 		}
-		check(t, trim(eng, a, 5)) // durable up to there
+		testkit.Check(t, trim(eng, a, 5)) // durable up to there
 		for _, kind := range []vfs.OpKind{vfs.OpRemove, vfs.OpSyncDir} {
 			start := startOf(t, eng, a)
 			g.sim.Inject(func(op vfs.Op) error {
@@ -256,10 +256,10 @@ func TestDeleteRecordsWhileTheDiskFails(t *testing.T) {
 			if now != start && now != start+30 {
 				t.Fatalf("the log starts at %d, before at %d", now, start)
 			}
-			eq(t, "records", values(readAll(t, eng, a)), numbers(int(now), 100))
-			check(t, trim(eng, a, start+30))
+			testkit.Eq(t, "records", values(readAll(t, eng, a)), numbers(int(now), 100))
+			testkit.Check(t, trim(eng, a, start+30))
 			eng = g.reopen()
-			eq(t, "records", values(readAll(t, eng, a)), numbers(int(start)+30, 100))
+			testkit.Eq(t, "records", values(readAll(t, eng, a)), numbers(int(start)+30, 100))
 		}
 		if n := len(g.segments(a)); n > 60 {
 			t.Error(fmt.Sprint(n, " segments are left"))

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -20,33 +21,33 @@ func TestHealthOfAPendingDeletion(t *testing.T) {
 	inBubble(t, logging, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, seen *states) {
 		ctx, a := t.Context(), tp("a", 0)
 		all := func() (list []string) {
-			for _, h := range must(eng.Admin().Health(ctx))(t) {
+			for _, h := range testkit.Must(eng.Admin().Health(ctx))(t) {
 				list = append(list, fmt.Sprint(h.TopicPartition, h.State))
 			}
 			return list
 		}
 		create(t, eng, "a", 2)
 		fill(t, eng, a, 0, 3)
-		id := must(eng.Admin().Topics(ctx))(t)[0].ID
-		check(t, sim.Mkdir("/data/topics/a-0/@eaDir"))
-		check(t, eng.Admin().DeleteTopic(ctx, "a"))
+		id := testkit.Must(eng.Admin().Topics(ctx))(t)[0].ID
+		testkit.Check(t, sim.Mkdir("/data/topics/a-0/@eaDir"))
+		testkit.Check(t, eng.Admin().DeleteTopic(ctx, "a"))
 		synctest.Wait()
-		eq(t, "events", seen.take(), "a-0 deleting")
-		eq(t, "logged", strings.Contains(logged.String(), "@eaDir"), true)
-		eq(t, "state", health(t, eng, a).State, stream.PartitionDeleting)
+		testkit.Eq(t, "events", seen.take(), "a-0 deleting")
+		testkit.Eq(t, "logged", strings.Contains(logged.String(), "@eaDir"), true)
+		testkit.Eq(t, "state", health(t, eng, a).State, stream.PartitionDeleting)
 		containsAll(t, health(t, eng, a).Err, "@eaDir")
 		_, err := eng.Admin().Health(ctx, tp("a", 1))
 		wantErr(t, err, stream.ErrUnknownTopic)
 
 		create(t, eng, "a", 1)
 		fill(t, eng, a, 0, 1)
-		eq(t, "state", health(t, eng, a).State, stream.PartitionOK)
-		eq(t, "all", all(), []string{"a-0 ok", "a-0 deleting"})
+		testkit.Eq(t, "state", health(t, eng, a).State, stream.PartitionOK)
+		testkit.Eq(t, "all", all(), []string{"a-0 ok", "a-0 deleting"})
 
-		check(t, sim.Remove(fmt.Sprintf("/data/topics/a-0.%x-delete/@eaDir", id)))
+		testkit.Check(t, sim.Remove(fmt.Sprintf("/data/topics/a-0.%x-delete/@eaDir", id)))
 		time.Sleep(11 * time.Second)
-		eq(t, "events", seen.take(), "a-0 ok")
-		eq(t, "all", all(), []string{"a-0 ok"})
-		eq(t, "records", len(readAll(t, eng, a)), 1)
+		testkit.Eq(t, "events", seen.take(), "a-0 ok")
+		testkit.Eq(t, "all", all(), []string{"a-0 ok"})
+		testkit.Eq(t, "records", len(readAll(t, eng, a)), 1)
 	})
 }

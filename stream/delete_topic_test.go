@@ -18,7 +18,7 @@ import (
 // directories returns the names in topics/.
 func directories(t testing.TB, g *ground) (names []string) {
 	t.Helper()
-	for _, i := range must(g.fs.List(path.Join(g.dir, "topics")))(t) {
+	for _, i := range testkit.Must(g.fs.List(path.Join(g.dir, "topics")))(t) {
 		names = append(names, i.Name)
 	}
 	return names
@@ -37,34 +37,34 @@ func TestNothingOfTheOldTopicIsSeen(t *testing.T) {
 		lives := 4
 		var old []stream.Consumer
 		for life := range lives {
-			check(t, admin.CreateTopic(ctx, "a", stream.TopicConfig{SegmentBytes: 1 << 10, Partitions: 2, Cleanup: stream.CleanupCompact,
+			testkit.Check(t, admin.CreateTopic(ctx, "a", stream.TopicConfig{SegmentBytes: 1 << 10, Partitions: 2, Cleanup: stream.CleanupCompact,
 				Config: map[string]string{"min.cleanable.dirty.ratio": []string{"0", "1"}[life%2]}}))
-			eq(t, "log start", startOf(t, eng, a), 0)
-			eq(t, "log end", endOf(t, eng, a), 0)
+			testkit.Eq(t, "log start", startOf(t, eng, a), 0)
+			testkit.Eq(t, "log end", endOf(t, eng, a), 0)
 			p := newProducer(t, eng, stream.ProducerConfig{Name: "n", Partitioner: stream.ManualPartitioner()})
-			eq(t, "last sequence", must(p.LastSequence(ctx, a))(t), 0)
+			testkit.Eq(t, "last sequence", testkit.Must(p.LastSequence(ctx, a))(t), 0)
 			group := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Reset: stream.ResetEarliest, ManualCommit: true})
-			check(t, group.Assign(a))
-			eq(t, "committed", committed(t, group, a), -1)
+			testkit.Check(t, group.Assign(a))
+			testkit.Eq(t, "committed", committed(t, group, a), -1)
 			for i := range 40 {
-				rc := must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Key: fmt.Append(nil, i%3), Value: fmt.Appendf(nil, "life %d %d", life, i), Sequence: int64(i) + 1, Acks: stream.AcksWritten}))(t)
-				eq(t, "offset", rc.Offset, int64(i))
-				eq(t, "duplicate", rc.Duplicate, false)
+				rc := testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Key: fmt.Append(nil, i%3), Value: fmt.Appendf(nil, "life %d %d", life, i), Sequence: int64(i) + 1, Acks: stream.AcksWritten}))(t)
+				testkit.Eq(t, "offset", rc.Offset, int64(i))
+				testkit.Eq(t, "duplicate", rc.Duplicate, false)
 			}
 			for _, r := range readAll(t, eng, a) {
-				eq(t, "value", string(r.Value), fmt.Sprintf("life %d %d", life, r.Offset))
+				testkit.Eq(t, "value", string(r.Value), fmt.Sprintf("life %d %d", life, r.Offset))
 			}
-			check(t, group.CommitOffsets(ctx, stream.Offsets{a: {Offset: 17 + int64(life), LeaderEpoch: -1}}))
-			check(t, group.Close(ctx))
-			check(t, trim(eng, a, 20+int64(life)))
+			testkit.Check(t, group.CommitOffsets(ctx, stream.Offsets{a: {Offset: 17 + int64(life), LeaderEpoch: -1}}))
+			testkit.Check(t, group.Close(ctx))
+			testkit.Check(t, trim(eng, a, 20+int64(life)))
 			for _, borrow := range []bool{false, true} {
 				c := newConsumer(t, eng, stream.ConsumerConfig{Reset: stream.ResetEarliest, Borrow: borrow})
-				check(t, c.Assign(a))
-				must(c.Poll(ctx, 2))(t)
+				testkit.Check(t, c.Assign(a))
+				testkit.Must(c.Poll(ctx, 2))(t)
 				old = append(old, c)
 			}
 			if life < lives-1 {
-				check(t, admin.DeleteTopic(ctx, "a"))
+				testkit.Check(t, admin.DeleteTopic(ctx, "a"))
 				for _, name := range directories(t, g) {
 					if strings.HasPrefix(name, "a-") {
 						t.Errorf("%s is left", name)
@@ -76,10 +76,10 @@ func TestNothingOfTheOldTopicIsSeen(t *testing.T) {
 				wantErr(t, eng.SkipCorrupt(ctx, a, 0, 5), stream.ErrUnknownTopic)
 				wantErr(t, admin.AlterTopic(ctx, "a", nil), stream.ErrUnknownTopic)
 			}
-			check(t, p.Close(ctx))
+			testkit.Check(t, p.Close(ctx))
 			if life == 2 {
 				for _, c := range old {
-					check(t, c.Close(ctx))
+					testkit.Check(t, c.Close(ctx))
 				}
 				old = nil
 				eng = g.reopen(options)
@@ -98,10 +98,10 @@ func TestNothingOfTheOldTopicIsSeen(t *testing.T) {
 					}
 				}
 			}
-			check(t, c.Close(ctx))
+			testkit.Check(t, c.Close(ctx))
 		}
-		eq(t, "damage", len(seen.damages()), 0)
-		eq(t, "failures", len(seen.failed), 0)
+		testkit.Eq(t, "damage", len(seen.damages()), 0)
+		testkit.Eq(t, "failures", len(seen.failed), 0)
 	})
 }
 
@@ -118,7 +118,7 @@ func TestDeleteTopicUnderLiveReadersAndWriters(t *testing.T) {
 			lives, each = 4, 40
 		}
 		make := func() {
-			check(t, eng.Admin().CreateTopic(ctx, "a", stream.TopicConfig{SegmentBytes: 1 << 10, RetentionBytes: 6000, Cleanup: stream.CleanupCompactDelete, Config: map[string]string{"min.cleanable.dirty.ratio": "0"}}))
+			testkit.Check(t, eng.Admin().CreateTopic(ctx, "a", stream.TopicConfig{SegmentBytes: 1 << 10, RetentionBytes: 6000, Cleanup: stream.CleanupCompactDelete, Config: map[string]string{"min.cleanable.dirty.ratio": "0"}}))
 		}
 		var life, sent atomic.Int64
 		make()
@@ -159,22 +159,22 @@ func TestDeleteTopicUnderLiveReadersAndWriters(t *testing.T) {
 		}
 		for range lives {
 			for from := sent.Load(); sent.Load() < from+int64(each) && !t.Failed(); {
-				must(eng.Admin().Topics(ctx))(t)
+				testkit.Must(eng.Admin().Topics(ctx))(t)
 			}
 			turn.Lock()
-			check(t, eng.Admin().DeleteTopic(ctx, "a"))
+			testkit.Check(t, eng.Admin().DeleteTopic(ctx, "a"))
 			life.Add(1)
 			make()
 			turn.Unlock()
 		}
 		cancel()
 		wg.Wait()
-		check(t, eng.Admin().DeleteTopic(t.Context(), "a"))
-		eq(t, "directories", len(directories(t, g)), 0)
-		eq(t, "damage", seen.damages(), nil)
-		eq(t, "failures", seen.failed, nil)
+		testkit.Check(t, eng.Admin().DeleteTopic(t.Context(), "a"))
+		testkit.Eq(t, "directories", len(directories(t, g)), 0)
+		testkit.Eq(t, "damage", seen.damages(), nil)
+		testkit.Eq(t, "failures", seen.failed, nil)
 		g.reopen()
-		eq(t, "directories", len(directories(t, g)), 0)
+		testkit.Eq(t, "directories", len(directories(t, g)), 0)
 	})
 }
 

@@ -274,3 +274,12 @@ func (e *Engine) SkipCorrupt(ctx context.Context, tp TopicPartition, from, to in
 func (e *Engine) Verify(ctx context.Context, report func(*CorruptError)) error {
 	return kafka.Storage(e.b.Verify(ctx, report))
 }
+
+func (e *Engine) contained(fn func()) {
+	defer func() {
+		if v := recover(); v != nil {
+			e.o.Logger.Error("interceptor panicked", "panic", v)
+		}
+	}()
+	fn()
+}

@@ -15,6 +15,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -63,15 +64,15 @@ func TestSecondOpenerGetsErrLocked(t *testing.T) {
 		dir := t.TempDir()
 		child := exec.CommandContext(t.Context(), os.Args[0])
 		child.Env = append(os.Environ(), lockChild+"="+dir)
-		in := must(child.StdinPipe())(t)
-		out := bufio.NewReader(must(child.StdoutPipe())(t))
-		check(t, child.Start())
-		eq(t, "child", must(out.ReadString('\n'))(t), "open\n")
+		in := testkit.Must(child.StdinPipe())(t)
+		out := bufio.NewReader(testkit.Must(child.StdoutPipe())(t))
+		testkit.Check(t, child.Start())
+		testkit.Eq(t, "child", testkit.Must(out.ReadString('\n'))(t), "open\n")
 		_, err := stream.Open(dir, nil)
 		locked(t, err, child.Process.Pid)
-		check(t, in.Close())
-		check(t, child.Wait())
-		check(t, must(stream.Open(dir, nil))(t).Close())
+		testkit.Check(t, in.Close())
+		testkit.Check(t, child.Wait())
+		testkit.Check(t, testkit.Must(stream.Open(dir, nil))(t).Close())
 	})
 	goleak.VerifyNone(t)
 }
@@ -81,21 +82,21 @@ func TestReopenFindsEverything(t *testing.T) {
 	onGrounds(t, func(t *testing.T, g *ground) {
 		g.open()
 		create(t, g.eng, "a", 2)
-		check(t, g.eng.Admin().CreateTopic(t.Context(), "small", stream.TopicConfig{SegmentBytes: 1024}))
+		testkit.Check(t, g.eng.Admin().CreateTopic(t.Context(), "small", stream.TopicConfig{SegmentBytes: 1024}))
 		parts := []stream.TopicPartition{tp("a", 0), tp("a", 1), tp("small", 0)}
 		for round := range 4 {
 			eng := g.reopen()
 			for i, p := range parts {
-				eq(t, "end", endOf(t, eng, p), int64(round*100))
-				eq(t, "records", values(readAll(t, eng, p)), numbers(0, round*100))
+				testkit.Eq(t, "end", endOf(t, eng, p), int64(round*100))
+				testkit.Eq(t, "records", values(readAll(t, eng, p)), numbers(0, round*100))
 				fill(t, eng, p, round*100, round*100+100)
 				c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g" + strconv.Itoa(i)})
 				want := int64(-1)
 				if round > 0 {
 					want = int64(round * 10)
 				}
-				eq(t, "committed", committed(t, c, p), want)
-				check(t, c.CommitOffsets(t.Context(), stream.Offsets{p: {Offset: int64(round+1) * 10}}))
+				testkit.Eq(t, "committed", committed(t, c, p), want)
+				testkit.Check(t, c.CommitOffsets(t.Context(), stream.Offsets{p: {Offset: int64(round+1) * 10}}))
 			}
 		}
 	})
@@ -110,7 +111,7 @@ func TestLeaderEpochStaysOverACleanCloseAndRisesAfterACrash(t *testing.T) {
 			if create != nil {
 				wantErr(t, create, stream.ErrTopicExists)
 			}
-			rec := must(newProducer(t, eng, stream.ProducerConfig{}).ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+			rec := testkit.Must(newProducer(t, eng, stream.ProducerConfig{}).ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 			epochs = append(epochs, rec.LeaderEpoch)
 		}
 		send(g.open())
@@ -118,34 +119,34 @@ func TestLeaderEpochStaysOverACleanCloseAndRisesAfterACrash(t *testing.T) {
 		crashed := g.sim.Crash()
 		o := stream.Options{FS: crashed, MinFree: -1}
 		for range 2 { // the crash, and a clean stop after it
-			eng := must(stream.Open(g.dir, &o))(t)
+			eng := testkit.Must(stream.Open(g.dir, &o))(t)
 			send(eng)
 			var read []int32
 			for _, r := range readAll(t, eng, tp("a", 0)) {
 				read = append(read, r.LeaderEpoch)
 			}
-			eq(t, "epochs of records", read, epochs)
-			check(t, eng.Close())
+			testkit.Eq(t, "epochs of records", read, epochs)
+			testkit.Check(t, eng.Close())
 		}
-		eq(t, "epochs", epochs, []int32{0, 0, 1, 1})
+		testkit.Eq(t, "epochs", epochs, []int32{0, 0, 1, 1})
 	})
 }
 
 func TestOpenMakesTheDirectoryAndItsParents(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "a", "b", "c")
-	eng := must(stream.Open(dir, nil))(t)
+	eng := testkit.Must(stream.Open(dir, nil))(t)
 	create(t, eng, "a", 1)
-	check(t, eng.Close())
+	testkit.Check(t, eng.Close())
 	t.Chdir(filepath.Dir(dir))
-	eng = must(stream.Open("c", &stream.Options{}))(t) // relative paths too
-	eq(t, "topics", len(must(eng.Admin().Topics(t.Context()))(t)), 1)
-	check(t, eng.Close())
+	eng = testkit.Must(stream.Open("c", &stream.Options{}))(t) // relative paths too
+	testkit.Eq(t, "topics", len(testkit.Must(eng.Admin().Topics(t.Context()))(t)), 1)
+	testkit.Check(t, eng.Close())
 	goleak.VerifyNone(t)
 }
 
 func TestOpenThatFailsLeavesNothingRunning(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "file")
-	check(t, os.WriteFile(file, nil, 0o600))
+	testkit.Check(t, os.WriteFile(file, nil, 0o600))
 	for name, open := range map[string]func() (*stream.Engine, error){
 		"the directory is a file": func() (*stream.Engine, error) { return stream.Open(file, nil) },
 		"a parent is a file":      func() (*stream.Engine, error) { return stream.Open(filepath.Join(file, "x"), nil) },
@@ -175,11 +176,11 @@ func TestOpenThatFailsLeavesNothingRunning(t *testing.T) {
 }
 
 func TestMemoryEnginesAreStrangersToEachOther(t *testing.T) {
-	a, b := must(stream.OpenMemory(nil))(t), must(stream.OpenMemory(nil))(t)
+	a, b := testkit.Must(stream.OpenMemory(nil))(t), testkit.Must(stream.OpenMemory(nil))(t)
 	create(t, a, "a", 1)
-	eq(t, "topics", len(must(b.Admin().Topics(t.Context()))(t)), 0)
-	check(t, a.Close())
-	check(t, b.Close())
+	testkit.Eq(t, "topics", len(testkit.Must(b.Admin().Topics(t.Context()))(t)), 0)
+	testkit.Check(t, a.Close())
+	testkit.Check(t, b.Close())
 }
 
 // Engine Close gives producers CloseTimeout; what could not be finished fails with ErrClosed, its outcome unknown, and Close says so.
@@ -189,7 +190,7 @@ func TestEngineCloseFailsWhatCannotBeFinished(t *testing.T) {
 		g.eng = nil
 		create(t, eng, "a", 1)
 		p := newProducer(t, eng, stream.ProducerConfig{})
-		must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 		syncing, release := make(chan struct{}, 9), make(chan struct{})
 		g.sim.Inject(func(op vfs.Op) error {
 			if op.Kind == vfs.OpSync && strings.HasSuffix(op.Name, ".log") && strings.Contains(op.Name, "/a-0/") {
@@ -208,6 +209,6 @@ func TestEngineCloseFailsWhatCannotBeFinished(t *testing.T) {
 		wantErr(t, <-closed, stream.ErrClosed)
 		g.sim.Inject(nil)
 		eng = g.open()
-		eq(t, "records", len(readAll(t, eng, tp("a", 0))), 2)
+		testkit.Eq(t, "records", len(readAll(t, eng, tp("a", 0))), 2)
 	})
 }

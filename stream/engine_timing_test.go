@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -38,7 +39,7 @@ func benchmarked(b *testing.B, ground string) (eng *stream.Engine) {
 	} else {
 		eng, err = stream.OpenMemory(nil)
 	}
-	check(b, err)
+	testkit.Check(b, err)
 	create(b, eng, "a", 1)
 	return eng
 }
@@ -50,7 +51,7 @@ func BenchmarkProduceSync(b *testing.B) {
 			eng := benchmarked(b, ground)
 			defer eng.Close()
 			p, err := eng.NewProducer(b.Context(), stream.ProducerConfig{Acks: stream.AcksWritten})
-			check(b, err)
+			testkit.Check(b, err)
 			r := &stream.Record{Topic: "a", Key: make([]byte, 16), Value: make([]byte, 100)}
 			b.ReportAllocs()
 			for b.Loop() {
@@ -69,7 +70,7 @@ func BenchmarkProduce(b *testing.B) {
 			eng := benchmarked(b, ground)
 			defer eng.Close()
 			p, err := eng.NewProducer(b.Context(), stream.ProducerConfig{Acks: stream.AcksWritten, Partitioner: stream.ManualPartitioner()})
-			check(b, err)
+			testkit.Check(b, err)
 			r := &stream.Record{Topic: "a", Key: make([]byte, 16), Value: make([]byte, 100)}
 			acked := 0
 			promise := func(_ stream.Receipt, err error) {
@@ -84,7 +85,7 @@ func BenchmarkProduce(b *testing.B) {
 				p.Produce(ctx, r, promise)
 				n++
 			}
-			check(b, p.Flush(ctx))
+			testkit.Check(b, p.Flush(ctx))
 			if acked != n {
 				b.Fatalf("%d of %d", acked, n)
 			}
@@ -97,11 +98,11 @@ func BenchmarkProduceSynced(b *testing.B) {
 	for _, callers := range []int{1, 16, 64} {
 		b.Run(strconv.Itoa(callers), func(b *testing.B) {
 			eng, err := stream.Open(b.TempDir(), nil)
-			check(b, err)
+			testkit.Check(b, err)
 			defer eng.Close()
 			create(b, eng, "a", 1)
 			p, err := eng.NewProducer(b.Context(), stream.ProducerConfig{})
-			check(b, err)
+			testkit.Check(b, err)
 			var left atomic.Int64
 			left.Store(int64(b.N))
 			var wg sync.WaitGroup

@@ -158,7 +158,7 @@ func (x *explainer) explain(tp TopicPartition, p *broker.Partition) (out []Expla
 func (x *explainer) member(p *broker.Partition, m group.MemberDescription) string {
 	v, here := x.views[m.ID]
 	switch {
-	case !here && m.Native:
+	case !here && m.Local:
 		return fmt.Sprintf("static member %s has closed and has not come back; %s", m.ID, x.backlog(p, x.from(p)))
 	case !here:
 		return fmt.Sprintf("member %s at %s has it; %s", m.ID, m.Host, x.backlog(p, x.from(p)))
@@ -185,7 +185,7 @@ func (x *explainer) reader(p *broker.Partition, who string, v view) string {
 	if _, end, durable, err := p.Bounds(); err == nil && t.durable && at >= durable && at < end {
 		return fmt.Sprintf("%s has read everything that is durable, up to offset %d; %d records are not synced yet", who, durable, end-at)
 	}
-	if id := x.e.b.Holder(x.d.Group, p); id != "" && t.position < 0 {
+	if id := x.e.b.PendingOffsetTxn(x.d.Group, p); id != "" && t.position < 0 {
 		return fmt.Sprintf("%s waits for transaction %s, which is about to commit where the group stands", who, id)
 	}
 	if t.committed {
@@ -205,7 +205,7 @@ func (x *explainer) reader(p *broker.Partition, who string, v view) string {
 
 // stable is where readers of committed records have to stop.
 func (x *explainer) stable(p *broker.Partition) int64 {
-	life, err := p.Life()
+	life, err := p.Log()
 	if err != nil {
 		return 0
 	}

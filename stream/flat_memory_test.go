@@ -22,9 +22,9 @@ func TestProducingKeepsMemoryFlat(t *testing.T) {
 		*flatBytes /= 10
 	}
 	defer debug.SetMemoryLimit(debug.SetMemoryLimit(256 << 20))
-	eng := must(stream.Open(t.TempDir(), nil))(t)
+	eng := testkit.Must(stream.Open(t.TempDir(), nil))(t)
 	defer eng.Close()
-	check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{Partitions: 4, SegmentBytes: 64 << 20, RetentionBytes: 256 << 20}))
+	testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{Partitions: 4, SegmentBytes: 64 << 20, RetentionBytes: 256 << 20}))
 	const buffer = 16 << 20
 	p := newProducer(t, eng, stream.ProducerConfig{Acks: stream.AcksWritten, BufferMemory: buffer})
 	value := []byte(strings.Repeat("0123456789", 100))
@@ -49,8 +49,8 @@ func TestProducingKeepsMemoryFlat(t *testing.T) {
 			most = max(most, heap)
 		}
 	}
-	check(t, p.Flush(t.Context()))
-	eq(t, "promises", acked, n)
+	testkit.Check(t, p.Flush(t.Context()))
+	testkit.Eq(t, "promises", acked, n)
 	runtime.GC()
 	runtime.ReadMemStats(&stats)
 	t.Logf("%s in %d records; heap at most %s, %s afterwards, %s of memory from the system", humanize.Bytes(*flatBytes), n, humanize.IBytes(most), humanize.IBytes(stats.HeapInuse), humanize.IBytes(stats.Sys))

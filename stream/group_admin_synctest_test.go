@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
@@ -21,41 +22,41 @@ func TestGroupsSayWhoHasWhat(t *testing.T) {
 		create(t, eng, "a", 2)
 		fill(t, eng, tp("a", 0), 0, 5)
 		fill(t, eng, tp("a", 1), 0, 4)
-		eq(t, "groups", len(must(admin.Groups(t.Context()))(t)), 0)
+		testkit.Eq(t, "groups", len(testkit.Must(admin.Groups(t.Context()))(t)), 0)
 		_, err := admin.Groups(t.Context(), "g")
 		wantErr(t, err, stream.ErrUnknownGroup)
 		x := newMember(t, eng, stream.ConsumerConfig{InstanceID: "x"})
 		y := newMember(t, eng, stream.ConsumerConfig{})
 		time.Sleep(3 * time.Second)
 		g := groupOf(t, eng)
-		eq(t, "state", []any{g.State, g.Generation, len(g.Members)}, []any{"PreparingRebalance", 1, 2})
+		testkit.Eq(t, "state", []any{g.State, g.Generation, len(g.Members)}, []any{"PreparingRebalance", 1, 2})
 		settle(t, eng, x, y)
-		check(t, x.CommitOffsets(t.Context(), stream.Offsets{x.Assignment()[0]: {Offset: 1, Metadata: "m"}}))
+		testkit.Check(t, x.CommitOffsets(t.Context(), stream.Offsets{x.Assignment()[0]: {Offset: 1, Metadata: "m"}}))
 		g = groupOf(t, eng)
-		eq(t, "group", []any{g.Group, g.State, g.Assignor, g.Generation}, []any{"g", "Stable", "cooperative-sticky", x.Group().Generation})
+		testkit.Eq(t, "group", []any{g.Group, g.State, g.Assignor, g.Generation}, []any{"g", "Stable", "cooperative-sticky", x.Group().Generation})
 		if g.Leader != x.Group().MemberID && g.Leader != y.Group().MemberID {
 			t.Errorf("leader is %s", g.Leader)
 		}
-		eq(t, "members", len(g.Members), 2)
+		testkit.Eq(t, "members", len(g.Members), 2)
 		for _, mi := range g.Members {
 			m := y
 			if mi.InstanceID == "x" {
 				m = x
 			}
-			eq(t, "member", mi, stream.MemberInfo{MemberID: m.Group().MemberID, InstanceID: m.Group().InstanceID, ClientID: "g", Assignment: m.Assignment()})
+			testkit.Eq(t, "member", mi, stream.MemberInfo{MemberID: m.Group().MemberID, InstanceID: m.Group().InstanceID, ClientID: "g", Assignment: m.Assignment()})
 		}
 		mine, other := x.Assignment()[0], y.Assignment()[0]
-		eq(t, "offset", g.Offsets[mine], stream.OffsetMetadata{Offset: 1, Metadata: "m"})
-		eq(t, "lag", g.Lag[mine], stream.Lag{Records: endOf(t, eng, mine) - 1, Time: 3 * time.Second})
-		eq(t, "lag without an offset", g.Lag[other].Records+g.Offsets[other].Offset, endOf(t, eng, other))
-		check(t, x.Close(t.Context()))
-		check(t, y.Close(t.Context()))
+		testkit.Eq(t, "offset", g.Offsets[mine], stream.OffsetMetadata{Offset: 1, Metadata: "m"})
+		testkit.Eq(t, "lag", g.Lag[mine], stream.Lag{Records: endOf(t, eng, mine) - 1, Time: 3 * time.Second})
+		testkit.Eq(t, "lag without an offset", g.Lag[other].Records+g.Offsets[other].Offset, endOf(t, eng, other))
+		testkit.Check(t, x.Close(t.Context()))
+		testkit.Check(t, y.Close(t.Context()))
 		time.Sleep(time.Minute) // x was static
-		check(t, newConsumer(t, eng, stream.ConsumerConfig{Group: "b"}).CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {Offset: 2}}))
-		all := must(admin.Groups(t.Context()))(t)
-		eq(t, "groups", []string{all[0].Group, all[0].State, all[1].Group, all[1].State}, []string{"b", "Empty", "g", "Empty"})
-		eq(t, "members", len(all[1].Members), 0)
-		eq(t, "named", must(admin.Groups(t.Context(), "g", "b"))(t), []stream.GroupInfo{all[1], all[0]})
+		testkit.Check(t, newConsumer(t, eng, stream.ConsumerConfig{Group: "b"}).CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {Offset: 2}}))
+		all := testkit.Must(admin.Groups(t.Context()))(t)
+		testkit.Eq(t, "groups", []string{all[0].Group, all[0].State, all[1].Group, all[1].State}, []string{"b", "Empty", "g", "Empty"})
+		testkit.Eq(t, "members", len(all[1].Members), 0)
+		testkit.Eq(t, "named", testkit.Must(admin.Groups(t.Context(), "g", "b"))(t), []stream.GroupInfo{all[1], all[0]})
 		ended, cancel := context.WithCancel(t.Context())
 		cancel()
 		_, err = admin.Groups(ended)
@@ -74,7 +75,7 @@ func TestOffsetsOfAGroupAreSetAndDeleted(t *testing.T) {
 			time.Sleep(time.Second)
 		}
 		begin := time.Now().Add(-10 * time.Second)
-		check(t, g.eng.Admin().DeleteRecords(ctx, map[stream.TopicPartition]int64{tp("a", 0): 2}))
+		testkit.Check(t, g.eng.Admin().DeleteRecords(ctx, map[stream.TopicPartition]int64{tp("a", 0): 2}))
 		offsets := func() map[stream.TopicPartition]int64 {
 			out := map[stream.TopicPartition]int64{}
 			for p, o := range groupOf(t, g.eng).Offsets {
@@ -83,8 +84,8 @@ func TestOffsetsOfAGroupAreSetAndDeleted(t *testing.T) {
 			return out
 		}
 		p, q := tp("a", 0), tp("a", 1)
-		check(t, g.eng.Admin().SetOffsets(ctx, "g", stream.Offsets{p: {Offset: 6}, q: {}, tp("b", 0): {}}))
-		check(t, g.eng.Admin().SetOffsets(ctx, "g", stream.Offsets{p: {Offset: 5}})) // back
+		testkit.Check(t, g.eng.Admin().SetOffsets(ctx, "g", stream.Offsets{p: {Offset: 6}, q: {}, tp("b", 0): {}}))
+		testkit.Check(t, g.eng.Admin().SetOffsets(ctx, "g", stream.Offsets{p: {Offset: 5}})) // back
 		for name, tc := range map[string]struct {
 			to   stream.OffsetSpec
 			want int64
@@ -93,18 +94,18 @@ func TestOffsetsOfAGroupAreSetAndDeleted(t *testing.T) {
 			"negative": {stream.ToOffset(-3), 2}, "time": {stream.ToTime(begin.Add(4 * time.Second)), 4}, "between": {stream.ToTime(begin.Add(4*time.Second + 1)), 4}, "later": {stream.ToTime(begin.Add(time.Hour)), 10},
 			"earlier": {stream.ToTime(begin.Add(-time.Hour)), 2}, "shift": {stream.ToShift(3), 8}, "back": {stream.ToShift(-2), 3}, "too far back": {stream.ToShift(-20), 2}, "too far": {stream.ToShift(20), 10},
 		} {
-			check(t, g.eng.Admin().SetOffsets(ctx, "g", stream.Offsets{p: {Offset: 5}}))
-			got := must(g.eng.Admin().ResetOffsets(ctx, "g", tc.to, p))(t)
-			eq(t, name, got, stream.Offsets{p: {Offset: tc.want, LeaderEpoch: -1}})
-			eq(t, name+", committed", offsets()[p], tc.want)
+			testkit.Check(t, g.eng.Admin().SetOffsets(ctx, "g", stream.Offsets{p: {Offset: 5}}))
+			got := testkit.Must(g.eng.Admin().ResetOffsets(ctx, "g", tc.to, p))(t)
+			testkit.Eq(t, name, got, stream.Offsets{p: {Offset: tc.want, LeaderEpoch: -1}})
+			testkit.Eq(t, name+", committed", offsets()[p], tc.want)
 		}
-		got := must(g.eng.Admin().ResetOffsets(ctx, "g", stream.ToEnd()))(t) // all that it has
-		eq(t, "all", []int64{int64(len(got)), got[p].Offset, got[q].Offset}, []int64{3, 10, 0})
-		eq(t, "of a new group", must(g.eng.Admin().ResetOffsets(ctx, "new", stream.ToShift(3), p))(t)[p].Offset, 5)
+		got := testkit.Must(g.eng.Admin().ResetOffsets(ctx, "g", stream.ToEnd()))(t) // all that it has
+		testkit.Eq(t, "all", []int64{int64(len(got)), got[p].Offset, got[q].Offset}, []int64{3, 10, 0})
+		testkit.Eq(t, "of a new group", testkit.Must(g.eng.Admin().ResetOffsets(ctx, "new", stream.ToShift(3), p))(t)[p].Offset, 5)
 
 		g.reopen()
 		admin := g.eng.Admin()
-		eq(t, "after a restart", offsets(), map[stream.TopicPartition]int64{p: 10, q: 0, tp("b", 0): 0})
+		testkit.Eq(t, "after a restart", offsets(), map[stream.TopicPartition]int64{p: 10, q: 0, tp("b", 0): 0})
 		m := newMember(t, g.eng, stream.ConsumerConfig{})
 		before := offsets()
 		wantErr(t, admin.SetOffsets(ctx, "g", stream.Offsets{p: {Offset: 3}}), stream.ErrGroupNotEmpty)
@@ -112,10 +113,10 @@ func TestOffsetsOfAGroupAreSetAndDeleted(t *testing.T) {
 		wantErr(t, second(admin.ResetOffsets(ctx, "g", stream.ToStart())), stream.ErrGroupNotEmpty)
 		wantErr(t, admin.DeleteGroup(ctx, "g"), stream.ErrGroupNotEmpty)
 		wantErr(t, admin.DeleteOffsets(ctx, "g", tp("b", 0), p), stream.ErrGroupSubscribed)
-		eq(t, "nothing has changed", offsets(), before)
-		check(t, admin.DeleteOffsets(ctx, "g", tp("b", 0))) // nobody subscribes to it
-		check(t, m.Close(ctx))
-		eq(t, "deleted", offsets(), map[stream.TopicPartition]int64{p: 10, q: 0})
+		testkit.Eq(t, "nothing has changed", offsets(), before)
+		testkit.Check(t, admin.DeleteOffsets(ctx, "g", tp("b", 0))) // nobody subscribes to it
+		testkit.Check(t, m.Close(ctx))
+		testkit.Eq(t, "deleted", offsets(), map[stream.TopicPartition]int64{p: 10, q: 0})
 
 		for what, tc := range map[string]struct {
 			err  error
@@ -135,19 +136,19 @@ func TestOffsetsOfAGroupAreSetAndDeleted(t *testing.T) {
 				t.Errorf("%s: no error", what)
 			}
 		}
-		eq(t, "nothing has changed", offsets(), map[stream.TopicPartition]int64{p: 10, q: 0})
-		check(t, admin.DeleteOffsets(ctx, "g", q, q))
+		testkit.Eq(t, "nothing has changed", offsets(), map[stream.TopicPartition]int64{p: 10, q: 0})
+		testkit.Check(t, admin.DeleteOffsets(ctx, "g", q, q))
 		g.reopen()
-		eq(t, "after a restart", offsets(), map[stream.TopicPartition]int64{p: 10})
-		check(t, g.eng.Admin().DeleteGroup(ctx, "g"))
+		testkit.Eq(t, "after a restart", offsets(), map[stream.TopicPartition]int64{p: 10})
+		testkit.Check(t, g.eng.Admin().DeleteGroup(ctx, "g"))
 		wantErr(t, g.eng.Admin().DeleteGroup(ctx, "g"), stream.ErrUnknownGroup)
 		g.reopen()
-		eq(t, "groups", len(must(g.eng.Admin().Groups(ctx))(t)), 1)
+		testkit.Eq(t, "groups", len(testkit.Must(g.eng.Admin().Groups(ctx))(t)), 1)
 		_, err := g.eng.Admin().Groups(ctx, "g")
 		wantErr(t, err, stream.ErrUnknownGroup)
 		m = newMember(t, g.eng, stream.ConsumerConfig{})
-		eq(t, "a new group begins anew", len(m.turn(t)), 8)
-		check(t, m.Close(ctx))
+		testkit.Eq(t, "a new group begins anew", len(m.turn(t)), 8)
+		testkit.Check(t, m.Close(ctx))
 	})
 }
 
@@ -167,7 +168,7 @@ func TestGenerationsRiseAcrossRestarts(t *testing.T) {
 			}
 			last = m.Group().Generation
 			if round%2 == 0 {
-				check(t, m.Close(t.Context()))
+				testkit.Check(t, m.Close(t.Context()))
 				g.reopen()
 			} else {
 				g.crash(round == 3, 1)
@@ -188,7 +189,7 @@ func TestExplainSaysWhy(t *testing.T) {
 			return nil
 		}, "member m is caught up at offset 5"},
 		"behind": {func(t *testing.T, eng *stream.Engine, m *member) map[string]stream.Consumer {
-			_ = must(m.Poll(t.Context(), 2))(t)
+			_ = testkit.Must(m.Poll(t.Context(), 2))(t)
 			time.Sleep(1500 * time.Millisecond)
 			return nil
 		}, "member m is at offset 2 and has not asked for more (last poll 1.5s ago, limit 16s); 3 records wait, the first for 1.5s"},
@@ -198,7 +199,7 @@ func TestExplainSaysWhy(t *testing.T) {
 		}, "member m is at offset 0 and has not asked for more (last poll 2s ago, limit 16s); 5 records wait, the first for 2s"},
 		"given and not taken": {func(t *testing.T, eng *stream.Engine, m *member) map[string]stream.Consumer {
 			m.turn(t)
-			check(t, m.Close(t.Context()))
+			testkit.Check(t, m.Close(t.Context()))
 			fill(t, eng, tp("a", 0), 5, 7)
 			x, y := newMember(t, eng, stream.ConsumerConfig{Topics: []string{"b"}}), newMember(t, eng, stream.ConsumerConfig{MaxPollInterval: time.Minute})
 			x.turn(t) // leads
@@ -206,7 +207,7 @@ func TestExplainSaysWhy(t *testing.T) {
 			return map[string]stream.Consumer{"x": x, "y": y}
 		}, "member y has been given it and has not polled since (last poll 3s ago, limit 1m0s)"},
 		"paused": {func(t *testing.T, eng *stream.Engine, m *member) map[string]stream.Consumer {
-			_ = must(m.Poll(t.Context(), 1))(t)
+			_ = testkit.Must(m.Poll(t.Context(), 1))(t)
 			m.Pause(tp("a", 0))
 			time.Sleep(3 * time.Second)
 			m.Pause(tp("a", 0)) // it was already
@@ -225,34 +226,34 @@ func TestExplainSaysWhy(t *testing.T) {
 			y := newMember(t, eng, stream.ConsumerConfig{})
 			m.turn(t) // was the last that could join, but for x
 			time.Sleep(time.Second)
-			check(t, x.Close(t.Context()))
+			testkit.Check(t, x.Close(t.Context()))
 			time.Sleep(time.Second)
 			return map[string]stream.Consumer{"y": y}
 		}, "a rebalance waits for the assignment by leader m (last poll 2s ago, limit 16s)"},
 		"no member": {func(t *testing.T, eng *stream.Engine, m *member) map[string]stream.Consumer {
-			_ = must(m.Poll(t.Context(), 2))(t)
-			check(t, m.Close(t.Context()))
+			_ = testkit.Must(m.Poll(t.Context(), 2))(t)
+			testkit.Check(t, m.Close(t.Context()))
 			time.Sleep(time.Minute)
 			return nil
 		}, "the group has no member; 3 records wait, the first for 1m0s"},
 		"nobody has it": {func(t *testing.T, eng *stream.Engine, m *member) map[string]stream.Consumer {
-			_ = must(m.Poll(t.Context(), 2))(t)
-			check(t, m.Commit(t.Context()))
-			check(t, m.Subscribe("b"))
+			_ = testkit.Must(m.Poll(t.Context(), 2))(t)
+			testkit.Check(t, m.Commit(t.Context()))
+			testkit.Check(t, m.Subscribe("b"))
 			m.turn(t)
 			return nil
 		}, "no member has it; 3 records wait, the first for 0s"},
 		"static": {func(t *testing.T, eng *stream.Engine, m *member) map[string]stream.Consumer {
-			check(t, m.Close(t.Context()))
+			testkit.Check(t, m.Close(t.Context()))
 			time.Sleep(time.Second)
 			m.Consumer = newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, InstanceID: "s", Reset: stream.ResetEarliest})
-			check(t, m.Close(t.Context()))
+			testkit.Check(t, m.Close(t.Context()))
 			time.Sleep(time.Second)
 			return nil
 		}, "static member * has closed and has not come back; 5 records wait, the first for 2s"},
 		"reading": {func(t *testing.T, eng *stream.Engine, m *member) map[string]stream.Consumer {
 			ctx, cancel := context.WithCancel(t.Context())
-			check(t, m.Close(t.Context()))
+			testkit.Check(t, m.Close(t.Context()))
 			x := newMember(t, eng, stream.ConsumerConfig{MinBytes: 1 << 20, MaxWait: forever})
 			done := make(chan struct{})
 			go func() {
@@ -264,7 +265,7 @@ func TestExplainSaysWhy(t *testing.T) {
 			return map[string]stream.Consumer{"x": x}
 		}, "member x is reading at offset 0; 5 records wait, the first for 1s"},
 		"stopped": {func(t *testing.T, eng *stream.Engine, m *member) map[string]stream.Consumer {
-			check(t, m.Close(t.Context()))
+			testkit.Check(t, m.Close(t.Context()))
 			x := newMember(t, eng, stream.ConsumerConfig{Reset: stream.ResetNone})
 			_, err := x.Poll(t.Context(), 1)
 			wantErr(t, err, stream.ErrNoOffset)
@@ -288,7 +289,7 @@ func TestExplainSaysWhy(t *testing.T) {
 						text = strings.ReplaceAll(text, mi.MemberID, "*")
 					}
 				}
-				eq(t, "explained", text, tc.want)
+				testkit.Eq(t, "explained", text, tc.want)
 			})
 		})
 	}
@@ -301,12 +302,12 @@ func TestExplainWhatIsNotDurableAndWhatHasFailed(t *testing.T) {
 		m := newMember(t, eng, stream.ConsumerConfig{Visibility: stream.Durable, ManualCommit: true})
 		m.turn(t)
 		names := map[string]stream.Consumer{"m": m}
-		eq(t, "explained", explained(t, eng, tp("a", 0), names), "member m has read everything that is durable, up to offset 0; 3 records are not synced yet")
-		check(t, newConsumer(t, eng, stream.ConsumerConfig{Group: "other"}).CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {Offset: 3}}))
+		testkit.Eq(t, "explained", explained(t, eng, tp("a", 0), names), "member m has read everything that is durable, up to offset 0; 3 records are not synced yet")
+		testkit.Check(t, newConsumer(t, eng, stream.ConsumerConfig{Group: "other"}).CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {Offset: 3}}))
 		m.turn(t)
-		eq(t, "explained", explained(t, eng, tp("a", 0), names), "member m is caught up at offset 3")
-		xs := must(eng.Admin().Explain(t.Context(), "g"))(t)
-		eq(t, "owner", []any{len(xs), xs[0].TopicPartition, xs[0].Member}, []any{1, tp("a", 0), m.Group().MemberID})
+		testkit.Eq(t, "explained", explained(t, eng, tp("a", 0), names), "member m is caught up at offset 3")
+		xs := testkit.Must(eng.Admin().Explain(t.Context(), "g"))(t)
+		testkit.Eq(t, "owner", []any{len(xs), xs[0].TopicPartition, xs[0].Member}, []any{1, tp("a", 0), m.Group().MemberID})
 
 		d.Inject(func(op vfs.Op) error {
 			if op.Kind == vfs.OpSync && strings.Contains(op.Name, "/a-0/") {
@@ -322,7 +323,7 @@ func TestExplainWhatIsNotDurableAndWhatHasFailed(t *testing.T) {
 		}
 		d.Inject(nil)
 		time.Sleep(time.Minute)
-		eq(t, "state", must(eng.Admin().Health(t.Context(), tp("a", 0)))(t)[0].State, stream.PartitionOK)
+		testkit.Eq(t, "state", testkit.Must(eng.Admin().Health(t.Context(), tp("a", 0)))(t)[0].State, stream.PartitionOK)
 	})
 }
 
@@ -331,20 +332,20 @@ func TestExplainNamesEveryPartition(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 11)
 		create(t, eng, "b", 2)
-		check(t, eng.Admin().SetOffsets(t.Context(), "g", stream.Offsets{tp("b", 1): {}}))
+		testkit.Check(t, eng.Admin().SetOffsets(t.Context(), "g", stream.Offsets{tp("b", 1): {}}))
 		ms := []*member{newMember(t, eng, stream.ConsumerConfig{}), newMember(t, eng, stream.ConsumerConfig{})}
 		settle(t, eng, ms...)
 		var got []stream.TopicPartition
 		owner := owners(t, ms, 5, 6)
-		for _, x := range must(eng.Admin().Explain(t.Context(), "g"))(t) {
+		for _, x := range testkit.Must(eng.Admin().Explain(t.Context(), "g"))(t) {
 			got = append(got, x.TopicPartition)
 			id := ""
 			if m := owner[x.TopicPartition]; m != nil {
 				id = m.Group().MemberID
 			}
-			eq(t, fmt.Sprint(x.TopicPartition), x.Member, id)
+			testkit.Eq(t, fmt.Sprint(x.TopicPartition), x.Member, id)
 		}
-		eq(t, "partitions", got, slices.Concat(partitionsOf("a", 0, 11), partitionsOf("b", 1, 2)))
+		testkit.Eq(t, "partitions", got, slices.Concat(partitionsOf("a", 0, 11), partitionsOf("b", 1, 2)))
 	})
 }
 
@@ -354,16 +355,16 @@ func TestExplainOfSeveralReaders(t *testing.T) {
 		create(t, eng, "a", 1)
 		fill(t, eng, tp("a", 0), 0, 5)
 		texts := func() (all []string) {
-			for _, x := range must(eng.Admin().Explain(t.Context(), "g"))(t) {
+			for _, x := range testkit.Must(eng.Admin().Explain(t.Context(), "g"))(t) {
 				all = append(all, strings.ReplaceAll(x.String(), "member "+x.Member, "it"))
 			}
 			return all
 		}
 		alone := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Reset: stream.ResetEarliest})
-		check(t, alone.Assign(tp("a", 0)))
-		_ = must(alone.Poll(t.Context(), 2))(t)
-		eq(t, "before the first commit", texts(), []string{"a-0: a consumer that has chosen it by Assign is reading at offset 2; 3 records wait, the first for 0s"})
-		check(t, alone.Close(t.Context()))
+		testkit.Check(t, alone.Assign(tp("a", 0)))
+		_ = testkit.Must(alone.Poll(t.Context(), 2))(t)
+		testkit.Eq(t, "before the first commit", texts(), []string{"a-0: a consumer that has chosen it by Assign is reading at offset 2; 3 records wait, the first for 0s"})
+		testkit.Check(t, alone.Close(t.Context()))
 		everybody := []stream.Assignor{ownAssignor{false, func(ms []stream.GroupMember, _ map[string]int32) map[string][]stream.TopicPartition {
 			out := map[string][]stream.TopicPartition{}
 			for _, m := range ms {
@@ -377,7 +378,7 @@ func TestExplainOfSeveralReaders(t *testing.T) {
 		y.Pause(tp("a", 0))
 		all := texts()
 		slices.Sort(all)
-		eq(t, "explained", all, []string{
+		testkit.Eq(t, "explained", all, []string{
 			"a-0: it is caught up at offset 5",
 			"a-0: paused by the application for 0s at offset 5; caught up",
 			"mistyped-0: it is subscribed to, and there is no topic of this name",

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -25,35 +26,35 @@ func TestLeaderWhoseAssignorFailsIsOut(t *testing.T) {
 				}
 				leader := newListener(t, eng, own(true))
 				settle(t, eng, leader)
-				eq(t, "heard", leader.news(), []string{"assigned [a-0 a-1 a-2 a-3]"})
+				testkit.Eq(t, "heard", leader.news(), []string{"assigned [a-0 a-1 a-2 a-3]"})
 				for _, p := range partitionsOf("a", 0, 4) {
 					fill(t, eng, p, 0, 5)
 				}
-				eq(t, "read", len(leader.turn(t)), 20)
+				testkit.Eq(t, "read", len(leader.turn(t)), 20)
 				bad = true
 				other := newMember(t, eng, own(false))
-				eq(t, "the other one has", other.Assignment(), nil)
+				testkit.Eq(t, "the other one has", other.Assignment(), nil)
 				_, err := leader.Poll(t.Context(), 0)
 				wantErr(t, err, stream.ErrInconsistentProtocol)
 				containsAll(t, err, "on purpose")
-				eq(t, "the leader has", leader.Assignment(), nil)
-				eq(t, "member", leader.Group().MemberID, "")
+				testkit.Eq(t, "the leader has", leader.Assignment(), nil)
+				testkit.Eq(t, "member", leader.Group().MemberID, "")
 				wantErr(t, leader.Commit(t.Context()), stream.ErrUnknownMember)
 				settle(t, eng, other)
-				eq(t, "the other one has", other.Assignment(), partitionsOf("a", 0, 4))
-				eq(t, "and reads", len(other.read()), 20) // nothing was committed
+				testkit.Eq(t, "the other one has", other.Assignment(), partitionsOf("a", 0, 4))
+				testkit.Eq(t, "and reads", len(other.read()), 20) // nothing was committed
 				bad = false
 				for _, p := range partitionsOf("a", 0, 4) {
 					fill(t, eng, p, 5, 6)
 				}
 				rs, err := leader.Poll(t.Context(), 0) // joins again
-				check(t, err)
-				eq(t, "read by who has nothing", values(rs), []string{})
+				testkit.Check(t, err)
+				testkit.Eq(t, "read by who has nothing", values(rs), []string{})
 				heard := []string{"lost [a-0 a-1 a-2 a-3]"}
 				if !cooperative { // it has given up everything for the rebalance
 					heard = []string{"revoked [a-0 a-1 a-2 a-3]"}
 				}
-				eq(t, "heard", leader.news(), heard)
+				testkit.Eq(t, "heard", leader.news(), heard)
 				settle(t, eng, leader, other)
 				owners(t, []*member{leader, other}, 2, 2)
 			})

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -33,28 +34,28 @@ func TestBatchesGather(t *testing.T) {
 		}()
 		var got []string
 		for rs, err := range m.Batches(t.Context(), 10, 5*time.Second) {
-			check(t, err)
+			testkit.Check(t, err)
 			got = append(got, fmt.Sprint(time.Since(begin), " ", strings.Join(values(rs), ",")))
 			if len(got) == 4 {
 				break
 			}
 		}
 		<-done
-		eq(t, "batches", strings.Join(got, "\n"), strings.Join([]string{
+		testkit.Eq(t, "batches", strings.Join(got, "\n"), strings.Join([]string{
 			"5s 0,1,2,3,4,5,6", "18s 7,8", "1m17.999s " + strings.Join(numbers(9, 19), ","), "1m17.999s " + strings.Join(numbers(19, 29), ","),
 		}, "\n"))
-		eq(t, "and then", poll(t, m, 9), numbers(29, 30))
+		testkit.Eq(t, "and then", poll(t, m, 9), numbers(29, 30))
 		// Without a wait: what is there.
 		fill(t, eng, tp("a", 1), 0, 600)
 		var sizes []int
 		for rs, err := range m.Batches(t.Context(), 0, 0) {
-			check(t, err)
+			testkit.Check(t, err)
 			sizes = append(sizes, len(rs))
 			if len(sizes) == 2 {
 				break
 			}
 		}
-		eq(t, "sizes", sizes, []int{500, 100})
+		testkit.Eq(t, "sizes", sizes, []int{500, 100})
 	})
 }
 
@@ -74,26 +75,26 @@ func TestCommitsAroundABatch(t *testing.T) {
 				m := newMember(t, eng, stream.ConsumerConfig{CommitInterval: time.Second})
 				n := 0
 				for rs, err := range m.Batches(t.Context(), 3, 0) {
-					check(t, err)
+					testkit.Check(t, err)
 					if n++; n == 1 {
 						time.Sleep(2 * time.Second)
 						continue
 					}
-					eq(t, "second", values(rs), numbers(3, 6))
-					eq(t, "committed before", committed(t, m, tp("a", 0)), 3)
-					eq(t, "position", must(m.Position(tp("a", 0)))(t), 6)
+					testkit.Eq(t, "second", values(rs), numbers(3, 6))
+					testkit.Eq(t, "committed before", committed(t, m, tp("a", 0)), 3)
+					testkit.Eq(t, "position", testkit.Must(m.Position(tp("a", 0)))(t), 6)
 					if tc.inside {
-						check(t, m.Commit(t.Context()))
+						testkit.Check(t, m.Commit(t.Context()))
 					}
 					break
 				}
 				if tc.after {
-					check(t, m.Commit(t.Context()))
+					testkit.Check(t, m.Commit(t.Context()))
 				}
-				check(t, m.Close(t.Context()))
+				testkit.Check(t, m.Close(t.Context()))
 				next := newMember(t, eng, stream.ConsumerConfig{})
-				eq(t, "committed", committed(t, next, tp("a", 0)), tc.want)
-				eq(t, "the next member", poll(t, next, 99), numbers(int(tc.want), 10))
+				testkit.Eq(t, "committed", committed(t, next, tp("a", 0)), tc.want)
+				testkit.Eq(t, "the next member", poll(t, next, 99), numbers(int(tc.want), 10))
 			})
 		})
 	}
@@ -103,8 +104,8 @@ func TestCommitsAroundABatch(t *testing.T) {
 		m := newMember(t, eng, stream.ConsumerConfig{})
 		for _, want := range [][]string{numbers(0, 3), numbers(3, 6)} {
 			for rs, err := range m.Batches(t.Context(), 3, 0) {
-				check(t, err)
-				eq(t, "batch", values(rs), want)
+				testkit.Check(t, err)
+				testkit.Eq(t, "batch", values(rs), want)
 				break
 			}
 		}
@@ -118,9 +119,9 @@ func TestBatchesYieldErrorsThatComeWhileTheyGather(t *testing.T) {
 		fill(t, eng, tp("a", 0), 0, 3)
 		fill(t, eng, tp("a", 1), 0, 3)
 		c := newConsumer(t, eng, stream.ConsumerConfig{Reset: stream.ResetNone, MaxWait: time.Second})
-		check(t, c.Assign(tp("a", 0), tp("a", 1)))
-		check(t, c.Seek(tp("a", 0), 0))
-		check(t, c.Seek(tp("a", 1), 100))
+		testkit.Check(t, c.Assign(tp("a", 0), tp("a", 1)))
+		testkit.Check(t, c.Seek(tp("a", 0), 0))
+		testkit.Check(t, c.Seek(tp("a", 1), 100))
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		var got []string
@@ -132,7 +133,7 @@ func TestBatchesYieldErrorsThatComeWhileTheyGather(t *testing.T) {
 				fill(t, eng, tp("a", 0), 3, 4)
 			}
 		}
-		eq(t, "values and errors", got, []string{"0", "1", "2", "a-1", "3"})
+		testkit.Eq(t, "values and errors", got, []string{"0", "1", "2", "a-1", "3"})
 	})
 }
 
@@ -164,12 +165,12 @@ func TestBatchesThatEndWhileTheyGather(t *testing.T) {
 						errs = append(errs, err)
 					}
 				}
-				eq(t, "ended after", time.Since(begin), time.Second)
-				check(t, <-closed)
-				eq(t, "errors", errs, []error{map[string]error{"context": context.Canceled, "Close": stream.ErrClosed}[how]})
-				check(t, m.Close(t.Context()))
+				testkit.Eq(t, "ended after", time.Since(begin), time.Second)
+				testkit.Check(t, <-closed)
+				testkit.Eq(t, "errors", errs, []error{map[string]error{"context": context.Canceled, "Close": stream.ErrClosed}[how]})
+				testkit.Check(t, m.Close(t.Context()))
 				next := newMember(t, eng, stream.ConsumerConfig{})
-				eq(t, "read by both", append(got, poll(t, next, 9)...), numbers(0, 3))
+				testkit.Eq(t, "read by both", append(got, poll(t, next, 9)...), numbers(0, 3))
 			})
 		})
 	}
@@ -185,15 +186,15 @@ func TestBatchOfAPartitionThatIsGivenUp(t *testing.T) {
 		late := make(chan *member, 1)
 		time.AfterFunc(time.Second, func() { late <- newMember(t, eng, stream.ConsumerConfig{}) })
 		for rs, err := range a.Batches(t.Context(), 99, 5*time.Second) {
-			check(t, err)
-			eq(t, "yielded", values(rs), numbers(0, 3))
+			testkit.Check(t, err)
+			testkit.Eq(t, "yielded", values(rs), numbers(0, 3))
 			p := a.Assignment()
-			eq(t, "assignment", p, []stream.TopicPartition{tp(rs[0].Topic, rs[0].Partition)})
+			testkit.Eq(t, "assignment", p, []stream.TopicPartition{tp(rs[0].Topic, rs[0].Partition)})
 			break
 		}
 		b := <-late
 		settle(t, eng, b, a)
-		eq(t, "read by the other", b.read(), numbers(0, 3))
+		testkit.Eq(t, "read by the other", b.read(), numbers(0, 3))
 	})
 }
 
@@ -207,11 +208,11 @@ func TestMinBytesWaitForSoMuch(t *testing.T) {
 			report(t, err)
 		}
 		m := newMember(t, eng, stream.ConsumerConfig{MinBytes: 3000, MaxWait: 10 * time.Second})
-		lasts(t, "nothing", 10*time.Second, func() { eq(t, "records", len(m.turn(t)), 0) })
+		lasts(t, "nothing", 10*time.Second, func() { testkit.Eq(t, "records", len(m.turn(t)), 0) })
 		write(0, 1000)
-		lasts(t, "too little", 10*time.Second, func() { eq(t, "records", len(m.turn(t)), 1) })
+		lasts(t, "too little", 10*time.Second, func() { testkit.Eq(t, "records", len(m.turn(t)), 1) })
 		write(0, 4000)
-		lasts(t, "enough", 0, func() { eq(t, "records", len(m.turn(t)), 1) })
+		lasts(t, "enough", 0, func() { testkit.Eq(t, "records", len(m.turn(t)), 1) })
 		done := make(chan struct{})
 		go func() {
 			defer close(done)
@@ -220,7 +221,7 @@ func TestMinBytesWaitForSoMuch(t *testing.T) {
 				write(int32(i), 1000)
 			}
 		}()
-		lasts(t, "together", 6*time.Second, func() { eq(t, "records", len(m.turn(t)), 3) })
+		lasts(t, "together", 6*time.Second, func() { testkit.Eq(t, "records", len(m.turn(t)), 3) })
 		<-done
 		// What is paused does not count, and Resume wakes.
 		m.Pause(tp("a", 1))
@@ -229,17 +230,17 @@ func TestMinBytesWaitForSoMuch(t *testing.T) {
 			time.Sleep(3 * time.Second)
 			m.Resume(tp("a", 1))
 		}()
-		lasts(t, "resumed", 3*time.Second, func() { eq(t, "records", len(m.turn(t)), 1) })
+		lasts(t, "resumed", 3*time.Second, func() { testkit.Eq(t, "records", len(m.turn(t)), 1) })
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		lasts(t, "a deadline", time.Second, func() {
 			_, err := m.Poll(ctx, 1)
 			wantErr(t, err, context.DeadlineExceeded)
 		})
-		check(t, m.Close(t.Context()))
+		testkit.Check(t, m.Close(t.Context()))
 		none := newMember(t, eng, stream.ConsumerConfig{MinBytes: 3000})
 		write(0, 10)
-		lasts(t, "no wait", 0, func() { eq(t, "records", len(none.turn(t)), 1) })
+		lasts(t, "no wait", 0, func() { testkit.Eq(t, "records", len(none.turn(t)), 1) })
 	})
 }
 
@@ -258,30 +259,30 @@ func TestLagIsExactOverHoles(t *testing.T) {
 			t.Fatalf("%d records", len(all))
 		}
 		m := newMember(t, g.eng, stream.ConsumerConfig{})
-		lag := func(p int32) stream.Lag { return must(m.Lag(t.Context(), tp("a", p)))(t)[tp("a", p)] }
+		lag := func(p int32) stream.Lag { return testkit.Must(m.Lag(t.Context(), tp("a", p)))(t)[tp("a", p)] }
 		for i, r := range all {
-			eq(t, "lag", lag(0), stream.Lag{Records: int64(len(all) - i), Time: begun.Sub(r.Timestamp).Truncate(time.Millisecond)})
-			check(t, m.Seek(tp("a", 0), r.Offset))
-			eq(t, "lag at the record", lag(0).Records, int64(len(all)-i))
+			testkit.Eq(t, "lag", lag(0), stream.Lag{Records: int64(len(all) - i), Time: begun.Sub(r.Timestamp).Truncate(time.Millisecond)})
+			testkit.Check(t, m.Seek(tp("a", 0), r.Offset))
+			testkit.Eq(t, "lag at the record", lag(0).Records, int64(len(all)-i))
 			if i > 0 && all[i-1].Offset < r.Offset-1 {
-				check(t, m.Seek(tp("a", 0), r.Offset-1)) // in a hole
-				eq(t, "lag in a hole", lag(0).Records, int64(len(all)-i))
+				testkit.Check(t, m.Seek(tp("a", 0), r.Offset-1)) // in a hole
+				testkit.Eq(t, "lag in a hole", lag(0).Records, int64(len(all)-i))
 			}
 			m.Pause(tp("a", 0))
-			eq(t, "lag while it is paused", lag(0).Records, int64(len(all)-i))
+			testkit.Eq(t, "lag while it is paused", lag(0).Records, int64(len(all)-i))
 			m.Resume(tp("a", 0))
-			eq(t, "next", must(m.Poll(t.Context(), 1))(t)[0].Offset, r.Offset)
+			testkit.Eq(t, "next", testkit.Must(m.Poll(t.Context(), 1))(t)[0].Offset, r.Offset)
 		}
-		eq(t, "at the end", lag(0), stream.Lag{})
-		eq(t, "empty", lag(1), stream.Lag{})
-		eq(t, "without names", len(must(m.Lag(t.Context()))(t)), 2)
+		testkit.Eq(t, "at the end", lag(0), stream.Lag{})
+		testkit.Eq(t, "empty", lag(1), stream.Lag{})
+		testkit.Eq(t, "without names", len(testkit.Must(m.Lag(t.Context()))(t)), 2)
 		_, err := m.Lag(t.Context(), tp("a", 2))
 		wantErr(t, err, stream.ErrNotAssigned)
 		time.Sleep(time.Minute)
 		g.write2(tp("a", 1))
 		time.Sleep(90 * time.Second)
-		eq(t, "later", lag(1), stream.Lag{Records: 1, Time: 90 * time.Second})
-		check(t, m.Close(t.Context()))
+		testkit.Eq(t, "later", lag(1), stream.Lag{Records: 1, Time: 90 * time.Second})
+		testkit.Check(t, m.Close(t.Context()))
 		_, err = m.Lag(t.Context())
 		wantErr(t, err, stream.ErrClosed)
 	})
@@ -314,12 +315,12 @@ func (m meddler) OnCommit(o stream.Offsets) {
 // Interceptors change what the caller gets, one after the other, and not where reading and automatic commits go on. A panic in one is contained.
 func TestInterceptorsChangeRecordsAndNothingElse(t *testing.T) {
 	for name, read := range map[string]func(t *testing.T, m *member) []stream.Record{
-		"Poll": func(t *testing.T, m *member) []stream.Record { return must(m.Poll(t.Context(), 0))(t) },
+		"Poll": func(t *testing.T, m *member) []stream.Record { return testkit.Must(m.Poll(t.Context(), 0))(t) },
 		"Records": func(t *testing.T, m *member) (rs []stream.Record) {
 			for r, err := range m.Records(t.Context()) {
-				check(t, err)
+				testkit.Check(t, err)
 				if rs = append(rs, r); len(rs) == 3 {
-					check(t, m.Commit(t.Context()))
+					testkit.Check(t, m.Commit(t.Context()))
 					break
 				}
 			}
@@ -327,8 +328,8 @@ func TestInterceptorsChangeRecordsAndNothingElse(t *testing.T) {
 		},
 		"Batches": func(t *testing.T, m *member) (rs []stream.Record) {
 			for b, err := range m.Batches(t.Context(), 3, 0) {
-				check(t, err)
-				check(t, m.Commit(t.Context()))
+				testkit.Check(t, err)
+				testkit.Check(t, m.Commit(t.Context()))
 				return b
 			}
 			return nil
@@ -354,11 +355,11 @@ func TestInterceptorsChangeRecordsAndNothingElse(t *testing.T) {
 					}, commit: func(stream.Offsets) { panic("on purpose") }},
 				}})
 				rs := read(t, m)
-				eq(t, "values", values(rs), []string{"yx", "yx", "yx"})
-				eq(t, "seen", seen, 3)
-				eq(t, "position", must(m.Position(tp("a", 0)))(t), 3)
-				check(t, m.Close(t.Context()))
-				eq(t, "committed", groupOf(t, eng).Offsets[tp("a", 0)], stream.OffsetMetadata{Offset: 3})
+				testkit.Eq(t, "values", values(rs), []string{"yx", "yx", "yx"})
+				testkit.Eq(t, "seen", seen, 3)
+				testkit.Eq(t, "position", testkit.Must(m.Position(tp("a", 0)))(t), 3)
+				testkit.Check(t, m.Close(t.Context()))
+				testkit.Eq(t, "committed", groupOf(t, eng).Offsets[tp("a", 0)], stream.OffsetMetadata{Offset: 3})
 			})
 		})
 	}
@@ -375,10 +376,10 @@ func TestInterceptorsHearOfCommits(t *testing.T) {
 				heard = append(heard, fmt.Sprint(o[tp("a", 0)].Offset, o[tp("a", 0)].Metadata))
 			}},
 		}})
-		rs := must(m.Poll(t.Context(), 2))(t)
-		check(t, m.Commit(t.Context()))
-		check(t, m.CommitRecords(t.Context(), rs[0]))
-		check(t, m.CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {Offset: 7, Metadata: "m"}}))
+		rs := testkit.Must(m.Poll(t.Context(), 2))(t)
+		testkit.Check(t, m.Commit(t.Context()))
+		testkit.Check(t, m.CommitRecords(t.Context(), rs[0]))
+		testkit.Check(t, m.CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {Offset: 7, Metadata: "m"}}))
 		wantErr(t, m.CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {Offset: 70}}), stream.ErrOffsetOutOfRange)
 		done := make(chan struct{})
 		m.CommitAsync(stream.Offsets{tp("a", 0): {Offset: 1}}, func(stream.Offsets, error) { close(done) })
@@ -387,7 +388,7 @@ func TestInterceptorsHearOfCommits(t *testing.T) {
 		poll(t, m, 4) // commits 2
 		time.Sleep(2 * time.Second)
 		poll(t, m, 1)
-		check(t, m.Close(t.Context()))
-		eq(t, "heard", heard, []string{"2", "1", "7m", "1", "2", "6", "7"})
+		testkit.Check(t, m.Close(t.Context()))
+		testkit.Eq(t, "heard", heard, []string{"2", "1", "7m", "1", "2", "6", "7"})
 	})
 }

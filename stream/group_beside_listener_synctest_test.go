@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -75,7 +76,7 @@ func (b *busy) begin(t *testing.T, start func()) (polled chan error) {
 	}
 	if b.event != "assigned" {
 		for range 3 {
-			check(t, b.poll(t))
+			testkit.Check(t, b.poll(t))
 		}
 		start()
 		synctest.Wait()
@@ -134,10 +135,10 @@ func onBusy(t *testing.T, event string, assignor stream.Assignor, within func(t 
 		var wg sync.WaitGroup
 		var read []stream.Record
 		other := newMember(t, eng, stream.ConsumerConfig{Assignors: []stream.Assignor{assignor}, MaxWait: forever})
-		check(t, other.Unsubscribe())
+		testkit.Check(t, other.Unsubscribe())
 		b := newBusy(t, eng, event, assignor, other, within)
 		polled := b.begin(t, func() {
-			check(t, other.Subscribe("a"))
+			testkit.Check(t, other.Subscribe("a"))
 			wg.Go(func() {
 				for r, err := range other.Records(t.Context()) {
 					if err != nil {
@@ -153,21 +154,21 @@ func onBusy(t *testing.T, event string, assignor stream.Assignor, within func(t 
 			b.on = nil // it commits no more, and there is nothing left to commit
 			if stays {
 				for range 5 {
-					check(t, b.poll(t))
+					testkit.Check(t, b.poll(t))
 					synctest.Wait()
 				}
 				owners(t, []*member{b.member, other}, 2, 2)
-				check(t, b.Commit(t.Context()))
+				testkit.Check(t, b.Commit(t.Context()))
 				return
 			}
 			synctest.Wait()
-			eq(t, "members", len(groupOf(t, eng).Members), 1)
-			eq(t, "the other one has", other.Assignment(), partitionsOf("a", 0, 4))
+			testkit.Eq(t, "members", len(groupOf(t, eng).Members), 1)
+			testkit.Eq(t, "the other one has", other.Assignment(), partitionsOf("a", 0, 4))
 		})
-		check(t, b.Close(t.Context()))
+		testkit.Check(t, b.Close(t.Context()))
 		synctest.Wait()
-		eq(t, "the other one has in the end", other.Assignment(), partitionsOf("a", 0, 4))
-		check(t, other.Close(t.Context()))
+		testkit.Eq(t, "the other one has in the end", other.Assignment(), partitionsOf("a", 0, 4))
+		testkit.Check(t, other.Close(t.Context()))
 		wg.Wait()
 		for p, told := range b.life {
 			for i, what := range told {
@@ -178,7 +179,7 @@ func onBusy(t *testing.T, event string, assignor stream.Assignor, within func(t 
 		}
 		if event != "lost" { // else what was not committed is read again
 			for p, vs := range byPartition(append(b.got, read...)) {
-				eq(t, p.String(), sortedValues(vs), numbers(0, 5))
+				testkit.Eq(t, p.String(), sortedValues(vs), numbers(0, 5))
 			}
 		}
 	})
@@ -195,7 +196,7 @@ func TestCallsWaitForTheListener(t *testing.T) {
 					if change.waits {
 						took = atIt - time.Second
 					}
-					lasts(t, name, took, func() { check(t, change.call(t, b)) })
+					lasts(t, name, took, func() { testkit.Check(t, change.call(t, b)) })
 					<-polled
 					settled(change.stays)
 				})
@@ -215,10 +216,10 @@ func TestPollWaitsForTheListenerOfAnother(t *testing.T) {
 				wantErr(t, err, context.DeadlineExceeded)
 			})
 			lasts(t, "the poll", atIt-time.Second, func() {
-				check(t, b.poll(t))
+				testkit.Check(t, b.poll(t))
 			})
 			if err := <-polled; event != "lost" {
-				check(t, err)
+				testkit.Check(t, err)
 			}
 			settled(true)
 		})
@@ -233,9 +234,9 @@ func TestCallsFromWithinTheListener(t *testing.T) {
 				within := func(t *testing.T, b *busy) {
 					_, err := b.Poll(t.Context(), 1)
 					wantErr(t, err, stream.ErrRebalance)
-					lasts(t, name, 0, func() { check(t, change.call(t, b)) })
+					lasts(t, name, 0, func() { testkit.Check(t, change.call(t, b)) })
 					if name == "Close" {
-						lasts(t, "Close again", 0, func() { check(t, b.Close(t.Context())) })
+						lasts(t, "Close again", 0, func() { testkit.Check(t, b.Close(t.Context())) })
 					}
 				}
 				onBusy(t, event, assignor, within, func(t *testing.T, b *busy, polled chan error, settled func(bool)) {

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -22,10 +23,10 @@ func TestCloseFromAnywhere(t *testing.T) {
 				errs = append(errs, err)
 				continue
 			}
-			check(t, m.Close(t.Context()))
-			check(t, m.Close(t.Context()))
+			testkit.Check(t, m.Close(t.Context()))
+			testkit.Check(t, m.Close(t.Context()))
 		}
-		eq(t, "errors", errs, []error{stream.ErrClosed})
+		testkit.Eq(t, "errors", errs, []error{stream.ErrClosed})
 	}
 	batches := func(t *testing.T, m *member) {
 		var errs []error
@@ -34,9 +35,9 @@ func TestCloseFromAnywhere(t *testing.T) {
 				errs = append(errs, err)
 				continue
 			}
-			check(t, m.Close(t.Context()))
+			testkit.Check(t, m.Close(t.Context()))
 		}
-		eq(t, "errors", errs, []error{stream.ErrClosed})
+		testkit.Eq(t, "errors", errs, []error{stream.ErrClosed})
 	}
 	from := func(when string) func(t *testing.T, m *member) {
 		return func(t *testing.T, m *member) {
@@ -44,7 +45,7 @@ func TestCloseFromAnywhere(t *testing.T) {
 			m.on = func(what string, _ []stream.TopicPartition) {
 				if what == when {
 					closed++
-					check(t, m.Close(t.Context()))
+					testkit.Check(t, m.Close(t.Context()))
 				}
 			}
 			for range 10 {
@@ -104,11 +105,11 @@ func TestCloseFromAnywhere(t *testing.T) {
 						}
 					})
 					closing(t, m)
-					check(t, m.Close(t.Context()))
+					testkit.Check(t, m.Close(t.Context()))
 					close(stop)
 					time.Sleep(time.Second)
-					eq(t, "the other one has", len(other.Assignment()), 2)
-					check(t, other.Close(t.Context()))
+					testkit.Eq(t, "the other one has", len(other.Assignment()), 2)
+					testkit.Check(t, other.Close(t.Context()))
 					wg.Wait()
 				})
 			})
@@ -119,7 +120,7 @@ func TestCloseFromAnywhere(t *testing.T) {
 // Close of the engine ends members wherever they are.
 func TestEngineCloseEndsMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		eng := must(stream.OpenMemory(nil))(t)
+		eng := testkit.Must(stream.OpenMemory(nil))(t)
 		create(t, eng, "a", 10)
 		var wg sync.WaitGroup
 		for i := range 20 {
@@ -143,7 +144,7 @@ func TestEngineCloseEndsMembers(t *testing.T) {
 				synctest.Wait()
 			}
 		}
-		check(t, eng.Close())
+		testkit.Check(t, eng.Close())
 		wg.Wait()
 	})
 }

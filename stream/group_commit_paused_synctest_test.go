@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -15,8 +16,8 @@ var commits = map[string]func(t *testing.T, eng *stream.Engine, m *member){
 		time.Sleep(time.Minute)
 		m.turn(t)
 	},
-	"Close":       func(t *testing.T, eng *stream.Engine, m *member) { check(t, m.Close(t.Context())) },
-	"Unsubscribe": func(t *testing.T, eng *stream.Engine, m *member) { check(t, m.Unsubscribe()) },
+	"Close":       func(t *testing.T, eng *stream.Engine, m *member) { testkit.Check(t, m.Close(t.Context())) },
+	"Unsubscribe": func(t *testing.T, eng *stream.Engine, m *member) { testkit.Check(t, m.Unsubscribe()) },
 	"rebalance": func(t *testing.T, eng *stream.Engine, m *member) {
 		newMember(t, eng, stream.ConsumerConfig{Assignors: []stream.Assignor{stream.RangeAssignor()}})
 		_, _ = m.Poll(t.Context(), 1) // gives up everything, and meets the damage again if that comes back to it
@@ -53,11 +54,11 @@ func TestAutomaticCommitCoversPartitionsThatArePassedOver(t *testing.T) {
 				w.write(paused, 20, 30)
 				w.write(good, 20, 30)
 				m.turn(t)
-				eq(t, "passed over", m.Paused(), []stream.TopicPartition{damaged, paused})
-				eq(t, "committed before", groupOf(t, eng).Offsets, nil)
+				testkit.Eq(t, "passed over", m.Paused(), []stream.TopicPartition{damaged, paused})
+				testkit.Eq(t, "committed before", groupOf(t, eng).Offsets, nil)
 				commit(t, eng, m)
 				for p, want := range map[stream.TopicPartition]int64{damaged: 37, paused: 20, good: 30} {
-					eq(t, p.String(), groupOf(t, eng).Offsets[p].Offset, want)
+					testkit.Eq(t, p.String(), groupOf(t, eng).Offsets[p].Offset, want)
 				}
 			})
 		})

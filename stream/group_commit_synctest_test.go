@@ -55,24 +55,24 @@ func TestAsynchronousCommitsAreMadeInOrder(t *testing.T) {
 			c.CommitAsync(stream.Offsets{tp("a", 0): {Offset: 6}}, func(stream.Offsets, error) { panic("on purpose") })
 		})
 		synctest.Wait()
-		eq(t, "answers while the disk hangs", len(a.said()), 0)
-		eq(t, "committed", committed(t, c, tp("a", 0)), -1)
+		testkit.Eq(t, "answers while the disk hangs", len(a.said()), 0)
+		testkit.Eq(t, "committed", committed(t, c, tp("a", 0)), -1)
 		short, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		lasts(t, "a commit with a deadline", time.Second, func() { wantErr(t, c.Commit(short), context.DeadlineExceeded) })
 		time.AfterFunc(time.Second, release)
-		check(t, c.CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {Offset: 5}}))
-		eq(t, "committed in the end", committed(t, c, tp("a", 0)), 5)
+		testkit.Check(t, c.CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {Offset: 5}}))
+		testkit.Eq(t, "committed in the end", committed(t, c, tp("a", 0)), 5)
 		said := a.said()
-		eq(t, "answers", len(said), 4)
-		eq(t, "first", said[0], "1 8 <nil>")
-		eq(t, "third", said[2], "3 3 <nil>")
+		testkit.Eq(t, "answers", len(said), 4)
+		testkit.Eq(t, "first", said[0], "1 8 <nil>")
+		testkit.Eq(t, "third", said[2], "3 3 <nil>")
 		for i, want := range map[int]error{1: stream.ErrOffsetOutOfRange, 3: stream.ErrUnknownTopic} {
 			if !strings.HasPrefix(said[i], fmt.Sprint(i+1)) || !strings.Contains(said[i], want.Error()) {
 				t.Errorf("answer %d: %s", i+1, said[i])
 			}
 		}
-		check(t, c.Close(t.Context()))
+		testkit.Check(t, c.Close(t.Context()))
 		c.CommitAsync(nil, a.done("5"))
 		synctest.Wait()
 		if said := a.said(); len(said) != 5 || !strings.Contains(said[4], stream.ErrClosed.Error()) {
@@ -86,7 +86,7 @@ func TestAsynchronousCommitDoesNotOvertake(t *testing.T) {
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		fill(t, eng, tp("a", 0), 0, 10)
 		c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, ManualCommit: true})
-		check(t, c.CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {Offset: 10}})) // durable up to here
+		testkit.Check(t, c.CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {Offset: 10}})) // durable up to here
 		fill(t, eng, tp("a", 0), 10, 20)
 		release := d.hang()
 		defer release()
@@ -96,9 +96,9 @@ func TestAsynchronousCommitDoesNotOvertake(t *testing.T) {
 		c.CommitAsync(stream.Offsets{tp("a", 0): {Offset: 3}}, nil)
 		synctest.Wait()
 		release()
-		check(t, <-done)
+		testkit.Check(t, <-done)
 		synctest.Wait()
-		eq(t, "committed", committed(t, c, tp("a", 0)), 3)
+		testkit.Eq(t, "committed", committed(t, c, tp("a", 0)), 3)
 	})
 }
 
@@ -113,9 +113,9 @@ func TestCloseWaitsForAsynchronousCommits(t *testing.T) {
 		a := &answered{}
 		m.CommitAsync(stream.Offsets{tp("a", 0): {Offset: 4}}, a.done("1"))
 		time.AfterFunc(time.Second, release)
-		lasts(t, "close", time.Second, func() { check(t, m.Close(t.Context())) })
-		eq(t, "answers", a.said(), []string{"1 4 <nil>"})
-		eq(t, "committed", groupOf(t, eng).Offsets[tp("a", 0)].Offset, 10)
+		lasts(t, "close", time.Second, func() { testkit.Check(t, m.Close(t.Context())) })
+		testkit.Eq(t, "answers", a.said(), []string{"1 4 <nil>"})
+		testkit.Eq(t, "committed", groupOf(t, eng).Offsets[tp("a", 0)].Offset, 10)
 	})
 }
 
@@ -126,21 +126,21 @@ func TestAutomaticCommitDoesNotGoBackBehindAnAsynchronousOne(t *testing.T) {
 			onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 				fill(t, eng, tp("a", 0), 0, 10)
 				m := newMember(t, eng, stream.ConsumerConfig{CommitInterval: time.Second})
-				eq(t, "polled", poll(t, m, 8), numbers(0, 8))
+				testkit.Eq(t, "polled", poll(t, m, 8), numbers(0, 8))
 				release := d.hang()
 				defer release()
 				m.CommitAsync(nil, nil) // 8, which waits for the disk
-				check(t, m.Seek(tp("a", 0), 2))
-				eq(t, "polled", poll(t, m, 1), numbers(2, 3))
+				testkit.Check(t, m.Seek(tp("a", 0), 2))
+				testkit.Eq(t, "polled", poll(t, m, 1), numbers(2, 3))
 				time.Sleep(2 * time.Second)
 				time.AfterFunc(time.Second, release)
 				if how == "poll" {
 					poll(t, m, 1)
 				} else {
-					check(t, m.Close(t.Context()))
+					testkit.Check(t, m.Close(t.Context()))
 				}
 				synctest.Wait()
-				eq(t, "committed", groupOf(t, eng).Offsets[tp("a", 0)].Offset, 8)
+				testkit.Eq(t, "committed", groupOf(t, eng).Offsets[tp("a", 0)].Offset, 8)
 			})
 		})
 	}
@@ -170,17 +170,17 @@ func TestAutomaticCommitsRiseAcrossRebalances(t *testing.T) {
 				for round := range 12 {
 					for _, m := range ms {
 						for range 3 {
-							_ = must(m.Poll(t.Context(), 3))(t)
+							_ = testkit.Must(m.Poll(t.Context(), 3))(t)
 							rises()
 							time.Sleep(700 * time.Millisecond)
 						}
 						if tps := m.Assignment(); len(tps) > 0 && round%2 == 0 {
-							check(t, m.Seek(tps[0], int64(round)))
+							testkit.Check(t, m.Seek(tps[0], int64(round)))
 						}
 						rises()
 					}
 					if round%4 == 3 {
-						check(t, ms[0].Close(t.Context()))
+						testkit.Check(t, ms[0].Close(t.Context()))
 						ms = ms[1:]
 					} else {
 						ms = append(ms, newMember(t, eng, c))
@@ -191,8 +191,8 @@ func TestAutomaticCommitsRiseAcrossRebalances(t *testing.T) {
 				}
 				p := tp("a", 0)
 				m := owners(t, ms, 0, 4)[p]
-				check(t, m.CommitOffsets(t.Context(), stream.Offsets{p: {Offset: 1}}))
-				eq(t, "explicitly", committed(t, m, p), 1)
+				testkit.Check(t, m.CommitOffsets(t.Context(), stream.Offsets{p: {Offset: 1}}))
+				testkit.Eq(t, "explicitly", committed(t, m, p), 1)
 			})
 		})
 	}
@@ -204,7 +204,7 @@ func TestWhatAFailedCommitLeaves(t *testing.T) {
 		m := newMember(t, eng, stream.ConsumerConfig{ManualCommit: true, MaxPollInterval: limit})
 		fill(t, eng, tp("a", 0), 0, 9)
 		poll(t, m, 2)
-		check(t, m.Commit(t.Context()))
+		testkit.Check(t, m.Commit(t.Context()))
 		fill(t, eng, tp("a", 0), 9, 12)
 		poll(t, m, 8) // the last one is not durable
 		release := d.hang()
@@ -212,18 +212,18 @@ func TestWhatAFailedCommitLeaves(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		wantErr(t, m.Commit(ctx), context.DeadlineExceeded)
-		eq(t, "committed", committed(t, m, tp("a", 0)), 2)
-		eq(t, "position", must(m.Position(tp("a", 0)))(t), 10)
+		testkit.Eq(t, "committed", committed(t, m, tp("a", 0)), 2)
+		testkit.Eq(t, "position", testkit.Must(m.Position(tp("a", 0)))(t), 10)
 		release()
-		eq(t, "polled", poll(t, m, 1), numbers(10, 11))
+		testkit.Eq(t, "polled", poll(t, m, 1), numbers(10, 11))
 		time.Sleep(2 * limit)
 		wantErr(t, m.Commit(t.Context()), stream.ErrUnknownMember)
-		eq(t, "committed", committed(t, m, tp("a", 0)), 2)
+		testkit.Eq(t, "committed", committed(t, m, tp("a", 0)), 2)
 		_, err := m.Poll(t.Context(), 1)
 		wantErr(t, err, stream.ErrTimeout)
-		eq(t, "after it has joined again", poll(t, m, 99), numbers(2, 12))
-		check(t, m.Commit(t.Context()))
-		eq(t, "committed", committed(t, m, tp("a", 0)), 12)
+		testkit.Eq(t, "after it has joined again", poll(t, m, 99), numbers(2, 12))
+		testkit.Check(t, m.Commit(t.Context()))
+		testkit.Eq(t, "committed", committed(t, m, tp("a", 0)), 12)
 	})
 }
 
@@ -236,13 +236,13 @@ func TestCommitOfNoMember(t *testing.T) {
 		fill(t, eng, tp("a", 1), 0, 5)
 		c := stream.ConsumerConfig{Group: "g", Reset: stream.ResetEarliest, CommitInterval: time.Second}
 		simple := newConsumer(t, eng, c)
-		check(t, simple.Assign(tp("a", 0)))
+		testkit.Check(t, simple.Assign(tp("a", 0)))
 		poll(t, simple, 2)
-		check(t, simple.Commit(t.Context()))
-		eq(t, "generation", simple.Group(), stream.GroupMetadata{Group: "g", Generation: -1})
+		testkit.Check(t, simple.Commit(t.Context()))
+		testkit.Eq(t, "generation", simple.Group(), stream.GroupMetadata{Group: "g", Generation: -1})
 		m := newMember(t, eng, stream.ConsumerConfig{})
-		eq(t, "the member goes on there", len(m.turn(t)), 8)
-		check(t, m.Commit(t.Context()))
+		testkit.Eq(t, "the member goes on there", len(m.turn(t)), 8)
+		testkit.Check(t, m.Commit(t.Context()))
 		poll(t, simple, 1)
 		for _, err := range []error{
 			simple.Commit(t.Context()), simple.CommitOffsets(t.Context(), stream.Offsets{tp("a", 1): {Offset: 1}}),
@@ -254,16 +254,16 @@ func TestCommitOfNoMember(t *testing.T) {
 		simple.CommitAsync(nil, func(_ stream.Offsets, err error) { done <- err })
 		wantErr(t, <-done, stream.ErrUnknownMember)
 		time.Sleep(2 * time.Second)
-		eq(t, "it reads on", poll(t, simple, 1), numbers(3, 4))
-		eq(t, "committed", committed(t, simple, tp("a", 0)), 5)
-		check(t, m.Close(t.Context()))
-		check(t, simple.Seek(tp("a", 0), 2))
-		check(t, simple.Commit(t.Context()))
-		eq(t, "committed", committed(t, simple, tp("a", 0)), 2)
+		testkit.Eq(t, "it reads on", poll(t, simple, 1), numbers(3, 4))
+		testkit.Eq(t, "committed", committed(t, simple, tp("a", 0)), 5)
+		testkit.Check(t, m.Close(t.Context()))
+		testkit.Check(t, simple.Seek(tp("a", 0), 2))
+		testkit.Check(t, simple.Commit(t.Context()))
+		testkit.Eq(t, "committed", committed(t, simple, tp("a", 0)), 2)
 		m = newMember(t, eng, stream.ConsumerConfig{})
-		eq(t, "the next member", len(m.turn(t)), 3)
-		check(t, simple.Close(t.Context()))
-		eq(t, "committed", committed(t, m, tp("a", 0)), 2)
+		testkit.Eq(t, "the next member", len(m.turn(t)), 3)
+		testkit.Check(t, simple.Close(t.Context()))
+		testkit.Eq(t, "committed", committed(t, m, tp("a", 0)), 2)
 	})
 }
 
@@ -290,9 +290,9 @@ func TestRevokeWhileAnAsynchronousCommitIsUnderWay(t *testing.T) {
 				settle(t, eng, a, b)
 				owners(t, []*member{a, b}, 1, 1)
 				synctest.Wait()
-				eq(t, "answers", said.said(), []string{"1 6 <nil>"})
+				testkit.Eq(t, "answers", said.said(), []string{"1 6 <nil>"})
 				for p, vs := range byPartition(all) {
-					eq(t, p.String(), vs, numbers(0, 6))
+					testkit.Eq(t, p.String(), vs, numbers(0, 6))
 				}
 			})
 		})
@@ -302,7 +302,7 @@ func TestRevokeWhileAnAsynchronousCommitIsUnderWay(t *testing.T) {
 // E3: what a member has committed is durable, and so is the log up to there: after a power cut no committed offset lies behind the log's end, and who goes on misses nothing. Records that were only written and not
 // committed may be gone.
 func TestCommittedOffsetNeverLeadsItsLog(t *testing.T) {
-	rnd := newRand(t)
+	rnd := testkit.Rand(t)
 	rounds := testkit.Size(10, 40)
 	for range rounds {
 		seed := rnd.Uint64()
@@ -310,7 +310,7 @@ func TestCommittedOffsetNeverLeadsItsLog(t *testing.T) {
 			sim := vfs.NewSim(seed)
 			clamped := 0
 			o := stream.Options{FS: sim, MinFree: -1, SyncInterval: forever, Events: stream.Events{OffsetClamped: func(string, stream.TopicPartition, int64, int64) { clamped++ }}}
-			eng := must(stream.Open("/data", &o))(t)
+			eng := testkit.Must(stream.Open("/data", &o))(t)
 			create(t, eng, "a", 2)
 			ms := []*member{newMember(t, eng, stream.ConsumerConfig{CommitInterval: time.Millisecond}), newMember(t, eng, stream.ConsumerConfig{ManualCommit: true})}
 			var cut *vfs.Sim
@@ -322,7 +322,7 @@ func TestCommittedOffsetNeverLeadsItsLog(t *testing.T) {
 				m.turn(t)
 				switch step % 5 {
 				case 1:
-					check(t, m.Commit(t.Context()))
+					testkit.Check(t, m.Commit(t.Context()))
 				case 3:
 					m.CommitAsync(nil, nil)
 				}
@@ -335,10 +335,10 @@ func TestCommittedOffsetNeverLeadsItsLog(t *testing.T) {
 					cut = sim.Cut(vfs.Cut{Seed: seed, Keep: -1})
 				}
 			}
-			check(t, eng.Close())
+			testkit.Check(t, eng.Close())
 			o.FS = cut
-			eng = must(stream.Open("/data", &o))(t)
-			defer func() { check(t, eng.Close()) }()
+			eng = testkit.Must(stream.Open("/data", &o))(t)
+			defer func() { testkit.Check(t, eng.Close()) }()
 			m := newMember(t, eng, stream.ConsumerConfig{})
 			for _, p := range partitionsOf("a", 0, 2) {
 				got, end := max(0, committed(t, m, p)), endOf(t, eng, p)
@@ -379,12 +379,12 @@ func TestRebalanceWhileACommitWaitsForTheDisk(t *testing.T) {
 				lasts(t, "rebalance", 0, func() { settle(t, eng, a, b) })
 				owners(t, []*member{a, b}, 1, 1)
 				p := b.Assignment()[0]
-				check(t, b.CommitOffsets(t.Context(), stream.Offsets{p: {}})) // of which nothing has to be durable
+				testkit.Check(t, b.CommitOffsets(t.Context(), stream.Offsets{p: {}})) // of which nothing has to be durable
 				release()
 				if err := <-ended; !errors.Is(err, stream.ErrIllegalGeneration) && !errors.Is(err, stream.ErrRebalance) {
 					t.Errorf("error %v", err)
 				}
-				eq(t, "committed", groupOf(t, eng).Offsets[p].Offset, 0)
+				testkit.Eq(t, "committed", groupOf(t, eng).Offsets[p].Offset, 0)
 			})
 		})
 	}

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -81,7 +82,7 @@ func (m *member) news() []string {
 // turn polls once.
 func (m *member) turn(t testing.TB) []stream.Record {
 	t.Helper()
-	rs := must(m.Poll(t.Context(), 0))(t)
+	rs := testkit.Must(m.Poll(t.Context(), 0))(t)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.got = append(m.got, rs...)
@@ -124,7 +125,7 @@ func settle(t testing.TB, eng *stream.Engine, ms ...*member) {
 // groupOf describes group "g".
 func groupOf(t testing.TB, eng *stream.Engine) stream.GroupInfo {
 	t.Helper()
-	return must(eng.Admin().Groups(t.Context(), "g"))(t)[0]
+	return testkit.Must(eng.Admin().Groups(t.Context(), "g"))(t)[0]
 }
 
 // owners returns who has which partition, and fails the test if two have the same one, or if somebody's share is not between least and most.
@@ -157,7 +158,7 @@ func partitionsOf(topic string, from, to int32) (tps []stream.TopicPartition) {
 // explained returns what Explain says of a partition to group "g", with member ids replaced by names.
 func explained(t testing.TB, eng *stream.Engine, p stream.TopicPartition, names map[string]stream.Consumer) string {
 	t.Helper()
-	for _, x := range must(eng.Admin().Explain(t.Context(), "g"))(t) {
+	for _, x := range testkit.Must(eng.Admin().Explain(t.Context(), "g"))(t) {
 		if x.TopicPartition == p {
 			text := x.Text
 			for name, c := range names {

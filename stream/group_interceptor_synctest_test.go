@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -30,10 +31,10 @@ func TestMemberWhoseInterceptorHangsIsOut(t *testing.T) {
 				fill(t, eng, mine, 0, 1)
 				begin := time.Now()
 				m.turn(t)
-				eq(t, "it takes", time.Since(begin), limit-time.Millisecond)
-				eq(t, "read within the interval", m.read(), numbers(0, 1))
-				check(t, m.Commit(t.Context()))
-				eq(t, "heard", m.news(), nil)
+				testkit.Eq(t, "it takes", time.Since(begin), limit-time.Millisecond)
+				testkit.Eq(t, "read within the interval", m.read(), numbers(0, 1))
+				testkit.Check(t, m.Commit(t.Context()))
+				testkit.Eq(t, "heard", m.news(), nil)
 
 				slow.takes = 3 * limit
 				fill(t, eng, mine, 1, 2)
@@ -58,11 +59,11 @@ func TestMemberWhoseInterceptorHangsIsOut(t *testing.T) {
 				}()
 				time.Sleep(limit - time.Millisecond)
 				settle(t, eng, other)
-				eq(t, "the other one has before", len(other.Assignment()), 1)
+				testkit.Eq(t, "the other one has before", len(other.Assignment()), 1)
 				time.Sleep(limit / 8) // of which Records may find out later
 				settle(t, eng, other)
-				eq(t, "the other one has", other.Assignment(), partitionsOf("a", 0, 2))
-				eq(t, "it reads", other.read(), numbers(1, 2))
+				testkit.Eq(t, "the other one has", other.Assignment(), partitionsOf("a", 0, 2))
+				testkit.Eq(t, "it reads", other.read(), numbers(1, 2))
 				wantErr(t, m.Commit(t.Context()), stream.ErrUnknownMember)
 				var late *stream.PollTimeoutError
 				if err := <-ended; !errors.As(err, &late) { // and not the record, which is the other one's
@@ -101,7 +102,7 @@ func TestInterceptorsMayUseTheirConsumer(t *testing.T) {
 		}
 		time.Sleep(2 * time.Second)
 		m.turn(t) // the automatic commit
-		eq(t, "commits", []int64{seen[0][tp("a", 0)].Offset, seen[1][tp("a", 0)].Offset}, []int64{5, 4})
+		testkit.Eq(t, "commits", []int64{seen[0][tp("a", 0)].Offset, seen[1][tp("a", 0)].Offset}, []int64{5, 4})
 		told := make(chan error, 3)
 		m.CommitAsync(nil, func(stream.Offsets, error) {
 			told <- m.Commit(t.Context())
@@ -110,7 +111,7 @@ func TestInterceptorsMayUseTheirConsumer(t *testing.T) {
 		})
 		wantErr(t, <-told, stream.ErrUnsupported)
 		wantErr(t, <-told, stream.ErrUnsupported)
-		check(t, <-told)
+		testkit.Check(t, <-told)
 		h.consume = func([]stream.Record) {
 			_, err := m.Poll(t.Context(), 0)
 			if err == nil {
@@ -121,8 +122,8 @@ func TestInterceptorsMayUseTheirConsumer(t *testing.T) {
 		fill(t, eng, tp("a", 0), 5, 6)
 		rs, err := m.Poll(t.Context(), 0)
 		wantErr(t, err, stream.ErrClosed)
-		eq(t, "records of a consumer that is closed", len(rs), 0)
-		eq(t, "committed", offsetOf(t, eng, tp("a", 0)), 5)
+		testkit.Eq(t, "records of a consumer that is closed", len(rs), 0)
+		testkit.Eq(t, "committed", offsetOf(t, eng, tp("a", 0)), 5)
 
 		h.consume = func([]stream.Record) {}
 		other := newMember(t, eng, stream.ConsumerConfig{Interceptors: []stream.ConsumerInterceptor{h}, CommitInterval: time.Second})

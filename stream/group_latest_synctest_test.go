@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -19,13 +20,13 @@ func TestRecordsInHandOfAMemberThatBeganAtTheEnd(t *testing.T) {
 		a.turn(t)
 		fill(t, eng, tp("a", 0), 3, 4)
 		a.turn(t)
-		eq(t, "in hand", a.read(), numbers(3, 4))
+		testkit.Eq(t, "in hand", a.read(), numbers(3, 4))
 		c.MaxPollInterval = forever
 		b := newMember(t, eng, c)
 		fill(t, eng, tp("a", 0), 4, 7)
 		time.Sleep(2 * limit)
 		settle(t, eng, b)
-		eq(t, "read by the next owner", b.read(), numbers(3, 7))
+		testkit.Eq(t, "read by the next owner", b.read(), numbers(3, 7))
 	})
 }
 
@@ -37,11 +38,11 @@ func TestPartitionAddedBeforeAMemberIsOut(t *testing.T) {
 		}
 		named := newMember(t, eng, stream.ConsumerConfig{Reset: fromTheEnd, MaxPollInterval: limit})
 		matching := newConsumer(t, eng, stream.ConsumerConfig{Group: "p", MaxPollInterval: limit})
-		check(t, matching.SubscribeRegexp(regexp.MustCompile(`b\..`)))
+		testkit.Check(t, matching.SubscribeRegexp(regexp.MustCompile(`b\..`)))
 		for _, c := range []stream.Consumer{named, matching} {
-			eq(t, "at the end", poll(t, c, 0), []string{})
+			testkit.Eq(t, "at the end", poll(t, c, 0), []string{})
 		}
-		check(t, eng.Admin().AddPartitions(t.Context(), "a", 2))
+		testkit.Check(t, eng.Admin().AddPartitions(t.Context(), "a", 2))
 		create(t, eng, "b.1", 1)
 		fill(t, eng, tp("a", 1), 0, 5)
 		fill(t, eng, tp("b.1", 0), 0, 5)
@@ -49,7 +50,7 @@ func TestPartitionAddedBeforeAMemberIsOut(t *testing.T) {
 		for _, c := range []stream.Consumer{named, matching} {
 			_, err := c.Poll(t.Context(), 0)
 			wantErr(t, err, stream.ErrTimeout)
-			eq(t, "of the new partition", poll(t, c, 0), numbers(0, 5))
+			testkit.Eq(t, "of the new partition", poll(t, c, 0), numbers(0, 5))
 		}
 	})
 }
@@ -63,11 +64,11 @@ func TestLatestOfATopicThatWasThere(t *testing.T) {
 		create(t, eng, "b", 1)
 		fill(t, eng, tp("b", 0), 0, 10)
 		m.turn(t)
-		check(t, m.Subscribe("a", "b"))
+		testkit.Check(t, m.Subscribe("a", "b"))
 		settle(t, eng, m)
 		fill(t, eng, tp("b", 0), 10, 12)
 		m.turn(t)
-		eq(t, "read", m.read(), numbers(10, 12))
+		testkit.Eq(t, "read", m.read(), numbers(10, 12))
 	})
 }
 
@@ -88,16 +89,16 @@ func TestNothingOfWhatIsNotSubscribedToAnyMore(t *testing.T) {
 		if m.Assignment()[0].Topic == "a" {
 			keep = "b"
 		}
-		check(t, m.Subscribe(keep))
+		testkit.Check(t, m.Subscribe(keep))
 		for range 3 {
 			for _, r := range m.turn(t) {
-				eq(t, "topic", r.Topic, keep)
+				testkit.Eq(t, "topic", r.Topic, keep)
 			}
 		}
-		eq(t, "state", groupOf(t, eng).State, "PreparingRebalance")
-		check(t, m.Subscribe("a", "b"))
+		testkit.Eq(t, "state", groupOf(t, eng).State, "PreparingRebalance")
+		testkit.Check(t, m.Subscribe("a", "b"))
 		settle(t, eng, m, other, late)
-		eq(t, "read in the end", len(m.read())+len(other.read())+len(late.read()), 4)
+		testkit.Eq(t, "read in the end", len(m.read())+len(other.read())+len(late.read()), 4)
 	})
 }
 
@@ -108,10 +109,10 @@ func TestPartitionAddedWhileAStaticMemberIsAway(t *testing.T) {
 		c := stream.ConsumerConfig{InstanceID: "x", Reset: fromTheEnd, ManualCommit: true}
 		settle(t, g.eng, newMember(t, g.eng, c))
 		g.reopen()
-		check(t, g.eng.Admin().AddPartitions(t.Context(), "a", 3))
+		testkit.Check(t, g.eng.Admin().AddPartitions(t.Context(), "a", 3))
 		fill(t, g.eng, tp("a", 2), 0, 3)
 		m := newMember(t, g.eng, c)
 		settle(t, g.eng, m)
-		eq(t, "read", m.read(), numbers(0, 3))
+		testkit.Eq(t, "read", m.read(), numbers(0, 3))
 	})
 }

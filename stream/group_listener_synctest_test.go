@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -33,25 +34,25 @@ func TestListenerHearsWhatComesAndGoes(t *testing.T) {
 				// Range goes by the ids of members, which static ones can choose.
 				c := stream.ConsumerConfig{Assignors: []stream.Assignor{tc.assignor}}
 				a := newListener(t, eng, c)
-				eq(t, "before the first poll", a.news(), nil)
+				testkit.Eq(t, "before the first poll", a.news(), nil)
 				settle(t, eng, a)
-				eq(t, "alone", a.news(), tc.first[0])
+				testkit.Eq(t, "alone", a.news(), tc.first[0])
 				b := newListener(t, eng, c)
 				settle(t, eng, a, b)
 				if name == "eager" && a.Group().MemberID > b.Group().MemberID {
 					return // the ids, which are random, fell the other way round
 				}
-				eq(t, "first, with two", a.news(), tc.first[1])
-				eq(t, "second, with two", b.news(), tc.second[0])
-				check(t, b.Close(t.Context()))
-				eq(t, "second, closed", b.news(), tc.second[1])
-				eq(t, "first hears of it in its own poll", a.news(), nil)
+				testkit.Eq(t, "first, with two", a.news(), tc.first[1])
+				testkit.Eq(t, "second, with two", b.news(), tc.second[0])
+				testkit.Check(t, b.Close(t.Context()))
+				testkit.Eq(t, "second, closed", b.news(), tc.second[1])
+				testkit.Eq(t, "first hears of it in its own poll", a.news(), nil)
 				settle(t, eng, a)
-				eq(t, "first, alone again", a.news(), tc.first[2])
-				check(t, a.Unsubscribe())
-				eq(t, "first, unsubscribed", a.news(), tc.first[3])
-				check(t, a.Close(t.Context()))
-				eq(t, "closed without an assignment", a.news(), nil)
+				testkit.Eq(t, "first, alone again", a.news(), tc.first[2])
+				testkit.Check(t, a.Unsubscribe())
+				testkit.Eq(t, "first, unsubscribed", a.news(), tc.first[3])
+				testkit.Check(t, a.Close(t.Context()))
+				testkit.Eq(t, "closed without an assignment", a.news(), nil)
 			})
 		})
 	}
@@ -86,10 +87,10 @@ func TestListenerIsCalledByTheGoroutineThatPolls(t *testing.T) {
 			b.turn(t)
 		}
 		owners(t, []*member{a, b}, 1, 1)
-		check(t, b.Close(t.Context()))
+		testkit.Check(t, b.Close(t.Context()))
 		synctest.Wait()
 		turn()
-		eq(t, "heard", a.news(), []string{"assigned [a-0 a-1]", "revoked [a-1]", "assigned [a-1]"})
+		testkit.Eq(t, "heard", a.news(), []string{"assigned [a-0 a-1]", "revoked [a-1]", "assigned [a-1]"})
 	})
 }
 
@@ -127,24 +128,24 @@ func TestCommitInRevokedCoversWhatIsHandedOver(t *testing.T) {
 								report(t, commit(t, m))
 							}
 							for _, p := range tps {
-								eq(t, "committed", committed(t, m, p), must(m.Position(p))(t))
+								testkit.Eq(t, "committed", committed(t, m, p), testkit.Must(m.Position(p))(t))
 							}
 						}
 					}
 					settle(t, eng, a)
-					eq(t, "read", len(a.got), 20)
+					testkit.Eq(t, "read", len(a.got), 20)
 					settle(t, eng, a, b)
 					for _, p := range partitionsOf("a", 0, 4) {
 						fill(t, eng, p, 5, 8)
 					}
 					settle(t, eng, a, b)
-					check(t, a.Close(t.Context()))
+					testkit.Check(t, a.Close(t.Context()))
 					settle(t, eng, b)
 					if revoked == 0 {
 						t.Error("nothing was revoked")
 					}
 					for p, vs := range byPartition(all) {
-						eq(t, p.String(), vs, numbers(0, 8))
+						testkit.Eq(t, p.String(), vs, numbers(0, 8))
 					}
 				})
 			})
@@ -176,13 +177,13 @@ func TestCooperativeMembersReadOnDuringARebalance(t *testing.T) {
 			for range 3 {
 				fill(t, eng, mine, n, n+2)
 				a.turn(t)
-				eq(t, "read while "+state, a.read(), numbers(n, n+2))
+				testkit.Eq(t, "read while "+state, a.read(), numbers(n, n+2))
 				n += 2
-				check(t, a.Commit(t.Context()))
-				eq(t, "committed", committed(t, a, mine), int64(n))
-				eq(t, "heard", a.news(), nil)
+				testkit.Check(t, a.Commit(t.Context()))
+				testkit.Eq(t, "committed", committed(t, a, mine), int64(n))
+				testkit.Eq(t, "heard", a.news(), nil)
 			}
-			eq(t, "state", groupOf(t, eng).State, state)
+			testkit.Eq(t, "state", groupOf(t, eng).State, state)
 		}
 		late.turn(t)
 		goesOn("PreparingRebalance") // waits for the slow one
@@ -195,7 +196,7 @@ func TestCooperativeMembersReadOnDuringARebalance(t *testing.T) {
 		late.turn(t)
 		a.turn(t)
 		slow.turn(t) // the last one that can join: it leads
-		check(t, gone.Close(t.Context()))
+		testkit.Check(t, gone.Close(t.Context()))
 		goesOn("CompletingRebalance") // waits for its assignment
 		last := newListener(t, eng, stream.ConsumerConfig{})
 		last.turn(t)
@@ -225,11 +226,11 @@ func TestListenerThatPanics(t *testing.T) {
 		settle(t, eng, a)
 		settle(t, eng, a, b)
 		owners(t, []*member{a, b}, 1, 1)
-		eq(t, "read", a.read(), numbers(0, 3))
-		check(t, a.Unsubscribe())
-		check(t, a.Close(t.Context()))
+		testkit.Eq(t, "read", a.read(), numbers(0, 3))
+		testkit.Check(t, a.Unsubscribe())
+		testkit.Check(t, a.Close(t.Context()))
 		settle(t, eng, b)
-		eq(t, "owned", len(b.Assignment()), 2)
+		testkit.Eq(t, "owned", len(b.Assignment()), 2)
 	})
 }
 
@@ -265,16 +266,16 @@ func TestListenerDoesNotPoll(t *testing.T) {
 						break
 					}
 					if what == "assigned" && tps[0] == tp("a", 0) {
-						check(t, m.Seek(tp("a", 0), 1))
+						testkit.Check(t, m.Seek(tp("a", 0), 1))
 						m.Pause(tp("a", 1))
-						eq(t, "assignment", m.Assignment(), tps)
-						eq(t, "lag", must(m.Lag(t.Context(), tp("a", 0)))(t)[tp("a", 0)].Records, 2)
+						testkit.Eq(t, "assignment", m.Assignment(), tps)
+						testkit.Eq(t, "lag", testkit.Must(m.Lag(t.Context(), tp("a", 0)))(t)[tp("a", 0)].Records, 2)
 					}
 				}
 				lasts(t, "first poll", 0, func() { m.turn(t) })
-				eq(t, "read", m.read(), numbers(1, 3))
-				eq(t, "paused", m.Paused(), []stream.TopicPartition{tp("a", 1)})
-				lasts(t, name, 0, func() { check(t, call(t, m)) })
+				testkit.Eq(t, "read", m.read(), numbers(1, 3))
+				testkit.Eq(t, "paused", m.Paused(), []stream.TopicPartition{tp("a", 1)})
+				lasts(t, name, 0, func() { testkit.Check(t, call(t, m)) })
 				if name == "Subscribe" {
 					_, _ = m.Poll(t.Context(), 1)
 				}
@@ -302,13 +303,13 @@ func TestListenerChangesTheSubscription(t *testing.T) {
 				m.on = func(what string, _ []stream.TopicPartition) {
 					if what == "revoked" {
 						if calls++; calls < 5 { // else the stack overflows
-							check(t, call(m))
+							testkit.Check(t, call(m))
 						}
 					}
 				}
 				m.turn(t)
-				check(t, m.Unsubscribe())
-				eq(t, "calls", calls, 1)
+				testkit.Check(t, m.Unsubscribe())
+				testkit.Eq(t, "calls", calls, 1)
 			})
 		})
 	}
@@ -325,8 +326,8 @@ func TestClosingConsumerHearsWhatItHasLost(t *testing.T) {
 			m := newListener(t, eng, stream.ConsumerConfig{MaxPollInterval: limit})
 			m.turn(t)
 			time.Sleep(2 * limit)
-			check(t, end(m))
-			eq(t, "heard", m.news(), []string{"assigned [a-0]", "lost [a-0]"})
+			testkit.Check(t, end(m))
+			testkit.Eq(t, "heard", m.news(), []string{"assigned [a-0]", "lost [a-0]"})
 		}
 	})
 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -23,21 +24,21 @@ func TestPausedPartitionThatIsLostAndComesBack(t *testing.T) {
 		b := newMember(t, eng, stream.ConsumerConfig{})
 		settle(t, eng, a, b)
 		kept, gone := a.Assignment()[0], b.Assignment()[0]
-		eq(t, "paused", a.Paused(), []stream.TopicPartition{kept})
+		testkit.Eq(t, "paused", a.Paused(), []stream.TopicPartition{kept})
 		a.Resume(gone) // not its own: ignored
 		fill(t, eng, kept, 4, 6)
 		fill(t, eng, gone, 4, 6)
 		settle(t, eng, a, b)
-		eq(t, "read by the other", b.read(), numbers(4, 6))
-		check(t, b.Close(t.Context()))
+		testkit.Eq(t, "read by the other", b.read(), numbers(4, 6))
+		testkit.Check(t, b.Close(t.Context()))
 		a.read()
 		fill(t, eng, gone, 6, 8)
 		settle(t, eng, a)
-		eq(t, "read of what came back", a.read(), numbers(6, 8))
-		eq(t, "paused", a.Paused(), []stream.TopicPartition{kept})
+		testkit.Eq(t, "read of what came back", a.read(), numbers(6, 8))
+		testkit.Eq(t, "paused", a.Paused(), []stream.TopicPartition{kept})
 		a.Resume(kept)
 		settle(t, eng, a)
-		eq(t, "read of what stayed", a.read(), numbers(4, 6))
+		testkit.Eq(t, "read of what stayed", a.read(), numbers(4, 6))
 	})
 }
 
@@ -48,17 +49,17 @@ func TestContextThatEndsBetweenPollAndCommit(t *testing.T) {
 		fill(t, eng, tp("a", 0), 0, 6)
 		m := newMember(t, eng, stream.ConsumerConfig{ManualCommit: true})
 		ctx, cancel := context.WithCancel(t.Context())
-		eq(t, "polled", len(must(m.Poll(ctx, 2))(t)), 2)
-		check(t, m.Commit(ctx))
-		rs := must(m.Poll(ctx, 2))(t)
+		testkit.Eq(t, "polled", len(testkit.Must(m.Poll(ctx, 2))(t)), 2)
+		testkit.Check(t, m.Commit(ctx))
+		rs := testkit.Must(m.Poll(ctx, 2))(t)
 		cancel()
 		for _, err := range []error{m.Commit(ctx), m.CommitRecords(ctx, rs...), m.CommitOffsets(ctx, stream.Offsets{tp("a", 0): {Offset: 4}})} {
 			wantErr(t, err, context.Canceled)
 		}
-		eq(t, "committed", committed(t, m, tp("a", 0)), 2)
-		eq(t, "the position stays", poll(t, m, 2), numbers(4, 6))
-		check(t, m.Close(t.Context()))
-		eq(t, "next member", poll(t, newMember(t, eng, stream.ConsumerConfig{}), 9), numbers(2, 6))
+		testkit.Eq(t, "committed", committed(t, m, tp("a", 0)), 2)
+		testkit.Eq(t, "the position stays", poll(t, m, 2), numbers(4, 6))
+		testkit.Check(t, m.Close(t.Context()))
+		testkit.Eq(t, "next member", poll(t, newMember(t, eng, stream.ConsumerConfig{}), 9), numbers(2, 6))
 	})
 }
 
@@ -68,20 +69,20 @@ func TestEmptyAutomaticCommit(t *testing.T) {
 		create(t, eng, "a", 1)
 		commits := &commitLog{}
 		m := newMember(t, eng, stream.ConsumerConfig{CommitInterval: time.Second, Interceptors: []stream.ConsumerInterceptor{commits}})
-		check(t, m.Commit(t.Context())) // of nothing
+		testkit.Check(t, m.Commit(t.Context())) // of nothing
 		for range 5 {
 			m.turn(t)
 			time.Sleep(2 * time.Second)
 		}
-		eq(t, "commits", len(commits.all), 0)
+		testkit.Eq(t, "commits", len(commits.all), 0)
 		fill(t, eng, tp("a", 0), 0, 3)
 		m.turn(t)
 		for range 5 {
 			time.Sleep(2 * time.Second)
 			m.turn(t)
 		}
-		eq(t, "commits", len(commits.all), 1)
-		eq(t, "committed", commits.all[0][tp("a", 0)].Offset, 3)
+		testkit.Eq(t, "commits", len(commits.all), 1)
+		testkit.Eq(t, "committed", commits.all[0][tp("a", 0)].Offset, 3)
 	})
 }
 
@@ -107,18 +108,18 @@ func TestLateMemberHasNoClaim(t *testing.T) {
 			a.turn(t)
 			b.turn(t)
 		}
-		eq(t, "owned by the others", len(owners(t, []*member{a, b}, 2, 2)), 4)
+		testkit.Eq(t, "owned by the others", len(owners(t, []*member{a, b}, 2, 2)), 4)
 		_, err := late.Poll(t.Context(), 1)
 		wantErr(t, err, stream.ErrTimeout)
 		for range 4 {
 			late.turn(t)
-			eq(t, "assignment while the others have it", len(late.Assignment()), 0)
+			testkit.Eq(t, "assignment while the others have it", len(late.Assignment()), 0)
 		}
 		a.news()
 		b.news()
 		settle(t, eng, late, a, b)
 		owners(t, []*member{late, a, b}, 1, 2)
-		eq(t, "revoked partitions", len(a.news())+len(b.news()), 1)
+		testkit.Eq(t, "revoked partitions", len(a.news())+len(b.news()), 1)
 	})
 }
 
@@ -138,15 +139,15 @@ func TestAddedPartitionIsReadFromItsFirstRecord(t *testing.T) {
 					for _, m := range ms {
 						m.read()
 					}
-					check(t, eng.Admin().AddPartitions(t.Context(), "a", int(n)+1))
+					testkit.Check(t, eng.Admin().AddPartitions(t.Context(), "a", int(n)+1))
 					fill(t, eng, tp("a", n), 0, 3)
 					settle(t, eng, ms...)
-					eq(t, "owned", len(owners(t, ms, 0, 8)), int(n)+1)
+					testkit.Eq(t, "owned", len(owners(t, ms, 0, 8)), int(n)+1)
 					var got []string
 					for _, m := range ms {
 						got = append(got, m.read()...)
 					}
-					eq(t, fmt.Sprint("read of partition ", n), got, numbers(0, 3))
+					testkit.Eq(t, fmt.Sprint("read of partition ", n), got, numbers(0, 3))
 				}
 			})
 		})
@@ -174,7 +175,7 @@ func TestNothingIsPassedOverWhenAnEmptyPartitionMoves(t *testing.T) {
 				}
 				settle(t, eng, a, b)
 				want := numbers(before, before+1)
-				eq(t, "read", append(a.read(), b.read()...), append(want, want...))
+				testkit.Eq(t, "read", append(a.read(), b.read()...), append(want, want...))
 			})
 		})
 	}
@@ -188,7 +189,7 @@ func TestMatchingTopicsJoin(t *testing.T) {
 		var ms []*member
 		for range 2 {
 			c := newMember(t, eng, stream.ConsumerConfig{Topics: []string{}, Reset: fromTheEnd})
-			check(t, c.SubscribeRegexp(regexp.MustCompile("a.")))
+			testkit.Check(t, c.SubscribeRegexp(regexp.MustCompile("a.")))
 			ms = append(ms, c)
 		}
 		settle(t, eng, ms...)
@@ -198,11 +199,11 @@ func TestMatchingTopicsJoin(t *testing.T) {
 		create(t, eng, "aa3", 4)
 		fill(t, eng, tp("a2", 0), 0, 3)
 		settle(t, eng, ms...)
-		eq(t, "owned", len(owners(t, ms, 3, 3)), 6)
-		eq(t, "read", append(ms[0].read(), ms[1].read()...), numbers(0, 3))
-		check(t, eng.Admin().DeleteTopic(t.Context(), "a1"))
+		testkit.Eq(t, "owned", len(owners(t, ms, 3, 3)), 6)
+		testkit.Eq(t, "read", append(ms[0].read(), ms[1].read()...), numbers(0, 3))
+		testkit.Check(t, eng.Admin().DeleteTopic(t.Context(), "a1"))
 		settle(t, eng, ms...)
-		eq(t, "owned", len(owners(t, ms, 2, 2)), 4)
+		testkit.Eq(t, "owned", len(owners(t, ms, 2, 2)), 4)
 	})
 }
 
@@ -222,26 +223,26 @@ func TestTopicDeletedAndMadeAgainUnderAGroup(t *testing.T) {
 					}
 					settle(t, eng, ms...)
 					for _, m := range ms {
-						check(t, m.Commit(t.Context()))
+						testkit.Check(t, m.Commit(t.Context()))
 						m.read()
 						m.news()
 					}
-					check(t, eng.Admin().DeleteTopic(t.Context(), "a"))
+					testkit.Check(t, eng.Admin().DeleteTopic(t.Context(), "a"))
 					if seen {
 						settle(t, eng, ms...)
-						eq(t, "owned", len(owners(t, ms, 1, 1)), 2)
+						testkit.Eq(t, "owned", len(owners(t, ms, 1, 1)), 2)
 					}
 					create(t, eng, "a", 2)
 					fill(t, eng, tp("a", 0), 10, 13)
 					fill(t, eng, tp("a", 1), 20, 23)
 					settle(t, eng, ms...)
-					eq(t, "owned", len(owners(t, ms, 2, 2)), 4)
-					eq(t, "read", sortedValues(ms[0].read(), ms[1].read()), append(numbers(10, 13), numbers(20, 23)...))
+					testkit.Eq(t, "owned", len(owners(t, ms, 2, 2)), 4)
+					testkit.Eq(t, "read", sortedValues(ms[0].read(), ms[1].read()), append(numbers(10, 13), numbers(20, 23)...))
 					for _, m := range ms {
-						check(t, m.Commit(t.Context()))
+						testkit.Check(t, m.Commit(t.Context()))
 					}
 					o := groupOf(t, eng).Offsets
-					eq(t, "offsets", []int64{o[tp("a", 0)].Offset, o[tp("a", 1)].Offset, o[tp("b", 0)].Offset}, []int64{3, 3, 5})
+					testkit.Eq(t, "offsets", []int64{o[tp("a", 0)].Offset, o[tp("a", 1)].Offset, o[tp("b", 0)].Offset}, []int64{3, 3, 5})
 					lost := 0
 					for _, m := range ms {
 						for _, s := range m.news() {
@@ -264,30 +265,30 @@ func TestPositionAtAndPastTheEnd(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 1)
 		fill(t, eng, tp("a", 0), 0, 5)
-		check(t, eng.Admin().SetOffsets(t.Context(), "g", stream.Offsets{tp("a", 0): {Offset: 5}}))
+		testkit.Check(t, eng.Admin().SetOffsets(t.Context(), "g", stream.Offsets{tp("a", 0): {Offset: 5}}))
 		m := newMember(t, eng, stream.ConsumerConfig{})
-		eq(t, "at the end", poll(t, m, 9), []string{})
-		eq(t, "position", must(m.Position(tp("a", 0)))(t), 5)
-		eq(t, "lag", must(m.Lag(t.Context()))(t)[tp("a", 0)].Records, 0)
+		testkit.Eq(t, "at the end", poll(t, m, 9), []string{})
+		testkit.Eq(t, "position", testkit.Must(m.Position(tp("a", 0)))(t), 5)
+		testkit.Eq(t, "lag", testkit.Must(m.Lag(t.Context()))(t)[tp("a", 0)].Records, 0)
 		fill(t, eng, tp("a", 0), 5, 6)
-		eq(t, "then", poll(t, m, 9), numbers(5, 6))
-		check(t, m.Seek(tp("a", 0), 6))
-		check(t, m.Commit(t.Context()))
-		check(t, m.Seek(tp("a", 0), 7))
+		testkit.Eq(t, "then", poll(t, m, 9), numbers(5, 6))
+		testkit.Check(t, m.Seek(tp("a", 0), 6))
+		testkit.Check(t, m.Commit(t.Context()))
+		testkit.Check(t, m.Seek(tp("a", 0), 7))
 		wantErr(t, m.Commit(t.Context()), stream.ErrOffsetOutOfRange)
-		eq(t, "committed", committed(t, m, tp("a", 0)), 6)
+		testkit.Eq(t, "committed", committed(t, m, tp("a", 0)), 6)
 		b := newMember(t, eng, stream.ConsumerConfig{})
 		settle(t, eng, b, m) // the position past the end keeps nobody from going on
-		check(t, m.Close(t.Context()))
-		check(t, b.Close(t.Context()))
-		eq(t, "committed", groupOf(t, eng).Offsets[tp("a", 0)].Offset, 6)
+		testkit.Check(t, m.Close(t.Context()))
+		testkit.Check(t, b.Close(t.Context()))
+		testkit.Eq(t, "committed", groupOf(t, eng).Offsets[tp("a", 0)].Offset, 6)
 		// Records that are deleted, and the offset with them.
-		check(t, eng.Admin().SetOffsets(t.Context(), "g", stream.Offsets{tp("a", 0): {Offset: 1}}))
-		check(t, eng.Admin().DeleteRecords(t.Context(), map[stream.TopicPartition]int64{tp("a", 0): 3}))
+		testkit.Check(t, eng.Admin().SetOffsets(t.Context(), "g", stream.Offsets{tp("a", 0): {Offset: 1}}))
+		testkit.Check(t, eng.Admin().DeleteRecords(t.Context(), map[stream.TopicPartition]int64{tp("a", 0): 3}))
 		for reset, want := range map[stream.Reset][]string{stream.ResetEarliest: numbers(3, 6), fromTheEnd: {}} {
 			m := newMember(t, eng, stream.ConsumerConfig{Reset: reset, ManualCommit: true})
-			eq(t, "before the start", poll(t, m, 9), want)
-			check(t, m.Close(t.Context()))
+			testkit.Eq(t, "before the start", poll(t, m, 9), want)
+			testkit.Check(t, m.Close(t.Context()))
 		}
 	})
 }

@@ -23,11 +23,11 @@ var groupHistories = testkit.SizeFlag("grouphistories", 4, 300, "random historie
 //   - E4: automatic commits never go back, but where an explicit one has.
 func TestGroupsAsAModel(t *testing.T) {
 	histories := *groupHistories
-	rnd := newRand(t)
+	rnd := testkit.Rand(t)
 	for i := range histories {
 		seed := rnd.Uint64()
-		if *seedFlag != 0 && histories == 1 { // one that has failed
-			seed = *seedFlag
+		if testkit.SeedOr(0) != 0 && histories == 1 { // one that has failed
+			seed = testkit.SeedOr(0)
 		}
 		onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 			r := rand.New(rand.NewPCG(seed, 1))
@@ -85,7 +85,7 @@ const modelLimit = 10 * time.Second
 
 func (g *groupModel) run(rnd *rand.Rand) {
 	t := g.t
-	check(t, g.eng.Admin().AddPartitions(t.Context(), "a", 2+rnd.IntN(4)))
+	testkit.Check(t, g.eng.Admin().AddPartitions(t.Context(), "a", 2+rnd.IntN(4)))
 	create(t, g.eng, "b", 1+rnd.IntN(4))
 	var wg sync.WaitGroup
 	stop := make(chan struct{})
@@ -109,7 +109,7 @@ func (g *groupModel) run(rnd *rand.Rand) {
 		n := g.partitions(topic)
 		if rnd.IntN(10) == 0 && n < 8 {
 			n++
-			check(t, g.eng.Admin().AddPartitions(t.Context(), topic, n))
+			testkit.Check(t, g.eng.Admin().AddPartitions(t.Context(), topic, n))
 		}
 		var rs []stream.Record
 		for range rnd.IntN(20) {
@@ -120,7 +120,7 @@ func (g *groupModel) run(rnd *rand.Rand) {
 			g.part(tp(topic, r.Partition)).written++
 		}
 		g.mu.Unlock()
-		must(p.ProduceAll(t.Context(), rs, nil))(t)
+		testkit.Must(p.ProduceAll(t.Context(), rs, nil))(t)
 	}
 	close(stop)
 	wg.Wait()
@@ -129,7 +129,7 @@ func (g *groupModel) run(rnd *rand.Rand) {
 
 // partitions is how many partitions topics have.
 func (g *groupModel) partitions(topics ...string) (n int) {
-	for _, t := range must(g.eng.Admin().Topics(g.t.Context(), topics...))(g.t) {
+	for _, t := range testkit.Must(g.eng.Admin().Topics(g.t.Context(), topics...))(g.t) {
 		n += t.Partitions
 	}
 	return n
@@ -163,7 +163,7 @@ func (g *groupModel) drain() {
 			}
 		}
 	}
-	check(g.t, m.Close(g.t.Context()))
+	testkit.Check(g.t, m.Close(g.t.Context()))
 }
 
 // tell adds to the story that a failure of a partition prints; g.mu is held.

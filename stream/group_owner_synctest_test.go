@@ -3,6 +3,7 @@ package stream_test
 import (
 	"testing"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -26,7 +27,7 @@ func TestMemberCommitsOnlyWhatItHas(t *testing.T) {
 				late = r
 			}
 		}
-		eq(t, "the late record", late.Offset, 9)
+		testkit.Eq(t, "the late record", late.Offset, 9)
 		wantErr(t, a.CommitRecords(t.Context(), late), stream.ErrNotAssigned)
 		wantErr(t, a.CommitOffsets(t.Context(), offsetAt(moved, 10)), stream.ErrNotAssigned)
 		told := make(chan error)
@@ -37,10 +38,10 @@ func TestMemberCommitsOnlyWhatItHas(t *testing.T) {
 		put(t, tx, tp("out", 0), "from a record that is somebody else's")
 		wantAbort(t, tx.SendOffsets(t.Context(), a.Group(), offsetAt(moved, 10)), stream.ErrNotAssigned)
 		wantAbort(t, tx.Commit(t.Context()), stream.ErrNotAssigned)
-		check(t, tx.Abort(t.Context()))
-		eq(t, "committed", committed(t, b, moved), -1)
-		check(t, a.CommitOffsets(t.Context(), offsetAt(a.Assignment()[0], 10)))
-		check(t, b.CommitOffsets(t.Context(), offsetAt(moved, 10)))
+		testkit.Check(t, tx.Abort(t.Context()))
+		testkit.Eq(t, "committed", committed(t, b, moved), -1)
+		testkit.Check(t, a.CommitOffsets(t.Context(), offsetAt(a.Assignment()[0], 10)))
+		testkit.Check(t, b.CommitOffsets(t.Context(), offsetAt(moved, 10)))
 	})
 }
 
@@ -53,15 +54,15 @@ func TestRecordOfADeletedTopicIsNotCommitted(t *testing.T) {
 		fill(t, eng, tp("b", 0), 0, 10)
 		m := newMember(t, eng, stream.ConsumerConfig{Topics: []string{"a", "b"}, ManualCommit: true})
 		rs := m.turn(t)
-		check(t, eng.Admin().DeleteTopic(t.Context(), "a"))
+		testkit.Check(t, eng.Admin().DeleteTopic(t.Context(), "a"))
 		wantErr(t, m.CommitRecords(t.Context(), rs[7]), stream.ErrUnknownTopic)
 		create(t, eng, "a", 1)
 		fill(t, eng, tp("a", 0), 10, 20)
 		wantErr(t, m.CommitRecords(t.Context(), rs[7]), stream.ErrUnknownTopic)
-		check(t, m.Commit(t.Context())) // of what there is
-		eq(t, "committed in b", committed(t, m, tp("b", 0)), 10)
-		check(t, m.Close(t.Context()))
+		testkit.Check(t, m.Commit(t.Context())) // of what there is
+		testkit.Eq(t, "committed in b", committed(t, m, tp("b", 0)), 10)
+		testkit.Check(t, m.Close(t.Context()))
 		m = newMember(t, eng, stream.ConsumerConfig{Topics: []string{"a", "b"}})
-		eq(t, "the new topic", poll(t, m, 0), numbers(10, 20))
+		testkit.Eq(t, "the new topic", poll(t, m, 0), numbers(10, 20))
 	})
 }

@@ -19,18 +19,18 @@ type handler func(t *testing.T, m *member, work func(rs []stream.Record)) (late 
 
 var handlers = map[string]handler{
 	"Poll": func(t *testing.T, m *member, work func([]stream.Record)) time.Duration {
-		work(must(m.Poll(t.Context(), 2))(t))
+		work(testkit.Must(m.Poll(t.Context(), 2))(t))
 		return 0
 	},
 	"PollInto": func(t *testing.T, m *member, work func([]stream.Record)) time.Duration {
 		rs := make([]stream.Record, 2)
-		eq(t, "polled", must(m.PollInto(t.Context(), rs))(t), 2)
+		testkit.Eq(t, "polled", testkit.Must(m.PollInto(t.Context(), rs))(t), 2)
 		work(rs)
 		return 0
 	},
 	"Records": func(t *testing.T, m *member, work func([]stream.Record)) time.Duration {
 		for r, err := range m.Records(t.Context()) {
-			check(t, err)
+			testkit.Check(t, err)
 			if r.Offset == 1 { // the first one has been dealt with in no time
 				work([]stream.Record{r})
 				break
@@ -40,7 +40,7 @@ var handlers = map[string]handler{
 	},
 	"Batches": func(t *testing.T, m *member, work func([]stream.Record)) time.Duration {
 		for rs, err := range m.Batches(t.Context(), 2, 0) {
-			check(t, err)
+			testkit.Check(t, err)
 			work(rs)
 			break
 		}
@@ -59,13 +59,13 @@ func TestMemberThatDoesNotPollIsOut(t *testing.T) {
 					fill(t, eng, tp("a", 0), 0, 6) // all in one partition, so that the member has the other one too
 					c := stream.ConsumerConfig{MaxPollInterval: limit, Borrow: borrow, CommitInterval: forever}
 					slow := newListener(t, eng, c)
-					_ = must(slow.Poll(t.Context(), 1))(t)
-					check(t, slow.Seek(tp("a", 0), 0))
+					_ = testkit.Must(slow.Poll(t.Context(), 1))(t)
+					testkit.Check(t, slow.Seek(tp("a", 0), 0))
 					slow.news()
 					id := slow.Group().MemberID
 					c.MaxWait = forever
 					var other *member
-					defer func() { check(t, other.Close(context.Background())) }()
+					defer func() { testkit.Check(t, other.Close(context.Background())) }()
 					// The other one waits for what the slow one has to give up, and gets nothing before it is out.
 					var out time.Duration
 					begin := time.Now()
@@ -73,20 +73,20 @@ func TestMemberThatDoesNotPollIsOut(t *testing.T) {
 						other = newMember(t, eng, c)
 						go other.pollAll(t)
 						time.Sleep(limit - 1)
-						eq(t, "has", slow.Assignment(), partitionsOf("a", 0, 2))
+						testkit.Eq(t, "has", slow.Assignment(), partitionsOf("a", 0, 2))
 						for len(slow.Assignment()) > 0 && time.Since(begin) < 3*limit {
 							time.Sleep(time.Millisecond)
 						}
 						out = time.Since(begin).Truncate(time.Millisecond)
 						time.Sleep(time.Nanosecond)
-						eq(t, "the other one has", other.Assignment(), partitionsOf("a", 0, 2))
-						eq(t, "and has read", other.read(), numbers(0, 6)) // nothing was committed
-						eq(t, "what is in hand", string(rs[len(rs)-1].Value), "1")
+						testkit.Eq(t, "the other one has", other.Assignment(), partitionsOf("a", 0, 2))
+						testkit.Eq(t, "and has read", other.read(), numbers(0, 6)) // nothing was committed
+						testkit.Eq(t, "what is in hand", string(rs[len(rs)-1].Value), "1")
 						for _, err := range []error{slow.Commit(t.Context()), slow.CommitRecords(t.Context(), rs...)} {
 							wantErr(t, err, stream.ErrUnknownMember)
 						}
-						eq(t, "committed", committed(t, other, tp("a", 0)), -1)
-						eq(t, "heard while it does not poll", slow.news(), nil)
+						testkit.Eq(t, "committed", committed(t, other, tp("a", 0)), -1)
+						testkit.Eq(t, "heard while it does not poll", slow.news(), nil)
 					})
 					if out < limit || out > limit+late {
 						t.Fatalf("out after %v, want %v and up to %v more", out, limit, late)
@@ -96,18 +96,18 @@ func TestMemberThatDoesNotPollIsOut(t *testing.T) {
 					if !errors.As(err, &e) || !errors.Is(err, stream.ErrTimeout) || stream.IsFatal(err) {
 						t.Fatalf("%v", err)
 					}
-					eq(t, "error", *e, stream.PollTimeoutError{Member: id, TopicPartition: tp("a", 0), Offset: 1, Elapsed: e.Elapsed, Limit: limit})
+					testkit.Eq(t, "error", *e, stream.PollTimeoutError{Member: id, TopicPartition: tp("a", 0), Offset: 1, Elapsed: e.Elapsed, Limit: limit})
 					if e.Elapsed < limit || e.Elapsed > limit+late {
 						t.Errorf("elapsed %v", e.Elapsed)
 					}
-					eq(t, "heard", slow.news(), []string{"lost [a-0 a-1]"})
-					eq(t, "group", slow.Group().Generation, -1)
+					testkit.Eq(t, "heard", slow.news(), []string{"lost [a-0 a-1]"})
+					testkit.Eq(t, "group", slow.Group().Generation, -1)
 
 					for range 5 { // the other one gives up one of the two
 						slow.turn(t)
 						time.Sleep(time.Nanosecond)
 					}
-					eq(t, "joined again", len(slow.Assignment()), 1)
+					testkit.Eq(t, "joined again", len(slow.Assignment()), 1)
 					if slow.Group().MemberID == id {
 						t.Errorf("%s is back", id)
 					}
@@ -115,7 +115,7 @@ func TestMemberThatDoesNotPollIsOut(t *testing.T) {
 					fill(t, eng, tp("a", 1), 6, 7)
 					time.Sleep(time.Nanosecond)
 					slow.turn(t)
-					eq(t, "read", sortedValues(slow.read(), other.read()), []string{"6", "6"})
+					testkit.Eq(t, "read", sortedValues(slow.read(), other.read()), []string{"6", "6"})
 				})
 			})
 		}
@@ -157,8 +157,8 @@ func TestLoopThatIsOutStopsDelivering(t *testing.T) {
 				break
 			}
 		}
-		eq(t, "yielded", got, []string{"0", "1", "2", "error", "0", "1", "2", "3"})
-		eq(t, "heard", m.news(), []string{"assigned [a-0]", "lost [a-0]", "assigned [a-0]"})
+		testkit.Eq(t, "yielded", got, []string{"0", "1", "2", "error", "0", "1", "2", "3"})
+		testkit.Eq(t, "heard", m.news(), []string{"assigned [a-0]", "lost [a-0]", "assigned [a-0]"})
 	})
 }
 
@@ -170,15 +170,15 @@ func TestSlowLoopWithFastRecordsStaysIn(t *testing.T) {
 		m := newMember(t, eng, stream.ConsumerConfig{MaxPollInterval: limit, MaxWait: 10 * limit})
 		begin, n := time.Now(), 0
 		for _, err := range m.Records(t.Context()) {
-			check(t, err)
+			testkit.Check(t, err)
 			time.Sleep(limit - time.Millisecond)
 			if n++; n == 50 {
 				break
 			}
 		}
-		eq(t, "time", time.Since(begin), 50*(limit-time.Millisecond))
+		testkit.Eq(t, "time", time.Since(begin), 50*(limit-time.Millisecond))
 		for _, err := range m.Batches(t.Context(), 10, 0) {
-			check(t, err)
+			testkit.Check(t, err)
 			time.Sleep(limit - time.Millisecond)
 			if n += 10; n >= 90 {
 				break
@@ -187,27 +187,27 @@ func TestSlowLoopWithFastRecordsStaysIn(t *testing.T) {
 		for len(m.turn(t)) > 0 {
 		}
 		lasts(t, "poll", 10*limit, func() { m.turn(t) })
-		eq(t, "generation", m.Group().Generation, 1)
+		testkit.Eq(t, "generation", m.Group().Generation, 1)
 		l := newListener(t, eng, stream.ConsumerConfig{MaxPollInterval: limit})
-		check(t, m.Close(t.Context()))
+		testkit.Check(t, m.Close(t.Context()))
 		l.on = func(string, []stream.TopicPartition) { time.Sleep(limit - time.Millisecond) }
 		l.turn(t)
 		time.Sleep(limit - time.Millisecond)
 		l.turn(t)
-		eq(t, "has", len(l.Assignment()), 1)
+		testkit.Eq(t, "has", len(l.Assignment()), 1)
 		l.on = func(what string, _ []stream.TopicPartition) {
 			if what == "assigned" {
 				time.Sleep(2 * limit)
 			}
 		}
-		check(t, l.Unsubscribe())
-		check(t, l.Subscribe("a"))
+		testkit.Check(t, l.Unsubscribe())
+		testkit.Check(t, l.Subscribe("a"))
 		_, err := l.Poll(t.Context(), 1)
 		var late *stream.PollTimeoutError
 		if !errors.As(err, &late) {
 			t.Fatalf("error %v after a listener that hung", err)
 		}
-		eq(t, "has", len(l.Assignment()), 0)
+		testkit.Eq(t, "has", len(l.Assignment()), 0)
 		l.on = nil
 	})
 }
@@ -231,7 +231,7 @@ func TestPollTimeoutNamesTheLastRecord(t *testing.T) {
 		"Seek": {func(t *testing.T, eng *stream.Engine, m *member) {
 			fill(t, eng, tp("a", 2), 0, 3)
 			m.turn(t)
-			check(t, m.Seek(tp("a", 2), 0))
+			testkit.Check(t, m.Seek(tp("a", 2), 0))
 		}, stream.PollTimeoutError{TopicPartition: tp("a", 2), Offset: 2}},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -246,10 +246,10 @@ func TestPollTimeoutNamesTheLastRecord(t *testing.T) {
 				if !errors.As(err, &e) {
 					t.Fatalf("%v", err)
 				}
-				eq(t, "error", *e, tc.want)
+				testkit.Eq(t, "error", *e, tc.want)
 				containsAll(t, err, e.Member, "16s")
 				m.turn(t)
-				eq(t, "is in again", len(m.Assignment()), 3)
+				testkit.Eq(t, "is in again", len(m.Assignment()), 3)
 			})
 		})
 	}
@@ -307,15 +307,15 @@ func TestLeaderThatStopsHoldsTheGroupUpForItsInterval(t *testing.T) {
 		late.turn(t)
 		a.turn(t)
 		leader.turn(t)
-		check(t, gone.Close(t.Context())) // now all have joined: the leader would make the assignment with its next poll
-		eq(t, "state", groupOf(t, eng).State, "CompletingRebalance")
+		testkit.Check(t, gone.Close(t.Context())) // now all have joined: the leader would make the assignment with its next poll
+		testkit.Eq(t, "state", groupOf(t, eng).State, "CompletingRebalance")
 		begin := time.Now()
 		for len(late.Assignment()) == 0 && time.Since(begin) < 3*limit {
 			time.Sleep(time.Millisecond)
 			a.turn(t)
 			late.turn(t)
 		}
-		eq(t, "waited", time.Since(begin).Truncate(10*time.Millisecond), limit)
+		testkit.Eq(t, "waited", time.Since(begin).Truncate(10*time.Millisecond), limit)
 		settle(t, eng, a, late)
 		owners(t, []*member{a, late}, 2, 2)
 		_, err := leader.Poll(t.Context(), 1)
@@ -336,41 +336,41 @@ func TestRebalanceDoesNotWaitForAFormerLeaderAtWork(t *testing.T) {
 				ms[0], ms[i] = m, ms[0]
 			}
 		}
-		check(t, ms[2].Close(t.Context()))
+		testkit.Check(t, ms[2].Close(t.Context()))
 		ms[0].turn(t) // has joined, and is at work
 		ms[1].turn(t)
-		eq(t, "state", groupOf(t, eng).State, "Stable")
-		eq(t, "owned by who polls", len(ms[1].Assignment()), 3)
+		testkit.Eq(t, "state", groupOf(t, eng).State, "Stable")
+		testkit.Eq(t, "owned by who polls", len(ms[1].Assignment()), 3)
 	})
 }
 
 // What was borrowed is the caller's until its next poll, also when the member is out meanwhile, and when others have its partitions.
 func TestBorrowedRecordsOutliveAnEviction(t *testing.T) {
 	for name, open := range map[string]func(t *testing.T) *stream.Engine{
-		"memory": func(t *testing.T) *stream.Engine { return must(stream.OpenMemory(nil))(t) },
+		"memory": func(t *testing.T) *stream.Engine { return testkit.Must(stream.OpenMemory(nil))(t) },
 		"disk": func(t *testing.T) *stream.Engine {
-			return must(stream.Open(t.TempDir(), &stream.Options{MinFree: -1}))(t)
+			return testkit.Must(stream.Open(t.TempDir(), &stream.Options{MinFree: -1}))(t)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				eng := open(t)
-				defer func() { check(t, eng.Close()) }()
+				defer func() { testkit.Check(t, eng.Close()) }()
 				create(t, eng, "a", 1)
 				fill(t, eng, tp("a", 0), 0, 3)
 				m := newListener(t, eng, stream.ConsumerConfig{MaxPollInterval: limit, Borrow: true})
-				rs := must(m.Poll(t.Context(), 0))(t)
+				rs := testkit.Must(m.Poll(t.Context(), 0))(t)
 				other := newMember(t, eng, stream.ConsumerConfig{})
 				time.Sleep(2 * limit)
 				settle(t, eng, other)
-				eq(t, "read by the other", other.read(), numbers(0, 3))
-				check(t, other.Commit(t.Context()))
-				check(t, eng.Admin().DeleteTopic(t.Context(), "a")) // and its files
+				testkit.Eq(t, "read by the other", other.read(), numbers(0, 3))
+				testkit.Check(t, other.Commit(t.Context()))
+				testkit.Check(t, eng.Admin().DeleteTopic(t.Context(), "a")) // and its files
 				settle(t, eng, other)
-				eq(t, "borrowed", values(rs), numbers(0, 3))
+				testkit.Eq(t, "borrowed", values(rs), numbers(0, 3))
 				_, err := m.Poll(t.Context(), 0)
 				wantErr(t, err, stream.ErrTimeout)
-				eq(t, "heard", m.news(), []string{"assigned [a-0]", "lost [a-0]"})
+				testkit.Eq(t, "heard", m.news(), []string{"assigned [a-0]", "lost [a-0]"})
 			})
 		})
 	}
@@ -403,8 +403,8 @@ func TestLoopThatTheGroupFindsOutFirst(t *testing.T) {
 			for len(other.Assignment()) < 2 && time.Since(begin) < 2*limit {
 				other.turn(t)
 			}
-			eq(t, "the other one has them after", time.Since(begin).Truncate(10*time.Millisecond), limit)
+			testkit.Eq(t, "the other one has them after", time.Since(begin).Truncate(10*time.Millisecond), limit)
 		}
-		eq(t, "heard", m.news(), []string{"assigned [a-0 a-1]", "lost [a-0 a-1]"})
+		testkit.Eq(t, "heard", m.news(), []string{"assigned [a-0 a-1]", "lost [a-0 a-1]"})
 	})
 }

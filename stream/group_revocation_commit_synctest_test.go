@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -21,8 +22,8 @@ func TestRevocationWaitsForItsCommit(t *testing.T) {
 				a, b := newListener(t, eng, c), newListener(t, eng, c)
 				a.all, b.all = &all, &all
 				settle(t, eng, a)
-				eq(t, "read", len(all), 20)
-				eq(t, "heard", a.news(), []string{"assigned [a-0 a-1]"})
+				testkit.Eq(t, "read", len(all), 20)
+				testkit.Eq(t, "heard", a.news(), []string{"assigned [a-0 a-1]"})
 				revoked := 0
 				a.on = func(what string, tps []stream.TopicPartition) {
 					if what != "revoked" {
@@ -30,7 +31,7 @@ func TestRevocationWaitsForItsCommit(t *testing.T) {
 					}
 					revoked += len(tps)
 					for _, p := range tps {
-						eq(t, "committed", committed(t, a, p), 10)
+						testkit.Eq(t, "committed", committed(t, a, p), 10)
 					}
 				}
 				b.turn(t)
@@ -48,23 +49,23 @@ func TestRevocationWaitsForItsCommit(t *testing.T) {
 								return
 							}
 							_, err := b.Poll(t.Context(), 0)
-							check(t, err)
+							testkit.Check(t, err)
 						}
 					})
-					eq(t, "assignment", a.Assignment(), partitionsOf("a", 0, 2))
-					eq(t, "the other one has", len(b.Assignment()), 0)
-					eq(t, "revoked", revoked, 0)
+					testkit.Eq(t, "assignment", a.Assignment(), partitionsOf("a", 0, 2))
+					testkit.Eq(t, "the other one has", len(b.Assignment()), 0)
+					testkit.Eq(t, "revoked", revoked, 0)
 				}
 				release()
 				settle(t, eng, a, b)
 				owners(t, []*member{a, b}, 1, 1)
 				for p, vs := range byPartition(all) {
-					eq(t, p.String(), vs, numbers(0, 10))
+					testkit.Eq(t, p.String(), vs, numbers(0, 10))
 				}
 				if name == "cooperative sticky" {
-					eq(t, "revoked", revoked, 1)
+					testkit.Eq(t, "revoked", revoked, 1)
 				} else {
-					eq(t, "revoked", revoked, 2)
+					testkit.Eq(t, "revoked", revoked, 2)
 				}
 			})
 		})

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -28,8 +29,8 @@ func TestMembersSharePartitions(t *testing.T) {
 					shared := func() {
 						t.Helper()
 						settle(t, eng, ms...)
-						eq(t, "owned", len(owners(t, ms, 100/len(ms), (99+len(ms))/len(ms))), 100)
-						eq(t, "members", len(groupOf(t, eng).Members), len(ms))
+						testkit.Eq(t, "owned", len(owners(t, ms, 100/len(ms), (99+len(ms))/len(ms))), 100)
+						testkit.Eq(t, "members", len(groupOf(t, eng).Members), len(ms))
 					}
 					for range n {
 						ms = append(ms, newMember(t, eng, c))
@@ -38,8 +39,8 @@ func TestMembersSharePartitions(t *testing.T) {
 					ms[0].Pause(ms[0].Assignment()...)
 					ms = append(ms, newMember(t, eng, c), newListener(t, eng, c))
 					shared()
-					check(t, ms[1].Close(t.Context()))
-					check(t, ms[n].Unsubscribe())
+					testkit.Check(t, ms[1].Close(t.Context()))
+					testkit.Check(t, ms[n].Unsubscribe())
 					ms = append(ms[:1], append(ms[2:n], ms[n+1:]...)...)
 					shared()
 					for _, p := range partitionsOf("a", 0, 100) {
@@ -51,8 +52,8 @@ func TestMembersSharePartitions(t *testing.T) {
 					for _, m := range ms {
 						read = append(read, m.read()...)
 					}
-					eq(t, "records, once each", len(read), 100)
-					eq(t, "time that has passed", time.Since(begin), 0)
+					testkit.Eq(t, "records, once each", len(read), 100)
+					testkit.Eq(t, "time that has passed", time.Since(begin), 0)
 				})
 			})
 		}
@@ -70,13 +71,13 @@ func TestMembersWithDifferentAssignorsAgree(t *testing.T) {
 			newMember(t, eng, stream.ConsumerConfig{Assignors: both}),
 		}
 		settle(t, eng, ms...)
-		eq(t, "assignor", groupOf(t, eng).Assignor, "cooperative-sticky")
+		testkit.Eq(t, "assignor", groupOf(t, eng).Assignor, "cooperative-sticky")
 		owners(t, ms, 4, 4)
 		late := newMember(t, eng, stream.ConsumerConfig{Assignors: both[1:2]})
 		ms = append(ms, late)
 		settle(t, eng, ms...)
-		eq(t, "assignor", groupOf(t, eng).Assignor, "roundrobin")
-		eq(t, "owned", len(owners(t, ms, 3, 3)), 12)
+		testkit.Eq(t, "assignor", groupOf(t, eng).Assignor, "roundrobin")
+		testkit.Eq(t, "owned", len(owners(t, ms, 3, 3)), 12)
 
 		stranger := newMember(t, eng, stream.ConsumerConfig{Assignors: both[2:], MaxWait: time.Minute})
 		for range 2 {
@@ -85,14 +86,14 @@ func TestMembersWithDifferentAssignorsAgree(t *testing.T) {
 			settle(t, eng, ms...)
 			owners(t, ms, 3, 3)
 		}
-		check(t, ms[1].Close(t.Context()))
-		check(t, late.Close(t.Context()))
+		testkit.Check(t, ms[1].Close(t.Context()))
+		testkit.Check(t, late.Close(t.Context()))
 		ms = []*member{ms[0], ms[2]}
 		settle(t, eng, ms...)
 		ms = append(ms, stranger) // now there is one that all know
 		settle(t, eng, ms...)
-		eq(t, "assignor", groupOf(t, eng).Assignor, "range")
-		eq(t, "owned", len(owners(t, ms, 4, 4)), 12)
+		testkit.Eq(t, "assignor", groupOf(t, eng).Assignor, "range")
+		testkit.Eq(t, "owned", len(owners(t, ms, 4, 4)), 12)
 	})
 }
 
@@ -123,26 +124,26 @@ func TestWaitingMembersRebalanceAtOnce(t *testing.T) {
 			run(m)
 		}
 		synctest.Wait()
-		eq(t, "owned", len(owners(t, ms, 1, 1)), 100)
+		testkit.Eq(t, "owned", len(owners(t, ms, 1, 1)), 100)
 		for i, m := range ms[:90] { // frees its partition at once
-			check(t, m.Close(t.Context()))
+			testkit.Check(t, m.Close(t.Context()))
 			if i%30 == 29 {
 				synctest.Wait()
 			}
 		}
 		synctest.Wait()
 		ms = ms[90:]
-		eq(t, "owned", len(owners(t, ms, 10, 10)), 100)
+		testkit.Eq(t, "owned", len(owners(t, ms, 10, 10)), 100)
 		for _, p := range partitionsOf("a", 0, 100) {
 			fill(t, eng, p, 0, 2)
 		}
 		synctest.Wait()
 		for _, m := range ms {
-			eq(t, "read", len(m.read()), 20)
+			testkit.Eq(t, "read", len(m.read()), 20)
 		}
-		eq(t, "time that has passed", time.Since(begin), 0)
+		testkit.Eq(t, "time that has passed", time.Since(begin), 0)
 		for _, m := range ms {
-			check(t, m.Close(t.Context()))
+			testkit.Check(t, m.Close(t.Context()))
 		}
 		wg.Wait()
 	})
@@ -188,24 +189,24 @@ func TestRollingRestartFromEagerToCooperative(t *testing.T) {
 				for _, m := range ms {
 					m.turn(t) // all have records in hand when one goes
 				}
-				check(t, ms[i].Close(t.Context()))
+				testkit.Check(t, ms[i].Close(t.Context()))
 				start(i, to)
 				write()
 				settle(t, eng, ms...)
 				owners(t, ms, 3, 3)
 				for p, vs := range byPartition(all) {
-					eq(t, p.String(), vs, numbers(0, n))
+					testkit.Eq(t, p.String(), vs, numbers(0, n))
 				}
 			}
 		}
-		eq(t, "assignor", groupOf(t, eng).Assignor, "cooperative-sticky")
-		eq(t, "time that has passed", time.Since(begin), 0)
+		testkit.Eq(t, "assignor", groupOf(t, eng).Assignor, "cooperative-sticky")
+		testkit.Eq(t, "time that has passed", time.Since(begin), 0)
 		// And now nobody gives up what stays.
 		late := newMember(t, eng, stream.ConsumerConfig{Assignors: steps[2]})
 		before := ms[0].Assignment()
 		late.turn(t)
 		ms[0].turn(t)
-		eq(t, "kept while the rebalance goes on", ms[0].Assignment(), before)
+		testkit.Eq(t, "kept while the rebalance goes on", ms[0].Assignment(), before)
 	})
 }
 
@@ -229,14 +230,14 @@ func TestOwnAssignorGivesAPartitionToSeveralMembers(t *testing.T) {
 					fill(t, eng, tp("a", 0), i, i+1)
 					settle(t, eng, ms...)
 					for _, m := range ms {
-						eq(t, "assignment", m.Assignment(), partitionsOf("a", 0, 2))
+						testkit.Eq(t, "assignment", m.Assignment(), partitionsOf("a", 0, 2))
 					}
 				}
 				if cooperative {
 					// Nobody has given anything up, so nobody has read anything twice.
 					for i, m := range ms {
-						eq(t, fmt.Sprint("heard by ", i), m.news(), []string{"assigned [a-0 a-1]"})
-						eq(t, fmt.Sprint("read by ", i), m.read(), numbers(0, 3))
+						testkit.Eq(t, fmt.Sprint("heard by ", i), m.news(), []string{"assigned [a-0 a-1]"})
+						testkit.Eq(t, fmt.Sprint("read by ", i), m.read(), numbers(0, 3))
 					}
 				}
 			})
@@ -263,8 +264,8 @@ func TestOwnAssignorThatAnswersNonsense(t *testing.T) {
 				}}
 				m := newMember(t, eng, stream.ConsumerConfig{Assignors: []stream.Assignor{own, stream.RangeAssignor()}})
 				settle(t, eng, m)
-				eq(t, "assignment", len(m.Assignment()), 0)
-				eq(t, "explained", explained(t, eng, tp("a", 0), nil), "no member has it; caught up")
+				testkit.Eq(t, "assignment", len(m.Assignment()), 0)
+				testkit.Eq(t, "explained", explained(t, eng, tp("a", 0), nil), "no member has it; caught up")
 				better := newMember(t, eng, stream.ConsumerConfig{Assignors: []stream.Assignor{stream.RangeAssignor()}})
 				settle(t, eng, m, better)
 				owners(t, []*member{m, better}, 1, 1)
@@ -303,7 +304,7 @@ func TestAssignorThatPanics(t *testing.T) {
 		bad = false
 		settle(t, eng, ms...)
 		owners(t, ms, 2, 2)
-		eq(t, "read", sortedValues(ms[0].read(), ms[1].read()), numbers(0, 3))
+		testkit.Eq(t, "read", sortedValues(ms[0].read(), ms[1].read()), numbers(0, 3))
 		// A group that works goes on when the leader's assignor panics later.
 		bad = true
 		third := newMember(t, eng, stream.ConsumerConfig{Assignors: []stream.Assignor{own}})
@@ -315,7 +316,7 @@ func TestAssignorThatPanics(t *testing.T) {
 		}
 		bad = false
 		settle(t, eng, ms...)
-		eq(t, "owned", len(owners(t, ms, 1, 2)), 4)
+		testkit.Eq(t, "owned", len(owners(t, ms, 1, 2)), 4)
 	})
 }
 

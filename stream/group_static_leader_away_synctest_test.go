@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -17,10 +18,10 @@ func TestStaticLeaderSeesWhatWasAddedWhileItWasAway(t *testing.T) {
 	}{
 		"nothing": {func(*testing.T, *stream.Engine) {}, nil},
 		"partitions of its own topic": {func(t *testing.T, eng *stream.Engine) {
-			check(t, eng.Admin().AddPartitions(t.Context(), "a", 4))
+			testkit.Check(t, eng.Admin().AddPartitions(t.Context(), "a", 4))
 		}, partitionsOf("a", 2, 4)},
 		"partitions of a topic of another member": {func(t *testing.T, eng *stream.Engine) {
-			check(t, eng.Admin().AddPartitions(t.Context(), "b", 3))
+			testkit.Check(t, eng.Admin().AddPartitions(t.Context(), "b", 3))
 		}, partitionsOf("b", 1, 3)},
 		"a topic of another member": {func(t *testing.T, eng *stream.Engine) { create(t, eng, "c", 2) }, partitionsOf("c", 0, 2)},
 		"a topic of nobody":         {func(t *testing.T, eng *stream.Engine) { create(t, eng, "d", 2) }, nil},
@@ -36,12 +37,12 @@ func TestStaticLeaderSeesWhatWasAddedWhileItWasAway(t *testing.T) {
 					leader, other := static("x", "a"), static("y", "a", "b", "c")
 					settle(t, g.eng, leader, other)
 					before := groupOf(t, g.eng)
-					eq(t, "leader", before.Leader, leader.Group().MemberID)
+					testkit.Eq(t, "leader", before.Leader, leader.Group().MemberID)
 					if restart {
 						g.reopen()
 						other = static("y", "a", "b", "c")
 					} else {
-						check(t, leader.Close(t.Context()))
+						testkit.Check(t, leader.Close(t.Context()))
 					}
 					tc.add(t, g.eng)
 					for _, p := range tc.added {
@@ -53,20 +54,20 @@ func TestStaticLeaderSeesWhatWasAddedWhileItWasAway(t *testing.T) {
 					}
 					leader = static("x", "a")
 					leader.turn(t)
-					eq(t, "leader, come back", groupOf(t, g.eng).Leader, leader.Group().MemberID)
+					testkit.Eq(t, "leader, come back", groupOf(t, g.eng).Leader, leader.Group().MemberID)
 					settle(t, g.eng, leader, other)
 					ms := []*member{leader, other}
 					time.Sleep(time.Minute)
 					settle(t, g.eng, ms...)
 					after := groupOf(t, g.eng)
 					if len(tc.added) == 0 {
-						eq(t, "generation", after.Generation, before.Generation)
+						testkit.Eq(t, "generation", after.Generation, before.Generation)
 					}
-					eq(t, "owned", len(owners(t, ms, 1, 5)), 3+len(tc.added))
+					testkit.Eq(t, "owned", len(owners(t, ms, 1, 5)), 3+len(tc.added))
 					read := byPartition(append(leader.got, other.got...))
-					eq(t, "partitions read", len(read), len(tc.added))
+					testkit.Eq(t, "partitions read", len(read), len(tc.added))
 					for p, vs := range read {
-						eq(t, p.String(), vs, numbers(0, 3))
+						testkit.Eq(t, p.String(), vs, numbers(0, 3))
 					}
 				})
 			})

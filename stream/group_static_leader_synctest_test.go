@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -24,12 +25,12 @@ func TestStaticLeaderThatIsBackSeesNewPartitions(t *testing.T) {
 					g.reopen()
 					other = static("other")
 				} else {
-					check(t, leader.Close(t.Context()))
+					testkit.Check(t, leader.Close(t.Context()))
 				}
 				leader = static("leader")
 				settle(t, g.eng, leader, other)
-				eq(t, "generation", groupOf(t, g.eng).Generation, generation)
-				check(t, g.eng.Admin().AddPartitions(t.Context(), "a", 4))
+				testkit.Eq(t, "generation", groupOf(t, g.eng).Generation, generation)
+				testkit.Check(t, g.eng.Admin().AddPartitions(t.Context(), "a", 4))
 				settle(t, g.eng, leader, other)
 				owners(t, []*member{leader, other}, 2, 2)
 			})

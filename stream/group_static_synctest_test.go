@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -32,7 +33,7 @@ func TestStaticMemberComesBack(t *testing.T) {
 							ms[1-i] = static([]string{"y", "x"}[i])
 							ms[1-i].turn(t)
 						} else {
-							check(t, ms[i].Close(t.Context()))
+							testkit.Check(t, ms[i].Close(t.Context()))
 							time.Sleep(59 * time.Second)
 						}
 						for _, p := range mine {
@@ -40,20 +41,20 @@ func TestStaticMemberComesBack(t *testing.T) {
 						}
 						ms[i] = static(id)
 						ms[i].turn(t)
-						eq(t, "assignment", ms[i].Assignment(), mine)
-						eq(t, "read", len(ms[i].read()), len(mine))
-						eq(t, "heard", ms[i].news(), []string{fmt.Sprint("assigned ", mine)})
+						testkit.Eq(t, "assignment", ms[i].Assignment(), mine)
+						testkit.Eq(t, "read", len(ms[i].read()), len(mine))
+						testkit.Eq(t, "heard", ms[i].news(), []string{fmt.Sprint("assigned ", mine)})
 						ms[1-i].turn(t)
 						if !restart {
-							eq(t, "the other one hears", ms[1-i].news(), nil)
+							testkit.Eq(t, "the other one hears", ms[1-i].news(), nil)
 						}
 						after := groupOf(t, g.eng)
-						eq(t, "generation", after.Generation, before.Generation)
-						eq(t, "state", after.State, "Stable")
+						testkit.Eq(t, "generation", after.Generation, before.Generation)
+						testkit.Eq(t, "state", after.State, "Stable")
 						if ms[i].Group().MemberID == oldID {
 							t.Error("the id has not changed")
 						}
-						eq(t, "instance", ms[i].Group().InstanceID, id)
+						testkit.Eq(t, "instance", ms[i].Group().InstanceID, id)
 						if restart {
 							settle(t, g.eng, ms...)
 						}
@@ -79,15 +80,15 @@ func TestStaticMemberThatStaysAway(t *testing.T) {
 					g.reopen()
 					x = static("x")
 				} else {
-					check(t, y.Close(t.Context()))
+					testkit.Check(t, y.Close(t.Context()))
 				}
 				g.wait(time.Minute - time.Millisecond)
 				x.turn(t)
 				x.turn(t)
-				eq(t, "before", len(x.Assignment()), 2)
+				testkit.Eq(t, "before", len(x.Assignment()), 2)
 				g.wait(2 * time.Millisecond)
 				settle(t, g.eng, x)
-				eq(t, "after", len(x.Assignment()), 4)
+				testkit.Eq(t, "after", len(x.Assignment()), 4)
 				y = static("y")
 				settle(t, g.eng, x, y)
 				owners(t, []*member{x, y}, 2, 2)
@@ -108,11 +109,11 @@ func TestSecondStaticMemberFencesTheFirst(t *testing.T) {
 		other.read()
 		mine := first.Assignment()
 		fill(t, eng, mine[0], 3, 6)
-		rs := must(first.Poll(t.Context(), 0))(t)
+		rs := testkit.Must(first.Poll(t.Context(), 0))(t)
 		first.news()
 		second := newListener(t, eng, c)
 		second.turn(t)
-		eq(t, "the second has", second.Assignment(), mine)
+		testkit.Eq(t, "the second has", second.Assignment(), mine)
 		wantErr(t, first.Commit(t.Context()), stream.ErrFenced)
 		wantErr(t, first.CommitRecords(t.Context(), rs...), stream.ErrFenced)
 		for range 3 {
@@ -122,15 +123,15 @@ func TestSecondStaticMemberFencesTheFirst(t *testing.T) {
 				t.Errorf("%v is not fatal", err)
 			}
 		}
-		eq(t, "heard", first.news(), []string{fmt.Sprint("lost ", mine)})
+		testkit.Eq(t, "heard", first.news(), []string{fmt.Sprint("lost ", mine)})
 		for _, err := range first.Records(t.Context()) { // ends with it
 			wantErr(t, err, stream.ErrFenced)
 		}
-		check(t, first.Close(t.Context()))
+		testkit.Check(t, first.Close(t.Context()))
 		second.turn(t)
 		other.turn(t)
-		eq(t, "the second keeps", second.Assignment(), mine)
-		check(t, second.Commit(t.Context()))
+		testkit.Eq(t, "the second keeps", second.Assignment(), mine)
+		testkit.Check(t, second.Commit(t.Context()))
 	})
 }
 
@@ -146,7 +147,7 @@ func TestFencedPollEndsAtOnce(t *testing.T) {
 		lasts(t, "fencing", 0, func() {
 			second := newMember(t, eng, c)
 			wantErr(t, <-ended, stream.ErrFenced)
-			eq(t, "second", len(second.Assignment()), 1)
+			testkit.Eq(t, "second", len(second.Assignment()), 1)
 		})
 	})
 }

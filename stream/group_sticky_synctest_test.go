@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -30,8 +31,8 @@ func TestStickyMembersKeepWhatTheyHadAcrossRebalances(t *testing.T) {
 					for _, m := range append(ms, leave[i+1:]...) {
 						m.turn(t)
 					}
-					check(t, x.Close(t.Context())) // now all have joined, and who leads does not poll
-					eq(t, "state", groupOf(t, eng).State, "CompletingRebalance")
+					testkit.Check(t, x.Close(t.Context())) // now all have joined, and who leads does not poll
+					testkit.Eq(t, "state", groupOf(t, eng).State, "CompletingRebalance")
 					ms = append(ms, sticky())
 				}
 				settle(t, eng, ms...)
@@ -44,7 +45,7 @@ func TestStickyMembersKeepWhatTheyHadAcrossRebalances(t *testing.T) {
 							kept++
 						}
 					}
-					eq(t, fmt.Sprint("kept by ", i), kept, share)
+					testkit.Eq(t, fmt.Sprint("kept by ", i), kept, share)
 				}
 			})
 		})

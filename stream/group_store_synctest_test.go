@@ -5,6 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -13,7 +14,7 @@ import (
 func TestMembersWaitForAStoreThatIsDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sim := vfs.NewSim(1)
-		eng := must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1}))(t)
+		eng := testkit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1}))(t)
 		defer eng.Close()
 		create(t, eng, "a", 4)
 		var ms []stream.Consumer
@@ -34,22 +35,22 @@ func TestMembersWaitForAStoreThatIsDown(t *testing.T) {
 			}
 		}()
 		synctest.Wait()
-		eq(t, "partitions", len(ms[0].Assignment())+len(ms[1].Assignment())+len(leaves.Assignment()), 4)
+		testkit.Eq(t, "partitions", len(ms[0].Assignment())+len(ms[1].Assignment())+len(leaves.Assignment()), 4)
 		before := groupOf(t, eng).Generation
 		failing(sim, "/meta/", vfs.OpSync, vfs.OpCreate)
-		check(t, leaves.Close(t.Context()))
+		testkit.Check(t, leaves.Close(t.Context()))
 		<-stop
 		time.Sleep(time.Minute)
 		sim.Inject(nil)
 		time.Sleep(time.Minute)
 		g := groupOf(t, eng)
-		eq(t, "state", g.State, "Stable")
+		testkit.Eq(t, "state", g.State, "Stable")
 		if n := g.Generation - before; n < 2 || n > 200 {
 			t.Errorf("%d generations in two minutes", n)
 		}
-		eq(t, "partitions of the first", len(ms[0].Assignment()), 2)
-		eq(t, "partitions of the second", len(ms[1].Assignment()), 2)
-		check(t, ms[0].Close(t.Context()))
-		check(t, ms[1].Close(t.Context()))
+		testkit.Eq(t, "partitions of the first", len(ms[0].Assignment()), 2)
+		testkit.Eq(t, "partitions of the second", len(ms[1].Assignment()), 2)
+		testkit.Check(t, ms[0].Close(t.Context()))
+		testkit.Check(t, ms[1].Close(t.Context()))
 	})
 }

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -18,21 +19,21 @@ func TestSubscribeKeepsAnEvictionForThePoll(t *testing.T) {
 				create(t, eng, "b", 1)
 				fill(t, eng, tp("a", 0), 0, 3)
 				m := open(t, eng, stream.ConsumerConfig{MaxPollInterval: limit, CommitInterval: forever})
-				must(m.Poll(t.Context(), 2))(t)
+				testkit.Must(m.Poll(t.Context(), 2))(t)
 				id := m.Group().MemberID
 				time.Sleep(2 * limit)
 				for _, topics := range [][]string{{"a"}, {"a", "b"}, {"a"}} {
-					check(t, m.Subscribe(topics...))
+					testkit.Check(t, m.Subscribe(topics...))
 				}
 				_, err := m.Poll(t.Context(), 1)
 				var late *stream.PollTimeoutError
 				if !errors.As(err, &late) {
 					t.Fatalf("error %v", err)
 				}
-				eq(t, "error", *late, stream.PollTimeoutError{Member: id, TopicPartition: tp("a", 0), Offset: 1, Elapsed: late.Elapsed, Limit: limit})
+				testkit.Eq(t, "error", *late, stream.PollTimeoutError{Member: id, TopicPartition: tp("a", 0), Offset: 1, Elapsed: late.Elapsed, Limit: limit})
 				settle(t, eng, m)
-				eq(t, "assignment", m.Assignment(), []stream.TopicPartition{tp("a", 0)})
-				eq(t, "read", m.read(), numbers(0, 3)) // nothing was committed
+				testkit.Eq(t, "assignment", m.Assignment(), []stream.TopicPartition{tp("a", 0)})
+				testkit.Eq(t, "read", m.read(), numbers(0, 3)) // nothing was committed
 			})
 		})
 	}

@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -58,17 +59,17 @@ func inBubble(t *testing.T, change func(*stream.Options), fn func(t *testing.T, 
 		if change != nil {
 			change(&o)
 		}
-		eng := must(stream.Open("/data", &o))(t)
+		eng := testkit.Must(stream.Open("/data", &o))(t)
 		fn(t, sim, eng, seen)
 		sim.Inject(nil)
-		check(t, eng.Close())
+		testkit.Check(t, eng.Close())
 	})
 }
 
 func health(t *testing.T, eng *stream.Engine, part stream.TopicPartition) stream.PartitionHealth {
 	t.Helper()
-	hs := must(eng.Admin().Health(t.Context(), part))(t)
-	eq(t, "partitions", len(hs), 1)
+	hs := testkit.Must(eng.Admin().Health(t.Context(), part))(t)
+	testkit.Eq(t, "partitions", len(hs), 1)
 	return hs[0]
 }
 
@@ -94,16 +95,16 @@ func TestFailedPartitionComesBack(t *testing.T) {
 		manual.Name = "n"
 		named := newProducer(t, eng, manual)
 		c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Reset: stream.ResetEarliest, MaxWait: -1})
-		check(t, c.Assign(tp("a", 0), tp("a", 1)))
+		testkit.Check(t, c.Assign(tp("a", 0), tp("a", 1)))
 		ctx := t.Context()
 		for i := range 3 {
-			must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("kept")}))(t)
-			must(named.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("kept"), Sequence: int64(i + 1)}))(t)
+			testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("kept")}))(t)
+			testkit.Must(named.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("kept"), Sequence: int64(i + 1)}))(t)
 		}
-		must(named.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("written"), Sequence: 4, Acks: stream.AcksWritten}))(t)
-		must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("written"), Acks: stream.AcksWritten}))(t)
-		eq(t, "read", len(must(c.Poll(ctx, 100))(t)), 8)
-		eq(t, "health", health(t, eng, tp("a", 0)).State, stream.PartitionOK)
+		testkit.Must(named.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("written"), Sequence: 4, Acks: stream.AcksWritten}))(t)
+		testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("written"), Acks: stream.AcksWritten}))(t)
+		testkit.Eq(t, "read", len(testkit.Must(c.Poll(ctx, 100))(t)), 8)
+		testkit.Eq(t, "health", health(t, eng, tp("a", 0)).State, stream.PartitionOK)
 
 		failing(sim, "topics/a-0", vfs.OpSync, vfs.OpCreate, vfs.OpTruncate)
 		_, err := p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("lost")})
@@ -116,11 +117,11 @@ func TestFailedPartitionComesBack(t *testing.T) {
 			t.Fatal(err)
 		}
 		h := health(t, eng, tp("a", 0))
-		eq(t, "health", h.State, stream.PartitionFailed)
+		testkit.Eq(t, "health", h.State, stream.PartitionFailed)
 		wantErr(t, h.Err, stream.ErrPartitionFailed)
-		eq(t, "health of the other", health(t, eng, tp("a", 1)).State, stream.PartitionOK)
-		eq(t, "events", seen.take(), "a-0 failed")
-		must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Partition: 1}))(t)
+		testkit.Eq(t, "health of the other", health(t, eng, tp("a", 1)).State, stream.PartitionOK)
+		testkit.Eq(t, "events", seen.take(), "a-0 failed")
+		testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Partition: 1}))(t)
 
 		// The record whose sync failed was published, and is not shown any more.
 		_, err = c.Poll(ctx, 100)
@@ -129,34 +130,34 @@ func TestFailedPartitionComesBack(t *testing.T) {
 			t.Fatal(err)
 		}
 		wantErr(t, err, stream.ErrPartitionFailed)
-		eq(t, "the other partition", len(must(c.Poll(ctx, 100))(t)), 1)
+		testkit.Eq(t, "the other partition", len(testkit.Must(c.Poll(ctx, 100))(t)), 1)
 		wantErr(t, c.Commit(ctx), stream.ErrPartitionFailed) // it would cover what is not durable
 
 		sim.Inject(nil)
 		time.Sleep(10 * time.Second)
-		eq(t, "events", seen.take(), "a-0 ok")
-		eq(t, "health", health(t, eng, tp("a", 0)), stream.PartitionHealth{TopicPartition: tp("a", 0)})
+		testkit.Eq(t, "events", seen.take(), "a-0 ok")
+		testkit.Eq(t, "health", health(t, eng, tp("a", 0)), stream.PartitionHealth{TopicPartition: tp("a", 0)})
 		end := endOf(t, eng, tp("a", 0))
-		eq(t, "end", end, 6) // what the disk has lost with the sync, the simulation forgets
-		eq(t, "last sequence", lastSequence(t, named, tp("a", 0)) >= 3, true)
-		rec := must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("new")}))(t)
-		eq(t, "offset", rec.Offset, end)
+		testkit.Eq(t, "end", end, 6) // what the disk has lost with the sync, the simulation forgets
+		testkit.Eq(t, "last sequence", lastSequence(t, named, tp("a", 0)) >= 3, true)
+		rec := testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("new")}))(t)
+		testkit.Eq(t, "offset", rec.Offset, end)
 		if rec.LeaderEpoch == 0 {
 			t.Fatal("the leader epoch has not risen")
 		}
-		rec = must(named.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("new"), Sequence: 5}))(t)
-		eq(t, "duplicate", rec.Duplicate, false)
+		rec = testkit.Must(named.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("new"), Sequence: 5}))(t)
+		testkit.Eq(t, "duplicate", rec.Duplicate, false)
 		c.Resume(tp("a", 0))
-		got := must(c.Poll(ctx, 100))(t)
+		got := testkit.Must(c.Poll(ctx, 100))(t)
 		if len(got) != 2 || string(got[0].Value) != "new" || got[0].Offset != end {
 			t.Fatalf("%v", got)
 		}
-		eq(t, "events", seen.take(), "a-0 clamped 8 to 6")
-		check(t, c.Commit(ctx))
+		testkit.Eq(t, "events", seen.take(), "a-0 clamped 8 to 6")
+		testkit.Check(t, c.Commit(ctx))
 		all := readAll(t, eng, tp("a", 0))
-		eq(t, "records", int64(len(all)), end+2)
+		testkit.Eq(t, "records", int64(len(all)), end+2)
 		for _, r := range all[:6] {
-			eq(t, "value", string(r.Value), "kept")
+			testkit.Eq(t, "value", string(r.Value), "kept")
 		}
 	})
 }
@@ -169,13 +170,13 @@ func TestMetadataStoreComesBack(t *testing.T) {
 		p := newProducer(t, eng, stream.ProducerConfig{})
 		c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, MaxWait: -1})
 		ctx := t.Context()
-		must(p.ProduceSync(ctx, &stream.Record{Topic: "a"}))(t)
-		eq(t, "read", len(must(c.Poll(ctx, 10))(t)), 1)
-		check(t, c.Commit(ctx))
+		testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a"}))(t)
+		testkit.Eq(t, "read", len(testkit.Must(c.Poll(ctx, 10))(t)), 1)
+		testkit.Check(t, c.Commit(ctx))
 
 		failing(sim, "/meta/", vfs.OpSync, vfs.OpCreate)
-		must(p.ProduceSync(ctx, &stream.Record{Topic: "a"}))(t)
-		eq(t, "read", len(must(c.Poll(ctx, 10))(t)), 1)
+		testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a"}))(t)
+		testkit.Eq(t, "read", len(testkit.Must(c.Poll(ctx, 10))(t)), 1)
 		err := c.Commit(ctx)
 		wantErr(t, err, stream.ErrMetaFailed)
 		wantErr(t, err, stream.ErrOutcomeUnknown)
@@ -184,17 +185,17 @@ func TestMetadataStoreComesBack(t *testing.T) {
 			wantErr(t, c.Commit(ctx), stream.ErrMetaFailed)
 			wantErr(t, eng.Admin().CreateTopic(ctx, "b", stream.TopicConfig{}), stream.ErrMetaFailed)
 			wantErr(t, eng.Admin().DeleteTopic(ctx, "c"), stream.ErrUnknownTopic)
-			must(p.ProduceSync(ctx, &stream.Record{Topic: "a"}))(t)
-			eq(t, "read", len(must(c.Poll(ctx, 10))(t)), 1)
+			testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a"}))(t)
+			testkit.Eq(t, "read", len(testkit.Must(c.Poll(ctx, 10))(t)), 1)
 		}
-		eq(t, "events", seen.take(), "meta failed")
+		testkit.Eq(t, "events", seen.take(), "meta failed")
 		sim.Inject(nil)
 		time.Sleep(10 * time.Second)
-		eq(t, "events", seen.take(), "meta recovered")
-		eq(t, "committed", must(c.Committed(ctx, tp("a", 0)))(t)[tp("a", 0)].Offset >= 1, true)
-		check(t, c.Commit(ctx))
-		eq(t, "committed", must(c.Committed(ctx, tp("a", 0)))(t)[tp("a", 0)].Offset, 12)
-		check(t, eng.Admin().CreateTopic(ctx, "b", stream.TopicConfig{}))
+		testkit.Eq(t, "events", seen.take(), "meta recovered")
+		testkit.Eq(t, "committed", testkit.Must(c.Committed(ctx, tp("a", 0)))(t)[tp("a", 0)].Offset >= 1, true)
+		testkit.Check(t, c.Commit(ctx))
+		testkit.Eq(t, "committed", testkit.Must(c.Committed(ctx, tp("a", 0)))(t)[tp("a", 0)].Offset, 12)
+		testkit.Check(t, eng.Admin().CreateTopic(ctx, "b", stream.TopicConfig{}))
 	})
 }
 
@@ -205,7 +206,7 @@ func TestTopicsAfterTheMetadataStoreFailed(t *testing.T) {
 			ctx := t.Context()
 			create(t, eng, "a", 1)
 			p := newProducer(t, eng, stream.ProducerConfig{})
-			must(p.ProduceSync(ctx, &stream.Record{Topic: "a"}))(t)
+			testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a"}))(t)
 			failing(sim, "/meta/", kind)
 			wantErr(t, eng.Admin().DeleteTopic(ctx, "a"), stream.ErrOutcomeUnknown)
 			_, err := p.ProduceSync(ctx, &stream.Record{Topic: "a"})
@@ -216,15 +217,15 @@ func TestTopicsAfterTheMetadataStoreFailed(t *testing.T) {
 			wantErr(t, eng.Admin().CreateTopic(ctx, "b", stream.TopicConfig{}), stream.ErrOutcomeUnknown)
 			sim.Inject(nil)
 			time.Sleep(time.Second)
-			eq(t, "events", seen.take(), "meta failed, meta recovered, meta failed, meta recovered")
+			testkit.Eq(t, "events", seen.take(), "meta failed, meta recovered, meta failed, meta recovered")
 			// Deleted for good, also on the disk.
-			dirs := must(sim.List("/data/topics"))(t)
-			eq(t, "directories", len(dirs), 0)
-			before := must(eng.Admin().Topics(ctx))(t)
-			check(t, eng.Close())
-			eng = must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1}))(t)
-			eq(t, "topics", fmt.Sprint(must(eng.Admin().Topics(ctx))(t)), fmt.Sprint(before))
-			check(t, eng.Close())
+			dirs := testkit.Must(sim.List("/data/topics"))(t)
+			testkit.Eq(t, "directories", len(dirs), 0)
+			before := testkit.Must(eng.Admin().Topics(ctx))(t)
+			testkit.Check(t, eng.Close())
+			eng = testkit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1}))(t)
+			testkit.Eq(t, "topics", fmt.Sprint(testkit.Must(eng.Admin().Topics(ctx))(t)), fmt.Sprint(before))
+			testkit.Check(t, eng.Close())
 		})
 	}
 }
@@ -248,20 +249,20 @@ func TestFullDiskPasses(t *testing.T) {
 			}
 		}
 		wantErr(t, err, stream.ErrDiskFull)
-		eq(t, "retriable", stream.IsRetriable(err), true)
-		eq(t, "health", health(t, eng, tp("a", 0)).State, stream.PartitionDiskFull)
-		eq(t, "events", seen.take(), "a-0 disk full")
-		eq(t, "read", len(must(c.Poll(ctx, 1000))(t)), n)
-		check(t, c.Commit(ctx))
-		check(t, eng.Admin().CreateTopic(ctx, "b", stream.TopicConfig{}))
-		check(t, eng.Admin().DeleteTopic(ctx, "b"))
+		testkit.Eq(t, "retriable", stream.IsRetriable(err), true)
+		testkit.Eq(t, "health", health(t, eng, tp("a", 0)).State, stream.PartitionDiskFull)
+		testkit.Eq(t, "events", seen.take(), "a-0 disk full")
+		testkit.Eq(t, "read", len(testkit.Must(c.Poll(ctx, 1000))(t)), n)
+		testkit.Check(t, c.Commit(ctx))
+		testkit.Check(t, eng.Admin().CreateTopic(ctx, "b", stream.TopicConfig{}))
+		testkit.Check(t, eng.Admin().DeleteTopic(ctx, "b"))
 		_, err = p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: make([]byte, 1<<20-1000)})
 		wantErr(t, err, stream.ErrDiskFull)
-		eq(t, "events", seen.take(), "")
+		testkit.Eq(t, "events", seen.take(), "")
 		sim.SetFree(2 * free)
-		must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: make([]byte, 1<<20-1000)}))(t)
-		eq(t, "events", seen.take(), "a-0 ok")
-		eq(t, "end", endOf(t, eng, tp("a", 0)), int64(n+1))
+		testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: make([]byte, 1<<20-1000)}))(t)
+		testkit.Eq(t, "events", seen.take(), "a-0 ok")
+		testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), int64(n+1))
 	})
 }
 
@@ -273,7 +274,7 @@ func TestMetadataStoreOnAFullDisk(t *testing.T) {
 		create(t, eng, "a", 1)
 		p := newProducer(t, eng, stream.ProducerConfig{})
 		c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Reset: stream.ResetEarliest, MaxWait: -1})
-		check(t, c.Assign(tp("a", 0)))
+		testkit.Check(t, c.Assign(tp("a", 0)))
 		var err error
 		for size := 64 << 10; size > 0; size /= 2 {
 			for err = nil; err == nil; {
@@ -300,11 +301,11 @@ func TestMetadataStoreOnAFullDisk(t *testing.T) {
 		t.Logf("%d commits on the full disk", commits)
 		sim.SetFree(2 * free)
 		time.Sleep(11 * time.Second)
-		o := must(c.Committed(ctx, tp("a", 0)))(t)[tp("a", 0)]
+		o := testkit.Must(c.Committed(ctx, tp("a", 0)))(t)[tp("a", 0)]
 		if o.Offset != acked && o.Offset != (acked+1)%(end+1) {
 			t.Fatalf("committed %d, acknowledged %d", o.Offset, acked)
 		}
-		check(t, c.CommitOffsets(ctx, stream.Offsets{tp("a", 0): {Offset: 1}}))
+		testkit.Check(t, c.CommitOffsets(ctx, stream.Offsets{tp("a", 0): {Offset: 1}}))
 		if _, err := sim.Stat("/data/BALLAST"); err != nil {
 			t.Fatalf("nothing is held back again: %v", err)
 		}
@@ -320,7 +321,7 @@ func lose(t *testing.T, sim *vfs.Sim, eng *stream.Engine) {
 	wantErr(t, err, stream.ErrPartitionFailed)
 	sim.Inject(nil)
 	time.Sleep(11 * time.Second)
-	eq(t, "health", health(t, eng, tp("a", 0)).State, stream.PartitionOK)
+	testkit.Eq(t, "health", health(t, eng, tp("a", 0)).State, stream.PartitionOK)
 }
 
 // E3: a consumer that has read what a failed partition has lost commits no more than what was kept, by any verb, also before it polls again: the group gets the records that take
@@ -334,27 +335,27 @@ func TestCommitAfterAPartitionFailed(t *testing.T) {
 			config := stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, MaxWait: -1}
 			c := newConsumer(t, eng, config)
 			for range 2 {
-				must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("kept")}))(t)
+				testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("kept")}))(t)
 			}
 			for range 2 {
-				must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("written"), Acks: stream.AcksWritten}))(t)
+				testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("written"), Acks: stream.AcksWritten}))(t)
 			}
-			read := must(c.Poll(ctx, 100))(t)
-			eq(t, "read", len(read), 4)
+			read := testkit.Must(c.Poll(ctx, 100))(t)
+			testkit.Eq(t, "read", len(read), 4)
 			lose(t, sim, eng)
-			eq(t, "end", endOf(t, eng, tp("a", 0)), 2)
+			testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 2)
 			for range 4 {
-				must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("new")}))(t)
+				testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("new")}))(t)
 			}
 			switch verb {
 			case "Commit":
-				check(t, c.Commit(ctx))
+				testkit.Check(t, c.Commit(ctx))
 			case "CommitRecords":
 				wantErr(t, c.CommitRecords(ctx, read...), stream.ErrOffsetOutOfRange)
 			}
-			check(t, c.Close(ctx))
+			testkit.Check(t, c.Close(ctx))
 			c = newConsumer(t, eng, config)
-			got := must(c.Poll(ctx, 100))(t)
+			got := testkit.Must(c.Poll(ctx, 100))(t)
 			if len(got) < 4 || string(got[len(got)-4].Value) != "new" {
 				t.Fatalf("%s: the group gets %d records", verb, len(got))
 			}
@@ -371,9 +372,9 @@ func TestLostRecordOfANamedProducer(t *testing.T) {
 		send := func(sequence int64, acks stream.Acks) (stream.Receipt, error) {
 			return p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: fmt.Append(nil, sequence), Sequence: sequence, Acks: acks})
 		}
-		must(send(10, stream.AcksSynced))(t)
+		testkit.Must(send(10, stream.AcksSynced))(t)
 		for _, s := range []int64{20, 21, 30} { // with gaps
-			must(send(s, stream.AcksWritten))(t)
+			testkit.Must(send(s, stream.AcksWritten))(t)
 		}
 		failing(sim, "topics/a-0", vfs.OpSync)
 		errs := make(chan error, 1)
@@ -387,12 +388,12 @@ func TestLostRecordOfANamedProducer(t *testing.T) {
 		_, err = send(50, stream.AcksSynced)
 		wantErr(t, err, stream.ErrPartitionFailed)
 		for _, s := range []int64{20, 21, 30, 40, 50} {
-			eq(t, "duplicate", must(send(s, stream.AcksSynced))(t).Duplicate, false)
+			testkit.Eq(t, "duplicate", testkit.Must(send(s, stream.AcksSynced))(t).Duplicate, false)
 		}
 		var values []string
 		for _, r := range readAll(t, eng, tp("a", 0)) {
 			values = append(values, string(r.Value))
 		}
-		eq(t, "log", strings.Join(values, " "), "10 20 21 30 40 50")
+		testkit.Eq(t, "log", strings.Join(values, " "), "10 20 21 30 40 50")
 	})
 }

@@ -3,8 +3,6 @@ package stream_test
 import (
 	"context"
 	"flag"
-	"fmt"
-	"math/rand/v2"
 	"os"
 	"path"
 	"runtime/debug"
@@ -30,17 +28,6 @@ func TestMain(m *testing.M) {
 		debug.SetGCPercent(400) // the heap is small, so at the default the collector takes a third of the time
 	}
 	goleak.VerifyTestMain(m)
-}
-
-var seedFlag = flag.Uint64("seed", 0, "seed of the random tests; 0 takes a new one")
-
-func newRand(t testing.TB) *rand.Rand {
-	s := *seedFlag
-	if s == 0 {
-		s = rand.Uint64()
-	}
-	t.Logf("seed %d (repeat with -args -seed=%d)", s, s)
-	return rand.New(rand.NewPCG(s, 0))
 }
 
 // ground is a place for one engine that is opened and closed again and again.
@@ -72,7 +59,7 @@ func (g *ground) stand(fn func(t *testing.T, g *ground)) {
 	g.t.Helper()
 	g.t.Cleanup(func() {
 		g.close()
-		check(g.t, g.fs.Close())
+		testkit.Check(g.t, g.fs.Close())
 	})
 	fn(g.t, g)
 }
@@ -87,7 +74,7 @@ func (g *ground) open(change ...func(*stream.Options)) *stream.Engine {
 	for _, f := range change {
 		f(&o)
 	}
-	g.eng = must(stream.Open(g.dir, &o))(g.t)
+	g.eng = testkit.Must(stream.Open(g.dir, &o))(g.t)
 	return g.eng
 }
 
@@ -97,7 +84,7 @@ func (g *ground) close() {
 	if g.eng == nil {
 		return
 	}
-	check(g.t, g.eng.Close())
+	testkit.Check(g.t, g.eng.Close())
 	g.eng = nil
 	goleak.VerifyNone(g.t)
 }
@@ -111,20 +98,13 @@ func (g *ground) reopen(change ...func(*stream.Options)) *stream.Engine {
 // segments returns the base offsets of a partition's segments.
 func (g *ground) segments(tp stream.TopicPartition) (bases []int64) {
 	g.t.Helper()
-	for _, i := range must(g.fs.List(path.Join(g.dir, "topics", tp.String())))(g.t) {
+	for _, i := range testkit.Must(g.fs.List(path.Join(g.dir, "topics", tp.String())))(g.t) {
 		if base, ok := strings.CutSuffix(i.Name, ".log"); ok {
-			bases = append(bases, must(strconv.ParseInt(base, 10, 64))(g.t))
+			bases = append(bases, testkit.Must(strconv.ParseInt(base, 10, 64))(g.t))
 		}
 	}
 	slices.Sort(bases)
 	return bases
-}
-
-func check(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }
 
 // report is check for goroutines other than the test's own.
@@ -135,37 +115,18 @@ func report(t testing.TB, err error) {
 	}
 }
 
-// must returns a function that returns v, or fails the test: must(f())(t).
-func must[T any](v T, err error) func(t testing.TB) T {
-	return func(t testing.TB) T {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-		return v
-	}
-}
-
-// eq fails the test if got is not want.
-func eq[T any](t testing.TB, what string, got, want T) {
-	t.Helper()
-	if g, w := fmt.Sprintf("%+v", got), fmt.Sprintf("%+v", want); g != w {
-		t.Fatalf("%s: got %s, want %s", what, g, w)
-	}
-}
-
 func tp(topic string, partition int32) stream.TopicPartition {
 	return stream.TopicPartition{Topic: topic, Partition: partition}
 }
 
 func create(t testing.TB, eng *stream.Engine, topic string, partitions int) {
 	t.Helper()
-	check(t, eng.Admin().CreateTopic(t.Context(), topic, stream.TopicConfig{Partitions: partitions}))
+	testkit.Check(t, eng.Admin().CreateTopic(t.Context(), topic, stream.TopicConfig{Partitions: partitions}))
 }
 
 func newProducer(t testing.TB, eng *stream.Engine, c stream.ProducerConfig) stream.Producer {
 	t.Helper()
-	return must(eng.NewProducer(t.Context(), c))(t)
+	return testkit.Must(eng.NewProducer(t.Context(), c))(t)
 }
 
 // newConsumer returns a consumer that does not wait for records unless c says how long.
@@ -174,7 +135,7 @@ func newConsumer(t testing.TB, eng *stream.Engine, c stream.ConsumerConfig) stre
 	if c.MaxWait == 0 {
 		c.MaxWait = -1
 	}
-	return must(eng.NewConsumer(t.Context(), c))(t)
+	return testkit.Must(eng.NewConsumer(t.Context(), c))(t)
 }
 
 // fill appends records with the values from, from+1, … to-1 to a partition.
@@ -185,14 +146,14 @@ func fill(t testing.TB, eng *stream.Engine, to stream.TopicPartition, first, end
 	for i := first; i < end; i++ {
 		rs = append(rs, stream.Record{Topic: to.Topic, Partition: to.Partition, Value: []byte(strconv.Itoa(i))})
 	}
-	must(p.ProduceAll(t.Context(), rs, nil))(t)
-	check(t, p.Close(t.Context()))
+	testkit.Must(p.ProduceAll(t.Context(), rs, nil))(t)
+	testkit.Check(t, p.Close(t.Context()))
 }
 
 // poll returns the values of one Poll.
 func poll(t testing.TB, c stream.Consumer, max int) []string {
 	t.Helper()
-	return values(must(c.Poll(t.Context(), max))(t))
+	return values(testkit.Must(c.Poll(t.Context(), max))(t))
 }
 
 func values(rs []stream.Record) []string {
@@ -207,11 +168,11 @@ func values(rs []stream.Record) []string {
 func readAll(t testing.TB, eng *stream.Engine, tps ...stream.TopicPartition) (all []stream.Record) {
 	t.Helper()
 	c := newConsumer(t, eng, stream.ConsumerConfig{Reset: stream.ResetEarliest})
-	check(t, c.Assign(tps...))
+	testkit.Check(t, c.Assign(tps...))
 	for {
-		rs := must(c.Poll(t.Context(), 0))(t)
+		rs := testkit.Must(c.Poll(t.Context(), 0))(t)
 		if len(rs) == 0 {
-			check(t, c.Close(t.Context()))
+			testkit.Check(t, c.Close(t.Context()))
 			return all
 		}
 		all = append(all, rs...)
@@ -221,13 +182,13 @@ func readAll(t testing.TB, eng *stream.Engine, tps ...stream.TopicPartition) (al
 // endOf returns the log end offset of a partition.
 func endOf(t testing.TB, eng *stream.Engine, p stream.TopicPartition) int64 {
 	t.Helper()
-	return must(eng.Admin().EndOffsets(t.Context(), p))(t)[p].Offset
+	return testkit.Must(eng.Admin().EndOffsets(t.Context(), p))(t)[p].Offset
 }
 
 // committed returns the offset that c's group has committed, -1 if none.
 func committed(t testing.TB, c stream.Consumer, p stream.TopicPartition) int64 {
 	t.Helper()
-	o, ok := must(c.Committed(context.Background(), p))(t)[p]
+	o, ok := testkit.Must(c.Committed(context.Background(), p))(t)[p]
 	if !ok {
 		return -1
 	}

@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -38,7 +39,7 @@ func TestTopicMadeAgainUnderAProducer(t *testing.T) {
 		if err := eng.Admin().DeleteTopic(t.Context(), "a"); err != nil && !errors.Is(err, stream.ErrUnknownTopic) {
 			t.Error(err)
 		}
-		must(p.ProduceSync(t.Context(), &stream.Record{Topic: "b"}))(t) // the others have their turn
+		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "b"}))(t) // the others have their turn
 	}
 	stop.Store(true)
 	wg.Wait()
@@ -48,15 +49,15 @@ func TestTopicMadeAgainUnderAProducer(t *testing.T) {
 func TestBorrowedRecordsOfOnePoll(t *testing.T) {
 	onGrounds(t, func(t *testing.T, g *ground) {
 		eng := g.open()
-		check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{SegmentBytes: 16 << 10}))
+		testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{SegmentBytes: 16 << 10}))
 		value := func(i int) []byte { return fmt.Appendf(nil, "%03d%0*d", i, 5000, i) }
 		p := newProducer(t, eng, stream.ProducerConfig{Acks: stream.AcksWritten})
 		for i := range 60 {
-			must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: value(i)}))(t)
+			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: value(i)}))(t)
 		}
 		c := newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}, Reset: stream.ResetEarliest, Borrow: true})
 		for next := 0; next < 60; {
-			rs := must(c.Poll(t.Context(), 40))(t)
+			rs := testkit.Must(c.Poll(t.Context(), 40))(t)
 			for _, r := range rs {
 				if string(r.Value) != string(value(next)) {
 					t.Fatalf("record %d is another", next)
@@ -75,16 +76,16 @@ func TestPollInTheBodyOfALoop(t *testing.T) {
 	c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest})
 	var got []string
 	for r, err := range c.Records(t.Context()) {
-		check(t, err)
+		testkit.Check(t, err)
 		got = append(got, string(r.Value))
 		switch len(got) {
 		case 1:
-			got = append(got, values(must(c.Poll(t.Context(), 10))(t))...)
-			check(t, c.Commit(t.Context()))
-			eq(t, "committed", committed(t, c, tp("a", 0)), 11)
+			got = append(got, values(testkit.Must(c.Poll(t.Context(), 10))(t))...)
+			testkit.Check(t, c.Commit(t.Context()))
+			testkit.Eq(t, "committed", committed(t, c, tp("a", 0)), 11)
 		case 20:
 			for r, err := range c.Records(t.Context()) {
-				check(t, err)
+				testkit.Check(t, err)
 				got = append(got, string(r.Value))
 				if len(got) == 30 {
 					break
@@ -96,7 +97,7 @@ func TestPollInTheBodyOfALoop(t *testing.T) {
 		}
 	}
 	for i, v := range got {
-		eq(t, "record", v, strconv.Itoa(i))
+		testkit.Eq(t, "record", v, strconv.Itoa(i))
 	}
 }
 
@@ -116,9 +117,9 @@ func TestPollWaitsForAnotherNoLongerThanItsContext(t *testing.T) {
 		defer cancel()
 		_, err := c.Poll(ctx, 1)
 		wantErr(t, err, context.DeadlineExceeded)
-		eq(t, "the second poll took", time.Since(begin), time.Second)
-		check(t, <-first)
-		eq(t, "the first poll took", time.Since(begin), time.Hour)
+		testkit.Eq(t, "the second poll took", time.Since(begin), time.Second)
+		testkit.Check(t, <-first)
+		testkit.Eq(t, "the first poll took", time.Since(begin), time.Hour)
 	})
 }
 
@@ -127,7 +128,7 @@ func TestPollOfAsManyAsThereAre(t *testing.T) {
 	create(t, eng, "a", 1)
 	fill(t, eng, tp("a", 0), 0, 5)
 	c := newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}, Reset: stream.ResetEarliest})
-	eq(t, "records", len(must(c.Poll(t.Context(), math.MaxInt))(t)), 5)
+	testkit.Eq(t, "records", len(testkit.Must(c.Poll(t.Context(), math.MaxInt))(t)), 5)
 }
 
 // What is given up is committed first, as Close does.
@@ -143,9 +144,9 @@ func TestRevocationCommitsTheLatestPoll(t *testing.T) {
 			create(t, eng, "b", 1)
 			fill(t, eng, tp("a", 0), 0, 5)
 			c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest})
-			eq(t, "polled", len(poll(t, c, 3)), 3)
-			check(t, giveUp(c))
-			eq(t, "committed", committed(t, c, tp("a", 0)), 3)
+			testkit.Eq(t, "polled", len(poll(t, c, 3)), 3)
+			testkit.Check(t, giveUp(c))
+			testkit.Eq(t, "committed", committed(t, c, tp("a", 0)), 3)
 		})
 	}
 }
@@ -155,7 +156,7 @@ func TestPromisesOfAClosedProducerRunOneAtATime(t *testing.T) {
 	eng := streamtest.New(t)
 	create(t, eng, "a", 1)
 	p := newProducer(t, eng, stream.ProducerConfig{})
-	check(t, p.Close(t.Context()))
+	testkit.Check(t, p.Close(t.Context()))
 	var running, ran atomic.Int32
 	done := make(chan struct{}, 100)
 	for range 100 {
@@ -172,5 +173,5 @@ func TestPromisesOfAClosedProducerRunOneAtATime(t *testing.T) {
 	for range 100 {
 		<-done
 	}
-	eq(t, "promises", ran.Load(), 100)
+	testkit.Eq(t, "promises", ran.Load(), 100)
 }

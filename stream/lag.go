@@ -45,11 +45,11 @@ func (e *Engine) lag(p *broker.Partition, at, end int64, i Isolation) (Lag, erro
 	if err != nil {
 		return Lag{}, err
 	}
-	life, err := p.Life()
+	life, err := p.Log()
 	if err != nil {
 		return Lag{}, err
 	}
-	n, oldest, err := life.Behind(max(at, start), end, i == ReadCommitted)
+	n, oldest, err := life.Backlog(max(at, start), end, i == ReadCommitted)
 	if err != nil || n == 0 {
 		return Lag{}, err
 	}

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -18,8 +19,8 @@ func TestLagBeforeTheLogStart(t *testing.T) {
 		fill(t, eng, a, 6, 10)
 		time.Sleep(time.Second)
 		m := newMember(t, eng, stream.ConsumerConfig{ManualCommit: true})
-		eq(t, "polled", poll(t, m, 2), numbers(0, 2))
-		check(t, m.Commit(t.Context()))
+		testkit.Eq(t, "polled", poll(t, m, 2), numbers(0, 2))
+		testkit.Check(t, m.Commit(t.Context()))
 		for _, tc := range []struct {
 			start int64
 			want  stream.Lag
@@ -27,14 +28,14 @@ func TestLagBeforeTheLogStart(t *testing.T) {
 			{6, stream.Lag{Records: 4, Time: time.Second}},
 			{10, stream.Lag{}},
 		} {
-			check(t, eng.Admin().DeleteRecords(t.Context(), map[stream.TopicPartition]int64{a: tc.start}))
+			testkit.Check(t, eng.Admin().DeleteRecords(t.Context(), map[stream.TopicPartition]int64{a: tc.start}))
 			got, err := m.Lag(t.Context())
 			if err != nil {
 				t.Fatalf("Lag at position 2 of a log that starts at %d: %v", tc.start, err)
 			}
 			want := map[stream.TopicPartition]stream.Lag{a: tc.want}
-			eq(t, "lag of the consumer", got, want)
-			eq(t, "lag of the group", groupOf(t, eng).Lag, want)
+			testkit.Eq(t, "lag of the consumer", got, want)
+			testkit.Eq(t, "lag of the group", groupOf(t, eng).Lag, want)
 		}
 	})
 }

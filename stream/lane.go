@@ -11,23 +11,23 @@ import (
 	"sync"
 	"sync/atomic"
 
-	rlog "github.com/runnelmq/runnel/log"
+	"github.com/runnelmq/runnel/log"
 
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// route is a topic as a producer sees it.
-type route struct {
+// topicProducer is a topic as a producer sees it.
+type topicProducer struct {
 	t      *broker.Topic
-	lanes  atomic.Pointer[[]*lane]
+	lanes  atomic.Pointer[[]*partitionProducer]
 	sticky sticky // of records without a key
 }
 
-// lane is a producer's way into one partition. One at a time hands batches to the partition, so that sequences, records of a named producer and promises have one order: either who holds the lock and
+// partitionProducer is a producer's way into one partition. One at a time hands batches to the partition, so that sequences, records of a named producer and promises have one order: either who holds the lock and
 // finds nothing accumulated, or who has the accumulator's flushing.
-type lane struct {
+type partitionProducer struct {
 	p       *broker.Partition
 	waiting atomic.Int32 // batches that are closed and have no answer
 	mu      struct {
@@ -37,10 +37,10 @@ type lane struct {
 		missed missed
 		counts laneCounts
 		// Of whoever hands over.
-		life     *broker.Life  // of the partition, which the rest is of
-		sequence int32         // of the next batch
-		state    *broker.State // of a named producer
-		unsynced []sent        // records of a named producer that a failure of the partition may lose
+		life     *broker.LogHandle          // of the partition, which the rest is of
+		sequence int32                      // of the next batch
+		state    *broker.NamedProducerState // of a named producer
+		unsynced []sent                     // records of a named producer that a failure of the partition may lose
 		headers  []Header
 		number   [8]byte
 	}
@@ -91,7 +91,7 @@ func (m missed) refuse(sequence, last int64) error {
 }
 
 // lane finds the way of a record, and announces it to the transaction.
-func (p *producer) lane(ctx context.Context, r *Record) (*lane, error) {
+func (p *producer) lane(ctx context.Context, r *Record) (*partitionProducer, error) {
 	ln, err := p.choose(r)
 	if tx := p.txn.Load(); tx != nil && err == nil {
 		err = tx.join(ctx, ln.p)
@@ -100,7 +100,7 @@ func (p *producer) lane(ctx context.Context, r *Record) (*lane, error) {
 }
 
 // choose finds the way of a record.
-func (p *producer) choose(r *Record) (*lane, error) {
+func (p *producer) choose(r *Record) (*partitionProducer, error) {
 	if p.closed.Load() {
 		return nil, kafka.ErrClosed
 	}
@@ -129,7 +129,7 @@ func (p *producer) choose(r *Record) (*lane, error) {
 }
 
 // laneOf is the way into a partition.
-func (p *producer) laneOf(bp *broker.Partition) (*lane, error) {
+func (p *producer) laneOf(bp *broker.Partition) (*partitionProducer, error) {
 	rt, err := p.findRoute(bp.TopicPartition().Topic)
 	if err != nil {
 		return nil, err
@@ -142,9 +142,9 @@ func (p *producer) laneOf(bp *broker.Partition) (*lane, error) {
 }
 
 // findRoute returns the route to a topic. There is one for each life of a topic: two would begin their sequences twice.
-func (p *producer) findRoute(topic string) (*route, error) {
-	if v, ok := p.routes.Load(topic); ok && !v.(*route).t.Deleted() {
-		return v.(*route), nil
+func (p *producer) findRoute(topic string) (*topicProducer, error) {
+	if v, ok := p.routes.Load(topic); ok && !v.(*topicProducer).t.Deleted() {
+		return v.(*topicProducer), nil
 	}
 	for {
 		t, err := p.e.topic(topic)
@@ -158,47 +158,47 @@ func (p *producer) findRoute(topic string) (*route, error) {
 }
 
 // addRoute returns the route to a topic, and nil if the topic has been deleted meanwhile.
-func (p *producer) addRoute(t *broker.Topic) *route {
+func (p *producer) addRoute(t *broker.Topic) *topicProducer {
 	p.routing.Lock()
 	defer p.routing.Unlock()
-	if v, ok := p.routes.Load(t.Name()); ok && !v.(*route).t.Deleted() {
-		return v.(*route)
+	if v, ok := p.routes.Load(t.Name()); ok && !v.(*topicProducer).t.Deleted() {
+		return v.(*topicProducer)
 	}
 	if t.Deleted() {
 		return nil
 	}
-	rt := &route{t: t}
+	rt := &topicProducer{t: t}
 	rt.sticky.state.Store(rand.Uint64N(uint64(len(t.Partitions()))) << stickyBits)
-	rt.lanes.Store(&[]*lane{})
+	rt.lanes.Store(&[]*partitionProducer{})
 	if old, ok := p.routes.Swap(t.Name(), rt); ok {
-		p.bury(old.(*route))
+		p.bury(old.(*topicProducer))
 	}
 	return rt
 }
 
 // widen gives a route the lanes of partitions that it does not know.
-func (p *producer) widen(rt *route) []*lane {
+func (p *producer) widen(rt *topicProducer) []*partitionProducer {
 	p.routing.Lock()
 	defer p.routing.Unlock()
 	parts := rt.t.Partitions()
-	lanes := append([]*lane(nil), *rt.lanes.Load()...)
+	lanes := append([]*partitionProducer(nil), *rt.lanes.Load()...)
 	for _, bp := range parts[min(len(lanes), len(parts)):] {
-		lanes = append(lanes, &lane{p: bp})
+		lanes = append(lanes, &partitionProducer{p: bp})
 	}
 	rt.lanes.Store(&lanes)
 	return lanes
 }
 
 // bury ends the route to a topic that has been deleted. What is on its way there has its answer soon; until then it is remembered. routing is held.
-func (p *producer) bury(rt *route) {
+func (p *producer) bury(rt *topicProducer) {
 	for _, ln := range *rt.lanes.Load() {
 		ln.mu.Lock()
 		if ln.mu.acc != nil {
-			p.fail(ln, func(*producerBatch) bool { return true }, func(*producerBatch) error { return ln.p.Gone() })
+			p.fail(ln, func(*producerBatch) bool { return true }, func(*producerBatch) error { return ln.p.DeletedError() })
 		}
 		ln.mu.Unlock()
 	}
-	p.buried = slices.DeleteFunc(append(p.buried, rt), func(rt *route) bool {
+	p.buried = slices.DeleteFunc(append(p.buried, rt), func(rt *topicProducer) bool {
 		if !rt.atRest() {
 			return false
 		}
@@ -208,8 +208,8 @@ func (p *producer) bury(rt *route) {
 }
 
 // atRest reports whether nothing is on its way to the topic.
-func (rt *route) atRest() bool {
-	return !slices.ContainsFunc(*rt.lanes.Load(), func(ln *lane) bool {
+func (rt *topicProducer) atRest() bool {
+	return !slices.ContainsFunc(*rt.lanes.Load(), func(ln *partitionProducer) bool {
 		ln.mu.Lock()
 		defer ln.mu.Unlock()
 		a := ln.mu.acc
@@ -218,12 +218,12 @@ func (rt *route) atRest() bool {
 }
 
 // eachLane calls fn with all lanes that have been made before, those to topics that have been deleted too, if something is on its way there.
-func (p *producer) eachLane(fn func(ln *lane)) {
+func (p *producer) eachLane(fn func(ln *partitionProducer)) {
 	p.routing.Lock()
 	all := slices.Clone(p.buried)
 	p.routing.Unlock()
 	p.routes.Range(func(_, v any) bool {
-		all = append(all, v.(*route))
+		all = append(all, v.(*topicProducer))
 		return true
 	})
 	for _, rt := range all {
@@ -234,8 +234,8 @@ func (p *producer) eachLane(fn func(ln *lane)) {
 }
 
 // enter must succeed before a batch is appended, by whoever hands over; leave follows. It takes up the life of the partition, and a named producer's state, which stays locked until then.
-func (p *producer) enter(ln *lane) error {
-	life, err := ln.p.Life()
+func (p *producer) enter(ln *partitionProducer) error {
+	life, err := ln.p.Log()
 	if err != nil {
 		return err
 	}
@@ -251,7 +251,7 @@ func (p *producer) enter(ln *lane) error {
 		return err // what it remembers, the disk may not have
 	}
 	ln.mu.state.Lock()
-	if _, err := p.name.Live(p.who().Epoch); err != nil {
+	if _, err := p.name.CheckEpoch(p.who().Epoch); err != nil {
 		ln.mu.state.Unlock()
 		return err
 	}
@@ -259,18 +259,18 @@ func (p *producer) enter(ln *lane) error {
 }
 
 // enterLife takes up where the partition's log says that the producer stands: what it had sent before, another life may have lost.
-func (p *producer) enterLife(ln *lane, life *broker.Life) error {
-	var st *broker.State
+func (p *producer) enterLife(ln *partitionProducer, life *broker.LogHandle) error {
+	var st *broker.NamedProducerState
 	if p.name != nil {
 		var err error
 		if st, err = p.name.State(ln.p, p.who().Epoch); err != nil {
 			return err
 		}
-		life = st.Life()
+		life = st.Log()
 	}
 	if st != nil {
 		st.Lock()
-		last := st.Last()
+		last := st.LastSequence()
 		st.Unlock()
 		ln.findLost(last)
 	}
@@ -286,7 +286,7 @@ type sent struct {
 }
 
 // remember notes a batch that is in the log and may not be durable.
-func (ln *lane) remember(first, last, upto int64) {
+func (ln *partitionProducer) remember(first, last, upto int64) {
 	u := ln.mu.unsynced
 	durable := ln.mu.life.DurableEnd()
 	n := 0
@@ -304,12 +304,12 @@ func (ln *lane) remember(first, last, upto int64) {
 
 // findLost finds the records that were sent and that another life of the partition does not have: last is the greatest sequence that it has. They are missed, like those that
 // were never written.
-func (ln *lane) findLost(last int64) {
+func (ln *partitionProducer) findLost(last int64) {
 	err := fmt.Errorf("%s: %w", ln.p.TopicPartition(), kafka.ErrPartitionFailed)
 	if st := ln.mu.state; st != nil {
 		st.Lock()
-		if st.Last() > last { // also what an earlier instance has sent, and this one knows of
-			ln.mu.missed.note(st.Last(), err)
+		if st.LastSequence() > last { // also what an earlier instance has sent, and this one knows of
+			ln.mu.missed.note(st.LastSequence(), err)
 		}
 		st.Unlock()
 	}
@@ -323,7 +323,7 @@ func (ln *lane) findLost(last int64) {
 }
 
 // leave ends what enter began.
-func (p *producer) leave(ln *lane) {
+func (p *producer) leave(ln *partitionProducer) {
 	if p.name != nil {
 		ln.mu.state.Unlock()
 	}
@@ -333,7 +333,7 @@ func (p *producer) leave(ln *lane) {
 var errDuplicate = errors.New("duplicate")
 
 // check says whether a record can be sent, and with which headers; last is the sequence before it. The lane is locked, and the headers are its own.
-func (p *producer) check(ln *lane, r *Record, last int64) ([]Header, error) {
+func (p *producer) check(ln *partitionProducer, r *Record, last int64) ([]Header, error) {
 	switch {
 	case !r.Timestamp.IsZero() && r.Timestamp.UnixMilli() < 0:
 		return nil, fmt.Errorf("%w: timestamp %v is before 1970", kafka.ErrInvalidRecord, r.Timestamp)
@@ -362,7 +362,7 @@ func (p *producer) check(ln *lane, r *Record, last int64) ([]Header, error) {
 }
 
 // size is the most bytes that a record takes in a batch. One that has no room in a batch of its own is kafka.ErrRecordTooLarge.
-func (p *producer) size(ln *lane, r *Record, headers []Header) (int, error) {
+func (p *producer) size(ln *partitionProducer, r *Record, headers []Header) (int, error) {
 	size := batch.SizeBound(r.Key, r.Value, headers)
 	limit := min(p.limit, ln.p.Topic().MaxMessageBytes())
 	if batch.HeaderSize+size <= limit {
@@ -376,7 +376,7 @@ func (p *producer) size(ln *lane, r *Record, headers []Header) (int, error) {
 }
 
 // withoutSequence leaves out sequences that came with a record from another producer: they are not this one's.
-func (ln *lane) withoutSequence(headers []Header) []Header {
+func (ln *partitionProducer) withoutSequence(headers []Header) []Header {
 	foreign := func(h Header) bool { return h.Key == broker.SequenceHeader }
 	if !slices.ContainsFunc(headers, foreign) {
 		return headers
@@ -393,7 +393,7 @@ type appended struct {
 }
 
 // send seals a batch and appends it, as whoever hands over, between enter and leave. first and last are the sequences of the first and last record that have one, or 0.
-func (p *producer) send(ln *lane, records *batch.Builder, first, last int64) (appended, error) {
+func (p *producer) send(ln *partitionProducer, records *batch.Builder, first, last int64) (appended, error) {
 	m := &ln.mu
 	count := int32(records.Count())
 	who := p.who()
@@ -443,7 +443,7 @@ func (pk *packer) pack(b batch.Batch) (batch.Batch, error) {
 }
 
 // append hands a sealed batch to the partition.
-func (p *producer) append(ln *lane, b batch.Batch, sequence int64) (rlog.Appended, error) {
+func (p *producer) append(ln *partitionProducer, b batch.Batch, sequence int64) (log.Appended, error) {
 	if p.name == nil {
 		a, err := ln.mu.life.Append(b)
 		return a, p.explain(ln, err)

@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -19,7 +20,7 @@ func TestLingerIsCountedFromTheFirstRecordOfABatch(t *testing.T) {
 	for _, linger := range []time.Duration{time.Millisecond, 20 * time.Millisecond, 7 * time.Second, time.Hour} {
 		onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 			p := newProducer(t, eng, stream.ProducerConfig{Linger: linger, DeliveryTimeout: 2*linger + time.Minute})
-			must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 			a := newAnswers(t)
 			for i := range 4 {
 				p.Produce(t.Context(), &stream.Record{Topic: "a"}, a.promise(i))
@@ -27,18 +28,18 @@ func TestLingerIsCountedFromTheFirstRecordOfABatch(t *testing.T) {
 			}
 			synctest.Wait()
 			a.none("before Linger has passed")
-			eq(t, "end", endOf(t, eng, tp("a", 0)), 1)
+			testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 1)
 			for i, got := range a.some(4) {
-				check(t, got.err)
-				eq(t, "order", got.n, i)
-				eq(t, "offset", got.rec.Offset, int64(1+i))
-				eq(t, "answered after", got.at, linger)
+				testkit.Check(t, got.err)
+				testkit.Eq(t, "order", got.n, i)
+				testkit.Eq(t, "offset", got.rec.Offset, int64(1+i))
+				testkit.Eq(t, "answered after", got.at, linger)
 			}
 			// The next batch has its own time.
 			time.Sleep(3 * linger)
 			a = newAnswers(t)
 			p.Produce(t.Context(), &stream.Record{Topic: "a"}, a.promise(0))
-			eq(t, "answered after", a.next().at, linger)
+			testkit.Eq(t, "answered after", a.next().at, linger)
 		})
 	}
 }
@@ -51,8 +52,8 @@ func TestLingerAboveTheDefaultDeliveryTimeout(t *testing.T) {
 			a := newAnswers(t)
 			p.Produce(t.Context(), &stream.Record{Topic: "a"}, a.promise(0))
 			got := a.next()
-			check(t, got.err)
-			eq(t, "answered after", got.at, linger)
+			testkit.Check(t, got.err)
+			testkit.Eq(t, "answered after", got.at, linger)
 		})
 	}
 }
@@ -86,12 +87,12 @@ func TestLingeringBatchGoesWithWhoeverWaits(t *testing.T) {
 				}
 				time.Sleep(time.Minute)
 				a.none("lingering")
-				check(t, hurry(p, t.Context()))
-				eq(t, "waited", time.Since(a.begin), time.Minute)
+				testkit.Check(t, hurry(p, t.Context()))
+				testkit.Eq(t, "waited", time.Since(a.begin), time.Minute)
 				for i, got := range a.some(10) {
-					check(t, got.err)
-					eq(t, "order", got.n, i)
-					eq(t, "answered after", got.at, time.Minute)
+					testkit.Check(t, got.err)
+					testkit.Eq(t, "order", got.n, i)
+					testkit.Eq(t, "answered after", got.at, time.Minute)
 				}
 			})
 		})
@@ -113,13 +114,13 @@ func TestFullBatchDoesNotLinger(t *testing.T) {
 			t.Fatalf("%d of %d records went at once", went, n)
 		}
 		for i, got := range a.some(n) {
-			check(t, got.err)
-			eq(t, "order", got.n, i)
+			testkit.Check(t, got.err)
+			testkit.Eq(t, "order", got.n, i)
 			want := time.Duration(0)
 			if i >= went {
 				want = time.Hour
 			}
-			eq(t, "answered after", got.at, want)
+			testkit.Eq(t, "answered after", got.at, want)
 		}
 	})
 }
@@ -134,9 +135,9 @@ func TestRecordLargerThanABatchDoesNotLinger(t *testing.T) {
 				p.Produce(t.Context(), &stream.Record{Topic: "a"}, a.promise(0))
 				p.Produce(t.Context(), &stream.Record{Topic: "a", Value: make([]byte, size)}, a.promise(1))
 				for i, got := range a.some(2) {
-					check(t, got.err)
-					eq(t, "order", got.n, i)
-					eq(t, fmt.Sprintf("record %d, %d bytes, answered after", i, size), got.at, 0)
+					testkit.Check(t, got.err)
+					testkit.Eq(t, "order", got.n, i)
+					testkit.Eq(t, fmt.Sprintf("record %d, %d bytes, answered after", i, size), got.at, 0)
 				}
 			})
 		})
@@ -165,22 +166,22 @@ func TestCancelledRecordOfALingeringBatch(t *testing.T) {
 			a.none("lingering")
 			cancel(cause)
 			synctest.Wait()
-			eq(t, "answers at once", len(a.list), len(which))
+			testkit.Eq(t, "answers at once", len(a.list), len(which))
 			for _, got := range a.some(len(which)) {
 				wantErr(t, got.err, context.Canceled)
 				if errors.Is(got.err, stream.ErrOutcomeUnknown) {
 					t.Fatal(got.err)
 				}
-				eq(t, "answered after", got.at, time.Minute)
+				testkit.Eq(t, "answered after", got.at, time.Minute)
 			}
 			for i, got := range a.some(10 - len(which)) {
-				check(t, got.err)
-				eq(t, "answered after", got.at, time.Hour)
-				eq(t, "offset", got.rec.Offset, end+int64(i))
+				testkit.Check(t, got.err)
+				testkit.Eq(t, "answered after", got.at, time.Hour)
+				testkit.Eq(t, "offset", got.rec.Offset, end+int64(i))
 			}
-			check(t, p.Flush(t.Context()))
-			eq(t, "end", endOf(t, eng, tp("a", 0)), end+int64(10-len(which)))
-			must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t) // nothing is left behind
+			testkit.Check(t, p.Flush(t.Context()))
+			testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), end+int64(10-len(which)))
+			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t) // nothing is left behind
 		}
 	})
 }
@@ -195,10 +196,10 @@ func TestDeadlineOfALingeringRecord(t *testing.T) {
 		p.Produce(ctx, &stream.Record{Topic: "a"}, a.promise(0))
 		got := a.next()
 		wantErr(t, got.err, context.DeadlineExceeded)
-		eq(t, "unknown", errors.Is(got.err, stream.ErrOutcomeUnknown), false)
-		eq(t, "answered after", got.at, 17*time.Second)
+		testkit.Eq(t, "unknown", errors.Is(got.err, stream.ErrOutcomeUnknown), false)
+		testkit.Eq(t, "answered after", got.at, 17*time.Second)
 		time.Sleep(2 * time.Hour)
-		eq(t, "end", endOf(t, eng, tp("a", 0)), 0)
+		testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 0)
 	})
 }
 
@@ -208,17 +209,17 @@ func TestDeliveryTimeoutBehindASyncThatHangs(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 				p := newProducer(t, eng, stream.ProducerConfig{DeliveryTimeout: 3 * time.Second})
-				must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+				testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 				release := d.hang()
 				defer release()
 				begin := time.Now()
 				_, err := produce(p, t.Context(), &stream.Record{Topic: "a", Value: []byte("late")})
 				wantErr(t, err, stream.ErrTimeout, stream.ErrOutcomeUnknown)
-				eq(t, "retriable", stream.IsRetriable(err), false)
-				eq(t, "answered after", time.Since(begin), 3*time.Second)
+				testkit.Eq(t, "retriable", stream.IsRetriable(err), false)
+				testkit.Eq(t, "answered after", time.Since(begin), 3*time.Second)
 				release()
-				rec := must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
-				eq(t, "offset", rec.Offset, 2)
+				rec := testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+				testkit.Eq(t, "offset", rec.Offset, 2)
 			})
 		})
 	}
@@ -229,7 +230,7 @@ func TestDeliveryTimeoutKnowsWhatHasBeenHandedOver(t *testing.T) {
 	for inFlight := 1; inFlight <= 3; inFlight++ {
 		onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 			p := newProducer(t, eng, stream.ProducerConfig{DeliveryTimeout: 3 * time.Second, BatchSize: 1, MaxInFlight: inFlight})
-			must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: []byte("first")}))(t)
+			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: []byte("first")}))(t)
 			release := d.hang()
 			defer release()
 			a := newAnswers(t)
@@ -237,19 +238,19 @@ func TestDeliveryTimeoutKnowsWhatHasBeenHandedOver(t *testing.T) {
 				p.Produce(t.Context(), &stream.Record{Topic: "a", Value: fmt.Append(nil, i)}, a.promise(i))
 				synctest.Wait()
 			}
-			eq(t, "handed over", endOf(t, eng, tp("a", 0)), int64(1+inFlight))
+			testkit.Eq(t, "handed over", endOf(t, eng, tp("a", 0)), int64(1+inFlight))
 			unknown := 0
 			for _, got := range a.some(6) {
 				wantErr(t, got.err, stream.ErrTimeout)
-				eq(t, "unknown", errors.Is(got.err, stream.ErrOutcomeUnknown), got.n < inFlight)
+				testkit.Eq(t, "unknown", errors.Is(got.err, stream.ErrOutcomeUnknown), got.n < inFlight)
 				if got.n < inFlight {
 					unknown++
 				}
-				eq(t, "answered after", got.at, 3*time.Second)
+				testkit.Eq(t, "answered after", got.at, 3*time.Second)
 			}
-			eq(t, "unknown", unknown, inFlight)
+			testkit.Eq(t, "unknown", unknown, inFlight)
 			release()
-			eq(t, "offset", must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t).Offset, int64(1+inFlight))
+			testkit.Eq(t, "offset", testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t).Offset, int64(1+inFlight))
 		})
 	}
 }

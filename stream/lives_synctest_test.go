@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -17,22 +18,22 @@ func TestCommitOfOffsetsAfterAPartitionFailed(t *testing.T) {
 		create(t, eng, "a", 1)
 		p := newProducer(t, eng, stream.ProducerConfig{})
 		c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, MaxWait: -1, ManualCommit: true})
-		must(p.ProduceSync(ctx, &stream.Record{Topic: "a"}))(t)
+		testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a"}))(t)
 		for range 3 {
-			must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Acks: stream.AcksWritten}))(t)
+			testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Acks: stream.AcksWritten}))(t)
 		}
-		read := must(c.Poll(ctx, 10))(t)
+		read := testkit.Must(c.Poll(ctx, 10))(t)
 		for range 2 {
 			lose(t, sim, eng)
 			for range 5 {
-				must(p.ProduceSync(ctx, &stream.Record{Topic: "a"}))(t)
+				testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a"}))(t)
 			}
 			wantErr(t, c.CommitRecords(ctx, read...), stream.ErrOffsetOutOfRange)
 		}
-		check(t, c.CommitRecords(ctx, read[0]))
-		check(t, c.CommitOffsets(ctx, stream.Offsets{tp("a", 0): {Offset: 9}}))
-		check(t, c.CommitRecords(ctx, stream.Record{Topic: "a", Offset: 9}))
-		eq(t, "committed", must(c.Committed(ctx, tp("a", 0)))(t)[tp("a", 0)].Offset, 10)
+		testkit.Check(t, c.CommitRecords(ctx, read[0]))
+		testkit.Check(t, c.CommitOffsets(ctx, stream.Offsets{tp("a", 0): {Offset: 9}}))
+		testkit.Check(t, c.CommitRecords(ctx, stream.Record{Topic: "a", Offset: 9}))
+		testkit.Eq(t, "committed", testkit.Must(c.Committed(ctx, tp("a", 0)))(t)[tp("a", 0)].Offset, 10)
 	})
 }
 
@@ -43,16 +44,16 @@ func TestSeekAfterAPartitionFailed(t *testing.T) {
 		create(t, eng, "a", 1)
 		p := newProducer(t, eng, stream.ProducerConfig{})
 		c := newConsumer(t, eng, stream.ConsumerConfig{MaxWait: -1})
-		check(t, c.Assign(tp("a", 0)))
-		check(t, c.SeekToStart())
-		must(p.ProduceSync(ctx, &stream.Record{Topic: "a"}))(t)
-		eq(t, "read", len(must(c.Poll(ctx, 10))(t)), 1)
+		testkit.Check(t, c.Assign(tp("a", 0)))
+		testkit.Check(t, c.SeekToStart())
+		testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a"}))(t)
+		testkit.Eq(t, "read", len(testkit.Must(c.Poll(ctx, 10))(t)), 1)
 		lose(t, sim, eng)
 		for range 5 {
-			must(p.ProduceSync(ctx, &stream.Record{Topic: "a"}))(t)
+			testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a"}))(t)
 		}
-		check(t, c.Seek(tp("a", 0), 4))
-		eq(t, "offset", must(c.Poll(ctx, 10))(t)[0].Offset, 4)
+		testkit.Check(t, c.Seek(tp("a", 0), 4))
+		testkit.Eq(t, "offset", testkit.Must(c.Poll(ctx, 10))(t)[0].Offset, 4)
 	})
 }
 
@@ -67,10 +68,10 @@ func TestLostRecordOfAnEarlierInstance(t *testing.T) {
 		}
 		earlier := newProducer(t, eng, stream.ProducerConfig{Name: "n"})
 		for s := int64(1); s <= 5; s++ {
-			check(t, send(earlier, s))
+			testkit.Check(t, send(earlier, s))
 		}
 		p := newProducer(t, eng, stream.ProducerConfig{Name: "n"})
-		eq(t, "last", lastSequence(t, p, tp("a", 0)), 5)
+		testkit.Eq(t, "last", lastSequence(t, p, tp("a", 0)), 5)
 		failing(sim, "topics/a-0", vfs.OpSync)
 		_, err := newProducer(t, eng, stream.ProducerConfig{}).ProduceSync(ctx, &stream.Record{Topic: "a"})
 		wantErr(t, err, stream.ErrPartitionFailed)
@@ -78,8 +79,8 @@ func TestLostRecordOfAnEarlierInstance(t *testing.T) {
 		sim.Inject(nil)
 		time.Sleep(11 * time.Second)
 		wantErr(t, send(p, 6), stream.ErrPartitionFailed)
-		eq(t, "last", lastSequence(t, p, tp("a", 0)), 0)
-		check(t, send(p, 1))
+		testkit.Eq(t, "last", lastSequence(t, p, tp("a", 0)), 0)
+		testkit.Check(t, send(p, 1))
 	})
 }
 
@@ -90,20 +91,20 @@ func TestPollWhileTheMetadataStoreIsDown(t *testing.T) {
 		create(t, eng, "a", 2)
 		p := newProducer(t, eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()})
 		c := newConsumer(t, eng, stream.ConsumerConfig{MaxWait: time.Second})
-		check(t, c.Assign(tp("a", 0), tp("a", 1)))
-		check(t, c.Seek(tp("a", 0), 0))
-		check(t, c.Seek(tp("a", 1), 0))
-		must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Partition: 1}))(t)
+		testkit.Check(t, c.Assign(tp("a", 0), tp("a", 1)))
+		testkit.Check(t, c.Seek(tp("a", 0), 0))
+		testkit.Check(t, c.Seek(tp("a", 1), 0))
+		testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Partition: 1}))(t)
 		failing(sim, "/meta/", vfs.OpSync, vfs.OpWrite, vfs.OpCreate)
 		wantErr(t, eng.Admin().CreateTopic(ctx, "b", stream.TopicConfig{}), stream.ErrMetaFailed)
 		synctest.Wait()
 		for range 4 {
-			eq(t, "read", len(must(c.Poll(ctx, 10))(t)), 1)
+			testkit.Eq(t, "read", len(testkit.Must(c.Poll(ctx, 10))(t)), 1)
 			begin := time.Now()
 			_, err := c.Poll(ctx, 10)
 			wantErr(t, err, stream.ErrMetaFailed)
-			eq(t, "waited", time.Since(begin), time.Second)
-			must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Partition: 1}))(t)
+			testkit.Eq(t, "waited", time.Since(begin), time.Second)
+			testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Partition: 1}))(t)
 		}
 	})
 }

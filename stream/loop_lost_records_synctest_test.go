@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -35,13 +36,13 @@ func TestRecordsLoopDropsLostRecords(t *testing.T) {
 					}
 					if got = append(got, string(r.Value)); len(got) == yielded {
 						lose(t, d.Sim, eng)
-						eq(t, "log end after the failure", endOf(t, eng, tp("a", 0)), durable)
+						testkit.Eq(t, "log end after the failure", endOf(t, eng, tp("a", 0)), durable)
 						fill(t, eng, tp("a", 0), 100, 105)
-						check(t, m.Commit(ctx)) // the consumer learns of the loss
+						testkit.Check(t, m.Commit(ctx)) // the consumer learns of the loss
 					}
 				}
 				want := append(numbers(0, max(yielded, durable)), numbers(100, 105)...)
-				eq(t, "records yielded when 2 to 5 are lost during the loop", got, want)
+				testkit.Eq(t, "records yielded when 2 to 5 are lost during the loop", got, want)
 			})
 		})
 	}

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -17,7 +18,7 @@ func TestSeekBesideALoopIsNotLost(t *testing.T) {
 		create(t, eng, "a", 1)
 		c := newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}, Reset: stream.ResetEarliest, MaxWait: forever})
 		p := newProducer(t, eng, stream.ProducerConfig{Acks: stream.AcksWritten})
-		must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 		ctx, cancel := context.WithCancel(t.Context())
 		var mu sync.Mutex
 		firsts := 0 // how often the loop has yielded the first record
@@ -41,8 +42,8 @@ func TestSeekBesideALoopIsNotLost(t *testing.T) {
 			before := firsts
 			mu.Unlock()
 			// The record wakes the loop, so that the Seek meets its fetch.
-			must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
-			check(t, c.Seek(tp("a", 0), 0))
+			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+			testkit.Check(t, c.Seek(tp("a", 0), 0))
 			synctest.Wait()
 			mu.Lock()
 			if firsts == before {

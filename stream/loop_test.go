@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"testing"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -23,7 +24,7 @@ func looped(t *testing.T, eng *stream.Engine, c stream.ConsumerConfig) stream.Co
 func take(t *testing.T, c stream.Consumer, n int) (got []string) {
 	t.Helper()
 	for r, err := range c.Records(t.Context()) {
-		check(t, err)
+		testkit.Check(t, err)
 		if got = append(got, string(r.Value)); len(got) == n {
 			break
 		}
@@ -34,19 +35,19 @@ func take(t *testing.T, c stream.Consumer, n int) (got []string) {
 func TestLoopThatIsLeftGoesOnWithTheNextRecord(t *testing.T) {
 	onGrounds(t, func(t *testing.T, g *ground) {
 		c := looped(t, g.open(), stream.ConsumerConfig{})
-		eq(t, "first loop", take(t, c, 3), numbers(0, 3))
-		eq(t, "position", must(c.Position(tp("a", 0)))(t), 3)
-		eq(t, "second loop", take(t, c, 2), numbers(3, 5))
-		eq(t, "poll", poll(t, c, 2), numbers(5, 7))
+		testkit.Eq(t, "first loop", take(t, c, 3), numbers(0, 3))
+		testkit.Eq(t, "position", testkit.Must(c.Position(tp("a", 0)))(t), 3)
+		testkit.Eq(t, "second loop", take(t, c, 2), numbers(3, 5))
+		testkit.Eq(t, "poll", poll(t, c, 2), numbers(5, 7))
 		records := c.Records(t.Context())
 		for range 2 { // an iterator can be used again
 			for r, err := range records {
-				check(t, err)
-				eq(t, "position in the body", must(c.Position(tp("a", 0)))(t), r.Offset+1)
+				testkit.Check(t, err)
+				testkit.Eq(t, "position in the body", testkit.Must(c.Position(tp("a", 0)))(t), r.Offset+1)
 				break
 			}
 		}
-		eq(t, "rest", take(t, c, 1), numbers(9, 10))
+		testkit.Eq(t, "rest", take(t, c, 1), numbers(9, 10))
 	})
 }
 
@@ -54,11 +55,11 @@ func TestCommitInTheBodyCoversThisRecordAndNoneBehind(t *testing.T) {
 	onGrounds(t, func(t *testing.T, g *ground) {
 		c := looped(t, g.open(), stream.ConsumerConfig{ManualCommit: true})
 		for r, err := range c.Records(t.Context()) {
-			check(t, err)
+			testkit.Check(t, err)
 			if r.Offset%2 == 0 {
-				check(t, c.Commit(t.Context()))
+				testkit.Check(t, c.Commit(t.Context()))
 			}
-			eq(t, "committed", committed(t, c, tp("a", 0)), r.Offset/2*2+1)
+			testkit.Eq(t, "committed", committed(t, c, tp("a", 0)), r.Offset/2*2+1)
 			if r.Offset == 9 {
 				break
 			}
@@ -71,21 +72,21 @@ func TestSeekInTheBodyIsObeyedAtOnce(t *testing.T) {
 		c := looped(t, g.open(), stream.ConsumerConfig{})
 		var got []string
 		for r, err := range c.Records(t.Context()) {
-			check(t, err)
+			testkit.Check(t, err)
 			got = append(got, string(r.Value))
 			switch len(got) {
 			case 2:
-				check(t, c.Seek(tp("a", 0), 8))
+				testkit.Check(t, c.Seek(tp("a", 0), 8))
 			case 4:
-				check(t, c.SeekToStart())
-				check(t, c.Commit(t.Context()))
-				eq(t, "committed", committed(t, c, tp("a", 0)), 0)
+				testkit.Check(t, c.SeekToStart())
+				testkit.Check(t, c.Commit(t.Context()))
+				testkit.Eq(t, "committed", committed(t, c, tp("a", 0)), 0)
 			}
 			if len(got) == 5 {
 				break
 			}
 		}
-		eq(t, "values", got, []string{"0", "1", "8", "9", "0"})
+		testkit.Eq(t, "values", got, []string{"0", "1", "8", "9", "0"})
 	})
 }
 
@@ -98,14 +99,14 @@ func TestPauseAndAssignInTheBodyAreObeyedAtOnce(t *testing.T) {
 			create(t, eng, "b", 1)
 			var got []string
 			for r, err := range c.Records(t.Context()) {
-				check(t, err)
+				testkit.Check(t, err)
 				got = append(got, r.Topic+string(r.Value))
 				if len(got) == 1 {
 					if how == "Pause" {
-						check(t, c.Assign(tp("a", 0), tp("b", 0)))
+						testkit.Check(t, c.Assign(tp("a", 0), tp("b", 0)))
 						c.Pause(tp("a", 0))
 					} else {
-						check(t, c.Assign(tp("b", 0)))
+						testkit.Check(t, c.Assign(tp("b", 0)))
 					}
 					fill(t, eng, tp("b", 0), 0, 1)
 				}
@@ -113,10 +114,10 @@ func TestPauseAndAssignInTheBodyAreObeyedAtOnce(t *testing.T) {
 					break
 				}
 			}
-			eq(t, "values", got, []string{"a0", "b0"})
+			testkit.Eq(t, "values", got, []string{"a0", "b0"})
 			if how == "Pause" {
 				c.Resume(tp("a", 0))
-				eq(t, "resumed", poll(t, c, 1), []string{"1"})
+				testkit.Eq(t, "resumed", poll(t, c, 1), []string{"1"})
 			}
 		})
 	}
@@ -138,8 +139,8 @@ func TestLoopEndsWithItsContext(t *testing.T) {
 			cancel()
 		}
 	}
-	eq(t, "values", got, numbers(0, 10))
-	eq(t, "errors", errs, []error{context.Canceled})
+	testkit.Eq(t, "values", got, numbers(0, 10))
+	testkit.Eq(t, "errors", errs, []error{context.Canceled})
 }
 
 func TestLoopEndsWhenTheConsumerCloses(t *testing.T) {
@@ -157,8 +158,8 @@ func TestLoopEndsWhenTheConsumerCloses(t *testing.T) {
 			}
 		}
 		wantErr(t, last, stream.ErrClosed)
-		check(t, <-closed)
-		eq(t, "records", n, 10)
+		testkit.Check(t, <-closed)
+		testkit.Eq(t, "records", n, 10)
 	})
 }
 
@@ -167,15 +168,15 @@ func TestLoopYieldsPartitionErrorsAndGoesOn(t *testing.T) {
 	create(t, eng, "a", 2)
 	fill(t, eng, tp("a", 0), 0, 3)
 	c := newConsumer(t, eng, stream.ConsumerConfig{Reset: stream.ResetNone, MaxWait: forever})
-	check(t, c.Assign(tp("a", 0), tp("a", 1)))
-	check(t, c.Seek(tp("a", 0), 0))
+	testkit.Check(t, c.Assign(tp("a", 0), tp("a", 1)))
+	testkit.Check(t, c.Seek(tp("a", 0), 0))
 	var got []string
 	failures := 0
 	for r, err := range c.Records(t.Context()) {
 		var part *stream.PartitionError
 		switch {
 		case errors.As(err, &part):
-			eq(t, "partition", part.TopicPartition, tp("a", 1))
+			testkit.Eq(t, "partition", part.TopicPartition, tp("a", 1))
 			wantErr(t, err, stream.ErrNoOffset)
 			failures++
 		case err != nil:
@@ -187,7 +188,7 @@ func TestLoopYieldsPartitionErrorsAndGoesOn(t *testing.T) {
 			break
 		}
 	}
-	eq(t, "values", got, numbers(0, 3))
+	testkit.Eq(t, "values", got, numbers(0, 3))
 }
 
 // Close commits what was handed over and dealt with: not records that were fetched and not yielded, and not the one whose body has not
@@ -200,7 +201,7 @@ func TestCloseDoesNotCommitAnUnfinishedBody(t *testing.T) {
 					break
 				}
 				if r.Offset == 4 {
-					check(t, c.Close(t.Context()))
+					testkit.Check(t, c.Close(t.Context()))
 				}
 			}
 		},
@@ -212,14 +213,14 @@ func TestCloseDoesNotCommitAnUnfinishedBody(t *testing.T) {
 				if r.Offset == 4 {
 					done := make(chan error)
 					go func() { done <- c.Close(context.Background()) }()
-					check(t, <-done)
+					testkit.Check(t, <-done)
 				}
 			}
 		},
 		"return from the body": func(t *testing.T, c stream.Consumer) {
 			_ = func() error {
 				for r, err := range c.Records(t.Context()) {
-					check(t, err)
+					testkit.Check(t, err)
 					if r.Offset == 4 {
 						return errors.New("the handler failed")
 					}
@@ -230,7 +231,7 @@ func TestCloseDoesNotCommitAnUnfinishedBody(t *testing.T) {
 		"panic in the body": func(t *testing.T, c stream.Consumer) {
 			defer func() { _ = recover() }()
 			for r, err := range c.Records(t.Context()) {
-				check(t, err)
+				testkit.Check(t, err)
 				if r.Offset == 4 {
 					panic("the handler failed")
 				}
@@ -241,10 +242,10 @@ func TestCloseDoesNotCommitAnUnfinishedBody(t *testing.T) {
 			eng := streamtest.New(t)
 			c := looped(t, eng, stream.ConsumerConfig{})
 			leave(t, c)
-			check(t, c.Close(t.Context()))
+			testkit.Check(t, c.Close(t.Context()))
 			next := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest})
-			eq(t, "committed", committed(t, next, tp("a", 0)), 4)
-			eq(t, "the next member", poll(t, next, 1), []string{"4"})
+			testkit.Eq(t, "committed", committed(t, next, tp("a", 0)), 4)
+			testkit.Eq(t, "the next member", poll(t, next, 1), []string{"4"})
 		})
 	}
 }
@@ -254,14 +255,14 @@ func TestCommitInTheBodyThenCloseKeepsIt(t *testing.T) {
 	eng := streamtest.New(t)
 	c := looped(t, eng, stream.ConsumerConfig{})
 	for r, err := range c.Records(t.Context()) {
-		check(t, err)
+		testkit.Check(t, err)
 		if r.Offset == 4 {
-			check(t, c.Commit(t.Context()))
+			testkit.Check(t, c.Commit(t.Context()))
 			break
 		}
 	}
-	check(t, c.Close(t.Context()))
-	eq(t, "committed", committed(t, newConsumer(t, eng, stream.ConsumerConfig{Group: "g"}), tp("a", 0)), 5)
+	testkit.Check(t, c.Close(t.Context()))
+	testkit.Eq(t, "committed", committed(t, newConsumer(t, eng, stream.ConsumerConfig{Group: "g"}), tp("a", 0)), 5)
 }
 
 func TestLoopReadsManyPartitionsInOrderOfEach(t *testing.T) {
@@ -275,8 +276,8 @@ func TestLoopReadsManyPartitionsInOrderOfEach(t *testing.T) {
 		var next [4]int
 		n := 0
 		for r, err := range c.Records(t.Context()) {
-			check(t, err)
-			eq(t, "value", string(r.Value), strconv.Itoa(next[r.Partition]))
+			testkit.Check(t, err)
+			testkit.Eq(t, "value", string(r.Value), strconv.Itoa(next[r.Partition]))
 			next[r.Partition]++
 			if n++; n == 1600 {
 				break
@@ -313,8 +314,8 @@ func TestLoopSurvivesAnAssignmentThatChangesBesideIt(t *testing.T) {
 		}
 	}()
 	for range 20_000 {
-		check(t, c.Assign(tp("a", 0)))
-		check(t, c.Unsubscribe())
+		testkit.Check(t, c.Assign(tp("a", 0)))
+		testkit.Check(t, c.Unsubscribe())
 	}
 	close(stop)
 	<-ended

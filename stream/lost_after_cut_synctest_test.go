@@ -18,7 +18,7 @@ func TestSyncFailsInTheLifeAfterALossOfPower(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				sim := vfs.NewSim(1)
 				open := func() *stream.Engine {
-					return must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1, SyncInterval: forever}))(t)
+					return testkit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1, SyncInterval: forever}))(t)
 				}
 				eng := open()
 				defer func() {
@@ -29,14 +29,14 @@ func TestSyncFailsInTheLifeAfterALossOfPower(t *testing.T) {
 				p := newProducer(t, eng, stream.ProducerConfig{})
 				synced := 0
 				for i := range 7 {
-					must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: fmt.Append(nil, i)}))(t)
+					testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: fmt.Append(nil, i)}))(t)
 					synced++
 				}
 				for i := range appended {
-					must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: fmt.Append(nil, synced+i), Acks: stream.AcksWritten}))(t)
+					testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: fmt.Append(nil, synced+i), Acks: stream.AcksWritten}))(t)
 				}
 				image := sim.Cut(vfs.Cut{Seed: cut, Keep: -1})
-				check(t, eng.Close())
+				testkit.Check(t, eng.Close())
 				sim = image
 				eng = open()
 				there := len(readAll(t, eng, tp("a", 0)))

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -26,7 +27,7 @@ func failSyncs(d *slowDisk) (heal func()) {
 func TestDuplicateOfALostSequence(t *testing.T) {
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		p := newProducer(t, eng, stream.ProducerConfig{Name: "n", Retries: -1, MaxInFlight: 1})
-		must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 		a := newAnswers(t)
 		release := d.hang()
 		defer release()
@@ -47,7 +48,7 @@ func TestDuplicateOfALostSequence(t *testing.T) {
 			got := a.next()
 			t.Log(got.n, got.rec.Offset, got.rec.Duplicate, got.err)
 			if got.n == 11 && got.err == nil {
-				eq(t, "log", len(readAll(t, eng, tp("a", 0))), 2)
+				testkit.Eq(t, "log", len(readAll(t, eng, tp("a", 0))), 2)
 			}
 		}
 		t.Log(values(readAll(t, eng, tp("a", 0))))

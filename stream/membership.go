@@ -341,7 +341,7 @@ func (c *consumer) onSynced(ctx context.Context) error {
 	c.assign(ps)
 	for tp, t := range c.mu.byTP {
 		since, wanted := m.since[tp.Topic]
-		t.fresh = t.fresh || old[tp] != t && wanted && t.p.Born() > since
+		t.fresh = t.fresh || old[tp] != t && wanted && t.p.CreatedAtChange() > since
 	}
 	m.phase, m.generation, m.had, m.wait = phaseIn, generation, nil, 0
 	// What has been given up is somebody else's in the generation after this one.

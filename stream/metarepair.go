@@ -62,7 +62,7 @@ func (e *Engine) resumeDamaged(tps ...TopicPartition) {
 	for _, c := range clients {
 		if c, ok := c.(*consumer); ok {
 			for _, tp := range tps {
-				c.forgive(tp)
+				c.clearDamage(tp)
 			}
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/sstable"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -45,7 +46,7 @@ func withMetaFixture(t *testing.T, fn func(f *metaFixture)) {
 				fill(t, f.eng, p, i, i+1)
 			}
 			f.commitAll(p, 5)
-			id := must(f.eng.Broker().Topic(p.Topic))(t).ID()
+			id := testkit.Must(f.eng.Broker().Topic(p.Topic))(t).ID()
 			f.prefix[p] = "\x02" + string(id[:]) + "\x00\x00\x00\x00"
 		}
 		if f.prefix[f.a] > f.prefix[f.b] {
@@ -59,7 +60,7 @@ func withMetaFixture(t *testing.T, fn func(f *metaFixture)) {
 func (f *metaFixture) commitAll(p stream.TopicPartition, offset int64) {
 	for g := range metaGroups {
 		o := stream.Offsets{p: {Offset: offset, Metadata: strings.Repeat("m", 700)}}
-		check(f, f.eng.Admin().SetOffsets(f.Context(), metaGroup(g), o))
+		testkit.Check(f, f.eng.Admin().SetOffsets(f.Context(), metaGroup(g), o))
 	}
 }
 
@@ -75,18 +76,18 @@ func (f *metaFixture) open(change ...func(*stream.Options)) {
 	for _, c := range change {
 		c(&o)
 	}
-	f.eng = must(stream.Open("/data", &o))(f)
+	f.eng = testkit.Must(stream.Open("/data", &o))(f)
 }
 
 func (f *metaFixture) close() {
 	if eng := f.eng; eng != nil {
 		f.eng = nil
-		check(f, eng.Close())
+		testkit.Check(f, eng.Close())
 	}
 }
 
 func (f *metaFixture) files(dir, suffix string) (names []string) {
-	for _, i := range must(f.sim.List(dir))(f) {
+	for _, i := range testkit.Must(f.sim.List(dir))(f) {
 		if strings.HasSuffix(i.Name, suffix) {
 			names = append(names, path.Join(dir, i.Name))
 		}
@@ -95,10 +96,10 @@ func (f *metaFixture) files(dir, suffix string) (names []string) {
 }
 
 func (f *metaFixture) flip(name string, pos int64, mask byte) {
-	file, b := must(f.sim.Open(name, 0))(f), []byte{0}
-	must(file.ReadAt(b, pos))(f)
-	must(file.WriteAt([]byte{b[0] ^ mask}, pos))(f)
-	check(f, errors.Join(file.Sync(), file.Close()))
+	file, b := testkit.Must(f.sim.Open(name, 0))(f), []byte{0}
+	testkit.Must(file.ReadAt(b, pos))(f)
+	testkit.Must(file.WriteAt([]byte{b[0] ^ mask}, pos))(f)
+	testkit.Check(f, errors.Join(file.Sync(), file.Close()))
 }
 
 // damage flips bits in the block that holds the newest version of a key.
@@ -107,13 +108,13 @@ func (f *metaFixture) damage(key string, mask byte) {
 	o := &pebble.Options{}
 	o.EnsureDefaults()
 	for _, name := range slices.Backward(f.files("/data/meta", ".sst")) {
-		file := must(sstable.NewSimpleReadable(must(f.sim.Pebble().Open(name))(f)))(f)
-		r := must(sstable.NewReader(f.Context(), file, o.MakeReaderOptions()))(f)
-		it := must(r.NewIter(sstable.NoTransforms, nil, nil, sstable.AssertNoBlobHandles))(f)
+		file := testkit.Must(sstable.NewSimpleReadable(testkit.Must(f.sim.Pebble().Open(name))(f)))(f)
+		r := testkit.Must(sstable.NewReader(f.Context(), file, o.MakeReaderOptions()))(f)
+		it := testkit.Must(r.NewIter(sstable.NoTransforms, nil, nil, sstable.AssertNoBlobHandles))(f)
 		kv := it.SeekGE([]byte(key), 0)
 		found := kv != nil && bytes.Equal(kv.K.UserKey, []byte(key))
-		blockEnd := must(r.EstimateDiskUsage([]byte{0}, []byte(key), sstable.NoReadEnv))(f)
-		check(f, errors.Join(it.Close(), r.Close()))
+		blockEnd := testkit.Must(r.EstimateDiskUsage([]byte{0}, []byte(key), sstable.NoReadEnv))(f)
+		testkit.Check(f, errors.Join(it.Close(), r.Close()))
 		if found {
 			f.flip(name, int64(blockEnd)-20, mask)
 			return
@@ -125,11 +126,11 @@ func (f *metaFixture) damage(key string, mask byte) {
 // withStore changes the closed store through pebble, without compactions, and leaves the change in a new table.
 func (f *metaFixture) withStore(fn func(db *pebble.DB)) {
 	f.close()
-	db := must(pebble.Open("/data/meta", &pebble.Options{
+	db := testkit.Must(pebble.Open("/data/meta", &pebble.Options{
 		FS: f.sim.Pebble(), DisableAutomaticCompactions: true, Logger: quietPebble{f},
 	}))(f)
 	fn(db)
-	check(f, errors.Join(db.Flush(), db.Close()))
+	testkit.Check(f, errors.Join(db.Flush(), db.Close()))
 }
 
 type quietPebble struct{ testing.TB }
@@ -139,14 +140,14 @@ func (quietPebble) Infof(string, ...any) {}
 // lose closes the engine and destroys a newer version of the keys from first to last. Their older values stay.
 func (f *metaFixture) lose(first, last string) {
 	f.withStore(func(db *pebble.DB) {
-		check(f, errors.Join(db.Set([]byte(first), nil, nil), db.Set([]byte(last), nil, nil)))
+		testkit.Check(f, errors.Join(db.Set([]byte(first), nil, nil), db.Set([]byte(last), nil, nil)))
 	})
 	f.damage(first, 0xff)
 }
 
 // offset returns a committed offset, -1 if there is none.
 func (f *metaFixture) offset(group string, p stream.TopicPartition) (int64, error) {
-	c := must(f.eng.NewConsumer(f.Context(), stream.ConsumerConfig{Group: group}))(f)
+	c := testkit.Must(f.eng.NewConsumer(f.Context(), stream.ConsumerConfig{Group: group}))(f)
 	defer c.Close(f.Context())
 	all, err := c.Committed(f.Context(), p)
 	if o, ok := all[p]; ok {
@@ -157,14 +158,14 @@ func (f *metaFixture) offset(group string, p stream.TopicPartition) (int64, erro
 
 func (f *metaFixture) verify() (found []*stream.CorruptError) {
 	f.Helper()
-	check(f, f.eng.Verify(f.Context(), func(e *stream.CorruptError) { found = append(found, e) }))
+	testkit.Check(f, f.eng.Verify(f.Context(), func(e *stream.CorruptError) { found = append(found, e) }))
 	return found
 }
 
 func (f *metaFixture) skip() stream.MetadataLoss {
 	f.Helper()
-	loss := must(f.eng.SkipCorruptMetadata(f.Context()))(f)
-	eq(f, "damage after giving up", f.verify(), nil)
+	loss := testkit.Must(f.eng.SkipCorruptMetadata(f.Context()))(f)
+	testkit.Eq(f, "damage after giving up", f.verify(), nil)
 	return loss
 }
 
@@ -187,13 +188,13 @@ func TestFlippedBitInMetadata(t *testing.T) {
 			}
 			for range 2 {
 				f.open()
-				eq(f, "offset", must(f.offset("g15", f.a))(f), 5)
+				testkit.Eq(f, "offset", testkit.Must(f.offset("g15", f.a))(f), 5)
 				f.commitAll(f.b, 6)
-				eq(f, "events", f.events.Load(), 1)
-				eq(f, "damaged places", len(f.verify()), 1)
+				testkit.Eq(f, "events", f.events.Load(), 1)
+				testkit.Eq(f, "damaged places", len(f.verify()), 1)
 			}
 			loss := f.skip()
-			eq(f, "loss", loss, stream.MetadataLoss{Damage: loss.Damage[:1]})
+			testkit.Eq(f, "loss", loss, stream.MetadataLoss{Damage: loss.Damage[:1]})
 		})
 	}
 }
@@ -205,31 +206,31 @@ func TestLostOffsets(t *testing.T) {
 		f.close()
 		f.damage(f.prefix[f.a]+"og15", 0xff)
 		f.open(func(o *stream.Options) { o.ReadOnly = true })
-		eq(f, "damaged directory", path.Dir(f.verify()[0].File), "/data/meta")
+		testkit.Eq(f, "damaged directory", path.Dir(f.verify()[0].File), "/data/meta")
 		_, err := f.eng.SkipCorruptMetadata(ctx)
 		wantErr(f, err, stream.ErrReadOnly)
 		for range 3 {
 			f.open()
-			eq(f, "groups", len(must(f.eng.Admin().Groups(ctx))(f)), metaGroups)
+			testkit.Eq(f, "groups", len(testkit.Must(f.eng.Admin().Groups(ctx))(f)), metaGroups)
 			f.wantCorrupt(f.offset("g15", f.a))
 			f.wantCorrupt(f.eng.Admin().ResetOffsets(ctx, "g15", stream.ToShift(1), f.a))
 			f.wantCorrupt(f.eng.Admin().ResetOffsets(ctx, "g15", stream.ToEnd()))
 			f.commitAll(f.b, 6)
-			eq(f, "records", values(readAll(f, f.eng, f.a)), numbers(0, 20))
-			eq(f, "events", f.events.Load(), 1)
-			eq(f, "damaged places", len(f.verify()), 1)
+			testkit.Eq(f, "records", values(readAll(f, f.eng, f.a)), numbers(0, 20))
+			testkit.Eq(f, "events", f.events.Load(), 1)
+			testkit.Eq(f, "damaged places", len(f.verify()), 1)
 		}
 		c := newConsumer(f, f.eng, stream.ConsumerConfig{Group: "g15", Reset: stream.ResetEarliest, ManualCommit: true})
-		check(f, c.Assign(f.a))
+		testkit.Check(f, c.Assign(f.a))
 		f.wantCorrupt(c.Poll(ctx, 1))
 		loss := f.skip()
-		eq(f, "loss", loss, stream.MetadataLoss{Damage: loss.Damage[:1], Offsets: []stream.TopicPartition{f.a}})
-		eq(f, "poll", poll(f, c, 1), numbers(0, 1))
+		testkit.Eq(f, "loss", loss, stream.MetadataLoss{Damage: loss.Damage[:1], Offsets: []stream.TopicPartition{f.a}})
+		testkit.Eq(f, "poll", poll(f, c, 1), numbers(0, 1))
 		f.open()
 		for g, want := range map[string]int64{"g09": 5, "g15": -1, "g21": 5} {
-			eq(f, g, must(f.offset(g, f.a))(f), want)
+			testkit.Eq(f, g, testkit.Must(f.offset(g, f.a))(f), want)
 		}
-		eq(f, "second loss", f.skip(), stream.MetadataLoss{})
+		testkit.Eq(f, "second loss", f.skip(), stream.MetadataLoss{})
 	})
 }
 
@@ -239,7 +240,7 @@ func TestOffsetRetentionBesideLostOffsets(t *testing.T) {
 		f.lose(f.prefix[f.a]+"og10", f.prefix[f.a]+"og12")
 		f.open(func(o *stream.Options) { o.OffsetRetention = time.Minute })
 		time.Sleep(11 * time.Minute)
-		eq(f, "expired offset", must(f.offset("g11", f.b))(f), -1)
+		testkit.Eq(f, "expired offset", testkit.Must(f.offset("g11", f.b))(f), -1)
 	})
 }
 
@@ -249,11 +250,11 @@ func TestOlderOffsets(t *testing.T) {
 		f.lose(f.prefix[f.a]+"og10", f.prefix[f.a]+"og12")
 		f.open()
 		f.wantCorrupt(f.offset("g10", f.a))
-		must(f.eng.Admin().ResetOffsets(f.Context(), "g11", stream.ToOffset(2), f.a))(f)
-		check(f, f.eng.Admin().DeleteGroup(f.Context(), "g12"))
-		eq(f, "older offsets", f.skip().OlderOffsets, map[string][]stream.TopicPartition{"g10": {f.a}})
+		testkit.Must(f.eng.Admin().ResetOffsets(f.Context(), "g11", stream.ToOffset(2), f.a))(f)
+		testkit.Check(f, f.eng.Admin().DeleteGroup(f.Context(), "g12"))
+		testkit.Eq(f, "older offsets", f.skip().OlderOffsets, map[string][]stream.TopicPartition{"g10": {f.a}})
 		for g, want := range map[string]int64{"g10": 5, "g11": 2, "g12": -1} {
-			eq(f, g, must(f.offset(g, f.a))(f), want)
+			testkit.Eq(f, g, testkit.Must(f.offset(g, f.a))(f), want)
 		}
 	})
 }
@@ -270,12 +271,12 @@ func TestPowerCutWhileGivingUpMetadata(t *testing.T) {
 		sim.OnOp(nil)
 		f.sim = sim.Cut(vfs.Cut{})
 		f.open()
-		eq(f, "damage after the call has returned", f.verify(), nil)
+		testkit.Eq(f, "damage after the call has returned", f.verify(), nil)
 		for _, f.sim = range images {
 			f.open()
 			f.skip()
-			eq(f, "readable offset", must(f.offset("g21", f.a))(f), 5)
-			eq(f, "end", endOf(f, f.eng, f.a), 20)
+			testkit.Eq(f, "readable offset", testkit.Must(f.offset("g21", f.a))(f), 5)
+			testkit.Eq(f, "end", endOf(f, f.eng, f.a), 20)
 		}
 	})
 }
@@ -286,25 +287,25 @@ func TestLostCheckpoints(t *testing.T) {
 		withMetaFixture(t, func(f *metaFixture) {
 			tx := begin(f, txnProducer(f, f.eng, "t"))
 			put(f, tx, f.a, "aborted")
-			check(f, tx.Abort(f.Context()))
+			testkit.Check(f, tx.Abort(f.Context()))
 			for i := 20; i < 60; i++ {
 				fill(f, f.eng, f.a, i, i+1)
 				fill(f, f.eng, f.b, i, i+1)
 			}
-			check(f, f.eng.Admin().DeleteRecords(f.Context(), map[stream.TopicPartition]int64{f.b: 50}))
+			testkit.Check(f, f.eng.Admin().DeleteRecords(f.Context(), map[stream.TopicPartition]int64{f.b: 50}))
 			time.Sleep(time.Minute)
-			f.withStore(func(db *pebble.DB) { check(f, db.DeleteRange([]byte{2}, []byte(upTo), nil)) })
+			f.withStore(func(db *pebble.DB) { testkit.Check(f, db.DeleteRange([]byte{2}, []byte(upTo), nil)) })
 			f.lose("\x02", upTo)
 			f.open()
 			f.wantCorrupt(f.eng.Admin().EndOffsets(f.Context(), f.a))
 			create(f, f.eng, "new", 1)
 			fill(f, f.eng, tp("new", 0), 0, 1)
-			check(f, f.eng.Admin().SetOffsets(f.Context(), "g", offsetAt(tp("new", 0), 1)))
-			eq(f, "checkpoints", f.skip().Checkpoints, []stream.TopicPartition{tp("x", 0), tp("y", 0)})
+			testkit.Check(f, f.eng.Admin().SetOffsets(f.Context(), "g", offsetAt(tp("new", 0), 1)))
+			testkit.Eq(f, "checkpoints", f.skip().Checkpoints, []stream.TopicPartition{tp("x", 0), tp("y", 0)})
 			for range 2 {
-				eq(f, "committed records", seen(f, f.eng, stream.ReadCommitted, f.a), numbers(0, 60))
+				testkit.Eq(f, "committed records", seen(f, f.eng, stream.ReadCommitted, f.a), numbers(0, 60))
 				got := values(readAll(f, f.eng, f.b))
-				eq(f, "records", got, numbers(min(max(60-len(got), 1), 50), 60))
+				testkit.Eq(f, "records", got, numbers(min(max(60-len(got), 1), 50), 60))
 				f.open()
 			}
 		})
@@ -318,7 +319,7 @@ func TestLostRecoveryPointOfADamagedLog(t *testing.T) {
 		f.flip(slices.Max(f.files("/data/topics/"+f.a.String(), ".log")), 30, 1)
 		f.open()
 		f.wantCorrupt(f.eng.SkipCorruptMetadata(f.Context()))
-		check(f, f.eng.Admin().DeleteTopic(f.Context(), f.a.Topic))
+		testkit.Check(f, f.eng.Admin().DeleteTopic(f.Context(), f.a.Topic))
 		f.skip()
 	})
 }
@@ -328,21 +329,21 @@ func TestLostTransactionDecision(t *testing.T) {
 	withMetaFixture(t, func(f *metaFixture) {
 		tx := begin(f, txnProducer(f, f.eng, "t"))
 		put(f, tx, f.a, "20")
-		check(f, tx.Commit(f.Context()))
+		testkit.Check(f, tx.Commit(f.Context()))
 		f.sim = f.sim.Cut(vfs.Cut{}) // the marker is not durable yet
 		f.lose("\x06t", "\x06t")
 		f.open()
 		f.wantCorrupt(f.eng.SkipCorruptMetadata(f.Context()))
 		f.open()
-		eq(f, "end", endOf(f, f.eng, f.a), 21)
-		check(f, f.eng.Admin().AbortTransaction(f.Context(), f.a, f.newestProducer().ProducerID))
-		eq(f, "transactions given up", f.skip().Transactions, true)
+		testkit.Eq(f, "end", endOf(f, f.eng, f.a), 21)
+		testkit.Check(f, f.eng.Admin().AbortTransaction(f.Context(), f.a, f.newestProducer().ProducerID))
+		testkit.Eq(f, "transactions given up", f.skip().Transactions, true)
 		goesOn(f, f.eng, txnProducer(f, f.eng, "t"), f.a)
 	})
 }
 
 func (f *metaFixture) newestProducer() stream.ProducerInfo {
-	all := must(f.eng.Admin().Producers(f.Context(), f.a))(f)
+	all := testkit.Must(f.eng.Admin().Producers(f.Context(), f.a))(f)
 	return slices.MaxFunc(all, func(a, b stream.ProducerInfo) int { return int(a.ProducerID - b.ProducerID) })
 }
 
@@ -352,15 +353,15 @@ func TestLostProducerName(t *testing.T) {
 		config := stream.ProducerConfig{Name: "n"}
 		produce := func(sequence int64) int64 {
 			p := newProducer(f, f.eng, config)
-			eq(f, "sequence", must(p.LastSequence(f.Context(), f.a))(f), sequence-1)
-			must(p.ProduceSync(f.Context(), &stream.Record{Topic: f.a.Topic, Sequence: sequence}))(f)
+			testkit.Eq(f, "sequence", testkit.Must(p.LastSequence(f.Context(), f.a))(f), sequence-1)
+			testkit.Must(p.ProduceSync(f.Context(), &stream.Record{Topic: f.a.Topic, Sequence: sequence}))(f)
 			return f.newestProducer().ProducerID
 		}
 		first := produce(1)
 		f.lose("\x03n", "\x03n")
 		f.open()
 		f.wantCorrupt(f.eng.NewProducer(f.Context(), config))
-		eq(f, "names given up", f.skip().NamedProducers, true)
+		testkit.Eq(f, "names given up", f.skip().NamedProducers, true)
 		if second := produce(2); first < 1<<40 || second <= first {
 			f.Fatalf("producer ids %d and %d", first, second)
 		}
@@ -374,7 +375,7 @@ func TestOpenWithoutVitalMetadata(t *testing.T) {
 			f.lose(key, key)
 			tables := f.files("/data/meta", ".sst")
 			f.wantCorrupt(stream.Open("/data", &stream.Options{FS: f.sim}))
-			eq(f, "tables", f.files("/data/meta", ".sst"), tables)
+			testkit.Eq(f, "tables", f.files("/data/meta", ".sst"), tables)
 		})
 	}
 }
@@ -392,13 +393,13 @@ func TestVitalMetadataLostWhileOpen(t *testing.T) {
 		for _, name := range f.files("/data/meta", ".sst") {
 			f.flip(name, 20, 0xff)
 		}
-		eq(f, "damage is found", len(f.verify()) > 0, true)
+		testkit.Eq(f, "damage is found", len(f.verify()) > 0, true)
 		f.open()
 		f.skip()
 		fill(f, f.eng, f.a, 20, 21)
 		records := readAll(f, f.eng, f.a)
-		eq(f, "records", values(records), numbers(0, 21))
-		eq(f, "leader epoch", records[20].LeaderEpoch, 1)
-		eq(f, "new producer id", f.newestProducer().ProducerID > before, true)
+		testkit.Eq(f, "records", values(records), numbers(0, 21))
+		testkit.Eq(f, "leader epoch", records[20].LeaderEpoch, 1)
+		testkit.Eq(f, "new producer id", f.newestProducer().ProducerID > before, true)
 	})
 }

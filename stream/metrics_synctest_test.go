@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -25,9 +26,9 @@ func TestMetricsCountAFailedRecordOnce(t *testing.T) {
 		}
 		cancel()
 		synctest.Wait()
-		eq(t, "failed records after one was cancelled", p.Metrics().Failed, 1)
+		testkit.Eq(t, "failed records after one was cancelled", p.Metrics().Failed, 1)
 		time.Sleep(2 * time.Minute)
-		eq(t, "failed records after the other two timed out", p.Metrics().Failed, 3)
+		testkit.Eq(t, "failed records after the other two timed out", p.Metrics().Failed, 3)
 	})
 }
 
@@ -43,7 +44,7 @@ func TestMetricsCountAFailedSync(t *testing.T) {
 				wantErr(t, err, stream.ErrOutcomeUnknown)
 				d.Inject(nil)
 				time.Sleep(time.Minute) // the partition recovers
-				eq(t, "failed records", p.Metrics().Failed, 1)
+				testkit.Eq(t, "failed records", p.Metrics().Failed, 1)
 			})
 		})
 	}

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -19,7 +20,7 @@ func TestMetricsCountWhatWasDone(t *testing.T) {
 	zip := newProducer(t, eng, stream.ProducerConfig{Name: `zi"p`, Compression: stream.CompressionLZ4})
 	plain := newProducer(t, eng, stream.ProducerConfig{Partitioner: stream.RoundRobinPartitioner()})
 	for range 10 {
-		must(plain.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: make([]byte, 50)}))(t)
+		testkit.Must(plain.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: make([]byte, 50)}))(t)
 	}
 	for range 1000 {
 		plain.Produce(context.Background(), &stream.Record{Topic: "a", Value: make([]byte, 50)}, nil)
@@ -29,19 +30,19 @@ func TestMetricsCountWhatWasDone(t *testing.T) {
 	wantErr(t, err, stream.ErrRecordTooLarge)
 	_, err = plain.ProduceSync(t.Context(), &stream.Record{Topic: "missing"})
 	wantErr(t, err, stream.ErrUnknownTopic)
-	check(t, plain.Flush(t.Context()))
-	check(t, zip.Flush(t.Context()))
+	testkit.Check(t, plain.Flush(t.Context()))
+	testkit.Check(t, zip.Flush(t.Context()))
 
 	m := plain.Metrics()
-	eq(t, "records", m.Records, 1010)
-	eq(t, "failed", m.Failed, 2)
-	eq(t, "bytes in the log", m.WrittenBytes, m.Bytes)
-	eq(t, "buffer in use", m.BufferBytes, 0)
+	testkit.Eq(t, "records", m.Records, 1010)
+	testkit.Eq(t, "failed", m.Failed, 2)
+	testkit.Eq(t, "bytes in the log", m.WrittenBytes, m.Bytes)
+	testkit.Eq(t, "buffer in use", m.BufferBytes, 0)
 	if m.Batches < 11 || m.Batches > 1010 || m.QueuedBatches != m.Batches-10 || m.AckedBatches == 0 || m.AckTime <= 0 {
 		t.Errorf("%+v", m)
 	}
 	z := zip.Metrics()
-	eq(t, "records", z.Records, 1000)
+	testkit.Eq(t, "records", z.Records, 1000)
 	if z.WrittenBytes*10 > z.Bytes {
 		t.Errorf("%d bytes of zeros have become %d", z.Bytes, z.WrittenBytes)
 	}
@@ -50,29 +51,29 @@ func TestMetricsCountWhatWasDone(t *testing.T) {
 	}
 	then := z
 	then.At, then.Records, then.Failed = then.At.Add(-2*time.Second), 0, 0
-	eq(t, "rate", z.Since(then).RecordsPerSecond, 500)
+	testkit.Eq(t, "rate", z.Since(then).RecordsPerSecond, 500)
 
 	all := eng.Metrics()
-	eq(t, "producers", len(all.Producers), 2)
-	eq(t, "appended records", all.AppendedRecords-before.AppendedRecords, 2010)
-	eq(t, "appended batches", all.AppendedBatches, m.Batches+z.Batches)
-	eq(t, "appended bytes", all.AppendedBytes, m.WrittenBytes+z.WrittenBytes)
+	testkit.Eq(t, "producers", len(all.Producers), 2)
+	testkit.Eq(t, "appended records", all.AppendedRecords-before.AppendedRecords, 2010)
+	testkit.Eq(t, "appended batches", all.AppendedBatches, m.Batches+z.Batches)
+	testkit.Eq(t, "appended bytes", all.AppendedBytes, m.WrittenBytes+z.WrittenBytes)
 	if all.Syncs == 0 || all.Topics != 1 || all.Partitions != 2 {
 		t.Errorf("%+v", all)
 	}
 
 	// What has been done stays, when who has done it is gone.
-	check(t, plain.Close(t.Context()))
-	check(t, eng.Admin().DeleteTopic(t.Context(), "a"))
+	testkit.Check(t, plain.Close(t.Context()))
+	testkit.Check(t, eng.Admin().DeleteTopic(t.Context(), "a"))
 	after := eng.Metrics()
-	eq(t, "records of closed producers", after.Producers[""].Records, 1010)
-	eq(t, "appended records", after.AppendedRecords, all.AppendedRecords)
-	eq(t, "appended bytes", after.AppendedBytes, all.AppendedBytes)
+	testkit.Eq(t, "records of closed producers", after.Producers[""].Records, 1010)
+	testkit.Eq(t, "appended records", after.AppendedRecords, all.AppendedRecords)
+	testkit.Eq(t, "appended bytes", after.AppendedBytes, all.AppendedBytes)
 
 	values := exposition(t, after)
-	eq(t, "records", values[`runnel_producer_records_total{producer=""}`], 1010)
-	eq(t, "records", values[`runnel_producer_records_total{producer="zi\"p"}`], 1000)
-	eq(t, "appended", values["runnel_log_append_records_total"], 2010)
+	testkit.Eq(t, "records", values[`runnel_producer_records_total{producer=""}`], 1010)
+	testkit.Eq(t, "records", values[`runnel_producer_records_total{producer="zi\"p"}`], 1000)
+	testkit.Eq(t, "appended", values["runnel_log_append_records_total"], 2010)
 }
 
 // The engine's buffer memory is that of its open producers. A closed producer leaves only its counters.
@@ -80,18 +81,18 @@ func TestMetricsDropTheBufferOfAClosedProducer(t *testing.T) {
 	eng := streamtest.New(t)
 	first := newProducer(t, eng, stream.ProducerConfig{BufferMemory: 1 << 20})
 	second := newProducer(t, eng, stream.ProducerConfig{BufferMemory: 2 << 20})
-	eq(t, "buffer memory of two producers", eng.Metrics().Producers[""].BufferMemory, 3<<20)
-	check(t, first.Close(t.Context()))
-	eq(t, "buffer memory after one has closed", eng.Metrics().Producers[""].BufferMemory, 2<<20)
-	check(t, second.Close(t.Context()))
-	eq(t, "buffer memory after both have closed", eng.Metrics().Producers[""].BufferMemory, 0)
+	testkit.Eq(t, "buffer memory of two producers", eng.Metrics().Producers[""].BufferMemory, 3<<20)
+	testkit.Check(t, first.Close(t.Context()))
+	testkit.Eq(t, "buffer memory after one has closed", eng.Metrics().Producers[""].BufferMemory, 2<<20)
+	testkit.Check(t, second.Close(t.Context()))
+	testkit.Eq(t, "buffer memory after both have closed", eng.Metrics().Producers[""].BufferMemory, 0)
 }
 
 // exposition reads Prometheus's text format, as far as it is used: every metric has its help and type before it.
 func exposition(t *testing.T, m stream.Metrics) map[string]float64 {
 	t.Helper()
 	var text strings.Builder
-	check(t, m.WritePrometheus(&text))
+	testkit.Check(t, m.WritePrometheus(&text))
 	values := map[string]float64{}
 	var help, typed string
 	for lines := bufio.NewScanner(strings.NewReader(text.String())); lines.Scan(); {
@@ -111,7 +112,7 @@ func exposition(t *testing.T, m stream.Metrics) map[string]float64 {
 			if _, twice := values[series]; twice {
 				t.Errorf("%s is there twice", series)
 			}
-			values[series] = must(strconv.ParseFloat(lines.Text()[at+1:], 64))(t)
+			values[series] = testkit.Must(strconv.ParseFloat(lines.Text()[at+1:], 64))(t)
 		}
 	}
 	return values

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"testing"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -24,7 +25,7 @@ func TestRecordBehindAFailedOneOfItsName(t *testing.T) {
 			for i := range rs {
 				p.Produce(t.Context(), &rs[i], func(_ stream.Receipt, err error) { errs = append(errs, err) })
 			}
-			check(t, p.Flush(t.Context()))
+			testkit.Check(t, p.Flush(t.Context()))
 			return errs
 		},
 		"ProduceAll": func(t *testing.T, p stream.Producer, rs []stream.Record) (errs []error) {
@@ -38,12 +39,12 @@ func TestRecordBehindAFailedOneOfItsName(t *testing.T) {
 	for name, send := range sends {
 		t.Run(name, func(t *testing.T) {
 			sim := vfs.NewSim(1)
-			eng := must(stream.Open("/data", &stream.Options{FS: sim, MinFree: 64 << 20}))(t)
+			eng := testkit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: 64 << 20}))(t)
 			defer eng.Close()
 			create(t, eng, "a", 2)
 			p := newProducer(t, eng, stream.ProducerConfig{Name: "n", Partitioner: stream.ManualPartitioner()})
 			for n := range int32(2) {
-				must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: n, Sequence: 1, Value: []byte("1")}))(t)
+				testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: n, Sequence: 1, Value: []byte("1")}))(t)
 			}
 			sim.SetFree(32 << 20)
 			errs := send(t, p, []stream.Record{
@@ -57,14 +58,14 @@ func TestRecordBehindAFailedOneOfItsName(t *testing.T) {
 				}
 			}
 			for _, err := range send(t, p, []stream.Record{{Topic: "a", Value: []byte("without")}}) {
-				check(t, err)
+				testkit.Check(t, err)
 			}
 			// Sent again in order.
 			sim.SetFree(-1)
 			for _, err := range send(t, p, []stream.Record{{Topic: "a", Sequence: 2, Value: []byte("2")}, {Topic: "a", Sequence: 3, Value: []byte("3")}}) {
-				check(t, err)
+				testkit.Check(t, err)
 			}
-			eq(t, "records", values(readAll(t, eng, tp("a", 0))), []string{"1", "without", "2", "3"})
+			testkit.Eq(t, "records", values(readAll(t, eng, tp("a", 0))), []string{"1", "without", "2", "3"})
 			// Or given up, by asking where the log stands.
 			sim.SetFree(32 << 20)
 			errs = send(t, p, []stream.Record{{Topic: "a", Sequence: 4, Value: big}, {Topic: "a", Sequence: 5}})
@@ -72,16 +73,16 @@ func TestRecordBehindAFailedOneOfItsName(t *testing.T) {
 				t.Fatal("5 was written behind 4 that was not")
 			}
 			sim.SetFree(-1)
-			eq(t, "last", must(p.LastSequence(t.Context(), tp("a", 0)))(t), 3)
+			testkit.Eq(t, "last", testkit.Must(p.LastSequence(t.Context(), tp("a", 0)))(t), 3)
 			for _, err := range send(t, p, []stream.Record{{Topic: "a", Sequence: 5, Value: []byte("5")}}) {
-				check(t, err)
+				testkit.Check(t, err)
 			}
 			// One that can never be written is a gap.
 			errs = send(t, p, []stream.Record{{Topic: "a", Sequence: 6, Value: make([]byte, 2<<20)}, {Topic: "a", Sequence: 7, Value: []byte("7")}})
 			if !errors.Is(errs[0], stream.ErrRecordTooLarge) || errs[1] != nil {
 				t.Fatal(errs)
 			}
-			eq(t, "records", values(readAll(t, eng, tp("a", 0))), []string{"1", "without", "2", "3", "5", "7"})
+			testkit.Eq(t, "records", values(readAll(t, eng, tp("a", 0))), []string{"1", "without", "2", "3", "5", "7"})
 		})
 	}
 }

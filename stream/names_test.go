@@ -6,13 +6,14 @@ import (
 	"strconv"
 	"testing"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
 func lastSequence(t testing.TB, p stream.Producer, part stream.TopicPartition) int64 {
 	t.Helper()
-	return must(p.LastSequence(t.Context(), part))(t)
+	return testkit.Must(p.LastSequence(t.Context(), part))(t)
 }
 
 // C1: a record whose sequence is not above the last one of its name in its partition is not appended, by any verb, also after
@@ -23,42 +24,42 @@ func TestNamedProducerAppendsEachSequenceOnce(t *testing.T) {
 		create(t, eng, "a", 2)
 		name := stream.ProducerConfig{Name: "n", Partitioner: stream.ManualPartitioner()}
 		p := newProducer(t, eng, name)
-		eq(t, "last of none", lastSequence(t, p, tp("a", 0)), 0)
+		testkit.Eq(t, "last of none", lastSequence(t, p, tp("a", 0)), 0)
 		_, err := p.LastSequence(t.Context(), tp("a", 2))
 		wantErr(t, err, stream.ErrUnknownTopic)
 		end := int64(0)
 		for _, s := range []int64{1, 2, 5, 100} { // with gaps
 			for _, produce := range verbs {
-				rec := must(produce(p, t.Context(), &stream.Record{Topic: "a", Sequence: s}))(t)
+				rec := testkit.Must(produce(p, t.Context(), &stream.Record{Topic: "a", Sequence: s}))(t)
 				if duplicate := endOf(t, eng, tp("a", 0)) == end; rec.Duplicate != duplicate {
 					t.Fatalf("sequence %d: %+v, end %d, was %d", s, rec, endOf(t, eng, tp("a", 0)), end)
 				}
 				if !rec.Duplicate {
-					eq(t, "offset", rec.Offset, end)
+					testkit.Eq(t, "offset", rec.Offset, end)
 					end++
 				}
 			}
-			eq(t, "last", lastSequence(t, p, tp("a", 0)), s)
+			testkit.Eq(t, "last", lastSequence(t, p, tp("a", 0)), s)
 		}
-		eq(t, "end", end, 4)
+		testkit.Eq(t, "end", end, 4)
 		// Records without a sequence are always appended and move nothing.
-		must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
-		eq(t, "last", lastSequence(t, p, tp("a", 0)), 100)
+		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+		testkit.Eq(t, "last", lastSequence(t, p, tp("a", 0)), 100)
 		// Each partition has its own.
-		eq(t, "last of the other partition", lastSequence(t, p, tp("a", 1)), 0)
-		eq(t, "other partition", must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: 1, Sequence: 3}))(t).Duplicate, false)
+		testkit.Eq(t, "last of the other partition", lastSequence(t, p, tp("a", 1)), 0)
+		testkit.Eq(t, "other partition", testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: 1, Sequence: 3}))(t).Duplicate, false)
 
 		for range 3 {
 			eng = g.reopen()
 			p = newProducer(t, eng, name)
-			eq(t, "last after reopening", []int64{lastSequence(t, p, tp("a", 0)), lastSequence(t, p, tp("a", 1))}, []int64{100, 3})
-			rec := must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 100}))(t)
-			eq(t, "receipt of a duplicate", []any{rec.Duplicate, rec.Offset}, []any{true, -1})
+			testkit.Eq(t, "last after reopening", []int64{lastSequence(t, p, tp("a", 0)), lastSequence(t, p, tp("a", 1))}, []int64{100, 3})
+			rec := testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 100}))(t)
+			testkit.Eq(t, "receipt of a duplicate", []any{rec.Duplicate, rec.Offset}, []any{true, -1})
 		}
-		eq(t, "end", endOf(t, eng, tp("a", 0)), 5)
+		testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 5)
 		other := newProducer(t, eng, stream.ProducerConfig{Name: "m", Partitioner: stream.ManualPartitioner()})
-		eq(t, "last of another name", lastSequence(t, other, tp("a", 0)), 0)
-		eq(t, "another name", must(other.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 1}))(t).Duplicate, false)
+		testkit.Eq(t, "last of another name", lastSequence(t, other, tp("a", 0)), 0)
+		testkit.Eq(t, "another name", testkit.Must(other.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 1}))(t).Duplicate, false)
 	})
 }
 
@@ -71,13 +72,13 @@ func TestNamedProducerFindsDuplicatesWithinOneCall(t *testing.T) {
 		for _, s := range []int64{1, 1, 3, 2, 0, 3, 4, 0, 4, 10, 9, 11} {
 			rs = append(rs, stream.Record{Topic: "a", Sequence: s, Value: []byte(strconv.FormatInt(s, 10))})
 		}
-		out := must(p.ProduceAll(t.Context(), rs, nil))(t)
+		out := testkit.Must(p.ProduceAll(t.Context(), rs, nil))(t)
 		var duplicates []bool
 		for _, r := range out {
 			duplicates = append(duplicates, r.Receipt.Duplicate)
 		}
-		eq(t, "duplicates", duplicates, []bool{false, true, false, true, false, true, false, false, true, false, true, false})
-		eq(t, "records", values(readAll(t, eng, tp("a", 0))), []string{"1", "3", "0", "4", "0", "10", "11"})
+		testkit.Eq(t, "duplicates", duplicates, []bool{false, true, false, true, false, true, false, false, true, false, true, false})
+		testkit.Eq(t, "records", values(readAll(t, eng, tp("a", 0))), []string{"1", "3", "0", "4", "0", "10", "11"})
 	})
 }
 
@@ -97,9 +98,9 @@ func TestDuplicateOfARecordThatFailedIsNoDuplicate(t *testing.T) {
 			}
 		}
 		g.sim.SetFree(-1)
-		eq(t, "end", endOf(t, eng, tp("a", 0)), 0)
-		out = must(p.ProduceAll(t.Context(), rs, out))(t)
-		eq(t, "offset", out[0].Receipt.Offset, 0)
+		testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 0)
+		out = testkit.Must(p.ProduceAll(t.Context(), rs, out))(t)
+		testkit.Eq(t, "offset", out[0].Receipt.Offset, 0)
 	})
 }
 
@@ -111,16 +112,16 @@ func TestDuplicateWaitsForTheDurabilityThatItAsksFor(t *testing.T) {
 				eng := g.open(func(o *stream.Options) { o.SyncInterval = forever })
 				create(t, eng, "a", 1)
 				p := newProducer(t, eng, stream.ProducerConfig{Name: "n"})
-				must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 1}))(t)
+				testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 1}))(t)
 				rs := []stream.Record{{Topic: "a", Sequence: 2, Acks: stream.AcksWritten}, {Topic: "a", Sequence: 2, Acks: stream.AcksSynced}}
 				if together {
-					eq(t, "duplicate", must(p.ProduceAll(t.Context(), rs, nil))(t)[1].Receipt.Duplicate, true)
+					testkit.Eq(t, "duplicate", testkit.Must(p.ProduceAll(t.Context(), rs, nil))(t)[1].Receipt.Duplicate, true)
 				} else {
-					must(p.ProduceSync(t.Context(), &rs[0]))(t)
-					eq(t, "duplicate", must(p.ProduceSync(t.Context(), &rs[1]))(t).Duplicate, true)
+					testkit.Must(p.ProduceSync(t.Context(), &rs[0]))(t)
+					testkit.Eq(t, "duplicate", testkit.Must(p.ProduceSync(t.Context(), &rs[1]))(t).Duplicate, true)
 				}
 				durable := newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}, Reset: stream.ResetEarliest, Visibility: stream.Durable})
-				eq(t, "durable records", len(poll(t, durable, 9)), 2)
+				testkit.Eq(t, "durable records", len(poll(t, durable, 9)), 2)
 			})
 		})
 	}
@@ -133,7 +134,7 @@ func TestSecondInstanceFencesTheFirst(t *testing.T) {
 		create(t, eng, "a", 1)
 		conf := stream.ProducerConfig{Name: "n"}
 		first := newProducer(t, eng, conf)
-		must(first.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 1}))(t)
+		testkit.Must(first.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 1}))(t)
 		bystander := newProducer(t, eng, stream.ProducerConfig{Name: "m"})
 		second := newProducer(t, eng, conf)
 		for name, produce := range verbs {
@@ -149,14 +150,14 @@ func TestSecondInstanceFencesTheFirst(t *testing.T) {
 		}
 		_, err := first.LastSequence(t.Context(), tp("a", 0))
 		wantErr(t, err, stream.ErrFenced)
-		eq(t, "end", endOf(t, eng, tp("a", 0)), 1)
-		eq(t, "last", lastSequence(t, second, tp("a", 0)), 1)
-		eq(t, "offset", must(second.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 2}))(t).Offset, 1)
+		testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 1)
+		testkit.Eq(t, "last", lastSequence(t, second, tp("a", 0)), 1)
+		testkit.Eq(t, "offset", testkit.Must(second.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 2}))(t).Offset, 1)
 		_, err = first.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 9})
 		wantErr(t, err, stream.ErrFenced)
-		must(bystander.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 1}))(t)
-		check(t, first.Close(t.Context()))
-		must(second.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 3}))(t)
+		testkit.Must(bystander.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 1}))(t)
+		testkit.Check(t, first.Close(t.Context()))
+		testkit.Must(second.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 3}))(t)
 	})
 }
 
@@ -168,7 +169,7 @@ func TestSequencesAreForNamedProducers(t *testing.T) {
 	wantErr(t, err, stream.ErrUnsupported)
 	_, err = p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 1})
 	wantErr(t, err, stream.ErrInvalidRecord)
-	eq(t, "end", endOf(t, eng, tp("a", 0)), 0)
+	testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 0)
 }
 
 // A program that forwards records forwards their headers. A runnel.seq that came with them is not this producer's sequence.
@@ -180,11 +181,11 @@ func TestForwardedSequenceHeaderIsNotTheProducersOwn(t *testing.T) {
 				eng := g.open()
 				create(t, eng, "a", 1)
 				p := newProducer(t, eng, stream.ProducerConfig{Name: "n"})
-				must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: own, Headers: forwarded}))(t)
-				eq(t, "last", lastSequence(t, p, tp("a", 0)), own)
+				testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: own, Headers: forwarded}))(t)
+				testkit.Eq(t, "last", lastSequence(t, p, tp("a", 0)), own)
 				eng = g.reopen()
 				p = newProducer(t, eng, stream.ProducerConfig{Name: "n"})
-				eq(t, "last after reopening", lastSequence(t, p, tp("a", 0)), own)
+				testkit.Eq(t, "last after reopening", lastSequence(t, p, tp("a", 0)), own)
 			})
 		})
 	}
@@ -197,18 +198,18 @@ func TestNamedProducerAfterCrashOfTheProcess(t *testing.T) {
 		create(t, eng, "a", 1)
 		p := newProducer(t, eng, stream.ProducerConfig{Name: "n", Acks: stream.AcksWritten})
 		for i := range 50 {
-			must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: int64(i + 1), Value: []byte(strconv.Itoa(i))}))(t)
+			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: int64(i + 1), Value: []byte(strconv.Itoa(i))}))(t)
 		}
 		crashed := g.sim.Crash()
 		o := stream.Options{FS: crashed, MinFree: -1}
-		after := must(stream.Open(g.dir, &o))(t)
-		defer func() { check(t, after.Close()) }()
+		after := testkit.Must(stream.Open(g.dir, &o))(t)
+		defer func() { testkit.Check(t, after.Close()) }()
 		p = newProducer(t, after, stream.ProducerConfig{Name: "n"})
-		eq(t, "last", lastSequence(t, p, tp("a", 0)), 50)
+		testkit.Eq(t, "last", lastSequence(t, p, tp("a", 0)), 50)
 		for i := 40; i < 60; i++ {
-			rec := must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: int64(i + 1), Value: []byte(strconv.Itoa(i))}))(t)
-			eq(t, "duplicate", rec.Duplicate, i < 50)
+			rec := testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: int64(i + 1), Value: []byte(strconv.Itoa(i))}))(t)
+			testkit.Eq(t, "duplicate", rec.Duplicate, i < 50)
 		}
-		eq(t, "records", values(readAll(t, after, tp("a", 0))), numbers(0, 60))
+		testkit.Eq(t, "records", values(readAll(t, after, tp("a", 0))), numbers(0, 60))
 	})
 }

@@ -5,6 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -28,24 +29,24 @@ func TestOffsetsExpire(t *testing.T) {
 				commit := func(group string, topics ...string) {
 					c := newConsumer(t, eng, stream.ConsumerConfig{Group: group})
 					for _, topic := range topics {
-						check(t, c.CommitOffsets(t.Context(), stream.Offsets{tp(topic, 0): {}}))
+						testkit.Check(t, c.CommitOffsets(t.Context(), stream.Offsets{tp(topic, 0): {}}))
 					}
-					check(t, c.Close(t.Context()))
+					testkit.Check(t, c.Close(t.Context()))
 				}
 				member := func(group, topic string) stream.Consumer {
 					c := newConsumer(t, eng, stream.ConsumerConfig{Group: group, Topics: []string{topic}, MaxPollInterval: 1000 * day})
-					must(c.Poll(t.Context(), 1))(t)
+					testkit.Must(c.Poll(t.Context(), 1))(t)
 					return c
 				}
 				commit("simple", "a")
 				commit("reads b", "a", "b")
 				member("reads b", "b")
 				left := member("left", "a")
-				check(t, left.Commit(t.Context()))
-				check(t, left.Close(t.Context()))
+				testkit.Check(t, left.Commit(t.Context()))
+				testkit.Check(t, left.Close(t.Context()))
 				back := member("comes back", "a")
-				check(t, back.Commit(t.Context()))
-				check(t, back.Close(t.Context()))
+				testkit.Check(t, back.Commit(t.Context()))
+				testkit.Check(t, back.Close(t.Context()))
 
 				time.Sleep(day - time.Hour)
 				member("comes back", "a")
@@ -56,10 +57,10 @@ func TestOffsetsExpire(t *testing.T) {
 				}
 				time.Sleep(day)
 				got := map[string][]string{}
-				for _, g := range must(eng.Admin().Groups(t.Context()))(t) {
+				for _, g := range testkit.Must(eng.Admin().Groups(t.Context()))(t) {
 					got[g.Group] = groupTopics(t, eng, g.Group)
 				}
-				eq(t, "offsets", got, tc.want)
+				testkit.Eq(t, "offsets", got, tc.want)
 			})
 		})
 	}
@@ -67,7 +68,7 @@ func TestOffsetsExpire(t *testing.T) {
 
 // groupTopics lists the topics in which a group has an offset in partition 0.
 func groupTopics(t *testing.T, eng *stream.Engine, group string) (topics []string) {
-	for _, g := range must(eng.Admin().Groups(t.Context(), group))(t) {
+	for _, g := range testkit.Must(eng.Admin().Groups(t.Context(), group))(t) {
 		for _, topic := range []string{"a", "b"} {
 			if _, ok := g.Offsets[tp(topic, 0)]; ok {
 				topics = append(topics, topic)

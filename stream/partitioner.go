@@ -57,7 +57,7 @@ func (s *sticky) take(r *Record, full int, next func(last uint64) uint64) uint64
 }
 
 // stick is the lane of a record without a key. The next one is the neighbour of the last, or any other one for which less is waiting: two to choose from are enough to keep away from those that are slow.
-func (rt *route) stick(r *Record, full int, lanes []*lane) int32 {
+func (rt *topicProducer) stick(r *Record, full int, lanes []*partitionProducer) int32 {
 	n := uint64(len(lanes))
 	return int32(rt.sticky.take(r, full, func(last uint64) uint64 {
 		next, other := (last+1)%n, rand.Uint64N(n)

@@ -4,6 +4,7 @@ import (
 	"math"
 	"testing"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -70,7 +71,7 @@ func TestRecordsWithoutAKeyStickAndMoveOn(t *testing.T) {
 	// An empty key is a key.
 	empty := p.Partition(&stream.Record{Key: []byte{}}, 1000)
 	for range 100 {
-		eq(t, "empty key", p.Partition(&stream.Record{Key: []byte{}, Value: make([]byte, 9999)}, 1000), empty)
+		testkit.Eq(t, "empty key", p.Partition(&stream.Record{Key: []byte{}, Value: make([]byte, 9999)}, 1000), empty)
 	}
 }
 
@@ -79,12 +80,12 @@ func TestPartitionersReadWhatTheySayTheyRead(t *testing.T) {
 	create(t, eng, "a", 4)
 	// Partition is for ManualPartitioner only.
 	p := newProducer(t, eng, stream.ProducerConfig{})
-	rec := must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Key: []byte("21"), Partition: 99}))(t)
-	eq(t, "partition", rec.Partition, int32((int64(-973932308)&math.MaxInt32)%4))
+	rec := testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Key: []byte("21"), Partition: 99}))(t)
+	testkit.Eq(t, "partition", rec.Partition, int32((int64(-973932308)&math.MaxInt32)%4))
 	p = newProducer(t, eng, stream.ProducerConfig{Partitioner: stream.RoundRobinPartitioner()})
 	var got []int32
 	for range 8 {
-		got = append(got, must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Key: []byte("21")}))(t).Partition)
+		got = append(got, testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Key: []byte("21")}))(t).Partition)
 	}
-	eq(t, "in turn", got, []int32{0, 1, 2, 3, 0, 1, 2, 3})
+	testkit.Eq(t, "in turn", got, []int32{0, 1, 2, 3, 0, 1, 2, 3})
 }

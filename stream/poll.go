@@ -183,11 +183,11 @@ func (c *consumer) enough() bool {
 }
 
 // bytesFrom is how many bytes a track has before it.
-func (c *consumer) bytesFrom(t *track) (int64, error) {
+func (c *consumer) bytesFrom(t *partitionConsumer) (int64, error) {
 	if err := c.place(t); err != nil {
 		return 0, err
 	}
-	life, err := t.p.Life()
+	life, err := t.p.Log()
 	if err != nil {
 		return 0, err
 	}
@@ -237,7 +237,7 @@ func (c *consumer) collect(dst []Record) (int, error) {
 		if err != nil && n == 0 {
 			return 0, err
 		}
-		if err != nil || n == len(dst) || room <= 0 || n > 0 && c.c.Borrow && tracks[k].life.Tight() {
+		if err != nil || n == len(dst) || room <= 0 || n > 0 && c.c.Borrow && tracks[k].life.AtFileLimit() {
 			// The next poll begins with the next partition, so that a busy one starves nobody; with the one that failed, if
 			// records come first now.
 			c.mu.turn = k + 1
@@ -255,7 +255,7 @@ func (c *consumer) collect(dst []Record) (int, error) {
 
 // fillOrReset is fill; a position outside the log is moved by the reset policy. If records come before an error, the error waits for the
 // next poll; else the partition is passed over from now on.
-func (c *consumer) fillOrReset(t *track, dst []Record, room *int, first bool) (n int, err error) {
+func (c *consumer) fillOrReset(t *partitionConsumer, dst []Record, room *int, first bool) (n int, err error) {
 	n, err = c.fill(t, dst, room, first)
 	for at := int64(-1); n == 0 && errors.Is(err, kafka.ErrOffsetOutOfRange) && t.next != at; { // retention may overtake the new position too
 		at = t.next
@@ -264,7 +264,7 @@ func (c *consumer) fillOrReset(t *track, dst []Record, room *int, first bool) (n
 		}
 	}
 	if errors.Is(err, kafka.ErrClosed) && t.p.Topic().Deleted() {
-		err = t.p.Gone()
+		err = t.p.DeletedError()
 	}
 	if err == nil || n > 0 || errors.Is(err, kafka.ErrClosed) {
 		return n, err
@@ -326,7 +326,7 @@ func (c *consumer) await(ctx context.Context, dst []Record, wait time.Duration) 
 const lookEvery = 50 * time.Millisecond
 
 // watch registers with the assigned partitions.
-func (c *consumer) watch() []*track {
+func (c *consumer) watch() []*partitionConsumer {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.watching = c.watching[:0]
@@ -367,7 +367,7 @@ func loopEnds(ctx context.Context, err error) bool {
 
 // run is a number of records that were fetched one after the other from a track, whose position had been set so often.
 type run struct {
-	t     *track
+	t     *partitionConsumer
 	seeks int
 	n     int
 }

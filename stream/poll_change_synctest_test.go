@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -64,16 +65,16 @@ func TestWaitingPollLetsTheSubscriptionChange(t *testing.T) {
 						synctest.Wait()
 						lasts(t, to, 0, func() {
 							if to == "Assign" {
-								check(t, c.Assign(tp("b", 0)))
-								check(t, <-ended)
+								testkit.Check(t, c.Assign(tp("b", 0)))
+								testkit.Check(t, <-ended)
 								return
 							}
-							check(t, c.Unsubscribe())
+							testkit.Check(t, c.Unsubscribe())
 							if err := <-ended; !errors.Is(err, stream.ErrNoSubscription) {
 								t.Errorf("error %v", err)
 							}
 						})
-						check(t, c.Close(t.Context()))
+						testkit.Check(t, c.Close(t.Context()))
 					})
 				})
 			}

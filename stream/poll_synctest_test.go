@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
@@ -25,14 +26,14 @@ func lasts(t *testing.T, what string, d time.Duration, f func()) {
 // B4: a poll that finds nothing lasts MaxWait, to the millisecond, whatever it waits for.
 func TestPollWaitsMaxWait(t *testing.T) {
 	for name, prepare := range map[string]func(t *testing.T, eng *stream.Engine, c stream.Consumer){
-		"at the end": func(t *testing.T, _ *stream.Engine, c stream.Consumer) { check(t, c.Subscribe("a")) },
+		"at the end": func(t *testing.T, _ *stream.Engine, c stream.Consumer) { testkit.Check(t, c.Subscribe("a")) },
 		"for a topic that is missing": func(t *testing.T, _ *stream.Engine, c stream.Consumer) {
-			check(t, c.Subscribe("b"))
+			testkit.Check(t, c.Subscribe("b"))
 		},
 		"with every partition paused": func(t *testing.T, eng *stream.Engine, c stream.Consumer) {
-			check(t, c.Assign(tp("a", 0), tp("a", 1)))
+			testkit.Check(t, c.Assign(tp("a", 0), tp("a", 1)))
 			fill(t, eng, tp("a", 0), 0, 1)
-			check(t, c.SeekToStart())
+			testkit.Check(t, c.SeekToStart())
 			c.Pause(tp("a", 0), tp("a", 1))
 		},
 	} {
@@ -42,10 +43,10 @@ func TestPollWaitsMaxWait(t *testing.T) {
 				for set, want := range map[time.Duration]time.Duration{
 					0: 500 * time.Millisecond, -1: 0, time.Millisecond: time.Millisecond, 499 * time.Millisecond: 499 * time.Millisecond, time.Hour: time.Hour,
 				} {
-					c := must(eng.NewConsumer(t.Context(), stream.ConsumerConfig{MaxWait: set}))(t)
+					c := testkit.Must(eng.NewConsumer(t.Context(), stream.ConsumerConfig{MaxWait: set}))(t)
 					prepare(t, eng, c)
 					for range 3 {
-						lasts(t, "poll", want, func() { eq(t, "records", len(poll(t, c, 9)), 0) })
+						lasts(t, "poll", want, func() { testkit.Eq(t, "records", len(poll(t, c, 9)), 0) })
 					}
 				}
 			})
@@ -69,8 +70,8 @@ func TestPollReturnsWhenTheRecordComes(t *testing.T) {
 			got := poll(t, c, 9)
 			took := time.Since(begin)
 			<-done
-			eq(t, "records", got, numbers(i, i+1))
-			eq(t, "time", took, after)
+			testkit.Eq(t, "records", got, numbers(i, i+1))
+			testkit.Eq(t, "time", took, after)
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 		defer cancel()
@@ -89,7 +90,7 @@ func TestPollThatWaitsTakesInWhatIsMade(t *testing.T) {
 			return tp("b", 0)
 		},
 		"partition": func(t *testing.T, eng *stream.Engine) stream.TopicPartition {
-			check(t, eng.Admin().AddPartitions(t.Context(), "a", 2))
+			testkit.Check(t, eng.Admin().AddPartitions(t.Context(), "a", 2))
 			return tp("a", 1)
 		},
 	} {
@@ -106,8 +107,8 @@ func TestPollThatWaitsTakesInWhatIsMade(t *testing.T) {
 				got := poll(t, c, 9)
 				took := time.Since(begin)
 				<-done
-				eq(t, "records", got, numbers(0, 1))
-				eq(t, "time", took, time.Second)
+				testkit.Eq(t, "records", got, numbers(0, 1))
+				testkit.Eq(t, "time", took, time.Second)
 			})
 		})
 	}
@@ -126,7 +127,7 @@ func TestTimeoutOfOnePollDoesNotEndTheNext(t *testing.T) {
 			go func() {
 				defer close(done)
 				<-produced.C
-				must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+				testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 			}()
 			poll(t, c, 9) // with or without the record
 			for {
@@ -160,14 +161,14 @@ func TestDurableReaderSeesWrittenRecordsAfterSyncInterval(t *testing.T) {
 					fill(t, eng, tp("a", 0), round, round+1)
 					var got []string
 					lasts(t, "poll", want-want/2, func() { got = poll(t, c, 9) })
-					eq(t, "records", len(got), 2)
+					testkit.Eq(t, "records", len(got), 2)
 					time.Sleep(want * 3 / 2)
 				}
 				// A sync that somebody waits for covers what was written before.
 				fill(t, eng, tp("a", 0), 0, 5)
 				p := newProducer(t, eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()})
-				must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
-				lasts(t, "poll", 0, func() { eq(t, "records", len(poll(t, c, 9)), 6) })
+				testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+				lasts(t, "poll", 0, func() { testkit.Eq(t, "records", len(poll(t, c, 9)), 6) })
 			}, streamtest.WithOptions(stream.Options{SyncInterval: interval}))
 		})
 	}
@@ -179,16 +180,16 @@ func TestManyUnsyncedBytesAreSyncedEarlier(t *testing.T) {
 		c := newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}, Reset: stream.ResetEarliest, Visibility: stream.Durable, MaxWait: time.Hour})
 		p := newProducer(t, eng, stream.ProducerConfig{Acks: stream.AcksWritten})
 		send := func(n int) {
-			must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: make([]byte, n)}))(t)
+			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: make([]byte, n)}))(t)
 		}
 		for range 3 {
 			send(9000)
 			send(9000)
-			lasts(t, "poll", 0, func() { eq(t, "records", len(poll(t, c, 9)), 2) })
+			lasts(t, "poll", 0, func() { testkit.Eq(t, "records", len(poll(t, c, 9)), 2) })
 			synctest.Wait()
 		}
 		send(9000)
-		lasts(t, "poll", time.Minute, func() { eq(t, "records", len(poll(t, c, 9)), 1) })
+		lasts(t, "poll", time.Minute, func() { testkit.Eq(t, "records", len(poll(t, c, 9)), 1) })
 	}, streamtest.WithOptions(stream.Options{SyncInterval: time.Minute, SyncBytes: 10_000}))
 }
 
@@ -208,7 +209,7 @@ func TestAutomaticCommitsByInterval(t *testing.T) {
 					t.Helper()
 					time.Sleep(d)
 					poll(t, c, 10)
-					eq(t, "committed", committed(t, c, tp("a", 0)), wantCommitted)
+					testkit.Eq(t, "committed", committed(t, c, tp("a", 0)), wantCommitted)
 				}
 				step(0, -1)
 				step(want-1, -1)
@@ -217,10 +218,10 @@ func TestAutomaticCommitsByInterval(t *testing.T) {
 				step(want-1, 20)
 				step(1, 50)
 				// A long pause makes one commit, not several; going back makes none.
-				check(t, c.Seek(tp("a", 0), 5))
+				testkit.Check(t, c.Seek(tp("a", 0), 5))
 				step(10*want, 50)
 				step(want, 50)
-				check(t, c.Close(t.Context()))
+				testkit.Check(t, c.Close(t.Context()))
 			})
 		})
 	}
@@ -239,12 +240,12 @@ func TestLoopCommitsByInterval(t *testing.T) {
 			fill(t, eng, tp("a", 0), 1, 2)
 		}()
 		for r, err := range c.Records(t.Context()) {
-			check(t, err)
+			testkit.Check(t, err)
 			if r.Offset == 1 {
-				eq(t, "committed in the body", committed(t, c, tp("a", 0)), 1)
+				testkit.Eq(t, "committed in the body", committed(t, c, tp("a", 0)), 1)
 				break
 			}
-			eq(t, "committed in the body", committed(t, c, tp("a", 0)), -1)
+			testkit.Eq(t, "committed in the body", committed(t, c, tp("a", 0)), -1)
 		}
 		<-done
 	})
@@ -254,17 +255,17 @@ func TestLoopCommitsByInterval(t *testing.T) {
 func TestProducerCloseGivesUpAtOnceWhenItsTimeIsOver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sim := vfs.NewSim(1)
-		eng := must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1, SyncInterval: forever}))(t)
-		t.Cleanup(func() { check(t, eng.Close()) })
+		eng := testkit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1, SyncInterval: forever}))(t)
+		t.Cleanup(func() { testkit.Check(t, eng.Close()) })
 		create(t, eng, "a", 1)
-		must(newProducer(t, eng, stream.ProducerConfig{}).ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+		testkit.Must(newProducer(t, eng, stream.ProducerConfig{}).ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 		ended, cancel := context.WithCancel(t.Context())
 		cancel()
 		for round := range 200 {
 			p := newProducer(t, eng, stream.ProducerConfig{})
 			if round%2 == 1 { // the second goroutine that runs promises
 				p.Produce(t.Context(), &stream.Record{Topic: "a"}, nil)
-				check(t, p.Flush(t.Context()))
+				testkit.Check(t, p.Flush(t.Context()))
 				synctest.Wait()
 			}
 			sim.Inject(func(op vfs.Op) error {
@@ -298,13 +299,13 @@ func TestEngineInTwoBubbles(t *testing.T) {
 					}
 				})
 			}
-			check(t, p.Flush(t.Context()))
+			testkit.Check(t, p.Flush(t.Context()))
 			n := 0
 			for n < 100 {
 				n += len(poll(t, c, 7))
 			}
-			check(t, c.Commit(t.Context()))
-			lasts(t, "poll", time.Minute, func() { eq(t, "records", len(poll(t, c, 7)), 0) })
+			testkit.Check(t, c.Commit(t.Context()))
+			lasts(t, "poll", time.Minute, func() { testkit.Eq(t, "records", len(poll(t, c, 7)), 0) })
 		})
 	}
 }

@@ -12,8 +12,8 @@ type pollWatch struct {
 	last     time.Time // when the consumer was last heard of
 	progress int       // records that Records has yielded, which is as good as a poll
 	seen     int
-	hand     *track // whose record was handed over last
-	away     bool   // the poll that runs has called code of the user
+	hand     *partitionConsumer // whose record was handed over last
+	away     bool               // the poll that runs has called code of the user
 }
 
 // looks is how often the timer looks within the interval for progress of Records, of which it does not know when it was. It finds out that there is none so much too late.

@@ -252,3 +252,10 @@ func (x *process) pause(ctx context.Context) error {
 		return ctx.Err()
 	}
 }
+
+// ProcessConfig configures Client.Process. Producer needs a TransactionalID, Consumer a Group.
+type ProcessConfig struct {
+	Producer   ProducerConfig
+	Consumer   ConsumerConfig
+	MaxRecords int // of one transaction; 0: 500
+}

@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -16,7 +17,7 @@ func TestProcessEndsInCommit(t *testing.T) {
 		t.Run(after.String(), func(t *testing.T) {
 			onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 				ins(t, eng, 1, 20)
-				must(newProducer(t, eng, stream.ProducerConfig{}).ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+				testkit.Must(newProducer(t, eng, stream.ProducerConfig{}).ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 				turns := 0
 				release := func() {}
 				defer func() { release() }()
@@ -61,7 +62,7 @@ func TestTxnOfProcessIsDoneAfterItsTurn(t *testing.T) {
 		time.Sleep(time.Minute)
 		synctest.Wait()
 		r.stop(t)
-		eq(t, "turns", len(kept), 4)
+		testkit.Eq(t, "turns", len(kept), 4)
 		for _, tx := range kept {
 			_, err := tx.ProduceSync(t.Context(), &stream.Record{Topic: "out"})
 			wantErr(t, err, stream.ErrTxnDone)

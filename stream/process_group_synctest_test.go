@@ -24,11 +24,11 @@ func TestProcessesShareAGroup(t *testing.T) {
 	if !testkit.Long() {
 		histories = (histories + 9) / 10
 	}
-	rnd := newRand(t)
+	rnd := testkit.Rand(t)
 	for i := range histories {
 		seed := rnd.Uint64()
-		if *seedFlag != 0 && histories == 1 { // one that has failed
-			seed = *seedFlag
+		if testkit.SeedOr(0) != 0 && histories == 1 { // one that has failed
+			seed = testkit.SeedOr(0)
 		}
 		streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 			shareAGroup(t, eng, rand.New(rand.NewPCG(seed, 5)))
@@ -97,7 +97,7 @@ func shareAGroup(t *testing.T, eng *stream.Engine, r *rand.Rand) {
 		case 0:
 			loops[i].cancel()
 		case 1:
-			check(t, txnProducer(t, eng, fmt.Sprint("x", i)).Close(t.Context()))
+			testkit.Check(t, txnProducer(t, eng, fmt.Sprint("x", i)).Close(t.Context()))
 		case 2:
 			c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"in"}, Reset: stream.ResetEarliest, ManualCommit: true, MaxPollInterval: time.Minute})
 			if _, err := c.Poll(t.Context(), 1); err != nil {
@@ -106,11 +106,11 @@ func shareAGroup(t *testing.T, eng *stream.Engine, r *rand.Rand) {
 			guests = append(guests, c) // until it is evicted, or closes
 		case 3:
 			if len(guests) > 0 {
-				check(t, guests[0].Close(t.Context()))
+				testkit.Check(t, guests[0].Close(t.Context()))
 				guests = guests[1:]
 			}
 		case 4:
-			for _, info := range must(eng.Admin().Transactions(t.Context()))(t) {
+			for _, info := range testkit.Must(eng.Admin().Transactions(t.Context()))(t) {
 				if len(info.Partitions) > 0 {
 					err := eng.Admin().AbortTransaction(t.Context(), info.Partitions[0], info.ProducerID)
 					if err != nil && !errors.Is(err, stream.ErrNoTxn) && !errors.Is(err, stream.ErrInvalidTxnState) {
@@ -126,7 +126,7 @@ func shareAGroup(t *testing.T, eng *stream.Engine, r *rand.Rand) {
 		}
 	}
 	for _, g := range guests {
-		check(t, g.Close(t.Context()))
+		testkit.Check(t, g.Close(t.Context()))
 	}
 	for range 20 { // to its end
 		time.Sleep(5 * time.Minute)

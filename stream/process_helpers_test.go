@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -57,13 +58,13 @@ func wantOnce(t testing.TB, eng *stream.Engine, partitions, n int) {
 				half = append(half, v)
 			}
 		}
-		eq(t, fmt.Sprint("out ", p), seen(t, eng, stream.ReadCommitted, tp("out", int32(p))), append([]string{}, want...))
-		eq(t, fmt.Sprint("offset ", p), offsetOf(t, eng, tp("in", int32(p))), int64(n))
+		testkit.Eq(t, fmt.Sprint("out ", p), seen(t, eng, stream.ReadCommitted, tp("out", int32(p))), append([]string{}, want...))
+		testkit.Eq(t, fmt.Sprint("offset ", p), offsetOf(t, eng, tp("in", int32(p))), int64(n))
 	}
 	got := seen(t, eng, stream.ReadCommitted, tp("half", 0))
 	slices.Sort(got)
 	slices.Sort(half)
-	eq(t, "half", got, half)
+	testkit.Eq(t, "half", got, half)
 }
 
 // A running is a Process that goes on in the background.

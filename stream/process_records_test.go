@@ -7,6 +7,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -18,13 +19,13 @@ func TestProcessWhoseFunctionChangesItsRecords(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			eng, err := stream.OpenMemory(nil)
-			check(t, err)
+			testkit.Check(t, err)
 			defer eng.Close()
 			create(t, eng, "in", 2)
 			create(t, eng, "a", 1)
 			in := newProducer(t, eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()})
 			for i := range 20 {
-				must(in.ProduceSync(t.Context(), &stream.Record{Topic: "in", Partition: int32(i % 2), Value: []byte(fmt.Sprint(i))}))(t)
+				testkit.Must(in.ProduceSync(t.Context(), &stream.Record{Topic: "in", Partition: int32(i % 2), Value: []byte(fmt.Sprint(i))}))(t)
 			}
 			turns := 0
 			ctx, cancel := context.WithCancel(t.Context())
@@ -57,7 +58,7 @@ func TestProcessWhoseFunctionChangesItsRecords(t *testing.T) {
 				got[v]++
 			}
 			committed := int64(0)
-			for _, g := range must(eng.Admin().Groups(t.Context(), "g"))(t) {
+			for _, g := range testkit.Must(eng.Admin().Groups(t.Context(), "g"))(t) {
 				for _, o := range g.Offsets {
 					committed += o.Offset
 				}

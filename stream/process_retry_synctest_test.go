@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
@@ -16,19 +17,19 @@ import (
 func TestProcessResumesARecoveredPartition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sim := vfs.NewSim(1)
-		eng := must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1}))(t)
+		eng := testkit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1}))(t)
 		defer func() { report(t, eng.Close()) }()
 		ins(t, eng, 2, 10)
-		check(t, eng.Close())
-		eng = must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1}))(t)
+		testkit.Check(t, eng.Close())
+		eng = testkit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1}))(t)
 		failing(sim, "topics/in-0", vfs.OpRead) // its log cannot be opened
 		r := start(t, eng, processConfig("x"), primed)
 		time.Sleep(5 * time.Second)
-		eq(t, "state of the unreadable partition", health(t, eng, tp("in", 0)).State, stream.PartitionFailed)
+		testkit.Eq(t, "state of the unreadable partition", health(t, eng, tp("in", 0)).State, stream.PartitionFailed)
 		sim.Inject(nil)
 		time.Sleep(time.Minute)
 		r.stop(t)
-		eq(t, "committed offset a minute after the partition recovered", offsetOf(t, eng, tp("in", 0)), 10)
+		testkit.Eq(t, "committed offset a minute after the partition recovered", offsetOf(t, eng, tp("in", 0)), 10)
 		wantOnce(t, eng, 2, 10)
 	})
 }
@@ -51,7 +52,7 @@ func TestProcessBackoff(t *testing.T) {
 		for i := 1; i < len(calls); i++ {
 			pauses = append(pauses, calls[i].Sub(calls[i-1]).Milliseconds())
 		}
-		eq(t, "pauses in ms after six failures, a commit and two failures",
+		testkit.Eq(t, "pauses in ms after six failures, a commit and two failures",
 			pauses, []int64{100, 200, 400, 800, 1000, 1000, 0, 100, 200})
 		wantOnce(t, eng, 1, 10)
 	})
@@ -76,8 +77,8 @@ func TestProcessResolvesAnUnknownCommit(t *testing.T) {
 				d.Inject(nil)
 				time.Sleep(time.Minute)
 				r.stop(t)
-				eq(t, "committed offset after the store recovered", offsetOf(t, eng, tp("in", 0)), 10)
-				eq(t, "calls", calls, 2)
+				testkit.Eq(t, "committed offset after the store recovered", offsetOf(t, eng, tp("in", 0)), 10)
+				testkit.Eq(t, "calls", calls, 2)
 				wantOnce(t, eng, 1, 10)
 			})
 		})
@@ -95,7 +96,7 @@ func TestProcessEndsWhenAnOutputTopicIsDeleted(t *testing.T) {
 				fn := func(ctx context.Context, tx stream.Txn, rs []stream.Record) error {
 					switch calls++; calls {
 					case 2:
-						check(t, eng.Admin().DeleteTopic(ctx, topic))
+						testkit.Check(t, eng.Admin().DeleteTopic(ctx, topic))
 					case 3:
 						return errors.New("retried although the output topic is gone")
 					}
@@ -104,7 +105,7 @@ func TestProcessEndsWhenAnOutputTopicIsDeleted(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 				defer cancel()
 				wantErr(t, eng.Process(ctx, processConfig("x"), fn), stream.ErrUnknownTopic)
-				eq(t, "committed offset", offsetOf(t, eng, tp("in", 0)), 7)
+				testkit.Eq(t, "committed offset", offsetOf(t, eng, tp("in", 0)), 7)
 			})
 		})
 	}

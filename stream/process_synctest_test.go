@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
@@ -52,8 +53,8 @@ func TestProcessThroughTrouble(t *testing.T) {
 			return err
 		}, nil},
 		"the operator": {func(x turn) error {
-			for _, i := range must(x.eng.Admin().Transactions(x.ctx))(x.t) {
-				check(x.t, x.eng.Admin().AbortTransaction(x.ctx, tp("half", 0), i.ProducerID))
+			for _, i := range testkit.Must(x.eng.Admin().Transactions(x.ctx))(x.t) {
+				testkit.Check(x.t, x.eng.Admin().AbortTransaction(x.ctx, tp("half", 0), i.ProducerID))
 			}
 			return nil
 		}, nil},
@@ -130,7 +131,7 @@ func TestProcessThroughTrouble(t *testing.T) {
 						default:
 							t.Fatal("Process goes on")
 						}
-						eq(t, "turns", turns, 3)
+						testkit.Eq(t, "turns", turns, 3)
 						r = start(t, eng, processConfig("x"), primed)
 						time.Sleep(time.Minute)
 					} else if turns < 4 {
@@ -154,14 +155,14 @@ func TestProcessAndAPanic(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		ins(t, eng, 1, 10)
 		func() {
-			defer func() { eq(t, "recovered", recover(), any("boom")) }()
+			defer func() { testkit.Eq(t, "recovered", recover(), any("boom")) }()
 			_ = eng.Process(t.Context(), processConfig("x"), func(ctx context.Context, tx stream.Txn, rs []stream.Record) error {
 				report(t, primed(ctx, tx, rs))
 				panic("boom")
 			})
 		}()
-		eq(t, "members", len(groupOf(t, eng).Members), 0)
-		eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("out", 0)), []string{})
+		testkit.Eq(t, "members", len(groupOf(t, eng).Members), 0)
+		testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("out", 0)), []string{})
 		r := start(t, eng, processConfig("y"), primed)
 		synctest.Wait()
 		r.stop(t)
@@ -175,7 +176,7 @@ func TestProcessAndTheEnginesClose(t *testing.T) {
 		t.Run(fmt.Sprint("in fn ", inFn), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				sim := vfs.NewSim(1)
-				eng := must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1}))(t)
+				eng := testkit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1}))(t)
 				ins(t, eng, 2, 20)
 				turns := 0
 				r := start(t, eng, processConfig("x"), func(ctx context.Context, tx stream.Txn, rs []stream.Record) error {
@@ -189,15 +190,15 @@ func TestProcessAndTheEnginesClose(t *testing.T) {
 				})
 				synctest.Wait()
 				if !inFn {
-					check(t, eng.Close())
+					testkit.Check(t, eng.Close())
 				}
 				wantErr(t, <-r.ended, stream.ErrClosed)
-				eng = must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1}))(t)
+				eng = testkit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1}))(t)
 				r = start(t, eng, processConfig("x"), primed)
 				synctest.Wait()
 				r.stop(t)
 				wantOnce(t, eng, 2, 20)
-				check(t, eng.Close())
+				testkit.Check(t, eng.Close())
 			})
 		})
 	}

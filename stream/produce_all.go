@@ -24,8 +24,8 @@ func allFailed(rs []Record, out []Result, err error) []Result {
 func (p *producer) produceAll(ctx context.Context, rs []Record, out []Result) ([]Result, error) {
 	out = append(out[:0], make([]Result, len(rs))...)
 	c := newCall(out)
-	var lanes []*lane // that the records have gone to
-	var seen map[*lane]struct{}
+	var lanes []*partitionProducer // that the records have gone to
+	var seen map[*partitionProducer]struct{}
 	for i := range rs {
 		r := p.intercepted(&rs[i])
 		ln, err := p.lane(ctx, r)
@@ -40,7 +40,7 @@ func (p *producer) produceAll(ctx context.Context, rs []Record, out []Result) ([
 			continue
 		}
 		if seen == nil {
-			seen = map[*lane]struct{}{}
+			seen = map[*partitionProducer]struct{}{}
 		}
 		if _, ok := seen[ln]; !ok {
 			seen[ln] = struct{}{}

@@ -54,7 +54,7 @@ func (p *producer) sendSync(ctx context.Context, r *Record) (Receipt, error) {
 }
 
 // single appends one record by itself. The lane is locked, and nothing is accumulated in it. upto is the offset that has to be durable for the record, 0 if it need not be.
-func (p *producer) single(ctx context.Context, ln *lane, r *Record) (rec Receipt, upto int64, err error) {
+func (p *producer) single(ctx context.Context, ln *partitionProducer, r *Record) (rec Receipt, upto int64, err error) {
 	switch {
 	case ctx.Err() != nil:
 		return Receipt{}, 0, kafka.ContextError(ctx)
@@ -67,7 +67,7 @@ func (p *producer) single(ctx context.Context, ln *lane, r *Record) (rec Receipt
 	defer p.leave(ln)
 	var last int64
 	if p.name != nil {
-		last = ln.mu.state.Last()
+		last = ln.mu.state.LastSequence()
 	}
 	tp := ln.p.TopicPartition()
 	rec = Receipt{Topic: tp.Topic, Partition: tp.Partition, LeaderEpoch: -1, Offset: -1, Timestamp: r.Timestamp, Acks: p.acks(r)}
@@ -80,7 +80,7 @@ func (p *producer) single(ctx context.Context, ln *lane, r *Record) (rec Receipt
 	if err == errDuplicate {
 		// The earlier record may have been written with a lower level: wait for it as this one asks.
 		rec.Duplicate = true
-		return rec, durableFor(rec.Acks, ln.mu.state.Next()), nil
+		return rec, durableFor(rec.Acks, ln.mu.state.NextOffset()), nil
 	}
 	if err != nil {
 		return Receipt{}, 0, err
@@ -119,7 +119,7 @@ func durableFor(acks Acks, upto int64) int64 {
 }
 
 // ride sends one record with those that are accumulated.
-func (p *producer) ride(ctx context.Context, ln *lane, r *Record) (Receipt, error) {
+func (p *producer) ride(ctx context.Context, ln *partitionProducer, r *Record) (Receipt, error) {
 	out := make([]Result, 1)
 	c := newCall(out)
 	if err := p.buffer(ctx, ln, r, entry{call: c}); err != nil {
@@ -134,7 +134,7 @@ func (p *producer) ride(ctx context.Context, ln *lane, r *Record) (Receipt, erro
 }
 
 // takeBack answers the records of a call that have not been handed over.
-func (p *producer) takeBack(ln *lane, c *call, err error) {
+func (p *producer) takeBack(ln *partitionProducer, c *call, err error) {
 	ln.mu.Lock()
 	defer ln.mu.Unlock()
 	ln.mu.acc.each(func(b *producerBatch) {
@@ -148,7 +148,7 @@ func (p *producer) takeBack(ln *lane, c *call, err error) {
 }
 
 // waitDurable waits for a record, up to DeliveryTimeout if the caller has asked for one.
-func (p *producer) waitDurable(ctx context.Context, life *broker.Life, upto int64) error {
+func (p *producer) waitDurable(ctx context.Context, life *broker.LogHandle, upto int64) error {
 	if !p.bounded {
 		return life.WaitDurable(ctx, upto)
 	}

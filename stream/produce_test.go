@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
@@ -54,20 +55,20 @@ func TestReceiptSaysWhereTheRecordWentAndWhatWasWaitedFor(t *testing.T) {
 					want = stream.AcksSynced
 				}
 				for name, produce := range verbs {
-					rec := must(produce(p, t.Context(), &stream.Record{Topic: "a", Partition: 2, Acks: own}))(t)
-					check(t, p.Flush(t.Context())) // AcksNone does not wait for the log
+					rec := testkit.Must(produce(p, t.Context(), &stream.Record{Topic: "a", Partition: 2, Acks: own}))(t)
+					testkit.Check(t, p.Flush(t.Context())) // AcksNone does not wait for the log
 					offset := next
 					if want == stream.AcksNone {
 						offset = -1
 					}
-					eq(t, fmt.Sprintf("%s, producer %v, record %v", name, level, own), rec, stream.Receipt{
+					testkit.Eq(t, fmt.Sprintf("%s, producer %v, record %v", name, level, own), rec, stream.Receipt{
 						Topic: "a", Partition: 2, Offset: offset, Timestamp: now.Truncate(time.Millisecond), Acks: want,
 					})
 					next++
 				}
 			}
 		}
-		eq(t, "records", len(readAll(t, eng, tp("a", 2))), int(next))
+		testkit.Eq(t, "records", len(readAll(t, eng, tp("a", 2))), int(next))
 	})
 }
 
@@ -107,7 +108,7 @@ func TestPromisesRunOnceInOffsetOrder(t *testing.T) {
 			})
 		}
 		wg.Wait()
-		check(t, p.Flush(t.Context()))
+		testkit.Check(t, p.Flush(t.Context()))
 		for i, n := range runs {
 			if n != 1 {
 				t.Fatalf("promise %d ran %d times", i, n)
@@ -127,7 +128,7 @@ func TestFlushWaitsForThePromisesOrItsContext(t *testing.T) {
 	cancel()
 	wantErr(t, p.Flush(ctx), context.Canceled)
 	close(release)
-	check(t, p.Flush(t.Context()))
+	testkit.Check(t, p.Flush(t.Context()))
 	if !ran {
 		t.Fatal("Flush returned before the promise had run")
 	}
@@ -154,10 +155,10 @@ func TestPromiseMayPanicAndMayProduce(t *testing.T) {
 			})
 			panic(errors.New("in a promise"))
 		})
-		eq(t, "order", []int64{<-order, <-order}, []int64{0, 1})
-		check(t, p.Flush(t.Context()))
-		must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
-		eq(t, "end", endOf(t, eng, tp("a", 0)), 4)
+		testkit.Eq(t, "order", []int64{<-order, <-order}, []int64{0, 1})
+		testkit.Check(t, p.Flush(t.Context()))
+		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+		testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 4)
 	})
 }
 
@@ -191,14 +192,14 @@ func TestRefusedRecordTakesNoOffset(t *testing.T) {
 			create(t, eng, "a", 1)
 			p := newProducer(t, eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()})
 			good := stream.Record{Topic: "a"}
-			must(p.ProduceSync(t.Context(), &good))(t)
+			testkit.Must(p.ProduceSync(t.Context(), &good))(t)
 			for name, produce := range verbs {
 				rec, err := produce(p, tc.ctx, &tc.r)
 				if !errors.Is(err, tc.want) || errors.Is(err, stream.ErrOutcomeUnknown) {
 					t.Errorf("%s: %v, %v", name, rec, err)
 				}
 			}
-			eq(t, "next offset", must(p.ProduceSync(t.Context(), &good))(t).Offset, 1)
+			testkit.Eq(t, "next offset", testkit.Must(p.ProduceSync(t.Context(), &good))(t).Offset, 1)
 		})
 	}
 }
@@ -214,7 +215,7 @@ func TestContextEndsDuringTheSync(t *testing.T) {
 				eng := g.open()
 				create(t, eng, "a", 1)
 				p := newProducer(t, eng, stream.ProducerConfig{})
-				must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: []byte("0")}))(t)
+				testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: []byte("0")}))(t)
 				syncing, release := make(chan struct{}, 1), make(chan struct{})
 				g.sim.Inject(func(op vfs.Op) error {
 					if op.Kind == vfs.OpSync && strings.HasSuffix(op.Name, ".log") {
@@ -238,7 +239,7 @@ func TestContextEndsDuringTheSync(t *testing.T) {
 				}
 				g.sim.Inject(nil)
 				close(release)
-				eq(t, "records", values(readAll(t, eng, tp("a", 0))), numbers(0, 2))
+				testkit.Eq(t, "records", values(readAll(t, eng, tp("a", 0))), numbers(0, 2))
 			})
 		})
 	}
@@ -291,7 +292,7 @@ func TestProduceAllGivesOneResultPerRecord(t *testing.T) {
 		for n := range int32(3) {
 			last := -1
 			for _, r := range readAll(t, eng, tp("a", n)) {
-				v := must(strconv.Atoi(string(r.Value)))(t)
+				v := testkit.Must(strconv.Atoi(string(r.Value)))(t)
 				if v <= last || v%3 != int(n) {
 					t.Fatalf("partition %d: %d after %d", n, v, last)
 				}
@@ -299,11 +300,11 @@ func TestProduceAllGivesOneResultPerRecord(t *testing.T) {
 			}
 		}
 		out, err = p.ProduceAll(t.Context(), nil, out)
-		eq(t, "results of no records", len(out), 0)
-		check(t, err)
+		testkit.Eq(t, "results of no records", len(out), 0)
+		testkit.Check(t, err)
 		out, err = p.ProduceAll(t.Context(), rs[:1], nil)
-		eq(t, "results in a slice that had to grow", len(out), 1)
-		check(t, err)
+		testkit.Eq(t, "results in a slice that had to grow", len(out), 1)
+		testkit.Check(t, err)
 	})
 }
 
@@ -336,20 +337,20 @@ func TestRecordIsTheCallersWhenTheCallReturns(t *testing.T) {
 					t.Errorf("%v, %v", rec, err)
 				}
 			})
-			eq(t, "record after Produce", r, stream.Record{Topic: "a", Key: key, Value: value, Headers: headers, Timestamp: time.Unix(1000, 0)})
+			testkit.Eq(t, "record after Produce", r, stream.Record{Topic: "a", Key: key, Value: value, Headers: headers, Timestamp: time.Unix(1000, 0)})
 			overwrite()
 			restore()
-			must(p.ProduceSync(t.Context(), &r))(t)
+			testkit.Must(p.ProduceSync(t.Context(), &r))(t)
 			overwrite()
 			restore()
 			rs := []stream.Record{r, r}
-			must(p.ProduceAll(t.Context(), rs, nil))(t)
+			testkit.Must(p.ProduceAll(t.Context(), rs, nil))(t)
 			clear(rs)
 			overwrite()
 		}
-		check(t, p.Flush(t.Context()))
+		testkit.Check(t, p.Flush(t.Context()))
 		got := readAll(t, eng, tp("a", 0))
-		eq(t, "records", len(got), 80)
+		testkit.Eq(t, "records", len(got), 80)
 		for _, r := range got {
 			if string(r.Key) != "key" || string(r.Value) != "value" || r.Headers[0].Key != "h" || string(r.Headers[0].Value) != "header" {
 				t.Fatalf("%+v", r)
@@ -372,14 +373,14 @@ func TestProducerCloseFlushes(t *testing.T) {
 				}
 			})
 		}
-		check(t, p.Close(t.Context()))
-		eq(t, "promises", ran, 50)
-		check(t, p.Close(t.Context()))
+		testkit.Check(t, p.Close(t.Context()))
+		testkit.Eq(t, "promises", ran, 50)
+		testkit.Check(t, p.Close(t.Context()))
 		for name, produce := range verbs {
 			if _, err := produce(p, t.Context(), &stream.Record{Topic: "a"}); !errors.Is(err, stream.ErrClosed) {
 				t.Errorf("%s: %v", name, err)
 			}
 		}
-		eq(t, "end", endOf(t, eng, tp("a", 0)), 50)
+		testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 50)
 	})
 }

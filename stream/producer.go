@@ -21,7 +21,7 @@ type producer struct {
 	e     *Engine
 	c     ProducerConfig
 	self  atomic.Pointer[txn.Producer] // id and epoch; those of a transactional producer change between transactions
-	name  *broker.Name                 // nil without a name
+	name  *broker.NamedProducer        // nil without a name
 	limit int                          // of a record in a batch of its own
 	// bounded: DeliveryTimeout was asked for, so it bounds ProduceSync too.
 	bounded bool
@@ -29,14 +29,14 @@ type producer struct {
 
 	txn     atomic.Pointer[transaction] // that is open; nil: none
 	closed  atomic.Bool
-	closing atomic.Bool           // Close waits no longer
-	ended   chan struct{}         // closed when Close has ended
-	recent  atomic.Pointer[route] // the topic of the last record
-	routes  sync.Map              // topic name → *route
-	routing sync.Mutex            // held to change routes
-	buried  []*route              // to topics that have been deleted, with something on its way; routing is held
-	past    ProducerMetrics       // of routes that are gone; routing is held
-	refused atomic.Int64          // failed records that no lane has counted
+	closing atomic.Bool                   // Close waits no longer
+	ended   chan struct{}                 // closed when Close has ended
+	recent  atomic.Pointer[topicProducer] // the topic of the last record
+	routes  sync.Map                      // topic name → *route
+	routing sync.Mutex                    // held to change routes
+	buried  []*topicProducer              // to topics that have been deleted, with something on its way; routing is held
+	past    ProducerMetrics               // of routes that are gone; routing is held
+	refused atomic.Int64                  // failed records that no lane has counted
 
 	memory   memory
 	buffers  sync.Pool // *[]byte of BatchSize
@@ -82,9 +82,9 @@ func (e *Engine) NewProducer(ctx context.Context, c ProducerConfig) (Producer, e
 	var err error
 	switch {
 	case c.Name != "":
-		p.name, who.ID, who.Epoch, err = e.b.OpenName(c.Name)
+		p.name, who.ID, who.Epoch, err = e.b.OpenNamedProducer(c.Name)
 	case c.TransactionalID != "":
-		who, err = e.b.InitTxn(ctx, txn.InitRequest{ID: c.TransactionalID, Timeout: c.TransactionTimeout, Native: true})
+		who, err = e.b.InitTxn(ctx, txn.InitRequest{ID: c.TransactionalID, Timeout: c.TransactionTimeout, Local: true})
 	default:
 		who.ID, err = e.b.NewProducerID()
 	}
@@ -153,7 +153,7 @@ func (p *producer) Flush(ctx context.Context) error {
 
 func (p *producer) flush(ctx context.Context) error {
 	var c call
-	p.eachLane(func(ln *lane) { p.flushLane(ln, &c) })
+	p.eachLane(func(ln *partitionProducer) { p.flushLane(ln, &c) })
 	if err := c.wait(ctx); err != nil {
 		return err
 	}
@@ -161,7 +161,7 @@ func (p *producer) flush(ctx context.Context) error {
 }
 
 // flushLane hands over what is accumulated in a lane, and has c wait for all of it.
-func (p *producer) flushLane(ln *lane, c *call) {
+func (p *producer) flushLane(ln *partitionProducer, c *call) {
 	ln.mu.Lock()
 	defer ln.mu.Unlock()
 	a := ln.mu.acc
@@ -207,7 +207,7 @@ func (p *producer) LastSequence(ctx context.Context, tp TopicPartition) (int64, 
 	}
 	defer p.leave(ln)
 	ln.mu.missed = nil
-	return ln.mu.state.Last(), nil
+	return ln.mu.state.LastSequence(), nil
 }
 
 func (p *producer) Close(ctx context.Context) error {

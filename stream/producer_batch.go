@@ -26,7 +26,7 @@ type entry struct {
 
 // producerBatch is a batch of one partition from its first record to its last promise. Until it is popped to be handed over, and again from its answer on, the lane's lock guards it.
 type producerBatch struct {
-	ln   *lane
+	ln   *partitionProducer
 	b    batch.Builder
 	buf  *[]byte // of the builder, from the producer's pool; nil: the batch is larger than those
 	full int     // size at which it is full
@@ -50,7 +50,7 @@ type producerBatch struct {
 	turn     int64   // place among those in flight, which full batches that follow each other share: see joins
 
 	// The answer.
-	life    *broker.Life // that the batch went to
+	life    *broker.LogHandle // that the batch went to
 	err     error
 	base    int64 // offset of the first record
 	epoch   int32

@@ -14,7 +14,7 @@ import (
 
 // F1: Close while everybody produces, with and without time: every record has one answer, and none is told of a success after Close has returned.
 func TestCloseWhileEverybodyProduces(t *testing.T) {
-	r := newRand(t)
+	r := testkit.Rand(t)
 	for round := range testkit.Size(48, 200) {
 		onSlowDisk(t, 3, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 			var slow sync.Mutex
@@ -25,7 +25,7 @@ func TestCloseWhileEverybodyProduces(t *testing.T) {
 			}
 			p := newProducer(t, eng, stream.ProducerConfig{BatchSize: 300, MaxInFlight: 1 + round%3, Linger: time.Duration(round%4) * time.Millisecond, Partitioner: stream.RoundRobinPartitioner()})
 			for range 3 { // their first files
-				must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+				testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 			}
 			d.onSync(func(string) { time.Sleep(some(3 * time.Millisecond)) })
 			var closed atomic.Bool
@@ -52,8 +52,8 @@ func TestCloseWhileEverybodyProduces(t *testing.T) {
 			cancel()
 			wg.Wait()
 			synctest.Wait()
-			eq(t, "answers", answered.Load(), sent.Load())
-			eq(t, "successes after Close", late.Load(), 0)
+			testkit.Eq(t, "answers", answered.Load(), sent.Load())
+			testkit.Eq(t, "successes after Close", late.Load(), 0)
 		})
 	}
 }

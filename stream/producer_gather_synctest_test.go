@@ -4,6 +4,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -11,7 +12,7 @@ import (
 func TestRecordsGatherBehindTheWindow(t *testing.T) {
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		p := newProducer(t, eng, stream.ProducerConfig{MaxInFlight: 1, BufferMemory: 20 << 14, MaxBlock: -1})
-		must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 		release := d.hang()
 		defer release()
 		a := newAnswers(t)
@@ -20,10 +21,10 @@ func TestRecordsGatherBehindTheWindow(t *testing.T) {
 			synctest.Wait()
 		}
 		release()
-		check(t, p.Flush(t.Context()))
+		testkit.Check(t, p.Flush(t.Context()))
 		for _, got := range a.some(100) {
-			check(t, got.err)
+			testkit.Check(t, got.err)
 		}
-		eq(t, "batches", p.(interface{ Metrics() stream.ProducerMetrics }).Metrics().Batches, 3)
+		testkit.Eq(t, "batches", p.(interface{ Metrics() stream.ProducerMetrics }).Metrics().Batches, 3)
 	})
 }

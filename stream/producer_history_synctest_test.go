@@ -21,9 +21,9 @@ var producerHistories = testkit.SizeFlag("producerhistories", 20, 300, "random h
 // A1, A2, C1, F2, F4: whatever producers are asked for, and whatever fails and ends meanwhile: nothing is lost that was acknowledged, at the level asked; nothing is there that was refused; nothing is
 // there twice; order is kept; receipts say where records are; and a named client that sends again what it has no answer for, or what LastSequence says, has each record once in the end.
 func TestProducersAsAModel(t *testing.T) {
-	first := newRand(t).Uint64() >> 1
-	if *seedFlag != 0 {
-		first = *seedFlag
+	first := testkit.Rand(t).Uint64() >> 1
+	if testkit.SeedOr(0) != 0 {
+		first = testkit.SeedOr(0)
 	}
 	n := *producerHistories
 	for i := range n {
@@ -61,7 +61,7 @@ func (h *producerHistory) run() {
 	if h.rolls {
 		c.SegmentBytes = 4096
 	}
-	check(h.t, h.eng.Admin().CreateTopic(context.Background(), "a", c))
+	testkit.Check(h.t, h.eng.Admin().CreateTopic(context.Background(), "a", c))
 	lives := 1 + h.r.IntN(4)
 	for life := range lives {
 		h.life(life)
@@ -71,11 +71,11 @@ func (h *producerHistory) run() {
 		if d.named {
 			d.finish(h.t)
 		}
-		check(h.t, d.p.Close(context.Background()))
+		testkit.Check(h.t, d.p.Close(context.Background()))
 	}
 	h.m.closed()
 	h.m.check(h.eng, h.parts)
-	check(h.t, h.eng.Close())
+	testkit.Check(h.t, h.eng.Close())
 	h.m.mu.Lock()
 	defer h.m.mu.Unlock()
 	for name, c := range h.m.chains {
@@ -89,7 +89,7 @@ func (h *producerHistory) run() {
 
 func (h *producerHistory) open() *stream.Engine {
 	h.d.SetWriteBack(0.2)
-	h.eng = must(stream.Open("/data", &stream.Options{FS: h.d, MinFree: -1, SyncInterval: time.Duration(50+h.r.IntN(2000)) * time.Millisecond, Events: stream.Events{
+	h.eng = testkit.Must(stream.Open("/data", &stream.Options{FS: h.d, MinFree: -1, SyncInterval: time.Duration(50+h.r.IntN(2000)) * time.Millisecond, Events: stream.Events{
 		PartitionState: func(tp stream.TopicPartition, s stream.PartitionState, _ error) {
 			if s == stream.PartitionOK {
 				h.m.mu.Lock()
@@ -127,7 +127,7 @@ func (h *producerHistory) drivers(life int) (ds []*driver) {
 				c.Acks, d.acks = stream.AcksWritten, stream.AcksWritten
 			}
 		}
-		d.p = must(h.eng.NewProducer(context.Background(), c))(h.t)
+		d.p = testkit.Must(h.eng.NewProducer(context.Background(), c))(h.t)
 		d.start(h.t)
 		ds = append(ds, d)
 	}
@@ -187,7 +187,7 @@ func (h *producerHistory) life(number int) {
 	working.Wait()
 	h.heal()
 	time.Sleep(15 * time.Second)
-	check(h.t, h.eng.Close())
+	testkit.Check(h.t, h.eng.Close())
 	synctest.Wait()
 	h.m.closed()
 }

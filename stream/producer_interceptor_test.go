@@ -9,6 +9,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -77,10 +78,10 @@ func TestInterceptorsSeeEveryRecordInTheirOrder(t *testing.T) {
 		offset := 0
 		for verb, produce := range verbs {
 			r := stream.Record{Topic: "a", Value: []byte(verb), Headers: make([]stream.Header, 1, 5)}
-			rec := must(produce(p, t.Context(), &r))(t)
-			eq(t, "receipt", []any{rec.Partition, rec.Offset}, []any{1, offset})
-			eq(t, verb, ns.take(), []string{"1 sends " + verb, "2 sends changed " + verb, fmt.Sprint("1 hears ", offset), fmt.Sprint("2 hears ", offset)})
-			eq(t, "the caller's record", r, stream.Record{Topic: "a", Value: []byte(verb), Headers: make([]stream.Header, 1)})
+			rec := testkit.Must(produce(p, t.Context(), &r))(t)
+			testkit.Eq(t, "receipt", []any{rec.Partition, rec.Offset}, []any{1, offset})
+			testkit.Eq(t, verb, ns.take(), []string{"1 sends " + verb, "2 sends changed " + verb, fmt.Sprint("1 hears ", offset), fmt.Sprint("2 hears ", offset)})
+			testkit.Eq(t, "the caller's record", r, stream.Record{Topic: "a", Value: []byte(verb), Headers: make([]stream.Header, 1)})
 			if h := r.Headers[:2][1]; h.Key != "" {
 				t.Fatal("the caller's headers have been changed")
 			}
@@ -93,7 +94,7 @@ func TestInterceptorsSeeEveryRecordInTheirOrder(t *testing.T) {
 		}
 		// What an interceptor changes is what is checked.
 		_, err := p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: -1})
-		check(t, err)
+		testkit.Check(t, err)
 	})
 }
 
@@ -123,13 +124,13 @@ func TestInterceptorsHearOfEveryOutcome(t *testing.T) {
 				{"closed", t.Context(), stream.Record{Topic: "a"}, "error"},
 			} {
 				if tc.what == "closed" {
-					check(t, p.Close(t.Context()))
+					testkit.Check(t, p.Close(t.Context()))
 				}
 				_, err := produce(p, tc.ctx, &tc.r)
-				eq(t, tc.what+": failed", err != nil, tc.want == "error")
+				testkit.Eq(t, tc.what+": failed", err != nil, tc.want == "error")
 				heard := ns.take()
-				eq(t, tc.what+": notes", len(heard), 2)
-				eq(t, tc.what, heard[1], "i hears "+tc.want)
+				testkit.Eq(t, tc.what+": notes", len(heard), 2)
+				testkit.Eq(t, tc.what, heard[1], "i hears "+tc.want)
 			}
 		})
 	}
@@ -145,8 +146,8 @@ func TestInterceptorThatPanics(t *testing.T) {
 		p := newProducer(t, eng, stream.ProducerConfig{Interceptors: []stream.ProducerInterceptor{
 			&spy{name: "bad", notes: ns, panics: true, change: func(r *stream.Record) { r.Value = []byte("changed") }}, &spy{name: "good", notes: ns},
 		}})
-		must(produce(p, t.Context(), &stream.Record{Topic: "a", Value: []byte("v")}))(t)
-		eq(t, verb, ns.take(), []string{"bad sends v", "good sends changed", "bad hears 0", "good hears 0"})
+		testkit.Must(produce(p, t.Context(), &stream.Record{Topic: "a", Value: []byte("v")}))(t)
+		testkit.Eq(t, verb, ns.take(), []string{"bad sends v", "good sends changed", "bad hears 0", "good hears 0"})
 		for _, s := range []string{"bad in OnSend", "bad in OnAcknowledgement"} {
 			if !strings.Contains(log.String(), s) {
 				t.Errorf("%s: the log does not say %q: %s", verb, s, log.String())

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -141,7 +142,7 @@ func (d *driver) start(t *testing.T) {
 		return
 	}
 	for part := range d.parts {
-		last := must(d.p.LastSequence(context.Background(), tp("a", int32(part))))(t)
+		last := testkit.Must(d.p.LastSequence(context.Background(), tp("a", int32(part))))(t)
 		if want := int64(d.m.present(fmt.Sprintf("%s:%d", d.name, part))); last != want {
 			t.Errorf("seed %d: last sequence of %s in partition %d: %d, the log has %d", d.m.seed, d.name, part, last, want)
 		}
@@ -272,7 +273,7 @@ func (d *driver) finish(t *testing.T) {
 			d.m.send("ProduceSync", context.Background(), it)
 			rec, err := d.p.ProduceSync(context.Background(), &stream.Record{Topic: "a", Partition: int32(part), Value: []byte(it.value), Sequence: int64(it.n + 1), Acks: stream.AcksSynced})
 			d.m.answer(it, stream.AcksSynced, rec, err)
-			check(t, err)
+			testkit.Check(t, err)
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -71,18 +72,18 @@ func TestProducerSettingsWorkOrAreRefused(t *testing.T) {
 				wantErr(t, err, stream.ErrInvalidConfig)
 				return
 			}
-			check(t, err)
+			testkit.Check(t, err)
 			for name, produce := range verbs {
 				for range 3 {
 					_, err := produce(p, t.Context(), &stream.Record{Topic: "a", Value: make([]byte, 10)})
 					if s.record == nil || name == "ProduceSync" && err == nil { // a call that finds nothing accumulated needs no buffer
-						check(t, err)
+						testkit.Check(t, err)
 					} else if !errors.Is(err, s.record) && !errors.Is(err, stream.ErrRecordTooLarge) {
 						t.Fatalf("%s: %v", name, err)
 					}
 				}
 			}
-			check(t, p.Close(t.Context()))
+			testkit.Check(t, p.Close(t.Context()))
 		})
 	}
 }
@@ -123,9 +124,9 @@ func TestCompressionLevelsWorkOrAreRefused(t *testing.T) {
 					return
 				}
 				value := strings.Repeat("what is said twice is compressed. ", 200)
-				out := must(p.ProduceAll(t.Context(), []stream.Record{{Topic: "a", Value: []byte(value)}, {Topic: "a", Value: []byte(value)}}, nil))(t)
-				eq(t, "results", len(out), 2)
-				eq(t, "values", values(readAll(t, eng, tp("a", 0))), []string{value, value})
+				out := testkit.Must(p.ProduceAll(t.Context(), []stream.Record{{Topic: "a", Value: []byte(value)}, {Topic: "a", Value: []byte(value)}}, nil))(t)
+				testkit.Eq(t, "results", len(out), 2)
+				testkit.Eq(t, "values", values(readAll(t, eng, tp("a", 0))), []string{value, value})
 			})
 		}
 	}
@@ -146,19 +147,19 @@ func TestRecordOfExactlyTheGreatestSize(t *testing.T) {
 					} else {
 						c.MaxMessageBytes = greatest
 					}
-					check(t, eng.Admin().CreateTopic(t.Context(), "a", topic))
+					testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", topic))
 					p := newProducer(t, eng, c)
 					random := make([]byte, value+1) // compresses badly: the topic's limit is for what is stored
 					for i := range random {
 						random[i] = byte(i * i * 40503 >> 7)
 					}
-					must(produce(p, t.Context(), &stream.Record{Topic: "a", Value: random[:value]}))(t)
+					testkit.Must(produce(p, t.Context(), &stream.Record{Topic: "a", Value: random[:value]}))(t)
 					if whose == "producer" || codec == stream.CompressionNone {
 						_, err := produce(p, t.Context(), &stream.Record{Topic: "a", Value: random})
 						wantErr(t, err, stream.ErrRecordTooLarge)
-						eq(t, "unknown", errors.Is(err, stream.ErrOutcomeUnknown), false)
+						testkit.Eq(t, "unknown", errors.Is(err, stream.ErrOutcomeUnknown), false)
 					}
-					eq(t, "end", endOf(t, eng, tp("a", 0)), 1)
+					testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 1)
 				})
 			}
 		}
@@ -168,14 +169,14 @@ func TestRecordOfExactlyTheGreatestSize(t *testing.T) {
 // F9: records that are allowed one by one are not refused because of the batch that they are put into.
 func TestSmallRecordsOfATopicWithASmallLimit(t *testing.T) {
 	eng := streamtest.New(t)
-	check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{Config: map[string]string{"max.message.bytes": "300"}}))
+	testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{Config: map[string]string{"max.message.bytes": "300"}}))
 	p := newProducer(t, eng, stream.ProducerConfig{Linger: 20 * time.Millisecond})
 	for range 200 {
 		p.Produce(t.Context(), &stream.Record{Topic: "a", Value: make([]byte, 50)}, func(_ stream.Receipt, err error) { report(t, err) })
 	}
-	must(p.ProduceAll(t.Context(), make200(), nil))(t)
-	check(t, p.Flush(t.Context()))
-	eq(t, "end", endOf(t, eng, tp("a", 0)), 400)
+	testkit.Must(p.ProduceAll(t.Context(), make200(), nil))(t)
+	testkit.Check(t, p.Flush(t.Context()))
+	testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 400)
 }
 
 func make200() (rs []stream.Record) {
@@ -205,12 +206,12 @@ func TestRecordsRoundTripThroughEveryCodec(t *testing.T) {
 				for i := range rs {
 					p.Produce(t.Context(), &rs[i], nil)
 				}
-				must(p.ProduceAll(t.Context(), rs, nil))(t)
+				testkit.Must(p.ProduceAll(t.Context(), rs, nil))(t)
 				for i := range rs {
-					must(p.ProduceSync(t.Context(), &rs[i]))(t)
+					testkit.Must(p.ProduceSync(t.Context(), &rs[i]))(t)
 				}
 				got := readAll(t, eng, tp("a", 0))
-				eq(t, "records", len(got), 3*len(rs))
+				testkit.Eq(t, "records", len(got), 3*len(rs))
 				for i, r := range got {
 					want := rs[i%len(rs)]
 					if !bytes.Equal(r.Key, want.Key) || (r.Key == nil) != (want.Key == nil) || !bytes.Equal(r.Value, want.Value) || (r.Value == nil) != (want.Value == nil) ||

@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -13,7 +14,7 @@ import (
 func onHang(t *testing.T, partitions int, fn func(t *testing.T, d *hangCreate, eng *stream.Engine)) {
 	synctest.Test(t, func(t *testing.T) {
 		d := &hangCreate{Sim: vfs.NewSim(1)}
-		eng := must(stream.Open("/data", &stream.Options{FS: d, MinFree: -1, SyncInterval: forever}))(t)
+		eng := testkit.Must(stream.Open("/data", &stream.Options{FS: d, MinFree: -1, SyncInterval: forever}))(t)
 		defer func() { report(t, eng.Close()) }()
 		create(t, eng, "a", partitions)
 		fn(t, d, eng)

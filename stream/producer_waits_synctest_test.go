@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -16,7 +17,7 @@ import (
 func TestPromiseBesideACallThatWasGivenUp(t *testing.T) {
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		p := newProducer(t, eng, stream.ProducerConfig{MaxInFlight: 1})
-		must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 		release := d.hang()
 		defer release()
 		a := newAnswers(t)
@@ -33,9 +34,9 @@ func TestPromiseBesideACallThatWasGivenUp(t *testing.T) {
 		cancel()
 		wantErr(t, <-ended, context.Canceled)
 		release()
-		check(t, p.Flush(t.Context()))
-		eq(t, "log", values(readAll(t, eng, tp("a", 0))), []string{"", "1", "2"})
-		eq(t, "promises run", len(a.list), 2)
+		testkit.Check(t, p.Flush(t.Context()))
+		testkit.Eq(t, "log", values(readAll(t, eng, tp("a", 0))), []string{"", "1", "2"})
+		testkit.Eq(t, "promises run", len(a.list), 2)
 	})
 }
 
@@ -43,7 +44,7 @@ func TestPromiseBesideACallThatWasGivenUp(t *testing.T) {
 func TestResultsOfACallThatWasGivenUpAreLeftAlone(t *testing.T) {
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		p := newProducer(t, eng, stream.ProducerConfig{})
-		must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 		release := d.hang()
 		defer release()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
@@ -54,8 +55,8 @@ func TestResultsOfACallThatWasGivenUpAreLeftAlone(t *testing.T) {
 		defer cancel2()
 		time.AfterFunc(time.Second, release)
 		out, err = p.ProduceAll(ctx2, []stream.Record{{Topic: "a", Value: []byte("2")}}, out)
-		check(t, err)
-		eq(t, "offset", out[0].Receipt.Offset, 2)
+		testkit.Check(t, err)
+		testkit.Eq(t, "offset", out[0].Receipt.Offset, 2)
 	})
 }
 
@@ -64,7 +65,7 @@ func TestBatchesBehindAWindowThatOpensUnseen(t *testing.T) {
 	onSlowDisk(t, 5, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		p := newProducer(t, eng, stream.ProducerConfig{MaxInFlight: 1, DeliveryTimeout: 10 * time.Second, Partitioner: stream.ManualPartitioner()})
 		for n := range int32(5) {
-			must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: n}))(t)
+			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: n}))(t)
 		}
 		release := d.hang()
 		defer release()
@@ -82,8 +83,8 @@ func TestBatchesBehindAWindowThatOpensUnseen(t *testing.T) {
 		wantErr(t, got.err, stream.ErrOutcomeUnknown)
 		release() // at 11 s
 		got = a.next()
-		eq(t, "answered after", got.at, 11*time.Second)
-		check(t, got.err)
+		testkit.Eq(t, "answered after", got.at, 11*time.Second)
+		testkit.Check(t, got.err)
 	})
 }
 
@@ -103,13 +104,13 @@ func (d *hangCreate) Create(name string, limit int64) (vfs.File, error) {
 func TestBatchOpenedWhileMemoryIsShort(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := &hangCreate{Sim: vfs.NewSim(1)}
-		eng := must(stream.Open("/data", &stream.Options{FS: d, MinFree: -1, SyncInterval: forever}))(t)
+		eng := testkit.Must(stream.Open("/data", &stream.Options{FS: d, MinFree: -1, SyncInterval: forever}))(t)
 		defer func() { report(t, eng.Close()) }()
 		create(t, eng, "a", 7)
 		const size = 1000
 		p := newProducer(t, eng, stream.ProducerConfig{BatchSize: size, BufferMemory: 5 * size, Linger: time.Minute, Acks: stream.AcksWritten, Partitioner: stream.ManualPartitioner()})
 		for n := 4; n < 7; n++ {
-			must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: int32(n)}))(t)
+			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: int32(n)}))(t)
 		}
 		free := make(chan struct{})
 		d.wait.Store(&free)
@@ -123,7 +124,7 @@ func TestBatchOpenedWhileMemoryIsShort(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		go p.Produce(ctx, &stream.Record{Topic: "a", Partition: 6}, a.promise(6)) // waits
 		synctest.Wait()
-		must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: 4}))(t) // frees memory for 5
+		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: 4}))(t) // frees memory for 5
 		synctest.Wait()
 		cancel()
 		synctest.Wait()
@@ -150,7 +151,7 @@ func TestFullBatchesThatASenderLeavesDoNotLinger(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		space()
 		for i, got := range a.some(200) {
-			check(t, got.err)
+			testkit.Check(t, got.err)
 			if got.at > 4*time.Second {
 				t.Fatalf("answer %d of a full batch after %v", i, got.at)
 			}
@@ -171,9 +172,9 @@ func TestMemoryOfBatchesThatASenderLeaves(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		began := time.Now()
 		p.Produce(t.Context(), &stream.Record{Topic: "a", Value: make([]byte, 16000)}, a.promise(101)) // needs memory of the batches that are left
-		eq(t, "blocked", time.Since(began) < time.Minute, true)
+		testkit.Eq(t, "blocked", time.Since(began) < time.Minute, true)
 		for range 102 {
-			check(t, a.next().err)
+			testkit.Check(t, a.next().err)
 		}
 	})
 }
@@ -188,13 +189,13 @@ func TestSequenceCancelledInItsBatch(t *testing.T) {
 		p.Produce(t.Context(), &stream.Record{Topic: "a", Sequence: 2, Value: []byte("2")}, a.promise(2))
 		cancel()
 		synctest.Wait()
-		check(t, p.Flush(t.Context()))
+		testkit.Check(t, p.Flush(t.Context()))
 		for range 2 {
 			a.next()
 		}
 		rec, err := p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 1, Value: []byte("1")})
-		check(t, err)
-		eq(t, "duplicate", rec.Duplicate, false)
+		testkit.Check(t, err)
+		testkit.Eq(t, "duplicate", rec.Duplicate, false)
 	})
 }
 
@@ -208,7 +209,7 @@ func TestDuplicateOfASequenceThatFails(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		p.Produce(t.Context(), &stream.Record{Topic: "a", Sequence: 1, Value: []byte("1")}, a.promise(2))
 		got := a.next()
-		eq(t, "n", got.n, 1)
+		testkit.Eq(t, "n", got.n, 1)
 		wantErr(t, got.err, stream.ErrTimeout)
 		space()
 		got = a.next()
@@ -224,7 +225,7 @@ func TestMemoryOfACallThatBecameADuplicate(t *testing.T) {
 	onSlowDisk(t, 2, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		p := newProducer(t, eng, stream.ProducerConfig{Name: "n", BatchSize: 1000, BufferMemory: 4200, Partitioner: stream.ManualPartitioner()})
 		for n := range int32(2) {
-			must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: n}))(t)
+			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: n}))(t)
 		}
 		release := d.hang()
 		defer release()
@@ -233,14 +234,14 @@ func TestMemoryOfACallThatBecameADuplicate(t *testing.T) {
 		synctest.Wait()
 		go p.Produce(t.Context(), &stream.Record{Topic: "a", Sequence: 5, Value: make([]byte, 4000)}, a.promise(1))
 		synctest.Wait()
-		must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 6, Acks: stream.AcksWritten}))(t)
+		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 6, Acks: stream.AcksWritten}))(t)
 		release()
 		for range 2 {
 			a.next()
 		}
-		check(t, p.Flush(t.Context()))
+		testkit.Check(t, p.Flush(t.Context()))
 		synctest.Wait()
-		eq(t, "memory in use", p.Metrics().BufferBytes, 0)
+		testkit.Eq(t, "memory in use", p.Metrics().BufferBytes, 0)
 	})
 }
 
@@ -253,13 +254,13 @@ func TestFlushKnowsAnEarlierLifeOfItsTopic(t *testing.T) {
 			p.Produce(t.Context(), &stream.Record{Topic: "a"}, a.promise(0))
 			time.Sleep(time.Second)
 			space()
-			check(t, eng.Admin().DeleteTopic(t.Context(), "a"))
+			testkit.Check(t, eng.Admin().DeleteTopic(t.Context(), "a"))
 			create(t, eng, "a", 1)
 			p.Produce(t.Context(), &stream.Record{Topic: "a"}, a.promise(1))
 			if how == "flush" {
-				check(t, p.Flush(t.Context()))
+				testkit.Check(t, p.Flush(t.Context()))
 			} else {
-				check(t, p.Close(t.Context()))
+				testkit.Check(t, p.Close(t.Context()))
 			}
 			n := len(a.list)
 			time.Sleep(time.Minute)
@@ -278,7 +279,7 @@ func TestBatchOfOneRecordIsFull(t *testing.T) {
 		p := newProducer(t, eng, stream.ProducerConfig{BatchSize: 1, Linger: time.Minute})
 		a := newAnswers(t)
 		p.Produce(t.Context(), &stream.Record{Topic: "a"}, a.promise(0))
-		eq(t, "after", a.next().at, 0)
+		testkit.Eq(t, "after", a.next().at, 0)
 	})
 }
 
@@ -286,7 +287,7 @@ func TestBatchOfOneRecordIsFull(t *testing.T) {
 func TestCancelledBehindTheWindow(t *testing.T) {
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		p := newProducer(t, eng, stream.ProducerConfig{MaxInFlight: 1})
-		must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 		release := d.hang()
 		defer release()
 		a := newAnswers(t)
@@ -297,7 +298,7 @@ func TestCancelledBehindTheWindow(t *testing.T) {
 		synctest.Wait()
 		cancel()
 		synctest.Wait()
-		eq(t, "answers", len(a.list), 1)
+		testkit.Eq(t, "answers", len(a.list), 1)
 		wantErr(t, a.next().err, context.Canceled)
 	})
 }

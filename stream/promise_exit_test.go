@@ -4,6 +4,7 @@ import (
 	"runtime"
 	"testing"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -22,9 +23,9 @@ func TestPromiseThatEndsItsGoroutine(t *testing.T) {
 			}
 		})
 	}
-	check(t, p.Flush(t.Context()))
-	eq(t, "promises", len(got), 20)
+	testkit.Check(t, p.Flush(t.Context()))
+	testkit.Eq(t, "promises", len(got), 20)
 	for i, n := range got {
-		eq(t, "order", n, i)
+		testkit.Eq(t, "order", n, i)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -18,8 +19,8 @@ import (
 func TestPromisesOfASlowPartitionHoldBackNoOther(t *testing.T) {
 	onSlowDisk(t, 2, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		p := newProducer(t, eng, stream.ProducerConfig{BatchSize: 1, Partitioner: stream.ManualPartitioner(), MaxInFlight: 5})
-		must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
-		must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: 1}))(t)
+		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: 1}))(t)
 		d.onSync(func(name string) {
 			if name == "/data/topics/a-0/00000000000000000000.log" {
 				time.Sleep(time.Second)
@@ -30,14 +31,14 @@ func TestPromisesOfASlowPartitionHoldBackNoOther(t *testing.T) {
 			p.Produce(t.Context(), &stream.Record{Topic: "a", Partition: int32(i % 2)}, a.promise(i))
 		}
 		synctest.Wait()
-		eq(t, "answers of the fast one at once", len(a.list), 4)
+		testkit.Eq(t, "answers of the fast one at once", len(a.list), 4)
 		next := [2]int64{1, 1}
 		for _, got := range a.some(8) {
-			check(t, got.err)
-			eq(t, "offset", got.rec.Offset, next[got.rec.Partition])
+			testkit.Check(t, got.err)
+			testkit.Eq(t, "offset", got.rec.Offset, next[got.rec.Partition])
 			next[got.rec.Partition]++
 			if got.n%2 == 1 {
-				eq(t, "answered after", got.at, 0)
+				testkit.Eq(t, "answered after", got.at, 0)
 			}
 		}
 	})
@@ -51,11 +52,11 @@ func TestAcksNoneIsAnsweredWhenItIsBuffered(t *testing.T) {
 				p := newProducer(t, eng, stream.ProducerConfig{Linger: time.Hour, DeliveryTimeout: 2 * time.Hour})
 				begin := time.Now()
 				p.Produce(t.Context(), &stream.Record{Topic: "a", Value: []byte("0")}, nil) // a batch that lingers
-				rec := must(produce(p, t.Context(), &stream.Record{Topic: "a", Value: []byte("1"), Acks: stream.AcksNone}))(t)
-				eq(t, "waited", time.Since(begin), 0)
-				eq(t, "receipt", []any{rec.Offset, rec.Acks, rec.Partition, rec.Topic}, []any{-1, stream.AcksNone, 0, "a"})
-				check(t, p.Flush(t.Context()))
-				eq(t, "log", values(readAll(t, eng, tp("a", 0))), numbers(0, 2))
+				rec := testkit.Must(produce(p, t.Context(), &stream.Record{Topic: "a", Value: []byte("1"), Acks: stream.AcksNone}))(t)
+				testkit.Eq(t, "waited", time.Since(begin), 0)
+				testkit.Eq(t, "receipt", []any{rec.Offset, rec.Acks, rec.Partition, rec.Topic}, []any{-1, stream.AcksNone, 0, "a"})
+				testkit.Check(t, p.Flush(t.Context()))
+				testkit.Eq(t, "log", values(readAll(t, eng, tp("a", 0))), numbers(0, 2))
 			})
 		})
 	}
@@ -87,7 +88,7 @@ func TestPromisesThatPanicAndExit(t *testing.T) {
 			})
 		}
 		cancel()
-		check(t, p.Flush(t.Context()))
+		testkit.Check(t, p.Flush(t.Context()))
 		last := -1
 		for _, i := range order {
 			if i <= last {
@@ -95,9 +96,9 @@ func TestPromisesThatPanicAndExit(t *testing.T) {
 			}
 			last = i
 		}
-		eq(t, "records", endOf(t, eng, tp("a", 0)), int64(len(order)))
-		must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
-		check(t, p.Close(t.Context()))
+		testkit.Eq(t, "records", endOf(t, eng, tp("a", 0)), int64(len(order)))
+		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+		testkit.Check(t, p.Close(t.Context()))
 	})
 }
 
@@ -134,7 +135,7 @@ func TestFlushAmongManyThatProduce(t *testing.T) {
 		flushers.Wait()
 		stop.Store(true)
 		wg.Wait()
-		check(t, p.Close(t.Context()))
+		testkit.Check(t, p.Close(t.Context()))
 	})
 }
 
@@ -142,17 +143,17 @@ func TestFlushAmongManyThatProduce(t *testing.T) {
 func TestFlushAfterClose(t *testing.T) {
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		p := newProducer(t, eng, stream.ProducerConfig{})
-		check(t, p.Close(t.Context()))
+		testkit.Check(t, p.Close(t.Context()))
 		ran := false
 		p.Produce(t.Context(), &stream.Record{Topic: "a"}, func(_ stream.Receipt, err error) {
 			time.Sleep(time.Second)
 			wantErr(t, err, stream.ErrClosed)
 			ran = true
 		})
-		check(t, p.Flush(t.Context()))
+		testkit.Check(t, p.Flush(t.Context()))
 		early := !ran
 		time.Sleep(time.Minute)
-		eq(t, "Flush returned before the promise had run", early, false)
+		testkit.Eq(t, "Flush returned before the promise had run", early, false)
 	})
 }
 
@@ -163,7 +164,7 @@ func TestCloseWithoutTime(t *testing.T) {
 	for _, timeout := range []time.Duration{0, 1500 * time.Millisecond} {
 		onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 			p := newProducer(t, eng, stream.ProducerConfig{BatchSize: 1, MaxInFlight: 2})
-			must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 			release := d.hang()
 			defer release()
 			a := newAnswers(t)
@@ -184,20 +185,20 @@ func TestCloseWithoutTime(t *testing.T) {
 				ctx = c
 			}
 			_ = p.Close(ctx)
-			eq(t, "Close took", time.Since(a.begin), timeout)
+			testkit.Eq(t, "Close took", time.Since(a.begin), timeout)
 			synctest.Wait()
-			eq(t, "answers when Close has returned", len(a.list), 5)
+			testkit.Eq(t, "answers when Close has returned", len(a.list), 5)
 			for i, got := range a.some(5) {
-				eq(t, "order", got.n, i)
+				testkit.Eq(t, "order", got.n, i)
 				wantErr(t, got.err, stream.ErrClosed)
-				eq(t, fmt.Sprintf("record %d: unknown", i), errors.Is(got.err, stream.ErrOutcomeUnknown), i < 2)
-				eq(t, "answered after", got.at, timeout)
+				testkit.Eq(t, fmt.Sprintf("record %d: unknown", i), errors.Is(got.err, stream.ErrOutcomeUnknown), i < 2)
+				testkit.Eq(t, "answered after", got.at, timeout)
 			}
 			err := <-call
 			wantErr(t, err, stream.ErrClosed)
-			eq(t, "unknown", errors.Is(err, stream.ErrOutcomeUnknown), false)
+			testkit.Eq(t, "unknown", errors.Is(err, stream.ErrOutcomeUnknown), false)
 			release()
-			eq(t, "end", endOf(t, eng, tp("a", 0)), 3)
+			testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 3)
 		})
 	}
 }
@@ -212,14 +213,14 @@ func TestCloseWithTimeSendsEverything(t *testing.T) {
 			p.Produce(t.Context(), &stream.Record{Topic: "a", Value: fmt.Append(nil, i)}, a.promise(i))
 		}
 		time.AfterFunc(10*time.Second, space)
-		check(t, p.Close(t.Context()))
+		testkit.Check(t, p.Close(t.Context()))
 		if took := time.Since(a.begin); took < 10*time.Second || took > 12*time.Second {
 			t.Fatalf("Close took %v", took)
 		}
 		for i, got := range a.some(20) {
-			check(t, got.err)
-			eq(t, "offset", got.rec.Offset, int64(i))
+			testkit.Check(t, got.err)
+			testkit.Eq(t, "offset", got.rec.Offset, int64(i))
 		}
-		eq(t, "log", values(readAll(t, eng, tp("a", 0))), numbers(0, 20))
+		testkit.Eq(t, "log", values(readAll(t, eng, tp("a", 0))), numbers(0, 20))
 	})
 }

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -25,13 +26,13 @@ func BenchmarkReadRandom(b *testing.B) {
 	}{{"async", fillAsync}, {"16KiB", fillAll}} {
 		b.Run(fill.name, func(b *testing.B) {
 			eng, err := stream.Open(b.TempDir(), nil)
-			check(b, err)
+			testkit.Check(b, err)
 			defer eng.Close()
 			create(b, eng, "a", 1)
 			p, err := eng.NewProducer(b.Context(), stream.ProducerConfig{Acks: stream.AcksWritten})
-			check(b, err)
+			testkit.Check(b, err)
 			total := fill.fn(b, p)
-			check(b, p.Close(b.Context()))
+			testkit.Check(b, p.Close(b.Context()))
 			readRandom(b, eng, total)
 		})
 	}
@@ -41,10 +42,10 @@ func readRandom(b *testing.B, eng *stream.Engine, total int64) {
 	for _, borrow := range []bool{false, true} {
 		b.Run(fmt.Sprintf("borrow=%t", borrow), func(b *testing.B) {
 			c, err := eng.NewConsumer(b.Context(), stream.ConsumerConfig{Borrow: borrow})
-			check(b, err)
+			testkit.Check(b, err)
 			defer c.Close(b.Context())
 			tp := stream.TopicPartition{Topic: "a"}
-			check(b, c.Assign(tp))
+			testkit.Check(b, c.Assign(tp))
 			readEverything(b, c, tp, total)
 			r := rand.New(rand.NewPCG(1, 1))
 			var one [1]stream.Record
@@ -96,7 +97,7 @@ func fillAll(b *testing.B, p stream.Producer) (total int64) {
 		}
 		var err error
 		out, err = p.ProduceAll(b.Context(), rs, out)
-		check(b, err)
+		testkit.Check(b, err)
 		total += int64(len(rs))
 	}
 	return total
@@ -115,7 +116,7 @@ func fillAsync(b *testing.B, p stream.Producer) (total int64) {
 		r.Key, r.Value = randomRecord(r.Key, r.Value, total)
 		p.Produce(b.Context(), r, promise)
 	}
-	check(b, p.Flush(b.Context()))
+	testkit.Check(b, p.Flush(b.Context()))
 	if err := failed.Load(); err != nil {
 		b.Fatal(*err)
 	}
@@ -124,11 +125,11 @@ func fillAsync(b *testing.B, p stream.Producer) (total int64) {
 
 // readEverything reads the log once, so that it is in memory.
 func readEverything(b *testing.B, c stream.Consumer, tp stream.TopicPartition, total int64) {
-	check(b, c.Seek(tp, 0))
+	testkit.Check(b, c.Seek(tp, 0))
 	rs := make([]stream.Record, 1000)
 	for n := int64(0); n < total; {
 		k, err := c.PollInto(b.Context(), rs)
-		check(b, err)
+		testkit.Check(b, err)
 		n += int64(k)
 	}
 }

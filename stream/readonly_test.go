@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -17,13 +18,13 @@ import (
 func everything(t testing.TB, dir string) string {
 	t.Helper()
 	var b strings.Builder
-	check(t, filepath.WalkDir(dir, func(name string, d fs.DirEntry, err error) error {
+	testkit.Check(t, filepath.WalkDir(dir, func(name string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() {
 			fmt.Fprintln(&b, name)
 			return err
 		}
-		info := must(d.Info())(t)
-		fmt.Fprintln(&b, name, info.Size(), info.ModTime().UnixNano(), sha256.Sum256(must(os.ReadFile(name))(t)))
+		info := testkit.Must(d.Info())(t)
+		fmt.Fprintln(&b, name, info.Size(), info.ModTime().UnixNano(), sha256.Sum256(testkit.Must(os.ReadFile(name))(t)))
 		return nil
 	}))
 	return b.String()
@@ -33,13 +34,13 @@ func everything(t testing.TB, dir string) string {
 func copyTree(t testing.TB, dir string) string {
 	t.Helper()
 	to := t.TempDir()
-	check(t, os.CopyFS(to, os.DirFS(dir)))
+	testkit.Check(t, os.CopyFS(to, os.DirFS(dir)))
 	return to
 }
 
 func openReadOnly(t testing.TB, dir string) *stream.Engine {
 	t.Helper()
-	eng := must(stream.Open(dir, &stream.Options{ReadOnly: true}))(t)
+	eng := testkit.Must(stream.Open(dir, &stream.Options{ReadOnly: true}))(t)
 	t.Cleanup(func() { report(t, eng.Close()) })
 	return eng
 }
@@ -47,24 +48,24 @@ func openReadOnly(t testing.TB, dir string) *stream.Engine {
 // F5: a directory that is opened read only, closed in order before or not, shows its records and committed offsets, and not a byte of it changes.
 func TestReadOnlyWritesNothing(t *testing.T) {
 	dir := t.TempDir()
-	eng := must(stream.Open(dir, nil))(t)
-	check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{Partitions: 2, SegmentBytes: 1024}))
-	check(t, eng.Admin().CreateTopic(t.Context(), "gone", stream.TopicConfig{}))
+	eng := testkit.Must(stream.Open(dir, nil))(t)
+	testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{Partitions: 2, SegmentBytes: 1024}))
+	testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "gone", stream.TopicConfig{}))
 	fill(t, eng, tp("a", 0), 0, 100)
 	fill(t, eng, tp("gone", 0), 0, 10)
 	c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Reset: stream.ResetEarliest, Topics: []string{"a"}})
-	check(t, c.CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {Offset: 40}}))
-	check(t, eng.Admin().DeleteTopic(t.Context(), "gone"))
+	testkit.Check(t, c.CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {Offset: 40}}))
+	testkit.Check(t, eng.Admin().DeleteTopic(t.Context(), "gone"))
 	killed := copyTree(t, dir)
-	check(t, eng.Close())
+	testkit.Check(t, eng.Close())
 	for what, dir := range map[string]string{"closed": dir, "killed": killed} {
 		before := everything(t, dir)
 		eng := openReadOnly(t, dir)
-		eq(t, what, values(readAll(t, eng, tp("a", 0))), numbers(0, 100))
+		testkit.Eq(t, what, values(readAll(t, eng, tp("a", 0))), numbers(0, 100))
 		c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}})
-		eq(t, what+": committed", committed(t, c, tp("a", 0)), 40)
-		eq(t, what+": from the committed offset on", poll(t, c, 1000), numbers(40, 100))
-		eq(t, what+": topics", len(must(eng.Admin().Topics(t.Context()))(t)), 1)
+		testkit.Eq(t, what+": committed", committed(t, c, tp("a", 0)), 40)
+		testkit.Eq(t, what+": from the committed offset on", poll(t, c, 1000), numbers(40, 100))
+		testkit.Eq(t, what+": topics", len(testkit.Must(eng.Admin().Topics(t.Context()))(t)), 1)
 		a := eng.Admin()
 		_, err := eng.NewProducer(t.Context(), stream.ProducerConfig{})
 		for name, err := range map[string]error{
@@ -78,43 +79,43 @@ func TestReadOnlyWritesNothing(t *testing.T) {
 				t.Error(name)
 			}
 		}
-		check(t, eng.Verify(t.Context(), func(d *stream.CorruptError) { t.Errorf("%s: %v", what, d) }))
-		check(t, c.Close(t.Context()))
-		check(t, eng.Close())
-		eq(t, what+": directory", everything(t, dir), before)
+		testkit.Check(t, eng.Verify(t.Context(), func(d *stream.CorruptError) { t.Errorf("%s: %v", what, d) }))
+		testkit.Check(t, c.Close(t.Context()))
+		testkit.Check(t, eng.Close())
+		testkit.Eq(t, what+": directory", everything(t, dir), before)
 	}
 }
 
 // Beside a live writer: records are seen as they are appended, segments that retention removes are out of range, and what only the metadata knows is ErrLocked.
 func TestReadOnlyBesideAWriter(t *testing.T) {
 	dir := t.TempDir()
-	eng := must(stream.Open(dir, nil))(t)
+	eng := testkit.Must(stream.Open(dir, nil))(t)
 	defer eng.Close()
-	check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{Partitions: 3, SegmentBytes: 1024}))
+	testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{Partitions: 3, SegmentBytes: 1024}))
 	fill(t, eng, tp("a", 1), 0, 50)
 	ro := openReadOnly(t, dir)
 	c := newConsumer(t, ro, stream.ConsumerConfig{Reset: stream.ResetEarliest, MaxWait: 10 * time.Millisecond})
-	check(t, c.Assign(tp("a", 1)))
+	testkit.Check(t, c.Assign(tp("a", 1)))
 	var got []string
 	for next := 50; next <= 500; next += 50 {
 		for len(got) < next {
 			got = append(got, poll(t, c, 1000)...)
 		}
-		eq(t, "records", got, numbers(0, next))
+		testkit.Eq(t, "records", got, numbers(0, next))
 		fill(t, eng, tp("a", 1), next, next+50)
 	}
-	check(t, eng.Admin().DeleteRecords(t.Context(), map[stream.TopicPartition]int64{tp("a", 1): 500}))
+	testkit.Check(t, eng.Admin().DeleteRecords(t.Context(), map[stream.TopicPartition]int64{tp("a", 1): 500}))
 	for len(got) < 550 {
 		got = append(got, poll(t, c, 1000)...)
 	}
-	eq(t, "records", got, numbers(0, 550))
-	check(t, c.Seek(tp("a", 1), 0))
-	eq(t, "first record that is left", poll(t, c, 1)[0] >= "100", true)
+	testkit.Eq(t, "records", got, numbers(0, 550))
+	testkit.Check(t, c.Seek(tp("a", 1), 0))
+	testkit.Eq(t, "first record that is left", poll(t, c, 1)[0] >= "100", true)
 	g := newConsumer(t, ro, stream.ConsumerConfig{Group: "g"})
 	_, err := g.Committed(t.Context(), tp("a", 1))
 	wantErr(t, err, stream.ErrLocked)
-	check(t, g.Close(t.Context()))
-	check(t, c.Close(t.Context()))
+	testkit.Check(t, g.Close(t.Context()))
+	testkit.Check(t, c.Close(t.Context()))
 }
 
 // A directory that is not there, or has no engine in it, is not made.
@@ -125,5 +126,5 @@ func TestReadOnlyMakesNothing(t *testing.T) {
 			t.Fatal("it could be opened")
 		}
 	}
-	eq(t, "files", len(must(os.ReadDir(dir))(t)), 0)
+	testkit.Eq(t, "files", len(testkit.Must(os.ReadDir(dir))(t)), 0)
 }

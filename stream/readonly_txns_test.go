@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -11,14 +12,14 @@ import (
 // lists the producers, which the logs know; the transactional ids are ErrLocked.
 func TestReadOnlyListsTransactionsAndProducers(t *testing.T) {
 	dir := t.TempDir()
-	eng := must(stream.Open(dir, nil))(t)
+	eng := testkit.Must(stream.Open(dir, nil))(t)
 	create(t, eng, "a", 3)
 	fill(t, eng, tp("a", 2), 0, 3)
 	tx := begin(t, txnProducer(t, eng, "done"))
 	put(t, tx, tp("a", 1), "committed")
-	check(t, tx.Commit(t.Context()))
-	check(t, eng.Close())
-	eng = must(stream.Open(dir, nil))(t)
+	testkit.Check(t, tx.Commit(t.Context()))
+	testkit.Check(t, eng.Close())
+	eng = testkit.Must(stream.Open(dir, nil))(t)
 	defer eng.Close()
 	tx = begin(t, txnProducer(t, eng, "open"))
 	put(t, tx, tp("a", 0), "open")
@@ -27,30 +28,30 @@ func TestReadOnlyListsTransactionsAndProducers(t *testing.T) {
 
 	// without what the process that has the transaction open measures with its own clock
 	transactions := func(eng *stream.Engine) []stream.TxnInfo {
-		all := must(eng.Admin().Transactions(t.Context()))(t)
+		all := testkit.Must(eng.Admin().Transactions(t.Context()))(t)
 		for i := range all {
-			eq(t, all[i].State+" has a start", !all[i].Started.IsZero(), all[i].State == "Ongoing")
+			testkit.Eq(t, all[i].State+" has a start", !all[i].Started.IsZero(), all[i].State == "Ongoing")
 			all[i].Started = time.Time{}
 		}
 		return all
 	}
 	producers := func(eng *stream.Engine) []stream.ProducerInfo {
-		return must(eng.Admin().Producers(t.Context()))(t)
+		return testkit.Must(eng.Admin().Producers(t.Context()))(t)
 	}
 	ids, writers := transactions(eng), producers(eng)
-	eq(t, "open transactions", ids[1].Partitions, []stream.TopicPartition{tp("a", 0), tp("a", 1)})
-	eq(t, "producers", len(writers), 4)
+	testkit.Eq(t, "open transactions", ids[1].Partitions, []stream.TopicPartition{tp("a", 0), tp("a", 1)})
+	testkit.Eq(t, "producers", len(writers), 4)
 
 	beside := openReadOnly(t, dir)
-	eq(t, "producers, beside the engine", producers(beside), writers)
+	testkit.Eq(t, "producers, beside the engine", producers(beside), writers)
 	_, err := beside.Admin().Transactions(t.Context())
 	wantErr(t, err, stream.ErrLocked)
 
 	killed := copyTree(t, dir)
 	before := everything(t, killed)
 	after := openReadOnly(t, killed)
-	eq(t, "transactions", transactions(after), ids)
-	eq(t, "producers", producers(after), writers)
-	eq(t, "producers of one partition", must(after.Admin().Producers(t.Context(), tp("a", 0)))(t), writers[:1])
-	eq(t, "directory", everything(t, killed), before)
+	testkit.Eq(t, "transactions", transactions(after), ids)
+	testkit.Eq(t, "producers", producers(after), writers)
+	testkit.Eq(t, "producers of one partition", testkit.Must(after.Admin().Producers(t.Context(), tp("a", 0)))(t), writers[:1])
+	testkit.Eq(t, "directory", everything(t, killed), before)
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -61,16 +62,16 @@ func TestRecordsComeBackAsTheyWere(t *testing.T) {
 		for i, r := range shapes {
 			r.Topic, r.Timestamp = "a", at.Add(time.Duration(i)*time.Second)
 			rs = append(rs, r)
-			must(p.ProduceSync(t.Context(), &r))(t)
+			testkit.Must(p.ProduceSync(t.Context(), &r))(t)
 		}
-		must(p.ProduceAll(t.Context(), rs, nil))(t)
+		testkit.Must(p.ProduceAll(t.Context(), rs, nil))(t)
 		for range 2 {
 			for _, borrow := range []bool{false, true} {
 				c := newConsumer(t, eng, stream.ConsumerConfig{Reset: stream.ResetEarliest, Borrow: borrow})
-				check(t, c.Assign(tp("a", 0)))
+				testkit.Check(t, c.Assign(tp("a", 0)))
 				var got []stream.Record
 				for len(got) < 2*len(rs) {
-					polled := must(c.Poll(t.Context(), 3))(t)
+					polled := testkit.Must(c.Poll(t.Context(), 3))(t)
 					if len(polled) == 0 {
 						t.Fatalf("%d records", len(got))
 					}
@@ -83,7 +84,7 @@ func TestRecordsComeBackAsTheyWere(t *testing.T) {
 					}
 					got = append(got, polled...)
 				}
-				check(t, c.Close(t.Context()))
+				testkit.Check(t, c.Close(t.Context()))
 			}
 			eng = g.reopen()
 		}
@@ -112,19 +113,19 @@ func TestTimestampsComeBackInMilliseconds(t *testing.T) {
 		}
 		var receipts []int64
 		for i := range rs {
-			receipts = append(receipts, must(p.ProduceSync(t.Context(), &rs[i]))(t).Timestamp.UnixMilli())
+			receipts = append(receipts, testkit.Must(p.ProduceSync(t.Context(), &rs[i]))(t).Timestamp.UnixMilli())
 		}
-		for _, res := range must(p.ProduceAll(t.Context(), rs, nil))(t) {
+		for _, res := range testkit.Must(p.ProduceAll(t.Context(), rs, nil))(t) {
 			receipts = append(receipts, res.Receipt.Timestamp.UnixMilli())
 		}
 		want = append(want, want...)
-		eq(t, "receipts", receipts, want)
+		testkit.Eq(t, "receipts", receipts, want)
 		for range 2 {
 			var got []int64
 			for _, r := range readAll(t, eng, tp("a", 0)) {
 				got = append(got, r.Timestamp.UnixMilli())
 			}
-			eq(t, "records", got, want)
+			testkit.Eq(t, "records", got, want)
 			eng = g.reopen()
 		}
 	})
@@ -153,19 +154,19 @@ func TestGreatestRecordPassesAndOneByteMoreDoesNot(t *testing.T) {
 			if tc.topic != "" {
 				c.Config = map[string]string{"max.message.bytes": tc.topic}
 			}
-			check(t, eng.Admin().CreateTopic(t.Context(), name, c))
+			testkit.Check(t, eng.Admin().CreateTopic(t.Context(), name, c))
 			p := newProducer(t, eng, stream.ProducerConfig{MaxMessageBytes: tc.producer})
 			next := int64(0)
 			for _, produce := range verbs {
 				_, err := produce(p, t.Context(), ofSize(t, name, tc.limit+1))
 				wantErr(t, err, stream.ErrRecordTooLarge)
-				rec := must(produce(p, t.Context(), ofSize(t, name, tc.limit)))(t)
-				eq(t, "offset", rec.Offset, next)
+				rec := testkit.Must(produce(p, t.Context(), ofSize(t, name, tc.limit)))(t)
+				testkit.Eq(t, "offset", rec.Offset, next)
 				next++
 			}
 			got := readAll(t, eng, tp(name, 0))
-			eq(t, "records", len(got), 3)
-			eq(t, "size", sizeOf(&got[2]), tc.limit)
+			testkit.Eq(t, "records", len(got), 3)
+			testkit.Eq(t, "size", sizeOf(&got[2]), tc.limit)
 		}
 	})
 }
@@ -174,7 +175,7 @@ func TestGreatestRecordPassesAndOneByteMoreDoesNot(t *testing.T) {
 func TestGreatestRecordPassesAmongOthers(t *testing.T) {
 	onGrounds(t, func(t *testing.T, g *ground) {
 		eng := g.open()
-		check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{Config: map[string]string{"max.message.bytes": "1000"}}))
+		testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{Config: map[string]string{"max.message.bytes": "1000"}}))
 		for _, batchSize := range []int{0, 1, 100_000} {
 			p := newProducer(t, eng, stream.ProducerConfig{BatchSize: batchSize})
 			var rs []stream.Record
@@ -188,11 +189,11 @@ func TestGreatestRecordPassesAmongOthers(t *testing.T) {
 				t.Errorf("BatchSize %d: %v", batchSize, err)
 			}
 		}
-		part := must(eng.Broker().Partition(tp("a", 0)))(t)
-		c := must(part.Life())(t).NewCursor(0)
+		part := testkit.Must(eng.Broker().Partition(tp("a", 0)))(t)
+		c := testkit.Must(part.Log())(t).NewCursor(0)
 		defer c.Close()
 		for {
-			b := must(c.Next(math.MaxInt64))(t)
+			b := testkit.Must(c.Next(math.MaxInt64))(t)
 			if b == nil {
 				break
 			}
@@ -222,18 +223,18 @@ func TestSegmentsRollAtTheirSize(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			onGrounds(t, func(t *testing.T, g *ground) {
 				eng := g.open()
-				check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{SegmentBytes: limit}))
+				testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{SegmentBytes: limit}))
 				p := newProducer(t, eng, stream.ProducerConfig{Acks: stream.AcksWritten})
 				for _, size := range tc.sizes {
-					must(p.ProduceSync(t.Context(), ofSize(t, "a", size)))(t)
+					testkit.Must(p.ProduceSync(t.Context(), ofSize(t, "a", size)))(t)
 				}
-				eq(t, "segments", g.segments(tp("a", 0)), tc.want)
+				testkit.Eq(t, "segments", g.segments(tp("a", 0)), tc.want)
 				for range 2 {
 					var got []int
 					for _, r := range readAll(t, eng, tp("a", 0)) {
 						got = append(got, sizeOf(&r))
 					}
-					eq(t, "sizes", got, tc.sizes)
+					testkit.Eq(t, "sizes", got, tc.sizes)
 					eng = g.reopen()
 				}
 			})
@@ -249,18 +250,18 @@ func TestSequenceTravelsAsAHeader(t *testing.T) {
 		p := newProducer(t, eng, stream.ProducerConfig{Name: "n"})
 		sequences := []int64{1, 2, 1000, math.MaxInt64}
 		for _, s := range sequences {
-			must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: s, Headers: []stream.Header{{Key: "own", Value: []byte("x")}}}))(t)
+			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: s, Headers: []stream.Header{{Key: "own", Value: []byte("x")}}}))(t)
 		}
-		must(newProducer(t, eng, stream.ProducerConfig{}).ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+		testkit.Must(newProducer(t, eng, stream.ProducerConfig{}).ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 		got := readAll(t, eng, tp("a", 0))
 		for i, s := range sequences {
 			h := got[i].Headers
 			if len(h) != 2 || h[0].Key != "own" || h[1].Key != "runnel.seq" || len(h[1].Value) != 8 || int64(binary.BigEndian.Uint64(h[1].Value)) != s {
 				t.Fatalf("sequence %d: %v", s, h)
 			}
-			eq(t, "Sequence is for producing only", got[i].Sequence, 0)
+			testkit.Eq(t, "Sequence is for producing only", got[i].Sequence, 0)
 		}
-		eq(t, "headers without a name", len(got[len(sequences)].Headers), 0)
+		testkit.Eq(t, "headers without a name", len(got[len(sequences)].Headers), 0)
 	})
 }
 
@@ -268,17 +269,17 @@ func TestSequenceTravelsAsAHeader(t *testing.T) {
 func TestOwnedRecordsAreTheCallersForEver(t *testing.T) {
 	onGrounds(t, func(t *testing.T, g *ground) {
 		eng := g.open()
-		check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{SegmentBytes: 4096}))
+		testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{SegmentBytes: 4096}))
 		p := newProducer(t, eng, stream.ProducerConfig{Acks: stream.AcksWritten})
 		for i := range 300 {
 			s := []byte(strconv.Itoa(i))
-			must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Key: s, Value: bytes.Repeat(s, i), Headers: []stream.Header{{Key: string(s), Value: s}}}))(t)
+			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Key: s, Value: bytes.Repeat(s, i), Headers: []stream.Header{{Key: string(s), Value: s}}}))(t)
 		}
 		c := newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}, Reset: stream.ResetEarliest})
 		var all []stream.Record
 		buf := make([]stream.Record, 7)
 		for len(all) < 300 {
-			n := must(c.PollInto(t.Context(), buf))(t)
+			n := testkit.Must(c.PollInto(t.Context(), buf))(t)
 			all = append(all, buf[:n]...)
 		}
 		// Records share memory with their neighbours, never bytes: appending to one does not reach the next.
@@ -286,8 +287,8 @@ func TestOwnedRecordsAreTheCallersForEver(t *testing.T) {
 			_ = append(all[i].Key, "overwritten"...)
 			_ = append(all[i].Value, "overwritten"...)
 		}
-		check(t, c.Close(t.Context()))
-		check(t, eng.Admin().DeleteTopic(t.Context(), "a"))
+		testkit.Check(t, c.Close(t.Context()))
+		testkit.Check(t, eng.Admin().DeleteTopic(t.Context(), "a"))
 		g.close()
 		for i, r := range all {
 			s := []byte(strconv.Itoa(i))

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -29,15 +30,15 @@ func killedWithFlippedBit(t *testing.T) *vfs.Sim {
 	create(t, w.open(func(o *stream.Options) { o.FS, o.SyncInterval = sim, time.Hour }), "t", 1)
 	p := newProducer(t, w.eng, stream.ProducerConfig{})
 	for _, v := range numbers(0, 300) {
-		must(p.ProduceSync(t.Context(), &stream.Record{Topic: "t", Key: []byte("key " + v), Value: []byte(v)}))(t)
+		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "t", Key: []byte("key " + v), Value: []byte(v)}))(t)
 	}
 	killed := sim.Crash()
-	f := must(killed.Open(firstSegment, 0))(t)
+	f := testkit.Must(killed.Open(firstSegment, 0))(t)
 	b := make([]byte, f.Size())
-	must(f.ReadAt(b, 0))(t)
-	must(f.WriteAt([]byte("K"), int64(bytes.Index(b, []byte("key 239")))))(t)
-	check(t, f.Sync())
-	check(t, f.Close())
+	testkit.Must(f.ReadAt(b, 0))(t)
+	testkit.Must(f.WriteAt([]byte("K"), int64(bytes.Index(b, []byte("key 239")))))(t)
+	testkit.Check(t, f.Sync())
+	testkit.Check(t, f.Close())
 	return killed
 }
 
@@ -47,17 +48,17 @@ func TestFlippedBitAfterAKillIsDamage(t *testing.T) {
 	w.dir = "/data"
 	onDisk := func(o *stream.Options) { o.FS, o.SyncInterval = sim, time.Hour }
 	w.open(onDisk)
-	eq(t, "events at open", len(w.seen.corrupt), 1)
-	eq(t, "Verify", w.verify(), []string{facts(w.seen.corrupt[0])})
+	testkit.Eq(t, "events at open", len(w.seen.corrupt), 1)
+	testkit.Eq(t, "Verify", w.verify(), []string{facts(w.seen.corrupt[0])})
 	got := w.read(tp("t", 0))
-	eq(t, "records", got.values, without(300, 239, 240))
-	eq(t, "errors", len(got.errs), 1)
+	testkit.Eq(t, "records", got.values, without(300, 239, 240))
+	testkit.Eq(t, "errors", len(got.errs), 1)
 
 	p := newProducer(t, w.eng, stream.ProducerConfig{})
-	must(p.ProduceSync(t.Context(), &stream.Record{Topic: "t", Value: []byte("300")}))(t)
+	testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "t", Value: []byte("300")}))(t)
 	sim = sim.Cut(vfs.Cut{})
-	check(t, w.reopen(onDisk).SkipCorrupt(t.Context(), tp("t", 0), 239, 240))
-	eq(t, "after a loss of power", values(readAll(t, w.eng, tp("t", 0))), without(301, 239, 240))
+	testkit.Check(t, w.reopen(onDisk).SkipCorrupt(t.Context(), tp("t", 0), 239, 240))
+	testkit.Eq(t, "after a loss of power", values(readAll(t, w.eng, tp("t", 0))), without(301, 239, 240))
 }
 
 // Where pages may have been lost, a bad batch ends the log. Events, the log and Verify say what was whole behind it.
@@ -65,7 +66,7 @@ func TestWholeBatchesBehindACutAreReported(t *testing.T) {
 	for name, losePages := range map[string]func(*testing.T, *vfs.Sim) *vfs.Sim{
 		"loss of power": func(_ *testing.T, sim *vfs.Sim) *vfs.Sim { return sim.Cut(vfs.Cut{}) },
 		"failed sync": func(t *testing.T, sim *vfs.Sim) *vfs.Sim {
-			f := must(sim.Open(firstSegment, 0))(t)
+			f := testkit.Must(sim.Open(firstSegment, 0))(t)
 			sim.Inject(func(vfs.Op) error { return syscall.EIO })
 			wantErr(t, f.Sync(), syscall.EIO)
 			return sim.Crash()
@@ -84,18 +85,18 @@ func TestWholeBatchesBehindACutAreReported(t *testing.T) {
 					cut = append(cut, end, batches, records)
 				}
 			})
-			eq(t, "records", values(readAll(t, w.eng, tp("t", 0))), numbers(0, 239))
-			eq(t, "end, batches, records", cut, []int64{239, 60, 60})
-			eq(t, file, strings.HasSuffix(file, ".60-batches.tail"), true)
-			eq(t, "Verify", w.verify(), []string{"t-0 [239,239) " + file + " 0"})
-			check(t, w.eng.Verify(t.Context(), func(e *stream.CorruptError) {
+			testkit.Eq(t, "records", values(readAll(t, w.eng, tp("t", 0))), numbers(0, 239))
+			testkit.Eq(t, "end, batches, records", cut, []int64{239, 60, 60})
+			testkit.Eq(t, file, strings.HasSuffix(file, ".60-batches.tail"), true)
+			testkit.Eq(t, "Verify", w.verify(), []string{"t-0 [239,239) " + file + " 0"})
+			testkit.Check(t, w.eng.Verify(t.Context(), func(e *stream.CorruptError) {
 				wantErr(t, e, stream.ErrQuarantined)
 				containsAll(t, e, "60 whole batches")
 			}))
-			check(t, sim.Remove(file))
-			eq(t, "Verify without the file", len(w.verify()), 0)
+			testkit.Check(t, sim.Remove(file))
+			testkit.Eq(t, "Verify without the file", len(w.verify()), 0)
 			w.close()
-			eq(t, logged.String(), strings.Contains(logged.String(), "whole_batches=60"), true)
+			testkit.Eq(t, logged.String(), strings.Contains(logged.String(), "whole_batches=60"), true)
 		})
 	}
 }
@@ -115,9 +116,9 @@ func withBrokerFiles(t *testing.T, files map[string][]byte) *wreck {
 	w := newWreck(t)
 	create(t, w.open(), "t", 2)
 	w.close()
-	check(t, os.Mkdir(w.path(tp("t", 0), ""), 0o700))
+	testkit.Check(t, os.Mkdir(w.path(tp("t", 0), ""), 0o700))
 	for name, b := range files {
-		check(t, os.WriteFile(w.path(tp("t", 0), name), b, 0o600))
+		testkit.Check(t, os.WriteFile(w.path(tp("t", 0), name), b, 0o600))
 	}
 	return w
 }
@@ -134,10 +135,10 @@ func TestBrokerFilesAreRefused(t *testing.T) {
 		_, err := w.open().Admin().EndOffsets(t.Context(), tp("t", 0))
 		wantErr(t, err, stream.ErrUnsupported)
 		containsAll(t, err, reason, name)
-		eq(t, "Verify", w.verify(), []string{facts(w.corrupt(err))})
+		testkit.Eq(t, "Verify", w.verify(), []string{facts(w.corrupt(err))})
 		w.write(tp("t", 1), 0, 1)
 		w.close()
-		eq(t, "the file", must(os.ReadFile(w.path(tp("t", 0), name)))(t), segment)
+		testkit.Eq(t, "the file", testkit.Must(os.ReadFile(w.path(tp("t", 0), name)))(t), segment)
 	}
 }
 
@@ -155,9 +156,9 @@ func TestBrokerSnapshotHidesNoAbort(t *testing.T) {
 	})
 	for range 2 {
 		c := newConsumer(t, w.reopen(), stream.ConsumerConfig{Reset: stream.ResetEarliest, Isolation: stream.ReadCommitted})
-		check(t, c.Assign(tp("t", 0)))
-		eq(t, "committed records", poll(t, c, 0), []string{"2"})
-		eq(t, "Verify", len(w.verify()), 0)
+		testkit.Check(t, c.Assign(tp("t", 0)))
+		testkit.Eq(t, "committed records", poll(t, c, 0), []string{"2"})
+		testkit.Eq(t, "Verify", len(w.verify()), 0)
 	}
 }
 
@@ -165,7 +166,7 @@ func TestBrokerSnapshotHidesNoAbort(t *testing.T) {
 func TestDirectoryMovedAfterAKillIsMissed(t *testing.T) {
 	sim, w := killedWithFlippedBit(t), newWreck(t)
 	w.dir = "/data"
-	check(t, sim.Rename("/data/topics/t-0", "/elsewhere"))
+	testkit.Check(t, sim.Rename("/data/topics/t-0", "/elsewhere"))
 	_, err := w.open(func(o *stream.Options) { o.FS = sim }).Admin().EndOffsets(t.Context(), tp("t", 0))
 	containsAll(t, w.corrupt(err), "directory is missing")
 }

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -32,7 +33,7 @@ func onFullBuffer(t *testing.T, name string, fn func(t *testing.T, eng *stream.E
 	t.Helper()
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		p := newProducer(t, eng, stream.ProducerConfig{Name: name, BufferMemory: smallBuffer, BatchSize: 1000, MaxBlock: -1, MaxInFlight: 1, MaxMessageBytes: 20_000})
-		must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 		release := d.hang()
 		defer release()
 		for range 4 { // one batch is on its way, one is open
@@ -53,20 +54,20 @@ func TestRefusedSequenceHoldsBackThoseBehindIt(t *testing.T) {
 			onFullBuffer(t, "n", func(t *testing.T, eng *stream.Engine, p stream.Producer, release func()) {
 				if how.want != stream.ErrBufferFull {
 					release()
-					check(t, p.Flush(t.Context()))
+					testkit.Check(t, p.Flush(t.Context()))
 				}
 				a := newAnswers(t)
 				p.Produce(how.ctx, &stream.Record{Topic: "a", Sequence: 1, Value: make([]byte, how.size)}, a.promise(1))
 				p.Produce(t.Context(), &stream.Record{Topic: "a", Sequence: 2, Value: []byte("2")}, a.promise(2))
 				release()
-				check(t, p.Flush(t.Context()))
+				testkit.Check(t, p.Flush(t.Context()))
 				for i, got := range a.some(2) {
 					wantErr(t, got.err, how.want)
-					eq(t, "order", got.n, i+1)
+					testkit.Eq(t, "order", got.n, i+1)
 				}
-				eq(t, "last", lastSequence(t, p, tp("a", 0)), 0)
+				testkit.Eq(t, "last", lastSequence(t, p, tp("a", 0)), 0)
 				for s := range int64(2) {
-					eq(t, "duplicate", must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: s + 1, Value: fmt.Append(nil, s+1)}))(t).Duplicate, false)
+					testkit.Eq(t, "duplicate", testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: s + 1, Value: fmt.Append(nil, s+1)}))(t).Duplicate, false)
 				}
 			})
 		})
@@ -93,19 +94,19 @@ func TestSequenceThatFailsBehindOneThatIsSentAgain(t *testing.T) {
 					send(t.Context(), 1)
 					send(ended, 2)
 					_, err := produce(p, t.Context(), &stream.Record{Topic: "a", Sequence: 3, Value: []byte("3")})
-					check(t, p.Flush(t.Context()))
+					testkit.Check(t, p.Flush(t.Context()))
 					for _, got := range a.some(2) {
 						if got.n == 1 {
-							check(t, got.err)
+							testkit.Check(t, got.err)
 						} else {
 							wantErr(t, got.err, context.Canceled)
 						}
 					}
 					wantErr(t, err, context.Canceled)
-					eq(t, "log", values(readAll(t, eng, tp("a", 0))), []string{"1"})
-					must(produce(p, t.Context(), &stream.Record{Topic: "a", Sequence: 2, Value: []byte("2")}))(t)
-					must(produce(p, t.Context(), &stream.Record{Topic: "a", Sequence: 3, Value: []byte("3")}))(t)
-					eq(t, "log", values(readAll(t, eng, tp("a", 0))), numbers(1, 4))
+					testkit.Eq(t, "log", values(readAll(t, eng, tp("a", 0))), []string{"1"})
+					testkit.Must(produce(p, t.Context(), &stream.Record{Topic: "a", Sequence: 2, Value: []byte("2")}))(t)
+					testkit.Must(produce(p, t.Context(), &stream.Record{Topic: "a", Sequence: 3, Value: []byte("3")}))(t)
+					testkit.Eq(t, "log", values(readAll(t, eng, tp("a", 0))), numbers(1, 4))
 				})
 			})
 		}
@@ -122,7 +123,7 @@ func TestFlushWaitsForThePromisesOfRefusedRecords(t *testing.T) {
 					if how.want == stream.ErrBufferFull {
 						how.ctx, how.want = refusals()[0].ctx, context.Canceled // there is room now
 					}
-					check(t, p.Flush(t.Context()))
+					testkit.Check(t, p.Flush(t.Context()))
 					begin := time.Now()
 					ran := false
 					p.Produce(how.ctx, &stream.Record{Topic: "a", Value: make([]byte, how.size)}, func(_ stream.Receipt, err error) {
@@ -130,9 +131,9 @@ func TestFlushWaitsForThePromisesOfRefusedRecords(t *testing.T) {
 						ran = true
 						wantErr(t, err, how.want)
 					})
-					check(t, p.Flush(t.Context()))
-					eq(t, "Flush waited", time.Since(begin), time.Second)
-					eq(t, "ran", ran, true)
+					testkit.Check(t, p.Flush(t.Context()))
+					testkit.Eq(t, "Flush waited", time.Since(begin), time.Second)
+					testkit.Eq(t, "ran", ran, true)
 				})
 			})
 		}
@@ -152,11 +153,11 @@ func TestFlushWaitsForThePromisesOfCancelledRecords(t *testing.T) {
 		cancel()
 		p.Produce(t.Context(), &stream.Record{Topic: "a", Sequence: 3}, slow)
 		p.Produce(t.Context(), &stream.Record{Topic: "a"}, slow)
-		check(t, p.Flush(t.Context()))
-		eq(t, "promises", ran, 4)
+		testkit.Check(t, p.Flush(t.Context()))
+		testkit.Eq(t, "promises", ran, 4)
 		p.Produce(t.Context(), &stream.Record{Topic: "a", Sequence: 4}, slow)
-		check(t, p.Flush(t.Context()))
-		eq(t, "promises", ran, 5)
-		eq(t, "end", endOf(t, eng, tp("a", 0)), 1)
+		testkit.Check(t, p.Flush(t.Context()))
+		testkit.Eq(t, "promises", ran, 5)
+		testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 1)
 	})
 }

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -15,7 +16,7 @@ import (
 // configOf returns what differs from the defaults.
 func (g *timed) configOf(topic string) map[string]string {
 	g.t.Helper()
-	return must(g.eng.Admin().Topics(g.t.Context(), topic))(g.t)[0].Config
+	return testkit.Must(g.eng.Admin().Topics(g.t.Context(), topic))(g.t)[0].Config
 }
 
 // AlterTopic reports all faults at once, and then nothing has changed, neither now nor after the next open.
@@ -24,7 +25,7 @@ func TestAlterTopicReportsAllFaults(t *testing.T) {
 		ctx, admin := t.Context(), g.eng.Admin()
 		g.topic("a", stream.TopicConfig{Retention: time.Hour, Config: map[string]string{"min.compaction.lag.ms": "500"}})
 		was := map[string]string{"retention.ms": "3600000", "segment.bytes": "1024", "min.compaction.lag.ms": "500"}
-		eq(t, "config", g.configOf("a"), was)
+		testkit.Eq(t, "config", g.configOf("a"), was)
 		bad := map[string]string{
 			"retention.ms": "-2", "retention.bytes": "many", "cleanup.policy": "burn", "delete.retention.ms": "-1", "min.compaction.lag.ms": "1h",
 			"max.compaction.lag.ms": "0", "min.cleanable.dirty.ratio": "1.1", "segment.bytes": "1", "segment.ms": "0", "retention.weeks": "1", "max.message.bytes": "",
@@ -46,16 +47,16 @@ func TestAlterTopicReportsAllFaults(t *testing.T) {
 		err = admin.AlterTopic(ctx, "a", map[string]string{"retention.ms": "5", "nonsense": "1"}, "retention.ms")
 		wantErr(t, err, stream.ErrInvalidConfig)
 		containsAll(t, err, "retention.ms", "nonsense")
-		eq(t, "config", g.configOf("a"), was)
+		testkit.Eq(t, "config", g.configOf("a"), was)
 		g.crash(true, 1)
-		eq(t, "config", g.configOf("a"), was)
+		testkit.Eq(t, "config", g.configOf("a"), was)
 
 		// What the caller does to his map afterwards changes nothing.
 		set := map[string]string{"retention.bytes": "77"}
 		g.alter("a", set)
 		set["retention.bytes"] = "78"
 		g.configOf("a")["retention.bytes"] = "79"
-		eq(t, "retention.bytes", g.configOf("a")["retention.bytes"], "77")
+		testkit.Eq(t, "retention.bytes", g.configOf("a")["retention.bytes"], "77")
 	})
 }
 
@@ -75,7 +76,7 @@ func TestTopicConfigReportsAllFaults(t *testing.T) {
 		{Retention: 1<<63 - 1},
 		{Config: map[string]string{"retention.ms": "9223372036854775807", "retention.bytes": "9223372036854775807", "cleanup.policy": "compact, delete", "min.cleanable.dirty.ratio": "1e-9"}},
 	} {
-		check(t, c.Validate())
+		testkit.Check(t, c.Validate())
 	}
 }
 
@@ -98,30 +99,30 @@ func TestAlterTopicAtRunTime(t *testing.T) {
 			t.Fatalf("the log starts at %d, before at %d", now, start)
 		}
 		g.crash(true, 5)
-		eq(t, "config", g.configOf("a"), map[string]string{"segment.bytes": "1024", "retention.bytes": "-1", "retention.ms": "1800000"})
+		testkit.Eq(t, "config", g.configOf("a"), map[string]string{"segment.bytes": "1024", "retention.bytes": "-1", "retention.ms": "1800000"})
 		g.wait(15 * time.Minute)
 		start, now = now, startOf(t, g.eng, a)
 		if now < start+10 {
 			t.Fatalf("the log starts at %d, before at %d", now, start)
 		}
 		g.alter("a", nil, "retention.ms", "retention.bytes", "max.message.bytes")
-		eq(t, "config", g.configOf("a"), map[string]string{"segment.bytes": "1024"})
+		testkit.Eq(t, "config", g.configOf("a"), map[string]string{"segment.bytes": "1024"})
 		g.wait(1000 * time.Hour)
-		eq(t, "log start", startOf(t, g.eng, a), now)
+		testkit.Eq(t, "log start", startOf(t, g.eng, a), now)
 		g.reopen()
-		eq(t, "config", g.configOf("a"), map[string]string{"segment.bytes": "1024"})
+		testkit.Eq(t, "config", g.configOf("a"), map[string]string{"segment.bytes": "1024"})
 		g.wait(1000 * time.Hour)
-		eq(t, "log start", startOf(t, g.eng, a), now)
+		testkit.Eq(t, "log start", startOf(t, g.eng, a), now)
 		// Without an unset name the segments are as large as before; with greater ones there come fewer.
 		g.alter("a", map[string]string{"segment.bytes": "1000000"})
 		g.write(a, 1, 0) // what lies there is old enough for a segment of its own
 		before := g.segmentsOf(a)
 		g.write(a, 199, 0)
-		eq(t, "segments", g.segmentsOf(a), before)
+		testkit.Eq(t, "segments", g.segmentsOf(a), before)
 		g.alter("a", nil, "segment.bytes")
 		g.write(a, 200, 0)
-		eq(t, "segments", g.segmentsOf(a), before)
-		eq(t, "end", g.bounds(a)[1], 500)
+		testkit.Eq(t, "segments", g.segmentsOf(a), before)
+		testkit.Eq(t, "end", g.bounds(a)[1], 500)
 	})
 }
 
@@ -142,9 +143,9 @@ func TestAlterTopicWhileTheStoreFails(t *testing.T) {
 				})
 				err := g.eng.Admin().AlterTopic(t.Context(), "a", map[string]string{"retention.ms": "60000"})
 				wantErr(t, err, stream.ErrMetaFailed)
-				eq(t, "config", g.configOf("a"), was)
+				testkit.Eq(t, "config", g.configOf("a"), was)
 				g.wait(time.Minute)
-				eq(t, "log start", startOf(t, g.eng, a), 0)
+				testkit.Eq(t, "log start", startOf(t, g.eng, a), 0)
 				g.sim().Inject(nil)
 				g.wait(time.Hour)
 				is := maps.Clone(g.configOf("a"))
@@ -157,11 +158,11 @@ func TestAlterTopicWhileTheStoreFails(t *testing.T) {
 				}
 				g.seen.failed = nil
 				g.reopen()
-				eq(t, "config", g.configOf("a"), is)
+				testkit.Eq(t, "config", g.configOf("a"), is)
 				g.alter("a", map[string]string{"retention.ms": "60000"})
 				synctest.Wait()
 				g.wait(2 * time.Minute)
-				eq(t, "bounds", g.bounds(a), [2]int64{100, 100})
+				testkit.Eq(t, "bounds", g.bounds(a), [2]int64{100, 100})
 			})
 		})
 	}
@@ -181,14 +182,14 @@ func TestRetentionWhileTheStoreFails(t *testing.T) {
 			return nil
 		})
 		g.wait(2 * time.Hour)
-		eq(t, "log start", startOf(t, g.eng, a), 0)
-		eq(t, "records", len(readAll(t, g.eng, a)), 50)
+		testkit.Eq(t, "log start", startOf(t, g.eng, a), 0)
+		testkit.Eq(t, "records", len(readAll(t, g.eng, a)), 50)
 		if n := g.segmentsOf(a); n < files {
 			t.Fatalf("%d of %d segments are left", n, files)
 		}
 		g.sim().Inject(nil)
 		g.wait(time.Hour)
-		eq(t, "bounds", g.bounds(a), [2]int64{50, 50})
+		testkit.Eq(t, "bounds", g.bounds(a), [2]int64{50, 50})
 		g.seen.failed = nil
 	})
 }

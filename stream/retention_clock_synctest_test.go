@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -44,7 +45,7 @@ func TestClockJumpsForward(t *testing.T) {
 				}
 				g.wait(time.Minute)
 				before := g.segmentsOf(a)
-				eq(t, "log start", startOf(t, g.eng, a), 0)
+				testkit.Eq(t, "log start", startOf(t, g.eng, a), 0)
 				g.off.Add(int64(by))
 				from := time.Now()
 				for range 4 {
@@ -59,7 +60,7 @@ func TestClockJumpsForward(t *testing.T) {
 				if before == 101 || before < 60 {
 					t.Fatalf("%d segments are left after %v", before, time.Since(from))
 				}
-				eq(t, "events", len(g.seen.jumps), 1)
+				testkit.Eq(t, "events", len(g.seen.jumps), 1)
 				if d := g.seen.jumps[0] - by; d < -time.Minute || d > time.Minute {
 					t.Fatalf("the clock has jumped by %v, the event says %v", by, g.seen.jumps[0])
 				}
@@ -68,7 +69,7 @@ func TestClockJumpsForward(t *testing.T) {
 				g.wait(time.Hour)
 				g.write(a, 1, 0)
 				g.wait(24 * time.Hour)
-				eq(t, "events", len(g.seen.jumps), 1)
+				testkit.Eq(t, "events", len(g.seen.jumps), 1)
 				if n := g.segmentsOf(a); n > 8 {
 					t.Errorf("%d segments are left after a day", n)
 				}
@@ -83,8 +84,8 @@ func TestClockIsBelievedAfterADay(t *testing.T) {
 		a := g.hundred(20 * 24 * time.Hour)
 		g.off.Add(int64(2 * time.Hour)) // nothing is too old for it
 		g.wait(23 * time.Hour)
-		eq(t, "log start", startOf(t, g.eng, a), 0)
-		eq(t, "events", len(g.seen.jumps), 1)
+		testkit.Eq(t, "log start", startOf(t, g.eng, a), 0)
+		testkit.Eq(t, "events", len(g.seen.jumps), 1)
 		g.off.Add(int64(365 * 24 * time.Hour))
 		g.wait(70 * time.Minute)
 		if n := g.segmentsOf(a); n < 15 {
@@ -126,15 +127,15 @@ func TestClockJumpsForthAndBack(t *testing.T) {
 			before := startOf(t, g.eng, a)
 			g.off.Add(int64(30 * 24 * time.Hour))
 			g.wait(6 * time.Minute)
-			eq(t, "events", len(g.seen.jumps), i+1)
+			testkit.Eq(t, "events", len(g.seen.jumps), i+1)
 			start := startOf(t, g.eng, a)
 			if start == before && i == 0 {
 				t.Error("nothing has gone")
 			}
 			g.off.Store(0)
 			g.wait(time.Hour)
-			eq(t, "log start", startOf(t, g.eng, a), start)
-			eq(t, "events", len(g.seen.jumps), i+1)
+			testkit.Eq(t, "log start", startOf(t, g.eng, a), start)
+			testkit.Eq(t, "events", len(g.seen.jumps), i+1)
 		}
 		if n := g.segmentsOf(a); n < 45 {
 			t.Errorf("%d segments are left", n)
@@ -153,12 +154,12 @@ func TestClockJumpsBack(t *testing.T) {
 				g.off.Add(-int64(by))
 				g.write(a, 30, time.Minute)
 				rs := readAll(t, g.eng, a)
-				eq(t, "records", len(rs), 60)
+				testkit.Eq(t, "records", len(rs), 60)
 				if d := rs[29].Timestamp.Sub(rs[30].Timestamp) - by + time.Minute; d < -time.Second || d > time.Second {
 					t.Errorf("the clock went back by %v, times are %v and %v", by, rs[29].Timestamp, rs[30].Timestamp)
 				}
-				eq(t, "events", len(g.seen.jumps), 0)
-				at := must(g.eng.Admin().OffsetsForTime(t.Context(), rs[30].Timestamp, a))(t)[a].Offset
+				testkit.Eq(t, "events", len(g.seen.jumps), 0)
+				at := testkit.Must(g.eng.Admin().OffsetsForTime(t.Context(), rs[30].Timestamp, a))(t)[a].Offset
 				if rs[at].Timestamp.Before(rs[30].Timestamp) || at > 30 {
 					t.Errorf("the time of offset 30 is found at %d", at)
 				}
@@ -179,7 +180,7 @@ func TestClockJumpsBack(t *testing.T) {
 				g.crash(true, 3)
 				g.write(a, 3, time.Minute)
 				g.wait(4 * time.Hour)
-				eq(t, "bounds", g.bounds(a)[1], 66)
+				testkit.Eq(t, "bounds", g.bounds(a)[1], 66)
 			})
 		})
 	}
@@ -197,7 +198,7 @@ func TestClockJumpsWhileClosed(t *testing.T) {
 		if n := g.segmentsOf(a); n < 85 {
 			t.Fatalf("%d segments are left", n)
 		}
-		eq(t, "events", len(g.seen.jumps), 1)
+		testkit.Eq(t, "events", len(g.seen.jumps), 1)
 		// Closing and opening again is no way around the doubt.
 		for range 20 {
 			g.reopen()

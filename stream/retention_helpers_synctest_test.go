@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -102,7 +103,7 @@ func inTime(t *testing.T, fn func(t *testing.T, g *timed)) {
 		g := &timed{t: t, fs: vfs.NewSim(1), seen: &cleanings{}}
 		defer func() {
 			g.close()
-			eq(t, "storage errors", errors.Join(g.seen.failed...), nil)
+			testkit.Eq(t, "storage errors", errors.Join(g.seen.failed...), nil)
 		}()
 		g.open()
 		fn(t, g)
@@ -122,14 +123,14 @@ func (g *timed) open(change ...func(*stream.Options)) *stream.Engine {
 	for _, f := range change {
 		f(&o)
 	}
-	g.eng = must(stream.Open("/data", &o))(g.t)
+	g.eng = testkit.Must(stream.Open("/data", &o))(g.t)
 	return g.eng
 }
 
 func (g *timed) close() {
 	g.t.Helper()
 	if g.eng != nil {
-		check(g.t, g.eng.Close())
+		testkit.Check(g.t, g.eng.Close())
 		g.eng = nil
 	}
 }
@@ -164,7 +165,7 @@ func (g *timed) topic(name string, c stream.TopicConfig) {
 	if c.SegmentBytes == 0 {
 		c.SegmentBytes = 1 << 10
 	}
-	check(g.t, g.eng.Admin().CreateTopic(g.t.Context(), name, c))
+	testkit.Check(g.t, g.eng.Admin().CreateTopic(g.t.Context(), name, c))
 }
 
 // write appends n records of some 100 bytes, each a batch of its own, with a time between them.
@@ -180,17 +181,17 @@ func (g *timed) writeWith(c stream.ProducerConfig, to stream.TopicPartition, n i
 	for i := range n {
 		r := &stream.Record{Topic: to.Topic, Partition: to.Partition, Value: []byte(strings.Repeat("v", 40))}
 		change(i, r)
-		must(p.ProduceSync(g.t.Context(), r))(g.t)
+		testkit.Must(p.ProduceSync(g.t.Context(), r))(g.t)
 		if apart > 0 {
 			time.Sleep(apart)
 		}
 	}
-	check(g.t, p.Close(g.t.Context()))
+	testkit.Check(g.t, p.Close(g.t.Context()))
 }
 
 func startOf(t testing.TB, eng *stream.Engine, p stream.TopicPartition) int64 {
 	t.Helper()
-	return must(eng.Admin().StartOffsets(t.Context(), p))(t)[p].Offset
+	return testkit.Must(eng.Admin().StartOffsets(t.Context(), p))(t)[p].Offset
 }
 
 // bounds returns the log start and log end offset.
@@ -202,7 +203,7 @@ func (g *timed) bounds(p stream.TopicPartition) [2]int64 {
 // logBytes returns the bytes in a partition's segment files, and how many there are.
 func logBytes(t testing.TB, fs vfs.FS, dir string, p stream.TopicPartition) (n int64, files int) {
 	t.Helper()
-	for _, i := range must(fs.List(path.Join(dir, "topics", p.String())))(t) {
+	for _, i := range testkit.Must(fs.List(path.Join(dir, "topics", p.String())))(t) {
 		if strings.HasSuffix(i.Name, ".log") {
 			n += i.Size
 			files++
@@ -213,5 +214,5 @@ func logBytes(t testing.TB, fs vfs.FS, dir string, p stream.TopicPartition) (n i
 
 func (g *timed) alter(topic string, set map[string]string, unset ...string) {
 	g.t.Helper()
-	check(g.t, g.eng.Admin().AlterTopic(g.t.Context(), topic, set, unset...))
+	testkit.Check(g.t, g.eng.Admin().AlterTopic(g.t.Context(), topic, set, unset...))
 }

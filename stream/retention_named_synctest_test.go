@@ -22,7 +22,7 @@ func TestLastSequenceSurvivesItsRecords(t *testing.T) {
 			g.wait(time.Minute)
 		}},
 		"deletion": {stream.TopicConfig{}, func(g *timed, a stream.TopicPartition) {
-			check(g.t, g.eng.Admin().DeleteRecords(g.t.Context(), map[stream.TopicPartition]int64{a: -1}))
+			testkit.Check(g.t, g.eng.Admin().DeleteRecords(g.t.Context(), map[stream.TopicPartition]int64{a: -1}))
 		}},
 		"compaction": {stream.TopicConfig{Cleanup: stream.CleanupCompact, Config: map[string]string{"min.cleanable.dirty.ratio": "0"}}, func(g *timed, a stream.TopicPartition) {
 			// Other producers write the same keys: what was remembered of the name's batches goes too.
@@ -47,10 +47,10 @@ func TestLastSequenceSurvivesItsRecords(t *testing.T) {
 					for round := range testkit.Size[int64](2, 4) {
 						if round > 0 {
 							p := newProducer(t, g.eng, stream.ProducerConfig{Name: "n"})
-							eq(t, "last sequence", must(p.LastSequence(t.Context(), a))(t), 30*round)
-							rc := must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Key: []byte("0"), Sequence: 30 * round}))(t)
-							eq(t, "duplicate", rc.Duplicate, true)
-							check(t, p.Close(t.Context()))
+							testkit.Eq(t, "last sequence", testkit.Must(p.LastSequence(t.Context(), a))(t), 30*round)
+							rc := testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Key: []byte("0"), Sequence: 30 * round}))(t)
+							testkit.Eq(t, "duplicate", rc.Duplicate, true)
+							testkit.Check(t, p.Close(t.Context()))
 						}
 						g.writeWith(stream.ProducerConfig{Name: "n"}, a, 30, time.Second, func(i int, r *stream.Record) {
 							r.Key, r.Sequence = fmt.Append(nil, i%5), 30*round+int64(i)+1
@@ -80,19 +80,19 @@ func TestProducersLiveThroughRetention(t *testing.T) {
 		g.topic("a", stream.TopicConfig{Retention: time.Hour})
 		plain := newProducer(t, g.eng, stream.ProducerConfig{})
 		old := newProducer(t, g.eng, stream.ProducerConfig{Name: "n"})
-		must(old.ProduceSync(ctx, &stream.Record{Topic: "a", Sequence: 1}))(t)
+		testkit.Must(old.ProduceSync(ctx, &stream.Record{Topic: "a", Sequence: 1}))(t)
 		named := newProducer(t, g.eng, stream.ProducerConfig{Name: "n"})
 		at := int64(1)
 		for round := range int64(5) {
 			for i := range int64(20) {
-				rc := must(plain.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("plain")}))(t)
-				eq(t, "offset", rc.Offset, at)
-				rc = must(named.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("named"), Sequence: 2 + 20*round + i}))(t)
-				eq(t, "offset", rc.Offset, at+1)
+				rc := testkit.Must(plain.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("plain")}))(t)
+				testkit.Eq(t, "offset", rc.Offset, at)
+				rc = testkit.Must(named.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("named"), Sequence: 2 + 20*round + i}))(t)
+				testkit.Eq(t, "offset", rc.Offset, at+1)
 				at += 2
 			}
 			g.wait(2 * time.Hour)
-			eq(t, "bounds", g.bounds(a), [2]int64{at, at})
+			testkit.Eq(t, "bounds", g.bounds(a), [2]int64{at, at})
 			if _, err := old.ProduceSync(ctx, &stream.Record{Topic: "a", Sequence: 500}); !errors.Is(err, stream.ErrFenced) {
 				t.Fatalf("the older instance got %v", err)
 			}

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -24,13 +25,13 @@ func TestNothingExpiresUnasked(t *testing.T) {
 		if files < 5 {
 			t.Fatalf("%d segments", files)
 		}
-		eq(t, "looks at the clock", g.asks.Load()-asks, 0)
-		eq(t, "operations on the disk", g.sim().Ops()-ops, 0)
+		testkit.Eq(t, "looks at the clock", g.asks.Load()-asks, 0)
+		testkit.Eq(t, "operations on the disk", g.sim().Ops()-ops, 0)
 		for _, name := range []string{"a", "b"} {
-			eq(t, "bounds", g.bounds(tp(name, 0)), [2]int64{0, 100})
+			testkit.Eq(t, "bounds", g.bounds(tp(name, 0)), [2]int64{0, 100})
 		}
-		eq(t, "records", len(readAll(t, g.eng, tp("a", 0))), 100)
-		eq(t, "events", g.seen.removals(), nil)
+		testkit.Eq(t, "records", len(readAll(t, g.eng, tp("a", 0))), 100)
+		testkit.Eq(t, "events", g.seen.removals(), nil)
 
 		// With a policy somebody looks, and with none again nobody.
 		g.alter("a", map[string]string{"retention.ms": "999999999999"})
@@ -42,7 +43,7 @@ func TestNothingExpiresUnasked(t *testing.T) {
 		g.wait(time.Hour)
 		asks = g.asks.Load()
 		g.wait(1000 * time.Hour)
-		eq(t, "looks at the clock", g.asks.Load()-asks, 0)
+		testkit.Eq(t, "looks at the clock", g.asks.Load()-asks, 0)
 	})
 }
 
@@ -66,7 +67,7 @@ func TestRetentionByTime(t *testing.T) {
 						t.Fatalf("log start went back from %d to %d", start, now)
 					}
 					start = now
-					first := must(g.eng.Admin().OffsetsForTime(t.Context(), time.Now().Add(-retention-35*time.Second-12*apart), tp("a", 1)))(t)
+					first := testkit.Must(g.eng.Admin().OffsetsForTime(t.Context(), time.Now().Add(-retention-35*time.Second-12*apart), tp("a", 1)))(t)
 					if o := first[tp("a", 1)].Offset; o > start {
 						t.Fatalf("after %v offset %d is the first that may be there, the log starts at %d", time.Since(begin), o, start)
 					}
@@ -76,8 +77,8 @@ func TestRetentionByTime(t *testing.T) {
 						}
 					}
 					rs := readAll(t, g.eng, tp("a", 1))
-					eq(t, "first record", rs[0].Offset, start)
-					eq(t, "records", int64(len(rs)), endOf(t, g.eng, tp("a", 1))-start)
+					testkit.Eq(t, "first record", rs[0].Offset, start)
+					testkit.Eq(t, "records", int64(len(rs)), endOf(t, g.eng, tp("a", 1))-start)
 					if age := time.Since(rs[0].Timestamp); start > 0 && age > retention+35*time.Second+13*apart {
 						t.Fatalf("the first record is %v old", age)
 					}
@@ -85,7 +86,7 @@ func TestRetentionByTime(t *testing.T) {
 				if start < 100 {
 					t.Fatalf("the log starts at %d: too little has gone", start)
 				}
-				eq(t, "the other topic", g.bounds(tp("keep", 0)), [2]int64{0, 50})
+				testkit.Eq(t, "the other topic", g.bounds(tp("keep", 0)), [2]int64{0, 50})
 			})
 		})
 	}
@@ -110,16 +111,16 @@ func TestExpiredEvents(t *testing.T) {
 		g.wait(30 * time.Minute)
 		var segments, bytes, start int64
 		for _, r := range g.seen.removals() {
-			eq(t, "partition", r.tp, tp("a", 0))
+			testkit.Eq(t, "partition", r.tp, tp("a", 0))
 			if r.segments < 1 || r.bytes < 1 || r.logStart <= start {
 				t.Errorf("event %+v after log start %d", r, start)
 			}
 			segments, bytes, start = segments+r.segments, bytes+r.bytes, r.logStart
 		}
 		after, left := logBytes(t, g.fs, "/data", tp("a", 0))
-		eq(t, "log start", startOf(t, g.eng, tp("a", 0)), start)
-		eq(t, "segments", int64(files-left), segments)
-		eq(t, "bytes", before-after, bytes)
+		testkit.Eq(t, "log start", startOf(t, g.eng, tp("a", 0)), start)
+		testkit.Eq(t, "segments", int64(files-left), segments)
+		testkit.Eq(t, "bytes", before-after, bytes)
 	})
 }
 
@@ -156,7 +157,7 @@ func TestRetentionByBytes(t *testing.T) {
 			t.Errorf("the log started at %d, and now at %d", start, now)
 		}
 		g.wait(300 * time.Hour)
-		eq(t, "log start", startOf(t, g.eng, tp("a", 0)), now)
+		testkit.Eq(t, "log start", startOf(t, g.eng, tp("a", 0)), now)
 	})
 }
 
@@ -170,23 +171,23 @@ func TestIdleTopicExpires(t *testing.T) {
 			r.Timestamp = time.Now().Add(time.Duration(i+1) * 1000 * time.Hour)
 		})
 		g.wait(59 * time.Minute)
-		eq(t, "bounds", g.bounds(tp("a", 0)), [2]int64{0, 10})
+		testkit.Eq(t, "bounds", g.bounds(tp("a", 0)), [2]int64{0, 10})
 		g.wait(2 * time.Minute)
-		eq(t, "bounds", g.bounds(tp("a", 0)), [2]int64{10, 10})
+		testkit.Eq(t, "bounds", g.bounds(tp("a", 0)), [2]int64{10, 10})
 		g.wait(time.Minute) // by which the time of the last change may be behind
-		eq(t, "bounds with times in the future", g.bounds(tp("far", 0)), [2]int64{10, 10})
-		eq(t, "offset of a time", len(must(g.eng.Admin().OffsetsForTime(t.Context(), time.UnixMilli(0), tp("a", 0)))(t)), 0)
+		testkit.Eq(t, "bounds with times in the future", g.bounds(tp("far", 0)), [2]int64{10, 10})
+		testkit.Eq(t, "offset of a time", len(testkit.Must(g.eng.Admin().OffsetsForTime(t.Context(), time.UnixMilli(0), tp("a", 0)))(t)), 0)
 		g.write(tp("a", 0), 3, 0)
-		eq(t, "bounds", g.bounds(tp("a", 0)), [2]int64{10, 13})
+		testkit.Eq(t, "bounds", g.bounds(tp("a", 0)), [2]int64{10, 13})
 		rs := readAll(t, g.eng, tp("a", 0))
-		eq(t, "records", len(rs), 3)
-		eq(t, "offset", rs[0].Offset, 10)
-		at := must(g.eng.Admin().OffsetsForTime(t.Context(), time.UnixMilli(0), tp("a", 0)))(t)
-		eq(t, "offset of a time", at[tp("a", 0)].Offset, 10)
+		testkit.Eq(t, "records", len(rs), 3)
+		testkit.Eq(t, "offset", rs[0].Offset, 10)
+		at := testkit.Must(g.eng.Admin().OffsetsForTime(t.Context(), time.UnixMilli(0), tp("a", 0)))(t)
+		testkit.Eq(t, "offset of a time", at[tp("a", 0)].Offset, 10)
 		g.reopen()
-		eq(t, "bounds", g.bounds(tp("a", 0)), [2]int64{10, 13})
+		testkit.Eq(t, "bounds", g.bounds(tp("a", 0)), [2]int64{10, 13})
 		g.crash(true, 1)
-		eq(t, "bounds", g.bounds(tp("a", 0)), [2]int64{10, 13})
+		testkit.Eq(t, "bounds", g.bounds(tp("a", 0)), [2]int64{10, 13})
 	})
 }
 
@@ -199,9 +200,9 @@ func TestFewRecordsExpireAgainAndAgain(t *testing.T) {
 		for i := range int64(5) {
 			g.write(a, 3, 0)
 			g.wait(59 * time.Minute)
-			eq(t, "bounds", g.bounds(a), [2]int64{3 * i, 3*i + 3})
+			testkit.Eq(t, "bounds", g.bounds(a), [2]int64{3 * i, 3*i + 3})
 			g.wait(2 * time.Minute)
-			eq(t, "bounds", g.bounds(a), [2]int64{3*i + 3, 3*i + 3})
+			testkit.Eq(t, "bounds", g.bounds(a), [2]int64{3*i + 3, 3*i + 3})
 			switch i {
 			case 1:
 				g.reopen()
@@ -221,7 +222,7 @@ func TestFirstRecordsExpireInTime(t *testing.T) {
 		for end := int64(3); end < 10; end += 3 {
 			g.write(tp("a", 0), 3, 0)
 			g.wait(2 * time.Minute)
-			eq(t, "bounds", g.bounds(tp("a", 0)), [2]int64{end, end})
+			testkit.Eq(t, "bounds", g.bounds(tp("a", 0)), [2]int64{end, end})
 		}
 	})
 }
@@ -236,14 +237,14 @@ func TestFutureTimestampsExpire(t *testing.T) {
 			}
 		})
 		g.wait(10 * time.Minute)
-		eq(t, "log start", startOf(t, g.eng, tp("a", 0)), 0)
+		testkit.Eq(t, "log start", startOf(t, g.eng, tp("a", 0)), 0)
 		g.wait(70 * time.Minute)
 		start := startOf(t, g.eng, tp("a", 0))
 		if start < 35 || start > 60 {
 			t.Fatalf("the log starts at %d", start)
 		}
 		g.wait(2 * time.Hour)
-		eq(t, "bounds", g.bounds(tp("a", 0)), [2]int64{100, 100})
+		testkit.Eq(t, "bounds", g.bounds(tp("a", 0)), [2]int64{100, 100})
 	})
 }
 
@@ -262,8 +263,8 @@ func TestSecondLookRemovesNothing(t *testing.T) {
 				g.alter("a", map[string]string{"max.message.bytes": fmt.Sprint(200_000 + 10*i + j)})
 				synctest.Wait()
 			}
-			eq(t, "log start", startOf(t, g.eng, tp("a", 0)), start)
-			eq(t, "removals", len(g.seen.removals()), n)
+			testkit.Eq(t, "log start", startOf(t, g.eng, tp("a", 0)), start)
+			testkit.Eq(t, "removals", len(g.seen.removals()), n)
 		}
 	})
 }
@@ -282,17 +283,17 @@ func TestConsumerWhosePositionExpires(t *testing.T) {
 					}
 					write(0, 40)
 					c := newConsumer(t, g.eng, stream.ConsumerConfig{Reset: reset, Borrow: borrow, MaxWait: -1})
-					check(t, c.Assign(tp("a", 0)))
-					check(t, c.Seek(tp("a", 0), 3))
-					inHand := must(c.Poll(ctx, 1))(t)
-					eq(t, "offset", inHand[0].Offset, 3)
+					testkit.Check(t, c.Assign(tp("a", 0)))
+					testkit.Check(t, c.Seek(tp("a", 0), 3))
+					inHand := testkit.Must(c.Poll(ctx, 1))(t)
+					testkit.Eq(t, "offset", inHand[0].Offset, 3)
 					write(40, 60)
 					g.wait(time.Minute)
 					start := startOf(t, g.eng, tp("a", 0))
 					if start < 15 {
 						t.Fatalf("the log starts at %d", start)
 					}
-					eq(t, "the record in hand", string(inHand[0].Value), value(3))
+					testkit.Eq(t, "the record in hand", string(inHand[0].Value), value(3))
 					var got []stream.Record
 					var err error
 					for range 20 { // the rest of the segment that it holds may come first
@@ -310,13 +311,13 @@ func TestConsumerWhosePositionExpires(t *testing.T) {
 					}
 					switch reset {
 					case stream.ResetEarliest:
-						check(t, err)
-						eq(t, "first offset", got[0].Offset, start)
-						eq(t, "value", string(got[0].Value), value(start))
+						testkit.Check(t, err)
+						testkit.Eq(t, "first offset", got[0].Offset, start)
+						testkit.Eq(t, "value", string(got[0].Value), value(start))
 					case stream.ResetLatest:
-						check(t, err)
-						eq(t, "records", len(got), 0)
-						eq(t, "position", must(c.Position(tp("a", 0)))(t), 100)
+						testkit.Check(t, err)
+						testkit.Eq(t, "records", len(got), 0)
+						testkit.Eq(t, "position", testkit.Must(c.Position(tp("a", 0)))(t), 100)
 					case stream.ResetNone:
 						var pe *stream.PartitionError
 						if !errors.Is(err, stream.ErrOffsetOutOfRange) || !errors.As(err, &pe) || pe.TopicPartition != tp("a", 0) {
@@ -337,27 +338,27 @@ func TestCommittedOffsetBelowTheLogStart(t *testing.T) {
 		g.write(tp("a", 0), 20, time.Minute)
 		group := stream.ConsumerConfig{Group: "g", Reset: stream.ResetEarliest, ManualCommit: true, MaxWait: -1}
 		c := newConsumer(t, g.eng, group)
-		check(t, c.Assign(tp("a", 0)))
-		check(t, c.CommitOffsets(ctx, stream.Offsets{tp("a", 0): {Offset: 5, LeaderEpoch: -1}}))
-		check(t, c.Close(ctx))
+		testkit.Check(t, c.Assign(tp("a", 0)))
+		testkit.Check(t, c.CommitOffsets(ctx, stream.Offsets{tp("a", 0): {Offset: 5, LeaderEpoch: -1}}))
+		testkit.Check(t, c.Close(ctx))
 		g.write(tp("a", 0), 80, time.Minute)
 		for range 3 {
 			c = newConsumer(t, g.eng, group)
-			check(t, c.Assign(tp("a", 0)))
-			eq(t, "committed", committed(t, c, tp("a", 0)), 5)
+			testkit.Check(t, c.Assign(tp("a", 0)))
+			testkit.Eq(t, "committed", committed(t, c, tp("a", 0)), 5)
 			start := startOf(t, g.eng, tp("a", 0))
 			if start <= 5 {
 				t.Fatalf("the log starts at %d", start)
 			}
-			eq(t, "first record", must(c.Poll(ctx, 1))(t)[0].Offset, start)
-			check(t, c.Close(ctx))
+			testkit.Eq(t, "first record", testkit.Must(c.Poll(ctx, 1))(t)[0].Offset, start)
+			testkit.Check(t, c.Close(ctx))
 			g.reopen()
 		}
 		c = newConsumer(t, g.eng, group)
-		check(t, c.Assign(tp("a", 0)))
-		must(c.Poll(ctx, 7))(t)
-		check(t, c.Commit(ctx))
-		eq(t, "committed", committed(t, c, tp("a", 0)), must(c.Position(tp("a", 0)))(t))
-		check(t, c.Close(ctx))
+		testkit.Check(t, c.Assign(tp("a", 0)))
+		testkit.Must(c.Poll(ctx, 7))(t)
+		testkit.Check(t, c.Commit(ctx))
+		testkit.Eq(t, "committed", committed(t, c, tp("a", 0)), testkit.Must(c.Position(tp("a", 0)))(t))
+		testkit.Check(t, c.Close(ctx))
 	})
 }

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -34,18 +35,18 @@ func TestDeliveryTimeoutBehindAFullDisk(t *testing.T) {
 			}
 			for i, got := range a.some(25) {
 				wantErr(t, got.err, stream.ErrTimeout)
-				eq(t, "unknown", errors.Is(got.err, stream.ErrOutcomeUnknown), false)
-				eq(t, "retriable", stream.IsRetriable(got.err), true)
+				testkit.Eq(t, "unknown", errors.Is(got.err, stream.ErrOutcomeUnknown), false)
+				testkit.Eq(t, "retriable", stream.IsRetriable(got.err), true)
 				want := 10 * time.Second
 				if i >= 20 {
 					want = 13 * time.Second
 				}
-				eq(t, fmt.Sprintf("answer %d, record %d, after", i, got.n), got.at, want)
+				testkit.Eq(t, fmt.Sprintf("answer %d, record %d, after", i, got.n), got.at, want)
 			}
 			space()
-			check(t, p.Flush(t.Context()))
+			testkit.Check(t, p.Flush(t.Context()))
 			time.Sleep(time.Minute)
-			eq(t, "offset", must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t).Offset, 0)
+			testkit.Eq(t, "offset", testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t).Offset, 0)
 		})
 	}
 }
@@ -74,14 +75,14 @@ func TestRetriesSendEverythingInOrderWhenThereIsSpace(t *testing.T) {
 					send(50 + i)
 				}
 				for i, got := range a.some(60) {
-					check(t, got.err)
-					eq(t, "order", got.n, i)
-					eq(t, "offset", got.rec.Offset, int64(i))
+					testkit.Check(t, got.err)
+					testkit.Eq(t, "order", got.n, i)
+					testkit.Eq(t, "offset", got.rec.Offset, int64(i))
 					if got.at > 6*time.Second+time.Millisecond { // 5 s and the longest pause between two tries
 						t.Fatalf("answered after %v", got.at)
 					}
 				}
-				eq(t, "log", values(readAll(t, eng, tp("a", 0))), numbers(0, 60))
+				testkit.Eq(t, "log", values(readAll(t, eng, tp("a", 0))), numbers(0, 60))
 			})
 		}
 	}
@@ -97,10 +98,10 @@ func TestRetriesAreCounted(t *testing.T) {
 			p.Produce(t.Context(), &stream.Record{Topic: "a"}, a.promise(0))
 			got := a.next()
 			wantErr(t, got.err, stream.ErrDiskFull)
-			eq(t, "unknown", errors.Is(got.err, stream.ErrOutcomeUnknown), false)
+			testkit.Eq(t, "unknown", errors.Is(got.err, stream.ErrOutcomeUnknown), false)
 			switch {
 			case retries == 0:
-				eq(t, "answered after", got.at, 0)
+				testkit.Eq(t, "answered after", got.at, 0)
 			case retries == 1:
 				first = got.at
 				if first < 50*time.Millisecond || first > 200*time.Millisecond {
@@ -110,7 +111,7 @@ func TestRetriesAreCounted(t *testing.T) {
 				t.Fatalf("%d retries took %v", retries, got.at)
 			}
 			space()
-			eq(t, "offset", must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t).Offset, 0)
+			testkit.Eq(t, "offset", testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t).Offset, 0)
 		})
 	}
 }
@@ -141,18 +142,18 @@ func TestRecordsBehindARetryWaitForIt(t *testing.T) {
 			ends <- err
 		}()
 		time.Sleep(2500 * time.Millisecond)
-		eq(t, "calls that have ended", len(ends), 0)
+		testkit.Eq(t, "calls that have ended", len(ends), 0)
 		a.none("behind a retry")
 		cancel()
 		synctest.Wait()
 		got := a.next()
 		wantErr(t, got.err, context.Canceled)
-		eq(t, "unknown", errors.Is(got.err, stream.ErrOutcomeUnknown), false)
-		eq(t, "answered after", got.at, 2500*time.Millisecond)
+		testkit.Eq(t, "unknown", errors.Is(got.err, stream.ErrOutcomeUnknown), false)
+		testkit.Eq(t, "answered after", got.at, 2500*time.Millisecond)
 		space()
-		check(t, a.next().err)
-		check(t, <-ends)
-		check(t, <-ends)
-		eq(t, "log", values(readAll(t, eng, tp("a", 0))), numbers(0, 4))
+		testkit.Check(t, a.next().err)
+		testkit.Check(t, <-ends)
+		testkit.Check(t, <-ends)
+		testkit.Eq(t, "log", values(readAll(t, eng, tp("a", 0))), numbers(0, 4))
 	})
 }

@@ -47,13 +47,13 @@ func manyPartitions(t *testing.T, topics map[string]stream.TopicConfig) {
 	dir := scaleDir(t)
 	m := newScaleMeter(t, dir)
 	o := &stream.Options{MinFree: -1, CleanInterval: 20 * time.Millisecond}
-	eng := must(stream.Open(dir, o))(t)
+	eng := testkit.Must(stream.Open(dir, o))(t)
 	m.engine()
 	var used, all []stream.TopicPartition
 	for name, c := range topics {
 		n := *scalePartitions / len(topics)
 		c.Partitions = n + scaleEmpty
-		check(t, eng.Admin().CreateTopic(t.Context(), name, c))
+		testkit.Check(t, eng.Admin().CreateTopic(t.Context(), name, c))
 		for i := range int32(n + scaleEmpty) {
 			if all = append(all, tp(name, i)); int(i) < n {
 				used = append(used, tp(name, i))
@@ -67,26 +67,26 @@ func manyPartitions(t *testing.T, topics map[string]stream.TopicConfig) {
 	for round := range rounds {
 		for i, to := range used {
 			r := stream.Record{Topic: to.Topic, Partition: to.Partition, Key: []byte("key"), Value: scaleValue(to, round)}
-			must(p.ProduceSync(t.Context(), &r))(t)
+			testkit.Must(p.ProduceSync(t.Context(), &r))(t)
 			if i%256 == 0 {
 				m.budgets("written")
 			}
 		}
 		m.step(fmt.Sprintf("round %d", round+1), len(used))
 	}
-	check(t, p.Close(t.Context()))
+	testkit.Check(t, p.Close(t.Context()))
 	scaleRead(t, m, eng, all, used, rounds)
 	m.step("read", len(used))
-	check(t, eng.Close())
+	testkit.Check(t, eng.Close())
 	m.step("closed", 0)
 
-	eng = must(stream.Open(dir, o))(t)
+	eng = testkit.Must(stream.Open(dir, o))(t)
 	m.step("opened", 0)
 	scaleRead(t, m, eng, all, used, rounds)
 	m.step("read", len(used))
-	check(t, eng.Close())
+	testkit.Check(t, eng.Close())
 	m.step("closed", 0)
-	if dirs := must(os.ReadDir(filepath.Join(dir, "topics")))(t); len(dirs) != len(used) {
+	if dirs := testkit.Must(os.ReadDir(filepath.Join(dir, "topics")))(t); len(dirs) != len(used) {
 		t.Errorf("F10: %d directories, %d partitions have records", len(dirs), len(used))
 	}
 }
@@ -97,7 +97,7 @@ func scaleDir(t *testing.T) string {
 	if free, _, err := vfs.NewDisk().Free("/dev/shm"); err == nil && free > int64(*scalePartitions)*(128<<10) {
 		parent = "/dev/shm"
 	}
-	dir := must(os.MkdirTemp(parent, "runnel-scale-"))(t)
+	dir := testkit.Must(os.MkdirTemp(parent, "runnel-scale-"))(t)
 	t.Cleanup(func() { report(t, os.RemoveAll(dir)) })
 	return dir
 }
@@ -110,10 +110,10 @@ func scaleValue(of stream.TopicPartition, round int) []byte {
 func scaleRead(t *testing.T, m *scaleMeter, eng *stream.Engine, all, used []stream.TopicPartition, rounds int) {
 	t.Helper()
 	c := newConsumer(t, eng, stream.ConsumerConfig{Reset: stream.ResetEarliest, Visibility: stream.Published})
-	check(t, c.Assign(all...))
+	testkit.Check(t, c.Assign(all...))
 	next := make(map[stream.TopicPartition]int, len(used))
 	for polls := 0; ; polls++ {
-		rs := must(c.Poll(t.Context(), 0))(t)
+		rs := testkit.Must(c.Poll(t.Context(), 0))(t)
 		if len(rs) == 0 {
 			break
 		}
@@ -136,7 +136,7 @@ func scaleRead(t *testing.T, m *scaleMeter, eng *stream.Engine, all, used []stre
 	if len(next) != len(used) {
 		t.Errorf("F10: %d partitions have records, want %d", len(next), len(used))
 	}
-	check(t, c.Close(t.Context()))
+	testkit.Check(t, c.Close(t.Context()))
 }
 
 // scaleMeta is what the tables of the metadata store may grow by in memory, however many partitions there are.
@@ -156,7 +156,7 @@ type scaleMeter struct {
 func newScaleMeter(t *testing.T, dir string) *scaleMeter {
 	maps := 4096
 	if text, err := os.ReadFile("/proc/sys/vm/max_map_count"); err == nil {
-		maps = min(maps, must(strconv.Atoi(strings.TrimSpace(string(text))))(t)/4)
+		maps = min(maps, testkit.Must(strconv.Atoi(strings.TrimSpace(string(text))))(t)/4)
 	}
 	ground := vfs.NewDisk()
 	defer ground.Close()
@@ -173,8 +173,8 @@ func (m *scaleMeter) engine() {
 // budgets fails the test if too much is open.
 func (m *scaleMeter) budgets(when string) {
 	m.t.Helper()
-	files := len(must(os.ReadDir("/proc/self/fd"))(m.t))
-	mappings := bytes.Count(must(os.ReadFile("/proc/self/maps"))(m.t), []byte(m.dir))
+	files := len(testkit.Must(os.ReadDir("/proc/self/fd"))(m.t))
+	mappings := bytes.Count(testkit.Must(os.ReadFile("/proc/self/maps"))(m.t), []byte(m.dir))
 	if files > m.files || mappings > m.mappings {
 		m.t.Fatalf("F10: while they are %s, %d files are open, the budget is %d; and %d mappings, the budget is %d", when, files, m.files, mappings, m.mappings)
 	}
@@ -216,8 +216,8 @@ func heapInUse() uint64 {
 
 func residentKiB(t *testing.T) (kib int) {
 	t.Helper()
-	_, text, _ := strings.Cut(string(must(os.ReadFile("/proc/self/status"))(t)), "VmRSS:")
+	_, text, _ := strings.Cut(string(testkit.Must(os.ReadFile("/proc/self/status"))(t)), "VmRSS:")
 	_, err := fmt.Sscan(text, &kib)
-	check(t, err)
+	testkit.Check(t, err)
 	return kib
 }

@@ -62,7 +62,7 @@ func (c *consumer) SeekToEnd(tps ...TopicPartition) error {
 
 // end is where a consumer of this visibility and isolation reads up to.
 func (c *consumer) end(p *broker.Partition) (int64, error) {
-	life, err := p.Life()
+	life, err := p.Log()
 	if err != nil {
 		return 0, err
 	}
@@ -70,7 +70,7 @@ func (c *consumer) end(p *broker.Partition) (int64, error) {
 }
 
 // endIn is end in a life of the partition: what is decided in one is not in another.
-func (c *consumer) endIn(life *broker.Life) int64 {
+func (c *consumer) endIn(life *broker.LogHandle) int64 {
 	_, end, durable := life.Bounds()
 	if c.c.Visibility == Durable {
 		end = durable

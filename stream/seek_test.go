@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -14,46 +15,46 @@ func TestSeekMovesThePosition(t *testing.T) {
 		create(t, eng, "a", 2)
 		p := newProducer(t, eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()})
 		for i, v := range numbers(0, 9) {
-			must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: []byte(v), Timestamp: time.UnixMilli(int64(i) * 10)}))(t)
+			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: []byte(v), Timestamp: time.UnixMilli(int64(i) * 10)}))(t)
 		}
 		c := newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}})
 		zero, one := tp("a", 0), tp("a", 1)
 		pos := func(want0, want1 int64) {
 			t.Helper()
-			eq(t, "positions", []int64{must(c.Position(zero))(t), must(c.Position(one))(t)}, []int64{want0, want1})
+			testkit.Eq(t, "positions", []int64{testkit.Must(c.Position(zero))(t), testkit.Must(c.Position(one))(t)}, []int64{want0, want1})
 		}
 		pos(9, 0) // ResetLatest
-		check(t, c.SeekToStart())
+		testkit.Check(t, c.SeekToStart())
 		pos(0, 0)
-		eq(t, "polled", poll(t, c, 2), numbers(0, 2))
+		testkit.Eq(t, "polled", poll(t, c, 2), numbers(0, 2))
 		pos(2, 0)
-		check(t, c.Seek(zero, 7))
+		testkit.Check(t, c.Seek(zero, 7))
 		pos(7, 0)
-		eq(t, "polled", poll(t, c, 1), numbers(7, 8))
-		check(t, c.Seek(zero, 7)) // within the batch in hand
-		eq(t, "polled", poll(t, c, 9), numbers(7, 9))
-		check(t, c.SeekToEnd(one))
+		testkit.Eq(t, "polled", poll(t, c, 1), numbers(7, 8))
+		testkit.Check(t, c.Seek(zero, 7)) // within the batch in hand
+		testkit.Eq(t, "polled", poll(t, c, 9), numbers(7, 9))
+		testkit.Check(t, c.SeekToEnd(one))
 		pos(9, 0)
-		check(t, c.SeekToStart(zero))
-		check(t, c.SeekToEnd(zero))
+		testkit.Check(t, c.SeekToStart(zero))
+		testkit.Check(t, c.SeekToEnd(zero))
 		pos(9, 0)
 		wantErr(t, c.Seek(zero, -1), stream.ErrOffsetOutOfRange)
 		pos(9, 0)
 
 		for at, want := range map[int64]int64{-5: 0, 0: 0, 1: 1, 10: 1, 79: 8, 80: 8, 81: 9} {
-			check(t, c.SeekToTime(t.Context(), time.UnixMilli(at)))
+			testkit.Check(t, c.SeekToTime(t.Context(), time.UnixMilli(at)))
 			pos(want, 0) // the other partition has no such record: its end
 		}
-		check(t, c.SeekToStart(zero))
-		check(t, c.SeekToTime(t.Context(), time.UnixMilli(30), one))
+		testkit.Check(t, c.SeekToStart(zero))
+		testkit.Check(t, c.SeekToTime(t.Context(), time.UnixMilli(30), one))
 		pos(0, 0)
 		// A batch's records are found one by one.
 		var rs []stream.Record
 		for i := range 5 {
 			rs = append(rs, stream.Record{Topic: "a", Partition: 1, Timestamp: time.UnixMilli(int64(i) * 10)})
 		}
-		must(p.ProduceAll(t.Context(), rs, nil))(t)
-		check(t, c.SeekToTime(t.Context(), time.UnixMilli(25)))
+		testkit.Must(p.ProduceAll(t.Context(), rs, nil))(t)
+		testkit.Check(t, c.SeekToTime(t.Context(), time.UnixMilli(25)))
 		pos(3, 3)
 	})
 }
@@ -64,7 +65,7 @@ func TestSeekEndsAtTheDurableEndForWhoReadsDurable(t *testing.T) {
 		create(t, eng, "a", 1)
 		p := newProducer(t, eng, stream.ProducerConfig{})
 		send := func(acks stream.Acks) {
-			must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Acks: acks, Timestamp: time.UnixMilli(5)}))(t)
+			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Acks: acks, Timestamp: time.UnixMilli(5)}))(t)
 		}
 		send(stream.AcksSynced)
 		send(stream.AcksWritten)
@@ -72,19 +73,19 @@ func TestSeekEndsAtTheDurableEndForWhoReadsDurable(t *testing.T) {
 		durable := newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}, Visibility: stream.Durable})
 		published := newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}})
 		for _, c := range []stream.Consumer{durable, published} {
-			check(t, c.SeekToEnd())
+			testkit.Check(t, c.SeekToEnd())
 		}
-		eq(t, "ends", []int64{must(durable.Position(tp("a", 0)))(t), must(published.Position(tp("a", 0)))(t)}, []int64{1, 3})
-		check(t, durable.SeekToTime(t.Context(), time.UnixMilli(6)))
-		eq(t, "no such time", must(durable.Position(tp("a", 0)))(t), 1)
-		check(t, durable.SeekToStart())
-		eq(t, "durable", len(poll(t, durable, 9)), 1)
-		check(t, durable.Seek(tp("a", 0), 2)) // published, not durable: to be waited for
-		eq(t, "not durable", len(poll(t, durable, 9)), 0)
-		eq(t, "position", must(durable.Position(tp("a", 0)))(t), 2)
-		eq(t, "end", endOf(t, eng, tp("a", 0)), 3)
+		testkit.Eq(t, "ends", []int64{testkit.Must(durable.Position(tp("a", 0)))(t), testkit.Must(published.Position(tp("a", 0)))(t)}, []int64{1, 3})
+		testkit.Check(t, durable.SeekToTime(t.Context(), time.UnixMilli(6)))
+		testkit.Eq(t, "no such time", testkit.Must(durable.Position(tp("a", 0)))(t), 1)
+		testkit.Check(t, durable.SeekToStart())
+		testkit.Eq(t, "durable", len(poll(t, durable, 9)), 1)
+		testkit.Check(t, durable.Seek(tp("a", 0), 2)) // published, not durable: to be waited for
+		testkit.Eq(t, "not durable", len(poll(t, durable, 9)), 0)
+		testkit.Eq(t, "position", testkit.Must(durable.Position(tp("a", 0)))(t), 2)
+		testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 3)
 		send(stream.AcksSynced)
-		eq(t, "durable", len(poll(t, durable, 9)), 2)
+		testkit.Eq(t, "durable", len(poll(t, durable, 9)), 2)
 	})
 }
 
@@ -122,31 +123,31 @@ func TestResetPolicyAppliesWhereTheLogHasNoSuchOffset(t *testing.T) {
 				fill(t, eng, tp("a", 0), 0, 5)
 				for _, visibility := range []stream.Visibility{stream.Published, stream.Durable} {
 					c := newConsumer(t, eng, stream.ConsumerConfig{Reset: tc.reset, Group: "g", ManualCommit: true, Visibility: visibility})
-					check(t, c.CommitOffsets(t.Context(), nil))
-					check(t, c.Assign(tp("a", 0)))
+					testkit.Check(t, c.CommitOffsets(t.Context(), nil))
+					testkit.Check(t, c.Assign(tp("a", 0)))
 					if tc.seek != none {
-						check(t, c.Seek(tp("a", 0), tc.seek))
-						eq(t, "Seek takes any offset", must(c.Position(tp("a", 0)))(t), tc.seek)
+						testkit.Check(t, c.Seek(tp("a", 0), tc.seek))
+						testkit.Eq(t, "Seek takes any offset", testkit.Must(c.Position(tp("a", 0)))(t), tc.seek)
 					}
 					if visibility == stream.Durable {
 						p := newProducer(t, eng, stream.ProducerConfig{}) // makes all durable, takes no offset
-						must(p.ProduceAll(t.Context(), nil, nil))(t)
+						testkit.Must(p.ProduceAll(t.Context(), nil, nil))(t)
 						other := newConsumer(t, eng, stream.ConsumerConfig{Group: "h"})
-						check(t, other.CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {Offset: 5}}))
+						testkit.Check(t, other.CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {Offset: 5}}))
 					}
 					rs, err := c.Poll(t.Context(), 1)
 					if tc.err != nil {
 						wantErr(t, err, tc.err)
 						continue
 					}
-					check(t, err)
+					testkit.Check(t, err)
 					if tc.record {
-						eq(t, "records", len(rs), 1)
-						eq(t, "offset", rs[0].Offset, tc.want-1)
+						testkit.Eq(t, "records", len(rs), 1)
+						testkit.Eq(t, "offset", rs[0].Offset, tc.want-1)
 					} else {
-						eq(t, "records", len(rs), 0)
+						testkit.Eq(t, "records", len(rs), 0)
 					}
-					eq(t, "position", must(c.Position(tp("a", 0)))(t), tc.want)
+					testkit.Eq(t, "position", testkit.Must(c.Position(tp("a", 0)))(t), tc.want)
 				}
 			})
 		})
@@ -160,10 +161,10 @@ func TestCommittedOffsetComesBeforeTheResetPolicy(t *testing.T) {
 		fill(t, eng, tp("a", 0), 0, 5)
 		for _, reset := range []stream.Reset{stream.ResetEarliest, stream.ResetLatest, stream.ResetNone} {
 			c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Reset: reset, ManualCommit: true})
-			check(t, c.CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {Offset: 3}}))
-			check(t, c.Assign(tp("a", 0)))
-			eq(t, "position", must(c.Position(tp("a", 0)))(t), 3)
-			eq(t, "polled", poll(t, c, 9), numbers(3, 5))
+			testkit.Check(t, c.CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {Offset: 3}}))
+			testkit.Check(t, c.Assign(tp("a", 0)))
+			testkit.Eq(t, "position", testkit.Must(c.Position(tp("a", 0)))(t), 3)
+			testkit.Eq(t, "polled", poll(t, c, 9), numbers(3, 5))
 		}
 	})
 }

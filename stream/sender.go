@@ -16,7 +16,7 @@ const (
 )
 
 // drain hands over what is due, up to most batches; what is left a sender does. If somebody is at it already, he sees it. The lane is locked, and unlocked now and then.
-func (p *producer) drain(ln *lane, most int) {
+func (p *producer) drain(ln *partitionProducer, most int) {
 	a := ln.mu.acc
 	if a.flushing {
 		p.wait(ln)
@@ -76,7 +76,7 @@ func (a *accumulator) turns() int64 {
 }
 
 // wait sees to it that what is left in a lane is looked at again if its time passes, or a context ends.
-func (p *producer) wait(ln *lane) {
+func (p *producer) wait(ln *partitionProducer) {
 	a := ln.mu.acc
 	waits := a.closed.len() > 0 || a.inflight.len() > 0 || a.flushing && a.open != nil
 	if waits {
@@ -93,7 +93,7 @@ func (p *producer) wait(ln *lane) {
 }
 
 // watchAll watches the batches that have come since it was last called.
-func (p *producer) watchAll(ln *lane) {
+func (p *producer) watchAll(ln *partitionProducer) {
 	a := ln.mu.acc
 	if a.open != nil {
 		p.watch(ln, a.open)
@@ -118,20 +118,20 @@ func (a *accumulator) each(fn func(b *producerBatch)) {
 }
 
 // dropMissed answers records of a named producer that wait behind one that was not written, and counts those that are left.
-func (p *producer) dropMissed(ln *lane) {
+func (p *producer) dropMissed(ln *partitionProducer) {
 	if len(ln.mu.missed) == 0 {
 		return
 	}
 	a := ln.mu.acc
 	a.accepted = 0
 	if ln.mu.state != nil {
-		a.accepted = ln.mu.state.Last()
+		a.accepted = ln.mu.state.LastSequence()
 	}
 	a.each(func(b *producerBatch) { a.accepted = b.dropMissed(p, a.accepted) })
 }
 
 // handOver gives a batch to the log, and takes note of what became of it. The lane is locked; without a name it is unlocked meanwhile, so that others can go on filling batches.
-func (p *producer) handOver(ln *lane, b *producerBatch) {
+func (p *producer) handOver(ln *partitionProducer, b *producerBatch) {
 	b.contexts.unwatch()
 	b.dropCancelled(p)
 	b.handed = time.Now()
@@ -148,7 +148,7 @@ func (p *producer) handOver(ln *lane, b *producerBatch) {
 }
 
 // write appends a batch to the log.
-func (p *producer) write(ln *lane, b *producerBatch) error {
+func (p *producer) write(ln *partitionProducer, b *producerBatch) error {
 	if err := p.enter(ln); err != nil {
 		return err
 	}
@@ -156,7 +156,7 @@ func (p *producer) write(ln *lane, b *producerBatch) error {
 	b.life, b.epoch, b.upto = ln.mu.life, ln.mu.life.Epoch(), 0
 	var first, last int64
 	if p.name != nil {
-		b.dropMissed(p, ln.mu.state.Last())
+		b.dropMissed(p, ln.mu.state.LastSequence())
 		first, last = b.sequences()
 	}
 	if err := b.prune(); err != nil {
@@ -174,20 +174,20 @@ func (p *producer) write(ln *lane, b *producerBatch) error {
 	}
 	if b.synced && p.name != nil {
 		// The earlier record of a duplicate may have been written with a lower level: it waits as this one asks.
-		b.upto = max(b.upto, ln.mu.state.Next())
+		b.upto = max(b.upto, ln.mu.state.NextOffset())
 	}
 	return nil
 }
 
 // settle takes note of what became of a batch that was handed over. The lane is locked.
-func (p *producer) settle(ln *lane, b *producerBatch, err error) {
+func (p *producer) settle(ln *partitionProducer, b *producerBatch, err error) {
 	if err == nil || !p.retry(ln, b, err) {
 		p.settled(ln, b, err)
 	}
 }
 
 // settled is settle of a batch that is not tried again.
-func (p *producer) settled(ln *lane, b *producerBatch, err error) {
+func (p *producer) settled(ln *partitionProducer, b *producerBatch, err error) {
 	a := ln.mu.acc
 	b.err = err
 	p.failTxn(err)
@@ -243,7 +243,7 @@ const (
 )
 
 // retry puts a batch that failed back, if it is worth another try. It keeps its place, so those behind it wait.
-func (p *producer) retry(ln *lane, b *producerBatch, err error) bool {
+func (p *producer) retry(ln *partitionProducer, b *producerBatch, err error) bool {
 	left := p.c.DeliveryTimeout - time.Since(b.opened)
 	switch {
 	case p.c.Retries >= 0 && b.tries >= p.c.Retries, left <= 0, p.closing.Load():
@@ -264,7 +264,7 @@ func (p *producer) retry(ln *lane, b *producerBatch, err error) bool {
 }
 
 // again tries what is stalled.
-func (p *producer) again(ln *lane) {
+func (p *producer) again(ln *partitionProducer) {
 	ln.mu.Lock()
 	defer ln.mu.Unlock()
 	ln.mu.acc.stalled = false

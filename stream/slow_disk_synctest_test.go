@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -72,7 +73,7 @@ func onSlowDisk(t *testing.T, partitions int, fn func(t *testing.T, d *slowDisk,
 	synctest.Test(t, func(t *testing.T) {
 		t.Helper()
 		d := &slowDisk{Sim: vfs.NewSim(1)}
-		eng := must(stream.Open("/data", &stream.Options{FS: d, MinFree: -1, SyncInterval: forever}))(t)
+		eng := testkit.Must(stream.Open("/data", &stream.Options{FS: d, MinFree: -1, SyncInterval: forever}))(t)
 		defer func() {
 			d.onSync(nil)
 			d.Inject(nil)

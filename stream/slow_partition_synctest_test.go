@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -14,7 +15,7 @@ func TestRecordsWithoutAKeyLeanAwayFromASlowPartition(t *testing.T) {
 	for _, slow := range []bool{false, true} {
 		onSlowDisk(t, 4, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 			for n := range int32(4) { // its first file
-				must(newProducer(t, eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()}).ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: n}))(t)
+				testkit.Must(newProducer(t, eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()}).ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: n}))(t)
 			}
 			d.onSync(func(name string) {
 				time.Sleep(time.Millisecond)
@@ -33,7 +34,7 @@ func TestRecordsWithoutAKeyLeanAwayFromASlowPartition(t *testing.T) {
 				})
 				time.Sleep(200 * time.Microsecond)
 			}
-			check(t, p.Flush(t.Context()))
+			testkit.Check(t, p.Flush(t.Context()))
 			for n, k := range got {
 				least, most := 850, 1150
 				if slow {

@@ -8,6 +8,7 @@ import (
 
 	pebble "github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -59,8 +60,8 @@ func (f slowStoreFile) SyncData() error {
 func TestGroupsOnASlowStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disk := slowStore{vfs.NewSim(1), new(atomic.Int64)}
-		eng := must(stream.Open("/data", &stream.Options{FS: disk, MinFree: -1}))(t)
-		defer func() { check(t, eng.Close()) }()
+		eng := testkit.Must(stream.Open("/data", &stream.Options{FS: disk, MinFree: -1}))(t)
+		defer func() { testkit.Check(t, eng.Close()) }()
 		create(t, eng, "a", 4)
 		fill(t, eng, tp("a", 0), 0, 3)
 		const sync = 100 * time.Millisecond

@@ -13,7 +13,7 @@ import (
 // batches and segments.
 func TestOffsetsForTimeIsWhatAScanFinds(t *testing.T) {
 	onGrounds(t, func(t *testing.T, g *ground) {
-		r := newRand(t)
+		r := testkit.Rand(t)
 		rounds := 12
 		if !testkit.Long() || g.disk {
 			rounds = 4
@@ -21,7 +21,7 @@ func TestOffsetsForTimeIsWhatAScanFinds(t *testing.T) {
 		for round := range rounds {
 			eng := g.reopen()
 			name := string(rune('a' + round))
-			check(t, eng.Admin().CreateTopic(t.Context(), name, stream.TopicConfig{
+			testkit.Check(t, eng.Admin().CreateTopic(t.Context(), name, stream.TopicConfig{
 				SegmentBytes: 1024 << r.IntN(5), Config: map[string]string{"index.interval.bytes": []string{"0", "100", "1000", "4096"}[r.IntN(4)]},
 			}))
 			p := newProducer(t, eng, stream.ProducerConfig{Acks: stream.AcksWritten, BatchSize: 1 + r.IntN(1000)})
@@ -46,7 +46,7 @@ func TestOffsetsForTimeIsWhatAScanFinds(t *testing.T) {
 					stamps = append(stamps, ms)
 					rs = append(rs, stream.Record{Topic: name, Timestamp: time.UnixMilli(ms), Value: make([]byte, r.IntN(40))})
 				}
-				must(p.ProduceAll(t.Context(), rs, nil))(t)
+				testkit.Must(p.ProduceAll(t.Context(), rs, nil))(t)
 			}
 			ask := []int64{-1, 0, 1, math.MaxInt64 - 3, math.MaxInt64 - 1, math.MaxInt64}
 			for range 150 {
@@ -62,7 +62,7 @@ func TestOffsetsForTimeIsWhatAScanFinds(t *testing.T) {
 						}
 					}
 					got := int64(-1)
-					if o, ok := must(eng.Admin().OffsetsForTime(t.Context(), time.UnixMilli(ms), tp(name, 0)))(t)[tp(name, 0)]; ok {
+					if o, ok := testkit.Must(eng.Admin().OffsetsForTime(t.Context(), time.UnixMilli(ms), tp(name, 0)))(t)[tp(name, 0)]; ok {
 						got = o.Offset
 					}
 					if got != want {
@@ -80,19 +80,19 @@ func TestOffsetsForTimeLeavesOutPartitionsWithoutSuchARecord(t *testing.T) {
 		eng := g.open()
 		create(t, eng, "a", 3)
 		p := newProducer(t, eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()})
-		must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: 1, Timestamp: time.UnixMilli(10)}))(t)
-		must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: 2, Timestamp: time.UnixMilli(20)}))(t)
+		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: 1, Timestamp: time.UnixMilli(10)}))(t)
+		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: 2, Timestamp: time.UnixMilli(20)}))(t)
 		all := []stream.TopicPartition{tp("a", 0), tp("a", 1), tp("a", 2)}
 		at := func(ms int64) stream.Offsets {
-			return must(eng.Admin().OffsetsForTime(t.Context(), time.UnixMilli(ms), all...))(t)
+			return testkit.Must(eng.Admin().OffsetsForTime(t.Context(), time.UnixMilli(ms), all...))(t)
 		}
-		eq(t, "at 10", at(10), stream.Offsets{tp("a", 1): {}, tp("a", 2): {}})
-		eq(t, "at 11", at(11), stream.Offsets{tp("a", 2): {}})
-		eq(t, "at 21", at(21), stream.Offsets{})
+		testkit.Eq(t, "at 10", at(10), stream.Offsets{tp("a", 1): {}, tp("a", 2): {}})
+		testkit.Eq(t, "at 11", at(11), stream.Offsets{tp("a", 2): {}})
+		testkit.Eq(t, "at 21", at(21), stream.Offsets{})
 		_, err := eng.Admin().OffsetsForTime(t.Context(), time.UnixMilli(0), tp("a", 3))
 		wantErr(t, err, stream.ErrUnknownTopic)
-		eq(t, "starts", must(eng.Admin().StartOffsets(t.Context(), all...))(t)[tp("a", 1)].Offset, 0)
-		eq(t, "ends", must(eng.Admin().EndOffsets(t.Context(), all...))(t)[tp("a", 1)].Offset, 1)
-		eq(t, "end of an empty one", endOf(t, eng, tp("a", 0)), 0)
+		testkit.Eq(t, "starts", testkit.Must(eng.Admin().StartOffsets(t.Context(), all...))(t)[tp("a", 1)].Offset, 0)
+		testkit.Eq(t, "ends", testkit.Must(eng.Admin().EndOffsets(t.Context(), all...))(t)[tp("a", 1)].Offset, 1)
+		testkit.Eq(t, "end of an empty one", endOf(t, eng, tp("a", 0)), 0)
 	})
 }

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -13,29 +14,29 @@ func TestTopicsAreCreatedDescribedAndKept(t *testing.T) {
 	onGrounds(t, func(t *testing.T, g *ground) {
 		eng := g.open()
 		ctx := t.Context()
-		eq(t, "no topics", must(eng.Admin().Topics(ctx))(t), []stream.TopicInfo{})
-		check(t, eng.Admin().CreateTopic(ctx, "b", stream.TopicConfig{}))
-		check(t, eng.Admin().CreateTopic(ctx, "a", stream.TopicConfig{
+		testkit.Eq(t, "no topics", testkit.Must(eng.Admin().Topics(ctx))(t), []stream.TopicInfo{})
+		testkit.Check(t, eng.Admin().CreateTopic(ctx, "b", stream.TopicConfig{}))
+		testkit.Check(t, eng.Admin().CreateTopic(ctx, "a", stream.TopicConfig{
 			Partitions: 3, SegmentBytes: 4096, Config: map[string]string{"max.message.bytes": "1000"},
 		}))
-		before := must(eng.Admin().Topics(ctx))(t)
-		eq(t, "topics", len(before), 2)
-		eq(t, "by name", before[0].Name+before[1].Name, "ab")
-		eq(t, "partitions", []int{before[0].Partitions, before[1].Partitions}, []int{3, 1})
-		eq(t, "config", before[0].Config, map[string]string{"max.message.bytes": "1000", "segment.bytes": "4096"})
+		before := testkit.Must(eng.Admin().Topics(ctx))(t)
+		testkit.Eq(t, "topics", len(before), 2)
+		testkit.Eq(t, "by name", before[0].Name+before[1].Name, "ab")
+		testkit.Eq(t, "partitions", []int{before[0].Partitions, before[1].Partitions}, []int{3, 1})
+		testkit.Eq(t, "config", before[0].Config, map[string]string{"max.message.bytes": "1000", "segment.bytes": "4096"})
 		if before[0].ID == before[1].ID || before[0].ID == [16]byte{} {
 			t.Fatalf("ids %x and %x", before[0].ID, before[1].ID)
 		}
 		// What Topics returns is a copy.
 		before[0].Config["segment.bytes"] = "1"
-		eq(t, "config after the caller changed its copy", must(eng.Admin().Topics(ctx, "a"))(t)[0].Config["segment.bytes"], "4096")
+		testkit.Eq(t, "config after the caller changed its copy", testkit.Must(eng.Admin().Topics(ctx, "a"))(t)[0].Config["segment.bytes"], "4096")
 		before[0].Config["segment.bytes"] = "4096"
 
-		eq(t, "named topics, in the order of the names", must(eng.Admin().Topics(ctx, "b", "a"))(t), []stream.TopicInfo{before[1], before[0]})
+		testkit.Eq(t, "named topics, in the order of the names", testkit.Must(eng.Admin().Topics(ctx, "b", "a"))(t), []stream.TopicInfo{before[1], before[0]})
 		_, err := eng.Admin().Topics(ctx, "a", "c")
 		wantErr(t, err, stream.ErrUnknownTopic)
 		eng = g.reopen()
-		eq(t, "topics after reopening", must(eng.Admin().Topics(ctx))(t), before)
+		testkit.Eq(t, "topics after reopening", testkit.Must(eng.Admin().Topics(ctx))(t), before)
 	})
 }
 
@@ -54,7 +55,7 @@ func TestTopicNamesAreThoseOfKafkaAndOfEveryFileSystem(t *testing.T) {
 	onGrounds(t, func(t *testing.T, g *ground) {
 		eng := g.open()
 		for _, name := range []string{"a", "A.b_c-9", "...", "-", "con-1", "console", "com", "lpt10", "acon", "nul_", long} {
-			check(t, eng.Admin().CreateTopic(t.Context(), name, stream.TopicConfig{}))
+			testkit.Check(t, eng.Admin().CreateTopic(t.Context(), name, stream.TopicConfig{}))
 			fill(t, eng, tp(name, 0), 0, 1)
 		}
 		for _, name := range []string{"", ".", "..", "a b", "a/b", `a\b`, "ä", "a\x00", "a\n", "a:b", long + "x",
@@ -74,8 +75,8 @@ func TestTopicNamesAreThoseOfKafkaAndOfEveryFileSystem(t *testing.T) {
 			}
 		}
 		eng = g.reopen()
-		eq(t, "topics", len(must(eng.Admin().Topics(t.Context()))(t)), 11)
-		eq(t, "record", values(readAll(t, eng, tp(long, 0))), numbers(0, 1))
+		testkit.Eq(t, "topics", len(testkit.Must(eng.Admin().Topics(t.Context()))(t)), 11)
+		testkit.Eq(t, "record", values(readAll(t, eng, tp(long, 0))), numbers(0, 1))
 	})
 }
 
@@ -100,7 +101,7 @@ func TestTopicConfigReportsAllFaultsAtOnce(t *testing.T) {
 		wantErr(t, create(stream.TopicConfig{SegmentBytes: 1 << 31}), stream.ErrInvalidConfig)
 		wantErr(t, create(stream.TopicConfig{Config: map[string]string{"cleanup.policy": "compact,x"}}), stream.ErrInvalidConfig)
 		wantErr(t, create(stream.TopicConfig{Config: map[string]string{"min.compaction.lag.ms": "2", "max.compaction.lag.ms": "1"}}), stream.ErrInvalidConfig)
-		eq(t, "topics", len(must(eng.Admin().Topics(t.Context()))(t)), 0)
+		testkit.Eq(t, "topics", len(testkit.Must(eng.Admin().Topics(t.Context()))(t)), 0)
 	})
 }
 
@@ -111,23 +112,23 @@ func TestAddPartitionsKeepsRecordsAndIsSeenByAll(t *testing.T) {
 		create(t, eng, "a", 1)
 		p := newProducer(t, eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()})
 		c := newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}, Reset: stream.ResetEarliest})
-		must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("0")}))(t)
+		testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("0")}))(t)
 		_, err := p.ProduceSync(ctx, &stream.Record{Topic: "a", Partition: 1})
 		wantErr(t, err, stream.ErrUnknownTopic)
-		eq(t, "first poll", poll(t, c, 10), numbers(0, 1))
+		testkit.Eq(t, "first poll", poll(t, c, 10), numbers(0, 1))
 
 		for _, total := range []int{-1, 0, 1} {
 			wantErr(t, eng.Admin().AddPartitions(ctx, "a", total), stream.ErrInvalidPartitions)
 		}
 		wantErr(t, eng.Admin().AddPartitions(ctx, "b", 3), stream.ErrUnknownTopic)
-		check(t, eng.Admin().AddPartitions(ctx, "a", 3))
+		testkit.Check(t, eng.Admin().AddPartitions(ctx, "a", 3))
 		wantErr(t, eng.Admin().AddPartitions(ctx, "a", 2), stream.ErrInvalidPartitions)
 
-		must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Partition: 2, Value: []byte("1")}))(t)
-		eq(t, "second poll", poll(t, c, 10), numbers(1, 2))
+		testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Partition: 2, Value: []byte("1")}))(t)
+		testkit.Eq(t, "second poll", poll(t, c, 10), numbers(1, 2))
 		eng = g.reopen()
-		eq(t, "partitions", must(eng.Admin().Topics(ctx, "a"))(t)[0].Partitions, 3)
-		eq(t, "records", values(readAll(t, eng, tp("a", 0), tp("a", 1), tp("a", 2))), numbers(0, 2))
+		testkit.Eq(t, "partitions", testkit.Must(eng.Admin().Topics(ctx, "a"))(t)[0].Partitions, 3)
+		testkit.Eq(t, "records", values(readAll(t, eng, tp("a", 0), tp("a", 1), tp("a", 2))), numbers(0, 2))
 	})
 }
 
@@ -137,17 +138,17 @@ func TestDeletedTopicLeavesNothing(t *testing.T) {
 		eng := g.open()
 		ctx := t.Context()
 		create(t, eng, "a", 2)
-		old := must(eng.Admin().Topics(ctx))(t)[0]
+		old := testkit.Must(eng.Admin().Topics(ctx))(t)[0]
 		p := newProducer(t, eng, stream.ProducerConfig{Name: "n", Partitioner: stream.ManualPartitioner()})
 		c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Reset: stream.ResetEarliest})
-		check(t, c.Assign(tp("a", 0)))
+		testkit.Check(t, c.Assign(tp("a", 0)))
 		for i := range 5 {
-			must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Sequence: int64(i + 1)}))(t)
+			testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Sequence: int64(i + 1)}))(t)
 		}
-		eq(t, "polled", len(poll(t, c, 3)), 3)
-		check(t, c.Commit(ctx))
+		testkit.Eq(t, "polled", len(poll(t, c, 3)), 3)
+		testkit.Check(t, c.Commit(ctx))
 
-		check(t, eng.Admin().DeleteTopic(ctx, "a"))
+		testkit.Check(t, eng.Admin().DeleteTopic(ctx, "a"))
 		wantErr(t, eng.Admin().DeleteTopic(ctx, "a"), stream.ErrUnknownTopic)
 		_, err := p.ProduceSync(ctx, &stream.Record{Topic: "a"})
 		wantErr(t, err, stream.ErrUnknownTopic)
@@ -160,21 +161,21 @@ func TestDeletedTopicLeavesNothing(t *testing.T) {
 		create(t, eng, "a", 1)
 		again := func(eng *stream.Engine) {
 			t.Helper()
-			info := must(eng.Admin().Topics(ctx))(t)[0]
+			info := testkit.Must(eng.Admin().Topics(ctx))(t)[0]
 			if info.ID == old.ID || info.Partitions != 1 {
 				t.Fatalf("%v after %v", info, old)
 			}
-			eq(t, "end", endOf(t, eng, tp("a", 0)), 0)
+			testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 0)
 			p := newProducer(t, eng, stream.ProducerConfig{Name: "n"})
-			eq(t, "last sequence", must(p.LastSequence(ctx, tp("a", 0)))(t), 0)
+			testkit.Eq(t, "last sequence", testkit.Must(p.LastSequence(ctx, tp("a", 0)))(t), 0)
 			c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g"})
-			eq(t, "committed", committed(t, c, tp("a", 0)), -1)
+			testkit.Eq(t, "committed", committed(t, c, tp("a", 0)), -1)
 		}
 		again(eng)
 		again(g.reopen())
 		// Producers made before the deletion go on with the new topic; the name's first record has offset 0.
 		p = newProducer(t, g.eng, stream.ProducerConfig{Name: "n"})
-		eq(t, "offset", must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Sequence: 1}))(t).Offset, 0)
+		testkit.Eq(t, "offset", testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Sequence: 1}))(t).Offset, 0)
 	})
 }
 
@@ -189,11 +190,11 @@ func TestReaderOfADeletedTopicHearsOfIt(t *testing.T) {
 					fill(t, eng, tp("a", 0), i, i+1)
 				}
 				c := newConsumer(t, eng, stream.ConsumerConfig{Reset: stream.ResetEarliest})
-				check(t, c.Assign(tp("a", 0)))
+				testkit.Check(t, c.Assign(tp("a", 0)))
 				if read > 0 {
-					eq(t, "polled", poll(t, c, read), numbers(0, read))
+					testkit.Eq(t, "polled", poll(t, c, read), numbers(0, read))
 				}
-				check(t, eng.Admin().DeleteTopic(t.Context(), "a"))
+				testkit.Check(t, eng.Admin().DeleteTopic(t.Context(), "a"))
 				rs, err := c.Poll(t.Context(), 10)
 				if len(rs) != 0 || !errors.Is(err, stream.ErrUnknownTopic) {
 					t.Fatalf("%v, %v", values(rs), err)
@@ -210,15 +211,15 @@ func TestProducerAndSubscriptionFollowATopicThatIsMadeAgain(t *testing.T) {
 		create(t, eng, "a", 1)
 		p := newProducer(t, eng, stream.ProducerConfig{})
 		c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest})
-		must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("old")}))(t)
-		eq(t, "old", poll(t, c, 3), []string{"old"})
-		check(t, c.Commit(ctx))
-		check(t, eng.Admin().DeleteTopic(ctx, "a"))
-		eq(t, "between", poll(t, c, 3), []string{})
-		eq(t, "assigned between", c.Assignment(), []stream.TopicPartition(nil))
+		testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("old")}))(t)
+		testkit.Eq(t, "old", poll(t, c, 3), []string{"old"})
+		testkit.Check(t, c.Commit(ctx))
+		testkit.Check(t, eng.Admin().DeleteTopic(ctx, "a"))
+		testkit.Eq(t, "between", poll(t, c, 3), []string{})
+		testkit.Eq(t, "assigned between", c.Assignment(), []stream.TopicPartition(nil))
 		create(t, eng, "a", 1)
-		eq(t, "offset", must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("new")}))(t).Offset, 0)
-		eq(t, "new", poll(t, c, 3), []string{"new"})
+		testkit.Eq(t, "offset", testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("new")}))(t).Offset, 0)
+		testkit.Eq(t, "new", poll(t, c, 3), []string{"new"})
 	})
 }
 
@@ -236,10 +237,10 @@ func TestTopicWithTheLongestNameCanBeDeleted(t *testing.T) {
 				if err := eng.Admin().DeleteTopic(t.Context(), name); err != nil {
 					t.Errorf("delete: %v", err)
 				}
-				check(t, eng.Close())
+				testkit.Check(t, eng.Close())
 				g.eng = nil
 				eng = g.open()
-				eq(t, "topics", len(must(eng.Admin().Topics(t.Context()))(t)), 0)
+				testkit.Eq(t, "topics", len(testkit.Must(eng.Admin().Topics(t.Context()))(t)), 0)
 			})
 		})
 	}
@@ -254,22 +255,22 @@ func TestTopicsAreMadeByUseOnlyWithAutoCreate(t *testing.T) {
 		wantErr(t, err, stream.ErrUnknownTopic)
 		c := newConsumer(t, eng, stream.ConsumerConfig{})
 		wantErr(t, c.Assign(tp("a", 0)), stream.ErrUnknownTopic)
-		eq(t, "topics", len(must(eng.Admin().Topics(ctx))(t)), 0)
+		testkit.Eq(t, "topics", len(testkit.Must(eng.Admin().Topics(ctx))(t)), 0)
 
 		eng = g.reopen(func(o *stream.Options) { o.AutoCreate = &stream.TopicConfig{Partitions: 2} })
 		p = newProducer(t, eng, stream.ProducerConfig{})
-		must(p.ProduceSync(ctx, &stream.Record{Topic: "produced"}))(t)
+		testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "produced"}))(t)
 		_, err = p.ProduceSync(ctx, &stream.Record{Topic: "con"})
 		wantErr(t, err, stream.ErrInvalidTopic)
 		c = newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"subscribed"}})
-		eq(t, "assigned", len(c.Assignment()), 2)
-		check(t, c.Assign(tp("assigned", 1)))
+		testkit.Eq(t, "assigned", len(c.Assignment()), 2)
+		testkit.Check(t, c.Assign(tp("assigned", 1)))
 		names := ""
-		for _, i := range must(eng.Admin().Topics(ctx))(t) {
+		for _, i := range testkit.Must(eng.Admin().Topics(ctx))(t) {
 			names += i.Name + " "
-			eq(t, "partitions", i.Partitions, 2)
+			testkit.Eq(t, "partitions", i.Partitions, 2)
 		}
-		eq(t, "names", names, "assigned produced subscribed ")
+		testkit.Eq(t, "names", names, "assigned produced subscribed ")
 	})
 }
 

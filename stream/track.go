@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	rlog "github.com/runnelmq/runnel/log"
+	"github.com/runnelmq/runnel/log"
 
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/broker"
@@ -12,8 +12,8 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// track is a consumer's way through one partition. The consumer's lock guards it.
-type track struct {
+// partitionConsumer is a consumer's way through one partition. The consumer's lock guards it.
+type partitionConsumer struct {
 	p  *broker.Partition
 	tp TopicPartition
 
@@ -32,17 +32,17 @@ type track struct {
 	failure   error // why polls pass the partition over, until Seek or Resume
 	seeks     int   // how often the caller has set the position
 
-	life  *broker.Life // of the partition, that cur reads
-	cur   *rlog.Cursor
-	lent  []*rlog.Cursor // that records of the last poll alias, though the track has left them
-	batch batch.Batch    // the batch that is being handed over; nil: none
+	life  *broker.LogHandle // of the partition, that cur reads
+	cur   *log.Cursor
+	lent  []*log.Cursor // that records of the last poll alias, though the track has left them
+	batch batch.Batch   // the batch that is being handed over; nil: none
 	it    batch.Iter
 	// copied: the batch is not in the log's memory any more. given: its memory is the caller's, and with it that of all of its records.
 	copied, given bool
 	kept          []byte // where other copies are, and what was compressed; kept for the next one
 	// lost are the offsets that were handed over and are of other records now, since the partition failed.
 	lost    struct{ from, to int64 }
-	decided rlog.Decided // what was aborted in the life
+	decided log.AbortFilter // what was aborted in the life
 	// doubt: the file has changed under a reader, so each batch is checked before it is decoded too, and the cursor says what is wrong.
 	doubt bool
 }
@@ -50,19 +50,19 @@ type track struct {
 // unknownOffset is what a track's committed offset is before anybody has asked.
 const unknownOffset = -2
 
-func newTrack(p *broker.Partition) *track {
-	return &track{p: p, tp: p.TopicPartition(), position: -1, epoch: -1, body: -1, next: -1, nextEpoch: -1, committed: unknownOffset}
+func newTrack(p *broker.Partition) *partitionConsumer {
+	return &partitionConsumer{p: p, tp: p.TopicPartition(), position: -1, epoch: -1, body: -1, next: -1, nextEpoch: -1, committed: unknownOffset}
 }
 
 // moveTo puts the position somewhere; epoch is that of the record before, if it is known.
-func (t *track) moveTo(offset int64, epoch int32) {
+func (t *partitionConsumer) moveTo(offset int64, epoch int32) {
 	t.leave()
 	t.position, t.epoch = offset, epoch
 	t.next, t.nextEpoch = offset, epoch
 }
 
 // seek puts the position where the caller wants it.
-func (t *track) seek(offset int64) {
+func (t *partitionConsumer) seek(offset int64) {
 	t.moveTo(offset, -1)
 	t.failure = nil
 	t.seeks++
@@ -70,16 +70,16 @@ func (t *track) seek(offset int64) {
 }
 
 // handOver makes everything read the caller's.
-func (t *track) handOver() { t.position, t.epoch = t.next, t.nextEpoch }
+func (t *partitionConsumer) handOver() { t.position, t.epoch = t.next, t.nextEpoch }
 
 // idle reports whether polls pass the partition over until the caller says otherwise.
-func (t *track) idle() bool { return t.paused || t.failure != nil }
+func (t *partitionConsumer) idle() bool { return t.paused || t.failure != nil }
 
 // active reports whether polls read the partition.
-func (t *track) active() bool { return !t.idle() && !t.unwanted }
+func (t *partitionConsumer) active() bool { return !t.idle() && !t.unwanted }
 
 // leave lets go of the log.
-func (t *track) leave() {
+func (t *partitionConsumer) leave() {
 	if t.cur != nil {
 		t.cur.Close()
 		t.cur = nil
@@ -88,7 +88,7 @@ func (t *track) leave() {
 }
 
 // lend keeps the cursor open, though the track leaves it, until the next poll.
-func (t *track) lend() {
+func (t *partitionConsumer) lend() {
 	if t.cur != nil {
 		t.lent = append(t.lent, t.cur)
 		t.cur, t.batch = nil, nil
@@ -96,7 +96,7 @@ func (t *track) lend() {
 }
 
 // takeBack lets go of what has been lent.
-func (t *track) takeBack() {
+func (t *partitionConsumer) takeBack() {
 	for _, c := range t.lent {
 		c.Close()
 	}
@@ -104,12 +104,12 @@ func (t *track) takeBack() {
 }
 
 // place finds the position of a partition that has none: the group's committed offset, or what the reset policy says; c.mu is held.
-func (c *consumer) place(t *track) error {
+func (c *consumer) place(t *partitionConsumer) error {
 	if t.position >= 0 {
 		return nil
 	}
 	if c.c.Group != "" {
-		if id := c.e.b.Holder(c.c.Group, t.p); id != "" {
+		if id := c.e.b.PendingOffsetTxn(c.c.Group, t.p); id != "" {
 			return fmt.Errorf("%s: %w: %s", t.tp, kafka.ErrUnstableOffset, id)
 		}
 		o, ok, err := c.e.b.CommittedOffset(c.c.Group, t.p)
@@ -133,7 +133,7 @@ func (c *consumer) place(t *track) error {
 }
 
 // reset places a track by the reset policy; none is the error of ResetNone.
-func (c *consumer) reset(t *track, none error) error {
+func (c *consumer) reset(t *partitionConsumer, none error) error {
 	var offset int64
 	var err error
 	switch c.c.Reset {
@@ -153,9 +153,9 @@ func (c *consumer) reset(t *track, none error) error {
 
 // fill decodes records from where the track is into dst, as many as are there; what it returns beside an error is good. room is the bytes that
 // may be taken; the first record is taken whatever its size if first is set.
-func (c *consumer) fill(t *track, dst []Record, room *int, first bool) (n int, err error) {
+func (c *consumer) fill(t *partitionConsumer, dst []Record, room *int, first bool) (n int, err error) {
 	if t.p.Topic().Deleted() {
-		return 0, t.p.Gone()
+		return 0, t.p.DeletedError()
 	}
 	if err := c.place(t); err != nil {
 		return 0, err
@@ -199,9 +199,9 @@ func (c *consumer) fill(t *track, dst []Record, room *int, first bool) (n int, e
 }
 
 // spare lets go of the segment if files are short. What of a batch is still to be handed over is read again, or is a copy.
-func (t *track) spare() {
+func (t *partitionConsumer) spare() {
 	switch {
-	case t.cur == nil || !t.life.Tight():
+	case t.cur == nil || !t.life.AtFileLimit():
 	case t.batch != nil && t.copied:
 		t.cur.Close() // it goes on at its offset
 	case t.next == t.position || t.batch == nil:
@@ -210,8 +210,8 @@ func (t *track) spare() {
 }
 
 // enterLife goes on in the life that the partition is in. Of what has been read in an earlier one, recovery may have kept less: then reading goes on behind what it kept.
-func (c *consumer) enterLife(t *track) error {
-	life, err := t.p.Life()
+func (c *consumer) enterLife(t *partitionConsumer) error {
+	life, err := t.p.Log()
 	if err != nil || life == t.life {
 		return err
 	}
@@ -220,7 +220,7 @@ func (c *consumer) enterLife(t *track) error {
 	}
 	t.leave()
 	if t.life != nil {
-		if kept := life.KeptSince(t.life); t.position > kept {
+		if kept := life.ValidUpTo(t.life); t.position > kept {
 			c.e.b.Clamped(c.c.Group, t.tp, t.position, kept)
 			t.lost.from, t.lost.to = kept, t.position
 			t.moveTo(kept, -1)
@@ -230,23 +230,23 @@ func (c *consumer) enterLife(t *track) error {
 			t.seeks++
 		}
 	}
-	t.life, t.doubt, t.decided = life, false, rlog.Decided{}
+	t.life, t.doubt, t.decided = life, false, log.AbortFilter{}
 	return nil
 }
 
 // nextBatch goes to the next batch that holds records, if there is one that may be seen.
-func (c *consumer) nextBatch(t *track) error {
+func (c *consumer) nextBatch(t *partitionConsumer) error {
 	limit := c.endIn(t.life)
 	for t.next != limit {
 		if t.cur == nil {
 			t.cur = t.life.NewCursor(t.next)
 			switch {
 			case t.doubt:
-				t.cur.Check = rlog.CheckAlways
+				t.cur.Check = log.CheckAlways
 			case c.c.Borrow:
-				t.cur.Check = rlog.CheckWithin // see take
+				t.cur.Check = log.CheckWithin // see take
 			default:
-				t.cur.Check = rlog.CheckLater // see take
+				t.cur.Check = log.CheckLater // see take
 			}
 		}
 		b, err := t.cur.Next(limit)
@@ -273,7 +273,7 @@ func (c *consumer) nextBatch(t *track) error {
 }
 
 // take makes b the batch that is handed over, at the record that is due; control batches, and aborted ones, are passed over. It reports whether b is right.
-func (c *consumer) take(t *track, b batch.Batch, aborted bool) (right bool, err error) {
+func (c *consumer) take(t *partitionConsumer, b batch.Batch, aborted bool) (right bool, err error) {
 	defer vfs.Catch(vfs.Arm(), t.cur.File(), &err)
 	if aborted || b.Control() {
 		if batch.Check(b) != nil {
@@ -307,7 +307,7 @@ func (c *consumer) take(t *track, b batch.Batch, aborted bool) (right bool, err 
 }
 
 // begin makes b the batch that is handed over, from the record that is due.
-func (t *track) begin(b batch.Batch) {
+func (t *partitionConsumer) begin(b batch.Batch) {
 	t.batch, t.it = b, b.Iter()
 	if b.Count() == b.LastOffsetDelta()+1 { // no holes
 		for range t.next - b.BaseOffset() {
@@ -317,11 +317,11 @@ func (t *track) begin(b batch.Batch) {
 }
 
 // unpack makes the batch that is handed over one that was compressed. Its bytes are the track's own from then on, so they are checked before.
-func (t *track) unpack(b batch.Batch, plainer *batch.Decompressor) (right bool, err error) {
+func (t *partitionConsumer) unpack(b batch.Batch, plainer *batch.Decompressor) (right bool, err error) {
 	if batch.Check(b) != nil {
 		return false, nil
 	}
-	plain, err := plainer.Plain(b, &t.kept, rlog.MaxPlain)
+	plain, err := plainer.Decompress(b, &t.kept, log.MaxDecompressed)
 	if err != nil {
 		if err = t.cur.Unreadable(b, err); err == nil {
 			t.next = b.LastOffset() + 1
@@ -333,7 +333,7 @@ func (t *track) unpack(b batch.Batch, plainer *batch.Decompressor) (right bool, 
 }
 
 // decode hands over records of the track's batch. Those that are borrowed are in mapped memory, so it is guarded as a whole.
-func (c *consumer) decode(t *track, dst []Record, room *int, first bool) (n int, err error) {
+func (c *consumer) decode(t *partitionConsumer, dst []Record, room *int, first bool) (n int, err error) {
 	defer vfs.Catch(vfs.Arm(), t.cur.File(), &err)
 	epoch := t.batch.LeaderEpoch()
 	own := !c.c.Borrow && !t.given

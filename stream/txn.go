@@ -273,7 +273,7 @@ func (tx *transaction) Abort(ctx context.Context) error {
 		return err
 	}
 	defer tx.again()
-	tx.p.eachLane(func(ln *lane) { // what has not been handed over need not be
+	tx.p.eachLane(func(ln *partitionProducer) { // what has not been handed over need not be
 		ln.mu.Lock()
 		defer ln.mu.Unlock()
 		if ln.mu.acc != nil {
@@ -311,7 +311,7 @@ func (tx *transaction) end(ctx context.Context, commit bool) error {
 }
 
 // explain turns the log's word that a batch comes too late into the coordinator's, who knows why: the transaction has been aborted, or another instance has the id.
-func (p *producer) explain(ln *lane, err error) error {
+func (p *producer) explain(ln *partitionProducer, err error) error {
 	tx := p.txn.Load()
 	if tx == nil || !errors.Is(err, kafka.ErrFenced) && !errors.Is(err, kafka.ErrInvalidTxnState) {
 		return err
@@ -329,7 +329,7 @@ func (tx *transaction) finish(next txn.Producer) {
 	tx.mu.Unlock()
 	p := tx.p
 	if next != tx.who {
-		p.eachLane(func(ln *lane) {
+		p.eachLane(func(ln *partitionProducer) {
 			ln.mu.Lock()
 			defer ln.mu.Unlock()
 			ln.mu.life = nil // enterLife finds out

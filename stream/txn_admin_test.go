@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -12,14 +13,14 @@ import (
 func TestTransactionsAndProducersAreDescribed(t *testing.T) {
 	eng := streamtest.New(t)
 	create(t, eng, "a", 3)
-	eq(t, "none", len(must(eng.Admin().Transactions(t.Context()))(t)), 0)
+	testkit.Eq(t, "none", len(testkit.Must(eng.Admin().Transactions(t.Context()))(t)), 0)
 	before := time.Now().Truncate(time.Millisecond)
 	y := txnProducer(t, eng, "y", func(c *stream.ProducerConfig) { c.TransactionTimeout = 5 * time.Minute })
 	x := txnProducer(t, eng, "x")
 	info := func(id string) stream.TxnInfo {
 		t.Helper()
-		all := must(eng.Admin().Transactions(t.Context()))(t)
-		eq(t, "ids", []string{all[0].TransactionalID, all[1].TransactionalID, all[len(all)-1].TransactionalID}, []string{"x", "y", "y"})
+		all := testkit.Must(eng.Admin().Transactions(t.Context()))(t)
+		testkit.Eq(t, "ids", []string{all[0].TransactionalID, all[1].TransactionalID, all[len(all)-1].TransactionalID}, []string{"x", "y", "y"})
 		for _, i := range all {
 			if i.TransactionalID == id {
 				return i
@@ -27,31 +28,31 @@ func TestTransactionsAndProducersAreDescribed(t *testing.T) {
 		}
 		return stream.TxnInfo{}
 	}
-	eq(t, "new", info("y").State, "Empty")
-	eq(t, "timeout", info("y").Timeout, 5*time.Minute)
-	eq(t, "default timeout", info("x").Timeout, time.Minute)
+	testkit.Eq(t, "new", info("y").State, "Empty")
+	testkit.Eq(t, "timeout", info("y").Timeout, 5*time.Minute)
+	testkit.Eq(t, "default timeout", info("x").Timeout, time.Minute)
 	tx := begin(t, y)
-	eq(t, "begun", info("y").State, "Empty")
+	testkit.Eq(t, "begun", info("y").State, "Empty")
 	put(t, tx, tp("a", 2), "one")
 	put(t, tx, tp("a", 0), "one")
 	put(t, tx, tp("a", 0), "two")
 	fill(t, eng, tp("a", 0), 0, 1)
 	i := info("y")
-	eq(t, "open", i.State, "Ongoing")
-	eq(t, "in", len(i.Partitions), 2)
+	testkit.Eq(t, "open", i.State, "Ongoing")
+	testkit.Eq(t, "in", len(i.Partitions), 2)
 	if i.Started.Before(before) || i.Started.After(time.Now()) {
 		t.Errorf("started %v, the test at %v", i.Started, before)
 	}
-	ps := must(eng.Admin().Producers(t.Context(), tp("a", 0), tp("a", 1)))(t)
-	eq(t, "producers", len(ps), 2)
+	ps := testkit.Must(eng.Admin().Producers(t.Context(), tp("a", 0), tp("a", 1)))(t)
+	testkit.Eq(t, "producers", len(ps), 2)
 	for _, p := range ps {
 		if p.ProducerID == i.ProducerID {
-			eq(t, "the open one", []any{p.TopicPartition, p.Epoch, p.LastSequence, p.TxnStart}, []any{tp("a", 0), i.ProducerEpoch, 1, 0})
+			testkit.Eq(t, "the open one", []any{p.TopicPartition, p.Epoch, p.LastSequence, p.TxnStart}, []any{tp("a", 0), i.ProducerEpoch, 1, 0})
 		} else {
-			eq(t, "the plain one", []any{p.TopicPartition, p.LastSequence, p.TxnStart}, []any{tp("a", 0), 0, -1})
+			testkit.Eq(t, "the plain one", []any{p.TopicPartition, p.LastSequence, p.TxnStart}, []any{tp("a", 0), 0, -1})
 		}
 	}
-	check(t, tx.Commit(t.Context()))
+	testkit.Check(t, tx.Commit(t.Context()))
 	after := info("y")
 	if after.State != "PrepareCommit" && after.State != "CompleteCommit" {
 		t.Error(after.State)
@@ -59,12 +60,12 @@ func TestTransactionsAndProducersAreDescribed(t *testing.T) {
 	if after.ProducerEpoch != i.ProducerEpoch+1 {
 		t.Errorf("epoch %d after %d", after.ProducerEpoch, i.ProducerEpoch)
 	}
-	for _, p := range must(eng.Admin().Producers(t.Context(), tp("a", 2)))(t) {
-		eq(t, "ended", []any{p.TxnStart, p.LastSequence}, []any{-1, -1})
+	for _, p := range testkit.Must(eng.Admin().Producers(t.Context(), tp("a", 2)))(t) {
+		testkit.Eq(t, "ended", []any{p.TxnStart, p.LastSequence}, []any{-1, -1})
 	}
-	eq(t, "of all partitions", must(eng.Admin().Producers(t.Context()))(t), must(eng.Admin().Producers(t.Context(), partitionsOf("a", 0, 3)...))(t))
-	check(t, begin(t, x).Commit(t.Context()))
-	eq(t, "of nothing", info("x").State, "Empty")
+	testkit.Eq(t, "of all partitions", testkit.Must(eng.Admin().Producers(t.Context()))(t), testkit.Must(eng.Admin().Producers(t.Context(), partitionsOf("a", 0, 3)...))(t))
+	testkit.Check(t, begin(t, x).Commit(t.Context()))
+	testkit.Eq(t, "of nothing", info("x").State, "Empty")
 	_, err := eng.Admin().Producers(t.Context(), tp("a", 9))
 	wantErr(t, err, stream.ErrUnknownTopic)
 }
@@ -80,21 +81,21 @@ func TestOperatorAbortsATxn(t *testing.T) {
 			tx := begin(t, p)
 			put(t, tx, tp("a", 0), "never")
 			put(t, tx, tp("a", 1), "never")
-			check(t, tx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 1), 0)))
+			testkit.Check(t, tx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 1), 0)))
 			fill(t, eng, tp("a", 0), 0, 1)
 			fill(t, eng, tp("a", 1), 0, 1)
-			id := must(a.Transactions(t.Context()))(t)[0].ProducerID
+			id := testkit.Must(a.Transactions(t.Context()))(t)[0].ProducerID
 			wantErr(t, a.AbortTransaction(t.Context(), tp("a", 0), id+100), stream.ErrNoTxn)
 			wantErr(t, a.AbortTransaction(t.Context(), tp("b", 0), id), stream.ErrUnknownTopic)
-			eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0), tp("a", 1)), []string{})
-			check(t, a.AbortTransaction(t.Context(), tp("a", 1), id))
-			eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0), tp("a", 1)), []string{"0", "0"})
+			testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0), tp("a", 1)), []string{})
+			testkit.Check(t, a.AbortTransaction(t.Context(), tp("a", 1), id))
+			testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0), tp("a", 1)), []string{"0", "0"})
 			wantErr(t, a.AbortTransaction(t.Context(), tp("a", 1), id), stream.ErrNoTxn)
 			c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Reset: stream.ResetEarliest, Isolation: stream.ReadCommitted})
-			check(t, c.Assign(tp("a", 1)))
-			eq(t, "polled", poll(t, c, 9), []string{"0"})
-			check(t, c.Close(t.Context()))
-			check(t, a.DeleteGroup(t.Context(), "g"))
+			testkit.Check(t, c.Assign(tp("a", 1)))
+			testkit.Eq(t, "polled", poll(t, c, 9), []string{"0"})
+			testkit.Check(t, c.Close(t.Context()))
+			testkit.Check(t, a.DeleteGroup(t.Context(), "g"))
 			switch call {
 			case "Commit":
 				wantAbort(t, tx.Commit(t.Context()))
@@ -108,10 +109,10 @@ func TestOperatorAbortsATxn(t *testing.T) {
 				p = txnProducer(t, eng, "x")
 			}
 			if call != "nothing" {
-				check(t, tx.Abort(t.Context()))
+				testkit.Check(t, tx.Abort(t.Context()))
 			}
 			goesOn(t, eng, p, tp("a", 0), tp("a", 1))
-			eq(t, "offset", offsetOf(t, eng, tp("a", 1)), -1)
+			testkit.Eq(t, "offset", offsetOf(t, eng, tp("a", 1)), -1)
 		})
 	}
 }
@@ -123,15 +124,15 @@ func TestTypedProducerInATxn(t *testing.T) {
 	p := newProducer(t, eng, stream.ProducerConfig{TransactionalID: "x"})
 	read := func() (ns []int) {
 		c := stream.NewTypedConsumer(newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}, Reset: stream.ResetEarliest, Isolation: stream.ReadCommitted}), stream.StringCodec(), stream.JSONCodec[map[string]any]())
-		defer func() { check(t, c.Close(t.Context())) }()
-		for _, r := range must(c.Poll(t.Context(), 0))(t) {
+		defer func() { testkit.Check(t, c.Close(t.Context())) }()
+		for _, r := range testkit.Must(c.Poll(t.Context(), 0))(t) {
 			ns = append(ns, int(r.Value["n"].(float64)))
 		}
 		return ns
 	}
 	send := func(tx stream.Txn, n int) {
 		typed := stream.NewTypedProducer(tx, stream.StringCodec(), stream.JSONCodec[map[string]any]())
-		must(typed.ProduceSync(t.Context(), &stream.TypedRecord[string, map[string]any]{Topic: "a", Key: "k", Value: map[string]any{"n": n}}))(t)
+		testkit.Must(typed.ProduceSync(t.Context(), &stream.TypedRecord[string, map[string]any]{Topic: "a", Key: "k", Value: map[string]any{"n": n}}))(t)
 		typed.Produce(t.Context(), &stream.TypedRecord[string, map[string]any]{Topic: "a", Key: "k", Value: map[string]any{"n": n + 1}}, nil)
 		_, err := typed.ProduceSync(t.Context(), &stream.TypedRecord[string, map[string]any]{Topic: "a", Value: map[string]any{"n": func() {}}})
 		if err == nil {
@@ -140,14 +141,14 @@ func TestTypedProducerInATxn(t *testing.T) {
 	}
 	tx := begin(t, p)
 	send(tx, 1)
-	eq(t, "open", read(), nil)
-	check(t, tx.Commit(t.Context()))
-	eq(t, "committed", read(), []int{1, 2})
+	testkit.Eq(t, "open", read(), nil)
+	testkit.Check(t, tx.Commit(t.Context()))
+	testkit.Eq(t, "committed", read(), []int{1, 2})
 	tx = begin(t, p)
 	send(tx, 3)
-	check(t, tx.Abort(t.Context()))
+	testkit.Check(t, tx.Abort(t.Context()))
 	typed := stream.NewTypedProducer(tx, stream.StringCodec(), stream.JSONCodec[map[string]any]())
 	_, err := typed.ProduceSync(t.Context(), &stream.TypedRecord[string, map[string]any]{Topic: "a"})
 	wantErr(t, err, stream.ErrTxnDone)
-	eq(t, "aborted", read(), []int{1, 2})
+	testkit.Eq(t, "aborted", read(), []int{1, 2})
 }

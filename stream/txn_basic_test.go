@@ -6,17 +6,18 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
 // D1, B2: what a transaction sends to several partitions is seen together at Commit by those who read committed records, and never after Abort; who reads everything sees it at once.
 func TestTransaction(t *testing.T) {
 	eng, err := stream.OpenMemory(nil)
-	check(t, err)
+	testkit.Check(t, err)
 	defer eng.Close()
 	create(t, eng, "a", 3)
 	p, err := eng.NewProducer(t.Context(), stream.ProducerConfig{TransactionalID: "x", Partitioner: stream.ManualPartitioner()})
-	check(t, err)
+	testkit.Check(t, err)
 	if _, err := p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: []byte("outside")}); !errors.Is(err, stream.ErrNoTxn) {
 		t.Fatal(err)
 	}
@@ -24,36 +25,36 @@ func TestTransaction(t *testing.T) {
 	var want []string
 	for i, commit := range []bool{true, false, true, true, false} {
 		tx, err := p.Begin(t.Context())
-		check(t, err)
+		testkit.Check(t, err)
 		var sent []string
 		for n := range int32(3) {
 			v := fmt.Sprint("tx", i, "-", n)
 			tx.Produce(t.Context(), &stream.Record{Topic: "a", Partition: n, Value: []byte(v)}, nil)
 			sent = append(sent, v)
 		}
-		check(t, p.Flush(t.Context()))
-		eq(t, "open, committed reader", drained(t, committed), nil)
-		eq(t, "open, other reader", drained(t, all), sent)
+		testkit.Check(t, p.Flush(t.Context()))
+		testkit.Eq(t, "open, committed reader", drained(t, committed), nil)
+		testkit.Eq(t, "open, other reader", drained(t, all), sent)
 		if commit {
-			check(t, tx.Commit(t.Context()))
+			testkit.Check(t, tx.Commit(t.Context()))
 			want = sent
 		} else {
-			check(t, tx.Abort(t.Context()))
+			testkit.Check(t, tx.Abort(t.Context()))
 			want = nil
 		}
-		eq(t, "ended, committed reader", drained(t, committed), want)
-		eq(t, "ended, other reader", drained(t, all), nil)
+		testkit.Eq(t, "ended, committed reader", drained(t, committed), want)
+		testkit.Eq(t, "ended, other reader", drained(t, all), nil)
 		if err := tx.Commit(t.Context()); !errors.Is(err, stream.ErrTxnDone) {
 			t.Fatal(err)
 		}
 	}
-	check(t, p.Close(t.Context()))
+	testkit.Check(t, p.Close(t.Context()))
 }
 
 // reader reads all of topic a from its start.
 func reader(t *testing.T, eng *stream.Engine, i stream.Isolation) stream.Consumer {
 	c, err := eng.NewConsumer(t.Context(), stream.ConsumerConfig{Topics: []string{"a"}, Reset: stream.ResetEarliest, Isolation: i, MaxWait: -1})
-	check(t, err)
+	testkit.Check(t, err)
 	return c
 }
 
@@ -61,7 +62,7 @@ func reader(t *testing.T, eng *stream.Engine, i stream.Isolation) stream.Consume
 func drained(t *testing.T, c stream.Consumer) (vs []string) {
 	for {
 		rs, err := c.Poll(context.Background(), 100)
-		check(t, err)
+		testkit.Check(t, err)
 		if len(rs) == 0 {
 			return vs
 		}

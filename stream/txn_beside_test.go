@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -37,22 +38,22 @@ func TestManyGoroutinesInOneTxn(t *testing.T) {
 			})
 		}
 		wg.Wait()
-		eq(t, "seen before", len(seen(t, eng, stream.ReadCommitted, partitionsOf("a", 0, 3)...)), turn*workers*each)
-		check(t, tx.Commit(t.Context()))
+		testkit.Eq(t, "seen before", len(seen(t, eng, stream.ReadCommitted, partitionsOf("a", 0, 3)...)), turn*workers*each)
+		testkit.Check(t, tx.Commit(t.Context()))
 	}
 	all := seen(t, eng, stream.ReadCommitted, partitionsOf("a", 0, 3)...)
-	eq(t, "seen", len(all), 3*workers*each)
+	testkit.Eq(t, "seen", len(all), 3*workers*each)
 	for turn := range 3 {
 		for w := range workers {
 			prefix := fmt.Sprintf("%d.%d.", turn, w)
 			n := 0
 			for _, v := range all {
 				if len(v) >= len(prefix) && v[:len(prefix)] == prefix {
-					eq(t, "order", v, fmt.Sprint(prefix, n))
+					testkit.Eq(t, "order", v, fmt.Sprint(prefix, n))
 					n++
 				}
 			}
-			eq(t, "of one goroutine", n, each)
+			testkit.Eq(t, "of one goroutine", n, each)
 		}
 	}
 }
@@ -108,15 +109,15 @@ func TestProduceRacesCommit(t *testing.T) {
 		}
 		close(start)
 		wg.Wait()
-		check(t, p.Flush(t.Context()))
+		testkit.Check(t, p.Flush(t.Context()))
 		one, other := <-ends, <-ends
 		if one != nil {
 			one, other = other, one
 		}
-		check(t, one)
+		testkit.Check(t, one)
 		wantErr(t, other, stream.ErrTxnDone)
 		mu.Lock()
-		eq(t, "answers", answers, senders*each)
+		testkit.Eq(t, "answers", answers, senders*each)
 		if commit {
 			want = append(want, in...)
 		}
@@ -125,7 +126,7 @@ func TestProduceRacesCommit(t *testing.T) {
 	got := seen(t, eng, stream.ReadCommitted, tp("a", 0), tp("a", 1))
 	slices.Sort(got)
 	slices.Sort(want)
-	eq(t, "seen", got, want)
+	testkit.Eq(t, "seen", got, want)
 }
 
 // B2, D1: several transactional producers and readers at once. Who reads committed records, waiting for them, sees the transactions of each producer in their order, in every partition the same ones, whole ones only, and all that were
@@ -136,7 +137,7 @@ func TestReadersWakeUpAtCommits(t *testing.T) {
 	create(t, eng, "a", parts)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute) // a hang
 	defer cancel()
-	r := newRand(t)
+	r := testkit.Rand(t)
 	var wg sync.WaitGroup
 	committed := make([][]int, makers)
 	for m := range makers {
@@ -175,7 +176,7 @@ func TestReadersWakeUpAtCommits(t *testing.T) {
 	for i, c := range []stream.ConsumerConfig{{}, {Borrow: true}, {Visibility: stream.Durable}} {
 		c.Isolation, c.Reset, c.MaxWait = stream.ReadCommitted, stream.ResetEarliest, time.Minute
 		co := newConsumer(t, eng, c)
-		check(t, co.Assign(partitionsOf("a", 0, parts)...))
+		testkit.Check(t, co.Assign(partitionsOf("a", 0, parts)...))
 		wg.Go(func() {
 			for last := 0; last < parts*makers; {
 				rs, err := co.Poll(ctx, 50)
@@ -202,7 +203,7 @@ func TestReadersWakeUpAtCommits(t *testing.T) {
 		want = append(want, fmt.Sprintf("%d last 0", m))
 		for i := range read {
 			for part := range parts {
-				eq(t, fmt.Sprintf("reader %d, partition %d, producer %d", i, part, m), read[i][part][m], want)
+				testkit.Eq(t, fmt.Sprintf("reader %d, partition %d, producer %d", i, part, m), read[i][part][m], want)
 			}
 		}
 	}

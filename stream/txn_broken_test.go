@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -51,8 +52,8 @@ func TestTxnWithoutOneOfItsRecordsIsAborted(t *testing.T) {
 				t.Run(name+", "+verb, func(t *testing.T) {
 					eng := streamtest.New(t)
 					create(t, eng, "a", 2)
-					check(t, eng.Admin().CreateTopic(t.Context(), "small", stream.TopicConfig{Partitions: 1, Config: map[string]string{"max.message.bytes": "300"}}))
-					check(t, eng.Admin().CreateTopic(t.Context(), "compacted", stream.TopicConfig{Partitions: 1, Cleanup: stream.CleanupCompact}))
+					testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "small", stream.TopicConfig{Partitions: 1, Config: map[string]string{"max.message.bytes": "300"}}))
+					testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "compacted", stream.TopicConfig{Partitions: 1, Cleanup: stream.CleanupCompact}))
 					p := txnProducer(t, eng, "x", func(c *stream.ProducerConfig) { c.MaxMessageBytes = 1000 })
 					goesOn(t, eng, p, tp("a", 0))
 					tx := begin(t, p)
@@ -61,7 +62,7 @@ func TestTxnWithoutOneOfItsRecordsIsAborted(t *testing.T) {
 					}
 					if send == nil {
 						tx.Produce(c.ctx, &c.r, nil)
-						check(t, p.Flush(t.Context()))
+						testkit.Check(t, p.Flush(t.Context()))
 					} else {
 						wantErr(t, send(c.ctx, tx, c.r), c.want)
 					}
@@ -77,9 +78,9 @@ func TestTxnWithoutOneOfItsRecordsIsAborted(t *testing.T) {
 							t.Errorf("%v: committing again does not help", err)
 						}
 					}
-					check(t, tx.Abort(t.Context()))
+					testkit.Check(t, tx.Abort(t.Context()))
 					wantErr(t, tx.Abort(t.Context()), stream.ErrTxnDone)
-					eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0), tp("a", 1)), []string{"goes on"})
+					testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0), tp("a", 1)), []string{"goes on"})
 					goesOn(t, eng, p, tp("a", 0), tp("a", 1))
 				})
 			}

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -24,7 +25,7 @@ func TestPartitionFailsDuringATxn(t *testing.T) {
 				tx := begin(t, p)
 				put(t, tx, tp("a", 0), "never")
 				put(t, tx, tp("a", 1), "never")
-				check(t, tx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 1), 1)))
+				testkit.Check(t, tx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 1), 1)))
 				failing(sim, "topics/a-0", vfs.OpSync)
 				_, err := other.ProduceSync(t.Context(), &stream.Record{Topic: "a"})
 				wantErr(t, err, stream.ErrPartitionFailed)
@@ -34,21 +35,21 @@ func TestPartitionFailsDuringATxn(t *testing.T) {
 				}
 				wantAbort(t, tx.Commit(t.Context()), stream.ErrPartitionFailed)
 				wantAbort(t, tx.Commit(t.Context()))
-				check(t, tx.Abort(t.Context()))
+				testkit.Check(t, tx.Abort(t.Context()))
 				if !back { // the markers have gone with the partition, or are to come: those of both transactions do when it is back. Others are held up by nothing
-					eq(t, "seen in the other one", seen(t, eng, stream.ReadCommitted, tp("a", 1)), []string{"goes on"})
+					testkit.Eq(t, "seen in the other one", seen(t, eng, stream.ReadCommitted, tp("a", 1)), []string{"goes on"})
 					sim.Inject(nil)
 					time.Sleep(15 * time.Second)
 				}
-				eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0), tp("a", 1)), []string{"goes on", "goes on"})
-				eq(t, "offset", offsetOf(t, eng, tp("a", 1)), -1)
+				testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0), tp("a", 1)), []string{"goes on", "goes on"})
+				testkit.Eq(t, "offset", offsetOf(t, eng, tp("a", 1)), -1)
 				tx = begin(t, p)
 				put(t, tx, tp("a", 0), "again")
 				put(t, tx, tp("a", 1), "again")
-				check(t, tx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 1), 1)))
-				check(t, tx.Commit(t.Context()))
-				eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0), tp("a", 1)), []string{"goes on", "again", "goes on", "again"})
-				eq(t, "offset", offsetOf(t, eng, tp("a", 1)), 1)
+				testkit.Check(t, tx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 1), 1)))
+				testkit.Check(t, tx.Commit(t.Context()))
+				testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0), tp("a", 1)), []string{"goes on", "again", "goes on", "again"})
+				testkit.Eq(t, "offset", offsetOf(t, eng, tp("a", 1)), 1)
 			})
 		})
 	}
@@ -66,7 +67,7 @@ func TestStoreFailsInCommit(t *testing.T) {
 					tx := begin(t, p)
 					put(t, tx, tp("a", 0), "one")
 					put(t, tx, tp("a", 1), "one")
-					check(t, tx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 0), 0)))
+					testkit.Check(t, tx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 0), 0)))
 					failing(sim, "/meta/", kind, vfs.OpCreate)
 					err := tx.Commit(t.Context())
 					if !errors.Is(err, stream.ErrOutcomeUnknown) && !errors.Is(err, stream.ErrMetaFailed) || stream.NeedsAbort(err) || stream.IsFatal(err) {
@@ -82,7 +83,7 @@ func TestStoreFailsInCommit(t *testing.T) {
 					count := -1
 					switch then {
 					case "Commit", "Commit at once":
-						check(t, tx.Commit(t.Context()))
+						testkit.Check(t, tx.Commit(t.Context()))
 						count = 1
 						goesOn(t, eng, p, tp("a", 0), tp("a", 1))
 					case "Abort":
@@ -97,7 +98,7 @@ func TestStoreFailsInCommit(t *testing.T) {
 					case "new instance":
 						goesOn(t, eng, txnProducer(t, eng, "x"), tp("a", 0), tp("a", 1))
 					case "Close":
-						check(t, p.Close(t.Context())) // it has ended one way or the other
+						testkit.Check(t, p.Close(t.Context())) // it has ended one way or the other
 						goesOn(t, eng, txnProducer(t, eng, "x"), tp("a", 0), tp("a", 1))
 					}
 					vs := seen(t, eng, stream.ReadCommitted, tp("a", 0), tp("a", 1))
@@ -105,11 +106,11 @@ func TestStoreFailsInCommit(t *testing.T) {
 					if len(vs) == 4 {
 						want = []string{"one", "goes on", "one", "goes on"}
 					}
-					eq(t, "seen", vs, want)
+					testkit.Eq(t, "seen", vs, want)
 					if n := len(vs)/2 - 1; count >= 0 && n != count {
 						t.Errorf("there %d times, want %d", n, count)
 					}
-					eq(t, "offset", offsetOf(t, eng, tp("a", 0)), []int64{-1, 0}[len(vs)/2-1])
+					testkit.Eq(t, "offset", offsetOf(t, eng, tp("a", 0)), []int64{-1, 0}[len(vs)/2-1])
 				})
 			})
 		}
@@ -132,13 +133,13 @@ func TestDiskFullDuringATxn(t *testing.T) {
 		}
 		wantErr(t, err, stream.ErrDiskFull)
 		wantAbort(t, tx.Commit(t.Context()), stream.ErrDiskFull)
-		check(t, tx.Abort(t.Context()))
-		eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), []string{})
+		testkit.Check(t, tx.Abort(t.Context()))
+		testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), []string{})
 		tx = begin(t, p)
 		_, err = tx.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: make([]byte, 1<<20-1000)})
 		wantErr(t, err, stream.ErrDiskFull)
 		wantAbort(t, tx.Commit(t.Context()), stream.ErrDiskFull)
-		check(t, tx.Abort(t.Context()))
+		testkit.Check(t, tx.Abort(t.Context()))
 		sim.SetFree(3 * free)
 		goesOn(t, eng, p, tp("a", 0))
 	})
@@ -156,11 +157,11 @@ func TestTopicDeletedDuringATxn(t *testing.T) {
 				tx := begin(t, p)
 				put(t, tx, tp("a", 0), "one")
 				put(t, tx, tp("b", 0), "one")
-				check(t, tx.SendOffsets(t.Context(), noMember, stream.Offsets{tp("a", 0): {LeaderEpoch: -1}, tp("b", 0): {LeaderEpoch: -1}}))
+				testkit.Check(t, tx.SendOffsets(t.Context(), noMember, stream.Offsets{tp("a", 0): {LeaderEpoch: -1}, tp("b", 0): {LeaderEpoch: -1}}))
 				if with == "a record that lingers" {
 					tx.Produce(t.Context(), &stream.Record{Topic: "b"}, nil)
 				}
-				check(t, eng.Admin().DeleteTopic(t.Context(), "b"))
+				testkit.Check(t, eng.Admin().DeleteTopic(t.Context(), "b"))
 				synctest.Wait()
 				switch with {
 				case "a record later":
@@ -172,21 +173,21 @@ func TestTopicDeletedDuringATxn(t *testing.T) {
 				}
 				if with == "a record later" || with == "a record that lingers" {
 					wantAbort(t, tx.Commit(t.Context()), stream.ErrUnknownTopic)
-					check(t, tx.Abort(t.Context()))
-					eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), []string{})
-					eq(t, "offset", offsetOf(t, eng, tp("a", 0)), -1)
+					testkit.Check(t, tx.Abort(t.Context()))
+					testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), []string{})
+					testkit.Eq(t, "offset", offsetOf(t, eng, tp("a", 0)), -1)
 					goesOn(t, eng, p, tp("a", 0))
 					return
 				}
-				check(t, tx.Commit(t.Context()))
-				eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), []string{"one"})
-				eq(t, "offset", offsetOf(t, eng, tp("a", 0)), 0)
+				testkit.Check(t, tx.Commit(t.Context()))
+				testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), []string{"one"})
+				testkit.Eq(t, "offset", offsetOf(t, eng, tp("a", 0)), 0)
 				if with == "nothing" {
 					create(t, eng, "b", 1)
 				} else {
-					eq(t, "seen in the new topic", seen(t, eng, stream.ReadCommitted, tp("b", 0)), []string{"new"})
+					testkit.Eq(t, "seen in the new topic", seen(t, eng, stream.ReadCommitted, tp("b", 0)), []string{"new"})
 				}
-				eq(t, "offset in the new topic", offsetOf(t, eng, tp("b", 0)), -1)
+				testkit.Eq(t, "offset in the new topic", offsetOf(t, eng, tp("b", 0)), -1)
 				goesOn(t, eng, p, tp("a", 0), tp("b", 0))
 			})
 		})

@@ -4,6 +4,7 @@ import (
 	"context"
 	"testing"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -19,13 +20,13 @@ func txnProducer(t testing.TB, eng *stream.Engine, id string, change ...func(*st
 
 func begin(t testing.TB, p stream.Producer) stream.Txn {
 	t.Helper()
-	return must(p.Begin(t.Context()))(t)
+	return testkit.Must(p.Begin(t.Context()))(t)
 }
 
 // put sends a value and waits for it.
 func put(t testing.TB, s stream.Sender, to stream.TopicPartition, value string) {
 	t.Helper()
-	must(s.ProduceSync(t.Context(), &stream.Record{Topic: to.Topic, Partition: to.Partition, Value: []byte(value)}))(t)
+	testkit.Must(s.ProduceSync(t.Context(), &stream.Record{Topic: to.Topic, Partition: to.Partition, Value: []byte(value)}))(t)
 }
 
 // seen returns the values that somebody who begins to read now gets of each partition, one partition after the other.
@@ -34,7 +35,7 @@ func seen(t testing.TB, eng *stream.Engine, i stream.Isolation, tps ...stream.To
 	vs := []string{}
 	for _, p := range tps {
 		c := newConsumer(t, eng, stream.ConsumerConfig{Reset: stream.ResetEarliest, Isolation: i})
-		check(t, c.Assign(p))
+		testkit.Check(t, c.Assign(p))
 		for {
 			got := poll(t, c, 0)
 			if len(got) == 0 {
@@ -42,7 +43,7 @@ func seen(t testing.TB, eng *stream.Engine, i stream.Isolation, tps ...stream.To
 			}
 			vs = append(vs, got...)
 		}
-		check(t, c.Close(t.Context()))
+		testkit.Check(t, c.Close(t.Context()))
 	}
 	return vs
 }
@@ -52,7 +53,7 @@ func offsetOf(t testing.TB, eng *stream.Engine, p stream.TopicPartition) int64 {
 	t.Helper()
 	c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g"})
 	o := committed(t, c, p)
-	check(t, c.Close(t.Context()))
+	testkit.Check(t, c.Close(t.Context()))
 	return o
 }
 
@@ -83,13 +84,13 @@ func goesOn(t testing.TB, eng *stream.Engine, p stream.Producer, to ...stream.To
 	for _, to := range to {
 		put(t, tx, to, "goes on")
 	}
-	check(t, tx.Commit(t.Context()))
+	testkit.Check(t, tx.Commit(t.Context()))
 	for _, to := range to {
 		vs := seen(t, eng, stream.ReadCommitted, to)
-		eq(t, "the last record", vs[len(vs)-1], "goes on")
+		testkit.Eq(t, "the last record", vs[len(vs)-1], "goes on")
 		after = append(after, vs[:len(vs)-1]...)
 	}
-	eq(t, "those before", after, before)
+	testkit.Eq(t, "those before", after, before)
 }
 
 // everyCall makes every call that a transaction has, each with a record for to, and passes its error to judge.
@@ -104,7 +105,7 @@ func everyCall(t testing.TB, tx stream.Txn, to stream.TopicPartition, judge func
 	judge("ProduceSync", err)
 	out, err := tx.ProduceAll(ctx, []stream.Record{r, r}, nil)
 	judge("ProduceAll", err)
-	eq(t, "results", len(out), 2)
+	testkit.Eq(t, "results", len(out), 2)
 	judge("ProduceAll's first", out[0].Err)
 	judge("ProduceAll's second", out[1].Err)
 	judge("SendOffsets", tx.SendOffsets(ctx, noMember, offsetAt(to, 0)))

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -34,10 +35,10 @@ func TestRecordOfATxnThatEndedDaysAgo(t *testing.T) {
 					wantErr(t, err, stream.ErrFenced)
 				} else {
 					wantAbort(t, err)
-					check(t, tx.Abort(t.Context()))
+					testkit.Check(t, tx.Abort(t.Context()))
 				}
 				goesOn(t, eng, p, tp("a", 0))
-				eq(t, "seen", len(seen(t, eng, stream.ReadCommitted, tp("a", 0))), 31)
+				testkit.Eq(t, "seen", len(seen(t, eng, stream.ReadCommitted, tp("a", 0))), 31)
 			})
 		})
 	}
@@ -51,7 +52,7 @@ func TestCommittedTxnIsWholeWhenAPartitionComesBack(t *testing.T) {
 			tx := begin(t, txnProducer(t, eng, "x"))
 			put(t, tx, tp("a", 0), "v")
 			put(t, tx, tp("a", 1), "v")
-			check(t, tx.Commit(t.Context()))
+			testkit.Check(t, tx.Commit(t.Context()))
 			failing(sim, "topics/a-0", vfs.OpSync)
 			other := newProducer(t, eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()})
 			_, err := other.ProduceSync(t.Context(), &stream.Record{Topic: "a"})
@@ -61,7 +62,7 @@ func TestCommittedTxnIsWholeWhenAPartitionComesBack(t *testing.T) {
 			for health(t, eng, tp("a", 0)).State != stream.PartitionOK {
 				time.Sleep(time.Millisecond)
 			}
-			eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0), tp("a", 1)), []string{"v", "v"})
+			testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0), tp("a", 1)), []string{"v", "v"})
 		})
 	}
 }
@@ -95,7 +96,7 @@ func TestErrorsOfRecordsInATxn(t *testing.T) {
 				tx := begin(t, p)
 				wantAbort(t, send(tx), bad.why)
 				wantAbort(t, tx.Commit(t.Context()), bad.why)
-				check(t, tx.Abort(t.Context()))
+				testkit.Check(t, tx.Abort(t.Context()))
 			})
 		}
 	}
@@ -108,7 +109,7 @@ func TestTxnsBesideAPartitionThatHangs(t *testing.T) {
 		p := txnProducer(t, eng, "x")
 		tx := begin(t, p)
 		put(t, tx, tp("a", 0), "v")
-		check(t, tx.Commit(t.Context()))
+		testkit.Check(t, tx.Commit(t.Context()))
 		over := make(chan struct{})
 		d.onSync(func(name string) {
 			if strings.Contains(name, "a-0/") {
@@ -119,7 +120,7 @@ func TestTxnsBesideAPartitionThatHangs(t *testing.T) {
 			began := time.Now()
 			tx := begin(t, p)
 			put(t, tx, tp("a", 1), "v")
-			check(t, tx.Commit(t.Context()))
+			testkit.Check(t, tx.Commit(t.Context()))
 			most := 20 * time.Millisecond
 			if i == 0 {
 				most = time.Second
@@ -161,7 +162,7 @@ func TestAbortWhileProduceWaitsForMemory(t *testing.T) {
 		default:
 		}
 		began := time.Now()
-		check(t, tx.Abort(t.Context()))
+		testkit.Check(t, tx.Abort(t.Context()))
 		if took := time.Since(began); took > 2*time.Second { // for what is on its way
 			t.Errorf("Abort took %v", took)
 		}

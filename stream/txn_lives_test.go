@@ -25,35 +25,35 @@ func TestEngineClosesWithOpenTxns(t *testing.T) {
 			tx := begin(t, p)
 			put(t, tx, tp("a", 1), "never")
 			if id == "x" {
-				check(t, tx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 0), 2)))
+				testkit.Check(t, tx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 0), 2)))
 			}
 			tx.Produce(t.Context(), &stream.Record{Topic: "a", Partition: 1, Value: []byte("never")}, nil)
 		}
 		eng = g.reopen()
-		eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 1)), []string{})
-		eq(t, "offset", offsetOf(t, eng, tp("a", 0)), -1)
-		for _, i := range must(eng.Admin().Transactions(t.Context()))(t) {
+		testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 1)), []string{})
+		testkit.Eq(t, "offset", offsetOf(t, eng, tp("a", 0)), -1)
+		for _, i := range testkit.Must(eng.Admin().Transactions(t.Context()))(t) {
 			if i.State != "CompleteAbort" {
 				t.Errorf("%s is %s", i.TransactionalID, i.State)
 			}
 		}
 		m := newMember(t, eng, stream.ConsumerConfig{Isolation: stream.ReadCommitted, ManualCommit: true})
-		eq(t, "polled", values(m.turn(t)), numbers(0, 3))
+		testkit.Eq(t, "polled", values(m.turn(t)), numbers(0, 3))
 		p := txnProducer(t, eng, "x")
 		tx := begin(t, p)
 		put(t, tx, tp("a", 1), "once")
-		check(t, tx.SendOffsets(t.Context(), m.Group(), offsetAt(tp("a", 0), 3)))
-		check(t, tx.Commit(t.Context()))
-		check(t, m.Close(t.Context()))
+		testkit.Check(t, tx.SendOffsets(t.Context(), m.Group(), offsetAt(tp("a", 0), 3)))
+		testkit.Check(t, tx.Commit(t.Context()))
+		testkit.Check(t, m.Close(t.Context()))
 		eng = g.reopen()
-		eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 1)), []string{"once"})
-		eq(t, "offset", offsetOf(t, eng, tp("a", 0)), 3)
+		testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 1)), []string{"once"})
+		testkit.Eq(t, "offset", offsetOf(t, eng, tp("a", 0)), 3)
 	})
 }
 
 // C1, D1: when Commit has returned, a power cut takes nothing of the transaction away, whatever its records' acks and compression are, and whatever else is not durable.
 func TestPowerCutAfterCommit(t *testing.T) {
-	r := newRand(t)
+	r := testkit.Rand(t)
 	for _, acks := range []stream.Acks{stream.AcksDefault, stream.AcksNone, stream.AcksWritten, stream.AcksSynced} {
 		for n := range testkit.Size(4, 10) {
 			codec, turns := stream.Compression(n/2), 1+n%2*2
@@ -77,25 +77,25 @@ func TestPowerCutAfterCommit(t *testing.T) {
 						}
 					}
 					if n > 0 {
-						check(t, tx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 0), int64(n))))
+						testkit.Check(t, tx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 0), int64(n))))
 					}
 					if n%2 == 0 {
-						check(t, tx.Commit(t.Context()))
+						testkit.Check(t, tx.Commit(t.Context()))
 					} else {
-						check(t, tx.Abort(t.Context()))
+						testkit.Check(t, tx.Abort(t.Context()))
 					}
 				}
 				begin(t, p).Produce(t.Context(), &stream.Record{Topic: "a", Value: []byte("open")}, nil)
-				check(t, p.Flush(t.Context()))
+				testkit.Check(t, p.Flush(t.Context()))
 				image := g.sim.Cut(vfs.Cut{Seed: r.Uint64(), Keep: -1})
 				g.close() // a process that is no more
-				after := must(stream.Open("/data", &stream.Options{FS: image, MinFree: -1}))(t)
+				after := testkit.Must(stream.Open("/data", &stream.Options{FS: image, MinFree: -1}))(t)
 				for part := range int32(2) {
-					eq(t, "seen", seen(t, after, stream.ReadCommitted, tp("a", part)), want)
+					testkit.Eq(t, "seen", seen(t, after, stream.ReadCommitted, tp("a", part)), want)
 				}
-				eq(t, "offset", offsetOf(t, after, tp("a", 0)), []int64{-1, 0, 2}[turns-1])
+				testkit.Eq(t, "offset", offsetOf(t, after, tp("a", 0)), []int64{-1, 0, 2}[turns-1])
 				goesOn(t, after, txnProducer(t, after, "x"), tp("a", 0), tp("a", 1))
-				check(t, after.Close())
+				testkit.Check(t, after.Close())
 			})
 		}
 	}
@@ -104,8 +104,8 @@ func TestPowerCutAfterCommit(t *testing.T) {
 // B2: of very many transactions that are open at once in one partition, with their records mixed, and end in any order, readers of committed records see the committed ones, never beyond the first that is open.
 func TestManyInterleavedTxns(t *testing.T) {
 	eng := streamtest.New(t)
-	check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{SegmentBytes: 8 << 10}))
-	r := newRand(t)
+	testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{SegmentBytes: 8 << 10}))
+	r := testkit.Rand(t)
 	const ids, turns = 150, 600
 	type open struct {
 		stream.Txn
@@ -121,7 +121,7 @@ func TestManyInterleavedTxns(t *testing.T) {
 	ended := map[*open]bool{}
 	all := map[int]*open{}
 	c := newConsumer(t, eng, stream.ConsumerConfig{Reset: stream.ResetEarliest, Isolation: stream.ReadCommitted})
-	check(t, c.Assign(tp("a", 0)))
+	testkit.Check(t, c.Assign(tp("a", 0)))
 	var got, want []string
 	pos := 0
 	look := func() {
@@ -137,15 +137,15 @@ func TestManyInterleavedTxns(t *testing.T) {
 			}
 			got = append(got, vs...)
 		}
-		eq(t, "seen", got, want)
-		eq(t, "position", must(c.Position(tp("a", 0)))(t), int64(pos))
+		testkit.Eq(t, "seen", got, want)
+		testkit.Eq(t, "position", testkit.Must(c.Position(tp("a", 0)))(t), int64(pos))
 	}
 	end := func(i int) {
 		o := all[i]
 		if o.commit = r.IntN(3) == 0; o.commit {
-			check(t, o.Commit(t.Context()))
+			testkit.Check(t, o.Commit(t.Context()))
 		} else {
-			check(t, o.Abort(t.Context()))
+			testkit.Check(t, o.Abort(t.Context()))
 		}
 		ended[o] = true
 		delete(all, i)
@@ -180,7 +180,7 @@ func TestManyInterleavedTxns(t *testing.T) {
 		}
 	}
 	look()
-	eq(t, "end", pos, len(log))
+	testkit.Eq(t, "end", pos, len(log))
 }
 
 // D4: a producer's sequences begin anew with every transaction, in each partition, however many transactions it has stayed idle in, whether they were committed, aborted or of nothing, or written by batches of other sizes.
@@ -189,7 +189,7 @@ func TestSequencesInPartitionsThatStayIdle(t *testing.T) {
 		eng := g.open()
 		const parts = 5
 		create(t, eng, "a", parts)
-		r := newRand(t)
+		r := testkit.Rand(t)
 		p := txnProducer(t, eng, "x")
 		want := make([][]string, parts)
 		for n := range 60 {
@@ -206,7 +206,7 @@ func TestSequencesInPartitionsThatStayIdle(t *testing.T) {
 							report(t, err)
 						}
 					}); k%2 == 0 {
-						check(t, p.Flush(t.Context()))
+						testkit.Check(t, p.Flush(t.Context()))
 					}
 					if commit {
 						want[part] = append(want[part], v)
@@ -214,9 +214,9 @@ func TestSequencesInPartitionsThatStayIdle(t *testing.T) {
 				}
 			}
 			if commit {
-				check(t, tx.Commit(t.Context()))
+				testkit.Check(t, tx.Commit(t.Context()))
 			} else {
-				check(t, tx.Abort(t.Context()))
+				testkit.Check(t, tx.Abort(t.Context()))
 			}
 			if n%20 == 19 {
 				eng = g.reopen()
@@ -224,7 +224,7 @@ func TestSequencesInPartitionsThatStayIdle(t *testing.T) {
 			}
 		}
 		for part := range int32(parts) {
-			eq(t, fmt.Sprint("partition ", part), seen(t, eng, stream.ReadCommitted, tp("a", part)), append([]string{}, want[part]...))
+			testkit.Eq(t, fmt.Sprint("partition ", part), seen(t, eng, stream.ReadCommitted, tp("a", part)), append([]string{}, want[part]...))
 		}
 	})
 }

@@ -5,6 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -174,7 +175,7 @@ func (h *txnHistory) fillUp(p stream.TopicPartition, offset int64) {
 func (h *txnHistory) settle() {
 	h.t.Helper()
 	h.find()
-	ends := must(h.eng.Admin().EndOffsets(h.t.Context(), h.tps...))(h.t)
+	ends := testkit.Must(h.eng.Admin().EndOffsets(h.t.Context(), h.tps...))(h.t)
 	for _, p := range h.tps {
 		l := h.logs[p]
 		h.fillUp(p, ends[p].Offset)
@@ -189,7 +190,7 @@ func (h *txnHistory) settle() {
 		}
 	}
 	for g, c := range h.groups {
-		o := must(c.Committed(h.t.Context(), h.tps...))(h.t)
+		o := testkit.Must(c.Committed(h.t.Context(), h.tps...))(h.t)
 		for _, p := range h.tps {
 			want, ok := h.offsets[g][p]
 			if got, has := o[p]; has != ok || got.Offset != want {

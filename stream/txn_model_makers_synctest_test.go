@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -71,7 +72,7 @@ func (m *txnMaker) step() {
 		}
 		m.n++
 		h.tell("%s begins %d (fenced %t)", m.id, m.n, i.fenced)
-		i.tx = must(i.p.Begin(h.t.Context()))(h.t)
+		i.tx = testkit.Must(i.p.Begin(h.t.Context()))(h.t)
 		i.st = &txnState{maker: m, n: m.n, open: true, timeout: i.timeout, parts: map[stream.TopicPartition]bool{}, offsets: map[string]map[stream.TopicPartition]int64{}}
 		if i.fenced {
 			i.st.open, i.st.fenced = false, true
@@ -107,7 +108,7 @@ func (m *txnMaker) take() {
 	h := m.h
 	h.tell("%s is taken over", m.id)
 	timeout := time.Duration(1+h.r.IntN(20)) * time.Second
-	p := must(h.eng.NewProducer(h.t.Context(), stream.ProducerConfig{
+	p := testkit.Must(h.eng.NewProducer(h.t.Context(), stream.ProducerConfig{
 		TransactionalID: m.id, TransactionTimeout: timeout, Partitioner: stream.ManualPartitioner(), Linger: h.linger(), BatchSize: []int{1, 100, 0}[h.r.IntN(3)], Compression: stream.Compression(h.r.IntN(5)),
 	}))(h.t)
 	for _, i := range m.all {
@@ -123,7 +124,7 @@ func (m *txnMaker) take() {
 // operator has the transaction aborted by somebody else, if it has a record somewhere.
 func (m *txnMaker) operator(i *txnInstance) {
 	h := m.h
-	for _, info := range must(h.eng.Admin().Transactions(h.t.Context()))(h.t) {
+	for _, info := range testkit.Must(h.eng.Admin().Transactions(h.t.Context()))(h.t) {
 		if info.TransactionalID != m.id || i.fenced || !i.st.open {
 			continue
 		}

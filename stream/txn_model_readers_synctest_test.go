@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -44,11 +45,11 @@ func (r *txnReader) step() {
 		r.pos[p] = 0
 	case 2:
 		if h.check(r.SeekToEnd(p)); r.c.Visibility == stream.Durable {
-			r.pos[p] = must(r.Position(p))(h.t)
+			r.pos[p] = testkit.Must(r.Position(p))(h.t)
 			return
 		}
 		r.pos[p] = h.logs[p].limit(r.c.Isolation)
-		eq(h.t, "at the end", must(r.Position(p))(h.t), r.pos[p])
+		testkit.Eq(h.t, "at the end", testkit.Must(r.Position(p))(h.t), r.pos[p])
 	case 3:
 		r.pause(&p)
 	case 4:
@@ -104,7 +105,7 @@ func (r *txnReader) some() {
 	switch way := h.r.IntN(4); {
 	case way == 0:
 		dst := make([]stream.Record, n)
-		n = must(r.PollInto(h.t.Context(), dst))(h.t)
+		n = testkit.Must(r.PollInto(h.t.Context(), dst))(h.t)
 		r.take(dst[:n])
 	case way == 1 && ready > 0:
 		n = min(n, ready)
@@ -125,7 +126,7 @@ func (r *txnReader) some() {
 			break
 		}
 	default:
-		rs := must(r.Poll(h.t.Context(), n))(h.t)
+		rs := testkit.Must(r.Poll(h.t.Context(), n))(h.t)
 		r.take(rs)
 	}
 	r.positions(false)
@@ -134,7 +135,7 @@ func (r *txnReader) some() {
 // drain reads until nothing comes.
 func (r *txnReader) drain() {
 	for n := 1; n > 0; {
-		rs := must(r.Poll(r.h.t.Context(), 1+r.h.r.IntN(20)))(r.h.t)
+		rs := testkit.Must(r.Poll(r.h.t.Context(), 1+r.h.r.IntN(20)))(r.h.t)
 		r.take(rs)
 		n = len(rs)
 	}
@@ -156,7 +157,7 @@ func (r *txnReader) drain() {
 func (r *txnReader) positions(drained bool) {
 	for _, p := range r.h.tps {
 		l := r.h.logs[p]
-		at := must(r.Position(p))(r.h.t)
+		at := testkit.Must(r.Position(p))(r.h.t)
 		limit := l.limit(r.c.Isolation)
 		view := l.view(r.c.Isolation, r.pos[p])
 		if at < r.pos[p] || at > max(limit, r.pos[p]) || len(view) > 0 && at > view[0].offset {
@@ -173,7 +174,7 @@ func (r *txnReader) lag() {
 	if r.c.Visibility == stream.Durable {
 		return
 	}
-	lags := must(r.Lag(r.h.t.Context()))(r.h.t)
+	lags := testkit.Must(r.Lag(r.h.t.Context()))(r.h.t)
 	for _, p := range r.h.tps {
 		if got, want := lags[p].Records, len(r.h.logs[p].view(r.c.Isolation, r.pos[p])); int(got) != want {
 			r.h.fatal("%+v: lag of %v is %d, want %d", r.c, p, got, want)

@@ -20,9 +20,9 @@ var txnHistories = testkit.SizeFlag("txnhistories", 20, 300, "random histories o
 // offsets, up to the first record of a transaction that is open; others see all that is in the log. Positions, lags and ends are right, also behind markers. Committed offsets move if and only if their transaction commits.
 // Every record has one answer, which is right.
 func TestTxnsAsAModel(t *testing.T) {
-	first := newRand(t).Uint64() >> 1
-	if *seedFlag != 0 {
-		first = *seedFlag
+	first := testkit.Rand(t).Uint64() >> 1
+	if testkit.SeedOr(0) != 0 {
+		first = testkit.SeedOr(0)
 	}
 	n := *txnHistories
 	for i := range n {
@@ -132,7 +132,7 @@ func (h *txnHistory) run() {
 
 func (h *txnHistory) open() {
 	every := []time.Duration{100 * time.Millisecond, forever}[h.r.IntN(2)]
-	h.eng = must(stream.Open("/data", &stream.Options{FS: h.sim, MinFree: -1, SyncInterval: every}))(h.t)
+	h.eng = testkit.Must(stream.Open("/data", &stream.Options{FS: h.sim, MinFree: -1, SyncInterval: every}))(h.t)
 }
 
 // live makes what a life of the engine has besides transactional producers.

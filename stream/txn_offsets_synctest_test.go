@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -16,11 +17,11 @@ import (
 func TestReaderWaitsForAPendingOffset(t *testing.T) {
 	for name, decide := range map[string]func(t *testing.T, eng *stream.Engine, p stream.Producer, tx stream.Txn) (committed bool){
 		"Commit": func(t *testing.T, _ *stream.Engine, _ stream.Producer, tx stream.Txn) bool {
-			check(t, tx.Commit(t.Context()))
+			testkit.Check(t, tx.Commit(t.Context()))
 			return true
 		},
 		"Abort": func(t *testing.T, _ *stream.Engine, _ stream.Producer, tx stream.Txn) bool {
-			check(t, tx.Abort(t.Context()))
+			testkit.Check(t, tx.Abort(t.Context()))
 			return false
 		},
 		"the timeout": func(*testing.T, *stream.Engine, stream.Producer, stream.Txn) bool {
@@ -28,7 +29,7 @@ func TestReaderWaitsForAPendingOffset(t *testing.T) {
 			return false
 		},
 		"Close": func(t *testing.T, _ *stream.Engine, p stream.Producer, _ stream.Txn) bool {
-			check(t, p.Close(t.Context()))
+			testkit.Check(t, p.Close(t.Context()))
 			return false
 		},
 		"a new instance": func(t *testing.T, eng *stream.Engine, _ stream.Producer, _ stream.Txn) bool {
@@ -42,18 +43,18 @@ func TestReaderWaitsForAPendingOffset(t *testing.T) {
 					create(t, eng, "a", 2)
 					fill(t, eng, tp("a", 0), 0, 9)
 					if before >= 0 {
-						check(t, eng.Admin().SetOffsets(t.Context(), "g", offsetAt(tp("a", 0), before)))
+						testkit.Check(t, eng.Admin().SetOffsets(t.Context(), "g", offsetAt(tp("a", 0), before)))
 					}
 					first := newMember(t, eng, stream.ConsumerConfig{ManualCommit: true})
 					settle(t, eng, first)
 					p := txnProducer(t, eng, "x")
 					tx := begin(t, p)
-					check(t, tx.SendOffsets(t.Context(), first.Group(), offsetAt(tp("a", 0), 5)))
-					check(t, first.Close(t.Context()))
+					testkit.Check(t, tx.SendOffsets(t.Context(), first.Group(), offsetAt(tp("a", 0), 5)))
+					testkit.Check(t, first.Close(t.Context()))
 
 					next := newMember(t, eng, stream.ConsumerConfig{ManualCommit: true, MaxWait: time.Hour})
 					fill(t, eng, tp("a", 1), 100, 101)
-					eq(t, "read of the other partition", poll(t, next, 9), numbers(100, 101))
+					testkit.Eq(t, "read of the other partition", poll(t, next, 9), numbers(100, 101))
 					text := explained(t, eng, tp("a", 0), map[string]stream.Consumer{"next": next})
 					if !strings.Contains(text, "next") || !strings.Contains(text, "transaction x") {
 						t.Errorf("explained: %s", text)
@@ -67,7 +68,7 @@ func TestReaderWaitsForAPendingOffset(t *testing.T) {
 					default:
 					}
 					if before >= 0 {
-						eq(t, "offset while it is pending", offsetOf(t, eng, tp("a", 0)), before)
+						testkit.Eq(t, "offset while it is pending", offsetOf(t, eng, tp("a", 0)), before)
 					}
 					from := max(0, int(before))
 					if decide(t, eng, p, tx) {
@@ -76,7 +77,7 @@ func TestReaderWaitsForAPendingOffset(t *testing.T) {
 					synctest.Wait()
 					select {
 					case vs := <-polled:
-						eq(t, "read", vs, numbers(from, 9))
+						testkit.Eq(t, "read", vs, numbers(from, 9))
 					default:
 						t.Error("the poll does not wake up")
 						fill(t, eng, tp("a", 1), 101, 102)
@@ -85,8 +86,8 @@ func TestReaderWaitsForAPendingOffset(t *testing.T) {
 					if text := explained(t, eng, tp("a", 0), nil); strings.Contains(text, "transaction") {
 						t.Errorf("explained: %s", text)
 					}
-					check(t, next.Commit(t.Context()))
-					eq(t, "offset", committed(t, next, tp("a", 0)), 9)
+					testkit.Check(t, next.Commit(t.Context()))
+					testkit.Eq(t, "offset", committed(t, next, tp("a", 0)), 9)
 				})
 			})
 		}
@@ -99,16 +100,16 @@ func TestPollOfAPendingOffsetReturnsNothing(t *testing.T) {
 		create(t, eng, "a", 1)
 		fill(t, eng, tp("a", 0), 0, 3)
 		tx := begin(t, txnProducer(t, eng, "x"))
-		check(t, tx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 0), 2)))
+		testkit.Check(t, tx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 0), 2)))
 		c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Reset: stream.ResetEarliest, MaxWait: time.Second})
-		check(t, c.Assign(tp("a", 0)))
+		testkit.Check(t, c.Assign(tp("a", 0)))
 		began := time.Now()
-		eq(t, "polled", poll(t, c, 9), []string{})
+		testkit.Eq(t, "polled", poll(t, c, 9), []string{})
 		if took := time.Since(began).Round(time.Millisecond); took < time.Second || took > 1010*time.Millisecond {
 			t.Errorf("the poll took %v", took)
 		}
-		check(t, tx.Commit(t.Context()))
-		eq(t, "polled", poll(t, c, 9), numbers(2, 3))
+		testkit.Check(t, tx.Commit(t.Context()))
+		testkit.Eq(t, "polled", poll(t, c, 9), numbers(2, 3))
 	})
 }
 
@@ -125,18 +126,18 @@ func TestAutomaticCommitsBesideTxns(t *testing.T) {
 				settle(t, eng, m)
 				m.read()
 				tx := begin(t, txnProducer(t, eng, "x"))
-				check(t, tx.SendOffsets(t.Context(), m.Group(), offsetAt(tp("a", 0), 7)))
+				testkit.Check(t, tx.SendOffsets(t.Context(), m.Group(), offsetAt(tp("a", 0), 7)))
 				time.Sleep(11 * time.Second)
-				eq(t, "polled", poll(t, m, 9), []string{})
-				eq(t, "offset of the other partition", committed(t, m, tp("a", 1)), 10)
+				testkit.Eq(t, "polled", poll(t, m, 9), []string{})
+				testkit.Eq(t, "offset of the other partition", committed(t, m, tp("a", 1)), 10)
 				if commit {
-					check(t, tx.Commit(t.Context()))
+					testkit.Check(t, tx.Commit(t.Context()))
 				} else {
 					before := committed(t, m, tp("a", 0))
-					check(t, tx.Abort(t.Context()))
-					eq(t, "offset", committed(t, m, tp("a", 0)), before)
+					testkit.Check(t, tx.Abort(t.Context()))
+					testkit.Eq(t, "offset", committed(t, m, tp("a", 0)), before)
 				}
-				check(t, m.Close(t.Context()))
+				testkit.Check(t, m.Close(t.Context()))
 				if o := offsetOf(t, eng, tp("a", 0)); o != 10 && (!commit || o != 7) {
 					t.Errorf("offset %d in the end", o)
 				}
@@ -153,7 +154,7 @@ func TestExplainHeldReaders(t *testing.T) {
 		tx := begin(t, txnProducer(t, eng, "payments"))
 		put(t, tx, tp("a", 0), "open")
 		fill(t, eng, tp("a", 0), 3, 5)
-		check(t, eng.Admin().SetOffsets(t.Context(), "g", offsetAt(tp("a", 0), 0)))
+		testkit.Check(t, eng.Admin().SetOffsets(t.Context(), "g", offsetAt(tp("a", 0), 0)))
 		say := func(when string, m *member, want ...string) {
 			t.Helper()
 			text := explained(t, eng, tp("a", 0), map[string]stream.Consumer{"m": m})
@@ -166,20 +167,20 @@ func TestExplainHeldReaders(t *testing.T) {
 		nobody := &member{Consumer: newConsumer(t, eng, stream.ConsumerConfig{Group: "g"})}
 		say("without members", nobody, "no member", "at offset 2 by the open transaction payments of producer")
 		m := newMember(t, eng, stream.ConsumerConfig{Isolation: stream.ReadCommitted, ManualCommit: true})
-		eq(t, "polled", values(m.turn(t)), numbers(0, 2))
+		testkit.Eq(t, "polled", values(m.turn(t)), numbers(0, 2))
 		time.Sleep(7 * time.Second)
-		info := must(eng.Admin().Transactions(t.Context()))(t)[0]
+		info := testkit.Must(eng.Admin().Transactions(t.Context()))(t)[0]
 		say("held", m, "member m is held at offset 2 by the open transaction payments of producer "+fmt.Sprintf("%d, epoch %d", info.ProducerID, info.ProducerEpoch), "7s old")
-		check(t, m.Close(t.Context()))
+		testkit.Check(t, m.Close(t.Context()))
 		m = newMember(t, eng, stream.ConsumerConfig{ManualCommit: true})
-		eq(t, "polled", len(m.turn(t)), 5)
+		testkit.Eq(t, "polled", len(m.turn(t)), 5)
 		if text := explained(t, eng, tp("a", 0), nil); strings.Contains(text, "transaction") {
 			t.Errorf("one who reads everything: %s", text)
 		}
-		check(t, tx.Commit(t.Context()))
-		check(t, m.Close(t.Context()))
+		testkit.Check(t, tx.Commit(t.Context()))
+		testkit.Check(t, m.Close(t.Context()))
 		m = newMember(t, eng, stream.ConsumerConfig{Isolation: stream.ReadCommitted, ManualCommit: true})
-		eq(t, "polled", len(m.turn(t)), 5)
+		testkit.Eq(t, "polled", len(m.turn(t)), 5)
 		m.turn(t)
 		say("at the end, behind a marker", m, "caught up at offset 6")
 	})

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -32,18 +33,18 @@ func TestCommitAgainAfterItsContextHasEnded(t *testing.T) {
 						if stream.NeedsAbort(err) || stream.IsFatal(err) {
 							t.Fatal(err)
 						}
-						eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), []string{})
+						testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), []string{})
 					}
 					tx.Produce(t.Context(), &stream.Record{Topic: "a", Partition: 1, Value: []byte("two")}, answers.promise(1))
 					release()
 					want := []string{"one", "two"}
 					if then == "Abort" {
-						check(t, tx.Abort(t.Context()))
+						testkit.Check(t, tx.Abort(t.Context()))
 						want = []string{}
 					} else {
-						check(t, tx.Commit(t.Context()))
+						testkit.Check(t, tx.Commit(t.Context()))
 					}
-					eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0), tp("a", 1)), want)
+					testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0), tp("a", 1)), want)
 					synctest.Wait()
 					for range 2 {
 						if a := answers.next(); a.err != nil && then == "Commit" {
@@ -83,12 +84,12 @@ func TestPromiseProducesDuringCommit(t *testing.T) {
 			}()
 			synctest.Wait()
 			release()
-			check(t, <-ended)
-			check(t, p.Flush(t.Context()))
+			testkit.Check(t, <-ended)
+			testkit.Check(t, p.Flush(t.Context()))
 			wantErr(t, *late.Load(), stream.ErrInvalidTxnState)
 			wantErr(t, *other.Load(), stream.ErrInvalidTxnState)
-			eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), []string{"in time"})
-			eq(t, "offset", offsetOf(t, eng, tp("a", 0)), -1)
+			testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), []string{"in time"})
+			testkit.Eq(t, "offset", offsetOf(t, eng, tp("a", 0)), -1)
 		}
 	})
 }
@@ -102,7 +103,7 @@ func TestCloseWithAnOpenTxn(t *testing.T) {
 				p := txnProducer(t, eng, "x", func(c *stream.ProducerConfig) { c.Linger = time.Hour })
 				tx := begin(t, p)
 				put(t, tx, tp("a", 0), "never")
-				check(t, tx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 0), 0)))
+				testkit.Check(t, tx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 0), 0)))
 				fill(t, eng, tp("a", 0), 0, 1)
 				answers := newAnswers(t)
 				release := d.hang()
@@ -125,7 +126,7 @@ func TestCloseWithAnOpenTxn(t *testing.T) {
 						t.Errorf("error %v after %v", err, time.Since(began))
 					}
 				} else {
-					check(t, err)
+					testkit.Check(t, err)
 				}
 				a := answers.next()
 				if !errors.Is(a.err, stream.ErrTxnAborted) && !(hung && errors.Is(a.err, stream.ErrClosed)) {
@@ -135,14 +136,14 @@ func TestCloseWithAnOpenTxn(t *testing.T) {
 				wantErr(t, err, stream.ErrClosed)
 				release()
 				next := txnProducer(t, eng, "x")
-				eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), numbers(0, 1))
+				testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), numbers(0, 1))
 				c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Reset: stream.ResetEarliest, Isolation: stream.ReadCommitted})
-				check(t, c.Assign(tp("a", 0)))
-				eq(t, "polled", poll(t, c, 9), numbers(0, 1))
-				eq(t, "offset", committed(t, c, tp("a", 0)), -1)
-				check(t, c.Close(t.Context()))
+				testkit.Check(t, c.Assign(tp("a", 0)))
+				testkit.Eq(t, "polled", poll(t, c, 9), numbers(0, 1))
+				testkit.Eq(t, "offset", committed(t, c, tp("a", 0)), -1)
+				testkit.Check(t, c.Close(t.Context()))
 				goesOn(t, eng, next, tp("a", 0))
-				check(t, p.Close(t.Context()))
+				testkit.Check(t, p.Close(t.Context()))
 			})
 		})
 	}
@@ -167,8 +168,8 @@ func TestCommitOnAHungDiskEndsWithTheTimeout(t *testing.T) {
 		time.Sleep(time.Second)
 		wantAbort(t, tx.Commit(t.Context()))
 		fill(t, eng, tp("a", 0), 0, 1)
-		eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), numbers(0, 1))
-		check(t, tx.Abort(t.Context()))
+		testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), numbers(0, 1))
+		testkit.Check(t, tx.Abort(t.Context()))
 		release()
 		goesOn(t, eng, p, tp("a", 0), tp("a", 1))
 	})

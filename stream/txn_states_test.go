@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -29,19 +30,19 @@ func TestBeginAndWhatIsOutside(t *testing.T) {
 		wantErr(t, err, stream.ErrNoTxn)
 		wantErr(t, out[0].Err, stream.ErrNoTxn)
 		wantErr(t, out[1].Err, stream.ErrNoTxn)
-		check(t, p.Flush(t.Context()))
+		testkit.Check(t, p.Flush(t.Context()))
 	}
 	outside("before the first transaction")
-	eq(t, "end", endOf(t, eng, tp("a", 0)), 0)
+	testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 0)
 	tx := begin(t, p)
 	put(t, tx, tp("a", 0), "one")
 	_, err := p.Begin(t.Context())
 	wantErr(t, err, stream.ErrInvalidTxnState)
 	outside("beside a transaction")
 	put(t, tx, tp("a", 0), "two")
-	check(t, tx.Commit(t.Context()))
+	testkit.Check(t, tx.Commit(t.Context()))
 	outside("after a transaction")
-	eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), []string{"one", "two"})
+	testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), []string{"one", "two"})
 
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -50,7 +51,7 @@ func TestBeginAndWhatIsOutside(t *testing.T) {
 	_, err = p.LastSequence(t.Context(), tp("a", 0))
 	wantErr(t, err, stream.ErrUnsupported)
 	goesOn(t, eng, p, tp("a", 0))
-	check(t, p.Close(t.Context()))
+	testkit.Check(t, p.Close(t.Context()))
 	_, err = p.Begin(t.Context())
 	wantErr(t, err, stream.ErrClosed)
 
@@ -89,9 +90,9 @@ func TestTxnConfigIsChecked(t *testing.T) {
 // After its end, whichever it was, a transaction answers every call with ErrTxnDone, and changes nothing.
 func TestTxnIsDoneAfterItsEnd(t *testing.T) {
 	for name, end := range map[string]func(t *testing.T, p stream.Producer, tx stream.Txn){
-		"Commit": func(t *testing.T, _ stream.Producer, tx stream.Txn) { check(t, tx.Commit(t.Context())) },
-		"Abort":  func(t *testing.T, _ stream.Producer, tx stream.Txn) { check(t, tx.Abort(t.Context())) },
-		"Close":  func(t *testing.T, p stream.Producer, _ stream.Txn) { check(t, p.Close(t.Context())) },
+		"Commit": func(t *testing.T, _ stream.Producer, tx stream.Txn) { testkit.Check(t, tx.Commit(t.Context())) },
+		"Abort":  func(t *testing.T, _ stream.Producer, tx stream.Txn) { testkit.Check(t, tx.Abort(t.Context())) },
+		"Close":  func(t *testing.T, p stream.Producer, _ stream.Txn) { testkit.Check(t, p.Close(t.Context())) },
 	} {
 		for _, used := range []bool{true, false} {
 			t.Run(fmt.Sprintf("%s, used %t", name, used), func(t *testing.T) {
@@ -109,13 +110,13 @@ func TestTxnIsDoneAfterItsEnd(t *testing.T) {
 						t.Errorf("%s: %v", call, err)
 					}
 				})
-				eq(t, "end", endOf(t, eng, tp("a", 0)), before)
-				eq(t, "offset", offsetOf(t, eng, tp("a", 0)), -1)
+				testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), before)
+				testkit.Eq(t, "offset", offsetOf(t, eng, tp("a", 0)), -1)
 				want := []string{}
 				if used && name == "Commit" {
 					want = append(want, "in time")
 				}
-				eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), want)
+				testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), want)
 			})
 		}
 	}
@@ -127,17 +128,17 @@ func TestTxnOfNothing(t *testing.T) {
 	create(t, eng, "a", 1)
 	p := txnProducer(t, eng, "x")
 	for range 3 {
-		check(t, begin(t, p).Commit(t.Context()))
-		check(t, begin(t, p).Abort(t.Context()))
+		testkit.Check(t, begin(t, p).Commit(t.Context()))
+		testkit.Check(t, begin(t, p).Abort(t.Context()))
 		tx := begin(t, p)
 		out, err := tx.ProduceAll(t.Context(), nil, nil)
-		check(t, err)
-		eq(t, "results", len(out), 0)
-		check(t, tx.SendOffsets(t.Context(), noMember, nil))
-		check(t, tx.Commit(t.Context()))
+		testkit.Check(t, err)
+		testkit.Eq(t, "results", len(out), 0)
+		testkit.Check(t, tx.SendOffsets(t.Context(), noMember, nil))
+		testkit.Check(t, tx.Commit(t.Context()))
 	}
-	eq(t, "end", endOf(t, eng, tp("a", 0)), 0)
-	eq(t, "transactions", must(eng.Admin().Transactions(t.Context()))(t)[0].State, "Empty")
+	testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 0)
+	testkit.Eq(t, "transactions", testkit.Must(eng.Admin().Transactions(t.Context()))(t)[0].State, "Empty")
 	goesOn(t, eng, p, tp("a", 0))
 }
 
@@ -170,15 +171,15 @@ func TestRefusedOffsetsLeaveTheTxnAsItIs(t *testing.T) {
 				case "a record":
 					put(t, tx, tp("a", 0), "2")
 				case "other offsets":
-					check(t, tx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 0), 1)))
+					testkit.Check(t, tx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 0), 1)))
 				}
 				wantErr(t, tx.SendOffsets(refused.ctx, refused.g, refused.o), refused.want)
-				check(t, tx.Commit(t.Context()))
+				testkit.Check(t, tx.Commit(t.Context()))
 				want := int64(-1)
 				if with == "other offsets" {
 					want = 1
 				}
-				eq(t, "offset", offsetOf(t, eng, tp("a", 0)), want)
+				testkit.Eq(t, "offset", offsetOf(t, eng, tp("a", 0)), want)
 				goesOn(t, eng, p, tp("a", 0))
 			})
 		}
@@ -192,7 +193,7 @@ func TestOffsetsOfAStrangerAbortTheTxn(t *testing.T) {
 	create(t, eng, "out", 1)
 	fill(t, eng, tp("a", 0), 0, 3)
 	m := newMember(t, eng, stream.ConsumerConfig{ManualCommit: true})
-	eq(t, "polled", poll(t, m, 2), numbers(0, 2))
+	testkit.Eq(t, "polled", poll(t, m, 2), numbers(0, 2))
 	p := txnProducer(t, eng, "x")
 	now := m.Group()
 	old, stranger := now, now
@@ -208,15 +209,15 @@ func TestOffsetsOfAStrangerAbortTheTxn(t *testing.T) {
 		wantAbort(t, tx.Commit(t.Context()), g.want)
 		_, err := tx.ProduceSync(t.Context(), &stream.Record{Topic: "out"})
 		wantAbort(t, err, g.want)
-		check(t, tx.Abort(t.Context()))
-		eq(t, "offset", committed(t, m, tp("a", 0)), -1)
-		eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("out", 0)), []string{})
+		testkit.Check(t, tx.Abort(t.Context()))
+		testkit.Eq(t, "offset", committed(t, m, tp("a", 0)), -1)
+		testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("out", 0)), []string{})
 	}
 	tx := begin(t, p)
 	put(t, tx, tp("out", 0), "once")
-	check(t, tx.SendOffsets(t.Context(), now, offsetAt(tp("a", 0), 2)))
-	eq(t, "offset while it is open", committed(t, m, tp("a", 0)), -1)
-	check(t, tx.Commit(t.Context()))
-	eq(t, "offset", committed(t, m, tp("a", 0)), 2)
-	eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("out", 0)), []string{"once"})
+	testkit.Check(t, tx.SendOffsets(t.Context(), now, offsetAt(tp("a", 0), 2)))
+	testkit.Eq(t, "offset while it is open", committed(t, m, tp("a", 0)), -1)
+	testkit.Check(t, tx.Commit(t.Context()))
+	testkit.Eq(t, "offset", committed(t, m, tp("a", 0)), 2)
+	testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("out", 0)), []string{"once"})
 }

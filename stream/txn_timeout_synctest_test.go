@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -49,12 +50,12 @@ func TestTxnThatTakesTooLong(t *testing.T) {
 					if with == "a record" {
 						put(t, tx, tp("a", 0), "late")
 					} else {
-						check(t, tx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 0), 0)))
+						testkit.Check(t, tx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 0), 0)))
 					}
 					fill(t, eng, tp("a", 0), 0, 1)
 					c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Reset: stream.ResetEarliest, Isolation: stream.ReadCommitted, MaxWait: time.Hour})
-					check(t, c.Assign(tp("a", 0)))
-					eq(t, "read", poll(t, c, 9), numbers(0, 1))
+					testkit.Check(t, c.Assign(tp("a", 0)))
+					testkit.Eq(t, "read", poll(t, c, 9), numbers(0, 1))
 					if waited := time.Since(began); waited < 10*time.Second || waited > 10*time.Second+5*time.Millisecond {
 						t.Errorf("the reader was held for %v", waited)
 					}
@@ -62,10 +63,10 @@ func TestTxnThatTakesTooLong(t *testing.T) {
 					wantAbort(t, tx.Commit(t.Context()))
 					_, err := tx.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: []byte("later")})
 					wantAbort(t, err)
-					check(t, tx.Abort(t.Context()))
+					testkit.Check(t, tx.Abort(t.Context()))
 					goesOn(t, eng, p, tp("a", 0), tp("a", 1))
-					eq(t, "offset", offsetOf(t, eng, tp("a", 0)), -1)
-					eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), []string{"0", "goes on"})
+					testkit.Eq(t, "offset", offsetOf(t, eng, tp("a", 0)), -1)
+					testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), []string{"0", "goes on"})
 				})
 			})
 		}
@@ -80,8 +81,8 @@ func TestTimeoutThenAbortOrNothing(t *testing.T) {
 		tx := begin(t, p)
 		put(t, tx, tp("a", 0), "late")
 		time.Sleep(65 * time.Second) // the default is a minute
-		eq(t, "state", must(eng.Admin().Transactions(t.Context()))(t)[0].State, "CompleteAbort")
-		check(t, tx.Abort(t.Context()))
+		testkit.Eq(t, "state", testkit.Must(eng.Admin().Transactions(t.Context()))(t)[0].State, "CompleteAbort")
+		testkit.Check(t, tx.Abort(t.Context()))
 		goesOn(t, eng, p, tp("a", 0))
 		tx = begin(t, p)
 		put(t, tx, tp("a", 0), "late")
@@ -89,7 +90,7 @@ func TestTimeoutThenAbortOrNothing(t *testing.T) {
 		next := txnProducer(t, eng, "x")
 		wantErr(t, tx.Commit(t.Context()), stream.ErrFenced)
 		goesOn(t, eng, next, tp("a", 0))
-		check(t, p.Close(t.Context()))
+		testkit.Check(t, p.Close(t.Context()))
 		goesOn(t, eng, next, tp("a", 0))
 	})
 }
@@ -125,10 +126,10 @@ func TestLateSendsRaceTheTimeout(t *testing.T) {
 							want = append(want, sent...)
 						} else {
 							wantAbort(t, err)
-							check(t, tx.Abort(t.Context()))
+							testkit.Check(t, tx.Abort(t.Context()))
 						}
 					}
-					eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), want)
+					testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), want)
 					if n := len(seen(t, eng, stream.ReadCommitted, tp("a", 1))); busy && n != len(want)/2*3 {
 						t.Errorf("%d records of %d transactions", n, len(want)/2)
 					}

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -23,7 +24,7 @@ func TestZombieDoesNothing(t *testing.T) {
 		},
 		"offsets": func(t *testing.T, p stream.Producer) stream.Txn {
 			tx := begin(t, p)
-			check(t, tx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 0), 0)))
+			testkit.Check(t, tx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 0), 0)))
 			return tx
 		},
 		"records that linger": func(t *testing.T, p stream.Producer) stream.Txn {
@@ -38,7 +39,7 @@ func TestZombieDoesNothing(t *testing.T) {
 		"a transaction after one that was committed": func(t *testing.T, p stream.Producer) stream.Txn {
 			tx := begin(t, p)
 			put(t, tx, tp("a", 0), "before")
-			check(t, tx.Commit(t.Context()))
+			testkit.Check(t, tx.Commit(t.Context()))
 			return begin(t, p)
 		},
 	} {
@@ -62,39 +63,39 @@ func TestZombieDoesNothing(t *testing.T) {
 			}
 			everything := func(when string) {
 				t.Helper()
-				check(t, old.Flush(t.Context()))
+				testkit.Check(t, old.Flush(t.Context()))
 				for _, to := range both {
 					everyCall(t, tx, to, func(call string, err error) { fenced(when+", "+call, err) })
 				}
 				if again, err := old.Begin(t.Context()); err == nil {
 					everyCall(t, again, tp("a", 1), func(call string, err error) { fenced(when+", new transaction, "+call, err) })
 				}
-				eq(t, when+", seen", seen(t, eng, stream.ReadCommitted, both...), before)
-				eq(t, when+", offset", offsetOf(t, eng, tp("a", 0)), -1)
+				testkit.Eq(t, when+", seen", seen(t, eng, stream.ReadCommitted, both...), before)
+				testkit.Eq(t, when+", offset", offsetOf(t, eng, tp("a", 0)), -1)
 			}
 			everything("while nothing is open")
 			end := endOf(t, eng, tp("a", 0))
 			everything("again")
-			eq(t, "end", endOf(t, eng, tp("a", 0)), end)
+			testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), end)
 
 			ntx := begin(t, next)
 			put(t, ntx, tp("a", 0), "new")
 			everything("beside the newer one's transaction")
 			put(t, ntx, tp("a", 1), "new")
-			check(t, ntx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 1), 0)))
+			testkit.Check(t, ntx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 1), 0)))
 			everything("beside more of it")
-			check(t, ntx.Commit(t.Context()))
+			testkit.Check(t, ntx.Commit(t.Context()))
 			after := []string{"new", "new"}
 			if len(before) > 0 {
 				after = []string{"before", "new", "new"}
 			}
 			before = after
 			everything("after the newer one's transaction")
-			check(t, old.Close(t.Context()))
+			testkit.Check(t, old.Close(t.Context()))
 			wantErr(t, old.Flush(t.Context()))
-			eq(t, "seen in the end", seen(t, eng, stream.ReadCommitted, both...), after)
+			testkit.Eq(t, "seen in the end", seen(t, eng, stream.ReadCommitted, both...), after)
 			goesOn(t, eng, next, both...)
-			check(t, next.Close(t.Context()))
+			testkit.Check(t, next.Close(t.Context()))
 		})
 	}
 }
@@ -112,14 +113,14 @@ func TestOnlyTheLastInstanceLives(t *testing.T) {
 				p := txnProducer(t, eng, "x")
 				all = append(all, p)
 				if n == 2 {
-					check(t, p.Close(t.Context()))
+					testkit.Check(t, p.Close(t.Context()))
 					continue
 				}
 				tx := begin(t, p)
 				put(t, tx, tp("a", 0), "of an older one")
 				open = append(open, tx)
 				if n == 1 {
-					check(t, p.Close(t.Context()))
+					testkit.Check(t, p.Close(t.Context()))
 				}
 			}
 			for i, tx := range open[:len(open)-1] {
@@ -130,15 +131,15 @@ func TestOnlyTheLastInstanceLives(t *testing.T) {
 					wantErr(t, err, stream.ErrFenced)
 				}
 			}
-			check(t, open[len(open)-1].Commit(t.Context()))
+			testkit.Check(t, open[len(open)-1].Commit(t.Context()))
 			want = append(want, "of an older one")
 			for _, p := range all {
 				if life == 1 {
-					check(t, p.Close(t.Context()))
+					testkit.Check(t, p.Close(t.Context()))
 				}
 			}
 			eng = g.reopen()
-			eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), want)
+			testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), want)
 		}
 	})
 }
@@ -210,8 +211,8 @@ func TestInstancesThatFenceEachOther(t *testing.T) {
 	}
 	first := seen(t, eng, stream.ReadCommitted, tp("a", 0))
 	second := seen(t, eng, stream.ReadCommitted, tp("a", 1))[500:]
-	eq(t, "the same in both", second, first)
-	eq(t, "as many as were committed", len(first), len(committedOnes))
+	testkit.Eq(t, "the same in both", second, first)
+	testkit.Eq(t, "as many as were committed", len(first), len(committedOnes))
 	for _, v := range first {
 		if _, ok := byValue[v]; !ok {
 			t.Errorf("%s is seen and was not committed", v)
@@ -220,5 +221,5 @@ func TestInstancesThatFenceEachOther(t *testing.T) {
 	if len(first) == 0 {
 		t.Fatal("none was committed")
 	}
-	eq(t, "offset", offsetOf(t, eng, tp("a", 1)), byValue[first[len(first)-1]])
+	testkit.Eq(t, "offset", offsetOf(t, eng, tp("a", 1)), byValue[first[len(first)-1]])
 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -70,20 +71,20 @@ func TestTypedRecordsComeBackAsTheyWere(t *testing.T) {
 			{Topic: "a", Key: 3, Tombstone: true, Timestamp: at},
 			{Topic: "a", Key: 0, Value: "no key bytes", Timestamp: at},
 		}
-		must(p.ProduceSync(ctx, &sent[0]))(t)
+		testkit.Must(p.ProduceSync(ctx, &sent[0]))(t)
 		done := make(chan error, 1)
 		p.Produce(ctx, &sent[1], func(_ stream.Receipt, err error) { done <- err })
-		check(t, <-done)
-		out := must(p.ProduceAll(ctx, sent[2:], make([]stream.Result, 9)))(t)
-		eq(t, "results", len(out), 2)
-		eq(t, "tombstone", must(p.Tombstone(ctx, "a", 4))(t).Offset, 4)
+		testkit.Check(t, <-done)
+		out := testkit.Must(p.ProduceAll(ctx, sent[2:], make([]stream.Result, 9)))(t)
+		testkit.Eq(t, "results", len(out), 2)
+		testkit.Eq(t, "tombstone", testkit.Must(p.Tombstone(ctx, "a", 4))(t).Offset, 4)
 
-		got := must(c.Poll(ctx, 10))(t)
+		got := testkit.Must(c.Poll(ctx, 10))(t)
 		for i := range sent {
 			sent[i].Offset = int64(i)
-			eq(t, "record "+strconv.Itoa(i), got[i], sent[i])
+			testkit.Eq(t, "record "+strconv.Itoa(i), got[i], sent[i])
 		}
-		eq(t, "tombstone", []any{got[4].Key, got[4].Value, got[4].Tombstone}, []any{4, "", true})
+		testkit.Eq(t, "tombstone", []any{got[4].Key, got[4].Value, got[4].Tombstone}, []any{4, "", true})
 
 		// In bytes: an empty value is there and empty, a tombstone has none, and a key of no bytes is a key.
 		raw := readAll(t, eng, tp("a", 0))
@@ -97,16 +98,16 @@ func TestTypedRecordsComeBackAsTheyWere(t *testing.T) {
 			t.Errorf("key of no bytes: %#v", k)
 		}
 		n := 0
-		check(t, c.SeekToStart()) // the untyped verbs are there
+		testkit.Check(t, c.SeekToStart()) // the untyped verbs are there
 		for r, err := range c.Records(ctx) {
-			check(t, err)
-			eq(t, "key", r.Key, []int{1, 2, 3, 0, 4}[n])
+			testkit.Check(t, err)
+			testkit.Eq(t, "key", r.Key, []int{1, 2, 3, 0, 4}[n])
 			if n++; n == 5 {
 				break
 			}
 		}
-		check(t, c.Commit(ctx))
-		eq(t, "committed", committed(t, c.Consumer, tp("a", 0)), 5)
+		testkit.Check(t, c.Commit(ctx))
+		testkit.Eq(t, "committed", committed(t, c.Consumer, tp("a", 0)), 5)
 	})
 }
 
@@ -123,11 +124,11 @@ func TestTypedProducerSendsNothingThatItCannotEncode(t *testing.T) {
 	p.Produce(t.Context(), &bad, nil)
 	out, err := p.ProduceAll(t.Context(), []stream.TypedRecord[int, string]{{Topic: "a"}, bad, {Topic: "a"}}, nil)
 	wantErr(t, err, errBad)
-	eq(t, "results", len(out), 3)
+	testkit.Eq(t, "results", len(out), 3)
 	for _, r := range out {
 		wantErr(t, r.Err, errBad)
 	}
-	eq(t, "end", endOf(t, eng, tp("a", 0)), 0)
+	testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 0)
 }
 
 func TestTypedLoopYieldsWhatItCannotDecodeAndGoesOn(t *testing.T) {
@@ -136,9 +137,9 @@ func TestTypedLoopYieldsWhatItCannotDecodeAndGoesOn(t *testing.T) {
 	_, c := typedPair(t, eng)
 	raw := newProducer(t, eng, stream.ProducerConfig{})
 	for _, v := range []string{"x", "bad", "y"} {
-		must(raw.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: []byte(v)}))(t)
+		testkit.Must(raw.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: []byte(v)}))(t)
 	}
-	must(raw.ProduceSync(t.Context(), &stream.Record{Topic: "a", Key: []byte("no number"), Value: []byte("z")}))(t)
+	testkit.Must(raw.ProduceSync(t.Context(), &stream.Record{Topic: "a", Key: []byte("no number"), Value: []byte("z")}))(t)
 	var got []string
 	for r, err := range c.Records(t.Context()) {
 		var d *stream.DecodeError
@@ -154,7 +155,7 @@ func TestTypedLoopYieldsWhatItCannotDecodeAndGoesOn(t *testing.T) {
 			break
 		}
 	}
-	eq(t, "yielded", got, []string{"x", "error at 1", "y", "error at 3"})
+	testkit.Eq(t, "yielded", got, []string{"x", "error at 1", "y", "error at 3"})
 }
 
 // DecodeError says that the position lies behind its record. So the next poll goes on with the record after it, and no commit covers records that
@@ -165,14 +166,14 @@ func TestTypedPollGoesOnBehindWhatItCannotDecode(t *testing.T) {
 	_, c := typedPair(t, eng)
 	raw := newProducer(t, eng, stream.ProducerConfig{})
 	for _, v := range []string{"x", "bad", "y", "z"} {
-		must(raw.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: []byte(v)}))(t)
+		testkit.Must(raw.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: []byte(v)}))(t)
 	}
 	rs, err := c.Poll(t.Context(), 10)
 	var d *stream.DecodeError
 	if !errors.As(err, &d) || d.Record.Offset != 1 || len(rs) != 1 || rs[0].Value != "x" {
 		t.Fatalf("%v, %v", rs, err)
 	}
-	eq(t, "position", must(c.Position(tp("a", 0)))(t), 2)
-	rs = must(c.Poll(t.Context(), 10))(t)
-	eq(t, "rest", len(rs), 2)
+	testkit.Eq(t, "position", testkit.Must(c.Position(tp("a", 0)))(t), 2)
+	rs = testkit.Must(c.Poll(t.Context(), 10))(t)
+	testkit.Eq(t, "rest", len(rs), 2)
 }

@@ -85,8 +85,8 @@ func Stored(s *meta.Store) (ds []Description, err error) {
 	return ds, err
 }
 
-// Found adds to a description from the store that a log has an open transaction of d's producer, whose first record there has this timestamp in ms.
-func (d *Description) Found(in meta.PartitionID, time int64) {
+// AddOpenPartition adds to a description from the store that a log has an open transaction of d's producer, whose first record there has this timestamp in ms.
+func (d *Description) AddOpenPartition(in meta.PartitionID, time int64) {
 	if d.State.deciding() {
 		return
 	}
@@ -135,7 +135,7 @@ func (c *Coordinator) Verify(part meta.PartitionID, p Producer) error {
 }
 
 // Decided returns how the transaction that a producer has open in a partition's log was ended, if it was, and the marker is not known to be durable.
-func (c *Coordinator) Decided(part meta.PartitionID, p Producer) (e Ending, ok bool) {
+func (c *Coordinator) Decided(part meta.PartitionID, p Producer) (e Marker, ok bool) {
 	t := c.owner(p)
 	if t == nil {
 		return e, false
@@ -170,7 +170,7 @@ func (c *Coordinator) Abort(ctx context.Context, p Producer) (known bool, err er
 // stray is the end of a transaction in a partition that nobody knows.
 type stray struct {
 	p meta.PartitionID
-	e Ending
+	e Marker
 }
 
 // Owner is the id whose transaction, which a producer has open in a log, is open, or has markers to come; "" if nobody knows it.
@@ -181,9 +181,9 @@ func (c *Coordinator) Owner(p Producer) string {
 	return ""
 }
 
-// Stray aborts a transaction that is open in a log and has no Owner: the process that could have decided it is gone. It is done at once, or as soon as the log can take the marker.
-func (c *Coordinator) Stray(part meta.PartitionID, p Producer) {
-	s := stray{part, Ending{ProducerID: p.ID, Epoch: p.Epoch, MarkerEpoch: p.Epoch, CoordinatorEpoch: c.o.Epoch()}}
+// AbortOrphan aborts a transaction that is open in a log and has no Owner: the process that could have decided it is gone. It is done at once, or as soon as the log can take the marker.
+func (c *Coordinator) AbortOrphan(part meta.PartitionID, p Producer) {
+	s := stray{part, Marker{ProducerID: p.ID, Epoch: p.Epoch, MarkerEpoch: p.Epoch, CoordinatorEpoch: c.o.Epoch()}}
 	c.mu.Lock()
 	c.mu.strays[s] = struct{}{}
 	c.mu.Unlock()
@@ -210,7 +210,7 @@ func (c *Coordinator) markStrays() {
 			c.dropStray(s)
 			continue
 		}
-		if _, err := c.o.Logs.Mark(s.p, s.e); err != nil && !errors.Is(err, kafka.ErrFenced) { // the producer has gone on, and so has the log
+		if _, err := c.o.Logs.AppendMarker(s.p, s.e); err != nil && !errors.Is(err, kafka.ErrFenced) { // the producer has gone on, and so has the log
 			c.o.Logger.Warn("marker is written later", "producer", s.e.ProducerID, "error", err)
 			left = true
 			continue

@@ -14,6 +14,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/internal/wheel"
 )
@@ -81,10 +82,10 @@ func (b *bed) load() {
 	b.Helper()
 	var err error
 	b.store, err = meta.Open(meta.Options{FS: b.disk, Dir: "/meta", Create: true})
-	check(b, err)
+	testkit.Check(b, err)
 	var clean bool
-	clean, b.epoch, err = b.store.Begin()
-	check(b, err)
+	clean, b.epoch, err = b.store.MarkOpen()
+	testkit.Check(b, err)
 	b.wheel = wheel.New(wheel.Options{})
 	ids := b.store.ProducerIDs()
 	b.c, err = New(Options{
@@ -95,7 +96,7 @@ func (b *bed) load() {
 		Unclean:       !clean,
 		Decided:       func() { b.decided.Add(1) },
 	})
-	check(b, err)
+	testkit.Check(b, err)
 	for p, l := range b.logs.logs {
 		if l.life == nil && !l.deleted {
 			b.logs.reopen(b.c, p, b.epoch)
@@ -188,7 +189,7 @@ func (b *bed) down() {
 func (b *bed) heal() {
 	b.Helper()
 	b.disk.Inject(nil)
-	check(b, b.store.Heal(b.store.Err()))
+	testkit.Check(b, b.store.Recover(b.store.Err()))
 }
 
 // A producer is an instance of a transactional id, as a test plays it.
@@ -215,7 +216,7 @@ func (p *producer) keeping() *producer {
 // began has the producer begin its life.
 func (p *producer) began() *producer {
 	p.b.Helper()
-	check(p.b, p.init())
+	testkit.Check(p.b, p.init())
 	return p
 }
 
@@ -223,7 +224,7 @@ func (p *producer) init() error { return p.initAs(nil) }
 
 func (p *producer) initAs(own *Producer) error {
 	p.b.Helper()
-	now, err := p.b.c.Init(bg, InitRequest{ID: p.id, Timeout: p.timeout, Own: own, Native: p.native})
+	now, err := p.b.c.Init(bg, InitRequest{ID: p.id, Timeout: p.timeout, Own: own, Local: p.native})
 	if err == nil {
 		p.now = now
 	}
@@ -260,7 +261,7 @@ func (p *producer) write(value string, parts ...meta.PartitionID) error {
 
 func (p *producer) wrote(value string, parts ...meta.PartitionID) {
 	p.b.Helper()
-	check(p.b, p.write(value, parts...))
+	testkit.Check(p.b, p.write(value, parts...))
 }
 
 // offset has it commit an offset of a group.
@@ -270,7 +271,7 @@ func (p *producer) offset(group string, x meta.PartitionID, o int64) error {
 
 func (p *producer) offsets(group string, x meta.PartitionID, o int64) {
 	p.b.Helper()
-	check(p.b, p.offset(group, x, o))
+	testkit.Check(p.b, p.offset(group, x, o))
 }
 
 // end ends the transaction; the next one is of what it answers.
@@ -286,8 +287,8 @@ func (p *producer) endAs(who Producer, commit bool) (Producer, error) {
 	return p.b.c.End(bg, EndRequest{ID: p.id, Producer: who, Commit: commit, KeepEpoch: p.keep})
 }
 
-func (p *producer) commit() { p.b.Helper(); check(p.b, p.end(true)) }
-func (p *producer) abort()  { p.b.Helper(); check(p.b, p.end(false)) }
+func (p *producer) commit() { p.b.Helper(); testkit.Check(p.b, p.end(true)) }
+func (p *producer) abort()  { p.b.Helper(); testkit.Check(p.b, p.end(false)) }
 
 func (p *producer) leave() error { return p.b.c.Leave(bg, p.id, p.now) }
 
@@ -299,7 +300,7 @@ func (b *bed) state(id string, s State, now Producer) {
 	b.Helper()
 	synctest.Wait()
 	d, err := b.c.Describe(id)
-	check(b, err)
+	testkit.Check(b, err)
 	if d.State != s || d.Producer != now {
 		b.Fatalf("%s: %v %v, want %v %v", id, d.State, d.Producer, s, now)
 	}
@@ -326,7 +327,7 @@ func (b *bed) committedOffset(group string, p meta.PartitionID, want int64) {
 func (b *bed) offsetOf(group string, p meta.PartitionID) int64 {
 	b.Helper()
 	o, ok, err := b.store.Offset(p, group)
-	check(b, err)
+	testkit.Check(b, err)
 	if !ok {
 		return -1
 	}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/testkit"
 )
 
 // each runs fn with a producer of each kind.
@@ -69,16 +70,16 @@ func TestInitOfWhoGoesOn(t *testing.T) {
 	each(t, func(b *bed, p *producer) {
 		p.began()
 		first := p.now
-		check(b, p.initAs(&first))
+		testkit.Check(b, p.initAs(&first))
 		second := p.now
 		if second != first.later(1) {
 			b.Fatalf("%v", second)
 		}
-		check(b, p.initAs(&first))
+		testkit.Check(b, p.initAs(&first))
 		if p.now != second {
 			b.Fatalf("%v, the answer was %v", p.now, second)
 		}
-		check(b, p.initAs(&second))
+		testkit.Check(b, p.initAs(&second))
 		if p.now != first.later(2) {
 			b.Fatalf("%v", p.now)
 		}
@@ -99,7 +100,7 @@ func TestInitOfWhoMissedTheEnd(t *testing.T) {
 		old := p.now
 		p.commit()
 		told := p.now
-		check(b, p.initAs(&old))
+		testkit.Check(b, p.initAs(&old))
 		if p.now != told {
 			b.Fatalf("%v, want %v", p.now, told)
 		}
@@ -117,7 +118,7 @@ func TestInitOfWhoGoesOnWithATransaction(t *testing.T) {
 		p.began()
 		p.wrote("a", p0)
 		was := p.now
-		check(b, p.initAs(&was))
+		testkit.Check(b, p.initAs(&was))
 		if p.now != was.later(2) {
 			b.Fatalf("%v after %v", p.now, was)
 		}
@@ -192,7 +193,7 @@ func TestEnd(t *testing.T) {
 			value := string(rune('a' + i))
 			p.wrote(value, p0, p1)
 			old, want := p.now, p.next()
-			check(b, p.end(commit))
+			testkit.Check(b, p.end(commit))
 			if p.now != want {
 				b.Fatalf("%v after %v", p.now, old)
 			}
@@ -200,7 +201,7 @@ func TestEnd(t *testing.T) {
 				b.pass(wait)
 				for range 2 {
 					next, err := p.endAs(old, commit)
-					if check(b, err); next != want {
+					if testkit.Check(b, err); next != want {
 						b.Fatalf("%v, the answer was %v", next, want)
 					}
 					_, err = p.endAs(old, !commit)
@@ -231,7 +232,7 @@ func (p *producer) endsNothing(commit bool) {
 		is(p.b, err, kafka.ErrInvalidTxnState)
 		return
 	}
-	if check(p.b, err); next != p.now.later(1) {
+	if testkit.Check(p.b, err); next != p.now.later(1) {
 		p.b.Fatalf("%v after %v", next, p.now)
 	}
 	p.now = next
@@ -241,7 +242,7 @@ func (p *producer) endsNothing(commit bool) {
 func TestEndOfNothing(t *testing.T) {
 	each(t, func(b *bed, p *producer) {
 		p.began()
-		check(b, p.add())
+		testkit.Check(b, p.add())
 		b.state("x", Ongoing, p.now)
 		p.commit()
 		p.offsets("g", p2, 3)
@@ -263,12 +264,12 @@ func TestEndComesLate(t *testing.T) {
 				p.began()
 				p.wrote("a", p0)
 				old := p.now
-				check(b, p.end(first))
+				testkit.Check(b, p.end(first))
 				p.wrote("b", p0, p1)
 				p.offsets("g", p2, 1)
 				next, err := p.endAs(old, late)
 				if p.keep {
-					check(b, err)
+					testkit.Check(b, err)
 					b.reads("b", map[bool]outcome{true: committed, false: aborted}[late], p0, p1)
 					return
 				}

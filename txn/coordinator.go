@@ -41,20 +41,20 @@ type Options struct {
 
 // Logs are the partitions' logs.
 type Logs interface {
-	// Life returns the log of a partition as it is open now. Two are equal if nothing that was appended can have been lost between them.
-	Life(p meta.PartitionID) (Life, error)
-	// Mark appends the end of a transaction, whatever life the log is in; wait returns when it is durable. An error means that it has to be tried again. A partition that is gone needs none.
-	Mark(p meta.PartitionID, e Ending) (wait func(ctx context.Context) error, err error)
+	// Log returns the log of a partition as it is open now. Two are equal if nothing that was appended can have been lost between them.
+	Log(p meta.PartitionID) (Log, error)
+	// AppendMarker appends the end of a transaction, whatever life the log is in; wait returns when it is durable. An error means that it has to be tried again. A partition that is gone needs none.
+	AppendMarker(p meta.PartitionID, e Marker) (wait func(ctx context.Context) error, err error)
 }
 
-// Life is a log that has not failed since it was opened.
-type Life interface {
+// Log is a log that has not failed since it was opened.
+type Log interface {
 	EndOffset() int64
 	WaitDurable(ctx context.Context, upto int64) error
 }
 
-// Ending is the end of a transaction in a partition.
-type Ending struct {
+// Marker is the end of a transaction in a partition.
+type Marker struct {
 	ProducerID         int64
 	Epoch, MarkerEpoch int16 // of its batches, and of the marker
 	Commit             bool
@@ -241,7 +241,7 @@ type InitRequest struct {
 	// Own is what an instance that goes on has now (KIP-360); nil: it has nothing.
 	Own *Producer
 	// Native: the producer lives in this process, and says when it Leaves.
-	Native bool
+	Local bool
 }
 
 // Init makes the caller the only instance of an id: it gets the producer id and an epoch that nobody has had, earlier ones are fenced, and what they left open is aborted, what was decided finished.
@@ -256,7 +256,7 @@ func (c *Coordinator) Init(ctx context.Context, r InitRequest) (p Producer, err 
 	}
 	err = c.with(ctx, r.ID, true, func(t *txn) error {
 		if p, err = t.init(ctx, r.Timeout, r.Own); err == nil {
-			t.inUse, t.foreign = r.Native, !r.Native
+			t.inUse, t.foreign = r.Local, !r.Local
 		} else if t.state() == none && t.doubtful == nil {
 			t.forget()
 		}

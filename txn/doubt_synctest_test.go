@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -73,7 +74,7 @@ func TestCommitInDoubt(t *testing.T) {
 					if h.landed {
 						is(b, err, kafka.ErrInvalidTxnState)
 					} else {
-						check(b, err)
+						testkit.Check(b, err)
 					}
 				case "nothing":
 					b.pass(timeout) // it is settled, or it is aborted
@@ -81,7 +82,7 @@ func TestCommitInDoubt(t *testing.T) {
 					err := p.add(p2)
 					switch {
 					case !h.landed || p.keep:
-						check(b, err)
+						testkit.Check(b, err)
 					default:
 						is(b, err, kafka.ErrFenced)
 					}
@@ -128,7 +129,7 @@ func TestAnswerOfCommitInDoubt(t *testing.T) {
 			want := p.next()
 			b.unknown(h, func() error { return p.end(commit) })
 			b.heal()
-			check(b, p.end(commit))
+			testkit.Check(b, p.end(commit))
 			if p.now != want {
 				b.Fatalf("%v, want %v", p.now, want)
 			}
@@ -177,7 +178,7 @@ func TestInitInDoubt(t *testing.T) {
 		first := p.now
 		b.unknown(h, p.init)
 		b.heal()
-		check(b, p.init())
+		testkit.Check(b, p.init())
 		want := first.later(1)
 		if h.landed {
 			want = first.later(2)
@@ -188,7 +189,7 @@ func TestInitInDoubt(t *testing.T) {
 		first = p.now
 		b.unknown(h, func() error { return p.initAs(&first) })
 		b.heal()
-		check(b, p.initAs(&first))
+		testkit.Check(b, p.initAs(&first))
 		if p.now != first.later(1) {
 			b.Fatalf("%v after %v", p.now, first)
 		}
@@ -223,16 +224,16 @@ func TestCommitInDoubtIsNotTheOneBefore(t *testing.T) {
 		p.wrote("a", p0)
 		p.commit()
 		before, _, err := b.store.Txn("x")
-		check(b, err)
+		testkit.Check(b, err)
 		b.pass(2 * finishAfter)
 		b.state("x", CompleteCommit, p.now)
 		p.offsets("g", p2, 7)
 		b.unknown(hows[0], func() error { return p.end(true) })
 		b.heal()
 		batch := b.store.NewBatch() // the end of the first was not synced
-		check(b, batch.SetTxn("x", before))
-		check(b, batch.Commit(true))
-		check(b, p.end(true))
+		testkit.Check(b, batch.SetTxn("x", before))
+		testkit.Check(b, batch.Commit(true))
+		testkit.Check(b, p.end(true))
 		b.committedOffset("g", p2, 7)
 	})
 }

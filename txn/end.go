@@ -82,7 +82,7 @@ func (t *txn) end(ctx context.Context, commit, bump bool) error {
 	}
 	if sabotage.On(sabotage.MarkerFirst) {
 		for _, p := range next.Partitions {
-			_, _ = t.c.o.Logs.Mark(p, t.ending(*next.Last))
+			_, _ = t.c.o.Logs.AppendMarker(p, t.ending(*next.Last))
 		}
 	}
 	var offsets map[Offset]meta.Offset
@@ -180,7 +180,7 @@ func (t *txn) makeDurable(ctx context.Context) error {
 	parts := t.mu.parts
 	t.mu.Unlock()
 	return eachBeside(parts, func(p meta.PartitionID) error {
-		now, err := t.c.o.Logs.Life(p)
+		now, err := t.c.o.Logs.Log(p)
 		if errors.Is(err, kafka.ErrUnknownTopic) {
 			return nil // deleted, with all that was written
 		}
@@ -215,7 +215,7 @@ func (t *txn) write(r meta.Txn, offsets map[Offset]meta.Offset, sync bool) error
 		return err
 	}
 	for k, o := range offsets {
-		if _, err := t.c.o.Logs.Life(k.Partition); errors.Is(err, kafka.ErrUnknownTopic) {
+		if _, err := t.c.o.Logs.Log(k.Partition); errors.Is(err, kafka.ErrUnknownTopic) {
 			continue // keys of a topic that is gone would stay for ever
 		}
 		b.SetOffset(k.Partition, k.Group, o)

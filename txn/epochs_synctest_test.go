@@ -8,6 +8,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/testkit"
 )
 
 // at puts an id into the store as it would be with this epoch.
@@ -15,11 +16,11 @@ func (b *bed) at(id string, epoch int16) Producer {
 	b.Helper()
 	b.native(id).began()
 	r, _, err := b.store.Txn(id)
-	check(b, err)
+	testkit.Check(b, err)
 	r.Epoch = epoch
 	batch := b.store.NewBatch()
-	check(b, batch.SetTxn(id, r))
-	check(b, batch.Commit(true))
+	testkit.Check(b, batch.SetTxn(id, r))
+	testkit.Check(b, batch.Commit(true))
 	b.restart(unclean)
 	return Producer{r.ProducerID, epoch}
 }
@@ -36,13 +37,13 @@ func TestEpochsRunOut(t *testing.T) {
 			old := p.now // epoch 32766
 			p.wrote("a", p0, p1)
 			p.offsets("g", p2, 7)
-			check(b, p.end(commit))
+			testkit.Check(b, p.end(commit))
 			b.marked(p0, Producer{old.ID, math.MaxInt16}.String()+map[bool]string{true: " commit=true", false: " commit=false"}[commit])
 			if p.now.ID == old.ID || p.now.Epoch != 0 {
 				b.Fatalf("%v after %v", p.now, old)
 			}
 			next, err := p.endAs(old, commit)
-			if check(b, err); next != p.now {
+			if testkit.Check(b, err); next != p.now {
 				b.Fatalf("%v, the answer was %v", next, p.now)
 			}
 			is(b, b.logs.append(p0, old, "late"), kafka.ErrFenced)
@@ -70,7 +71,7 @@ func TestEpochsRunOutOtherwise(t *testing.T) {
 		"init":    func(p *producer) { p.began() },
 		"restart": func(p *producer) {
 			p.b.logs.hooked(func(string) error { return kafka.ErrPartitionFailed })
-			check(p.b, p.end(false))
+			testkit.Check(p.b, p.end(false))
 			p.b.restart(power)
 			p.began()
 		},
@@ -81,7 +82,7 @@ func TestEpochsRunOutOtherwise(t *testing.T) {
 				p := b.native("x").began()
 				old := p.now
 				p.wrote("a", p0)
-				check(b, b.logs.hookless(func() error { life, _ := b.logs.Life(p0); return life.WaitDurable(bg, life.EndOffset()) }))
+				testkit.Check(b, b.logs.hookless(func() error { life, _ := b.logs.Log(p0); return life.WaitDurable(bg, life.EndOffset()) }))
 				end(p)
 				b.reads("a", aborted, p0)
 				if p.now.ID == old.ID {
@@ -120,7 +121,7 @@ func TestEpochsRunOutOfInit(t *testing.T) {
 func (b *bed) ids() (ids []string) {
 	b.Helper()
 	ds, err := b.c.List()
-	check(b, err)
+	testkit.Check(b, err)
 	for _, d := range ds {
 		ids = append(ids, d.ID)
 	}
@@ -130,7 +131,7 @@ func (b *bed) ids() (ids []string) {
 func (b *bed) expire(left bool, want ...string) {
 	b.Helper()
 	got, err := b.c.Expire(context.Background())
-	check(b, err)
+	testkit.Check(b, err)
 	if got != left {
 		b.Fatalf("left %v, want %v", got, left)
 	}
@@ -180,7 +181,7 @@ func TestExpireInUse(t *testing.T) {
 		p.commit()
 		b.pass(Expiry + 2*finishAfter)
 		b.expire(true, "x")
-		check(b, p.leave())
+		testkit.Check(b, p.leave())
 		b.expire(false)
 	})
 }
@@ -218,7 +219,7 @@ func TestExpireInDoubt(t *testing.T) {
 					b.Fatal(p.now)
 				}
 			} else {
-				check(b, err)
+				testkit.Check(b, err)
 			}
 			p.wrote("a", p0)
 			p.commit()
@@ -233,7 +234,7 @@ func TestLeave(t *testing.T) {
 		p.began()
 		p.wrote("a", p0)
 		b.logs.hooked(func(string) error { return kafka.ErrPartitionFailed })
-		check(b, p.leave()) // the marker comes later
+		testkit.Check(b, p.leave()) // the marker comes later
 		b.logs.hooked(nil)
 		q := *p
 		if err := p.leave(); err != nil { // its epoch is not current any more
@@ -245,8 +246,8 @@ func TestLeave(t *testing.T) {
 		if p.now.Epoch <= q.now.Epoch {
 			b.Fatal(p.now)
 		}
-		check(b, p.leave())
-		check(b, p.leave())
+		testkit.Check(b, p.leave())
+		testkit.Check(b, p.leave())
 		is(b, q.leave(), kafka.ErrFenced)
 		p.wrote("b", p0)
 		p.commit()
@@ -277,7 +278,7 @@ func TestClose(t *testing.T) {
 		b.pass(time.Hour)
 		b.reads("f", open, p0, p1)
 		states := map[string]State{}
-		check(b, b.store.Txns(func(id string, r meta.Txn) error {
+		testkit.Check(b, b.store.Txns(func(id string, r meta.Txn) error {
 			states[id] = State(r.State)
 			return nil
 		}))
@@ -311,7 +312,7 @@ func TestInitOfWhoWasForgotten(t *testing.T) {
 		old := p.now
 		b.pass(Expiry + moment)
 		b.expire(true, "first")
-		check(b, p.initAs(&old))
+		testkit.Check(b, p.initAs(&old))
 		if p.now.ID == old.ID || p.now.Epoch != 0 {
 			b.Fatalf("%v after %v", p.now, old)
 		}

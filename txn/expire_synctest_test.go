@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/testkit"
 )
 
 // Expire keeps an id that comes into use between its scan of the store and the deletion.
@@ -27,7 +28,7 @@ func TestExpireKeepsAnIDThatIsUsedMeanwhile(t *testing.T) {
 				var left bool
 				done := make(chan error, 1)
 				// Expire takes the ids in order, so it waits for "idle" after its scan.
-				check(b, b.c.with(bg, "idle", false, func(*txn) error {
+				testkit.Check(b, b.c.with(bg, "idle", false, func(*txn) error {
 					go func() {
 						var err error
 						left, err = b.c.Expire(bg)
@@ -37,7 +38,7 @@ func TestExpireKeepsAnIDThatIsUsedMeanwhile(t *testing.T) {
 					use(p)
 					return nil
 				}))
-				check(b, <-done)
+				testkit.Check(b, <-done)
 				if ids := b.ids(); !left || !slices.Equal(ids, []string{"used"}) {
 					b.Fatalf("Expire kept %q and reported left=%t, want only the id that was used meanwhile", ids, left)
 				}
@@ -58,7 +59,7 @@ func TestExpireKeepsAnUnrecordedTransaction(t *testing.T) {
 		b.heal()
 		b.state("x", Ongoing, p.now)
 		_, err := b.c.Expire(bg)
-		check(b, err)
+		testkit.Check(b, err)
 		if err := p.write("v", p0); err != nil {
 			b.Fatalf("the open transaction cannot go on after Expire: %v", err)
 		}

@@ -97,7 +97,7 @@ func (f *fakeLogs) at(p meta.PartitionID, fn func(l *fakeLog)) {
 }
 
 // Life implements Logs.
-func (f *fakeLogs) Life(p meta.PartitionID) (Life, error) {
+func (f *fakeLogs) Log(p meta.PartitionID) (Log, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	l := f.logs[p]
@@ -111,7 +111,7 @@ func (f *fakeLogs) Life(p meta.PartitionID) (Life, error) {
 }
 
 // Mark implements Logs.
-func (f *fakeLogs) Mark(p meta.PartitionID, e Ending) (func(ctx context.Context) error, error) {
+func (f *fakeLogs) AppendMarker(p meta.PartitionID, e Marker) (func(ctx context.Context) error, error) {
 	if err := f.step("mark %v %v commit=%v as %d", p, Producer{e.ProducerID, e.Epoch}, e.Commit, e.MarkerEpoch); err != nil {
 		return nil, err
 	}
@@ -132,7 +132,7 @@ func (f *fakeLogs) Mark(p meta.PartitionID, e Ending) (func(ctx context.Context)
 	return func(ctx context.Context) error { return life.WaitDurable(ctx, upto) }, nil
 }
 
-func (l *fakeLog) mark(e Ending) (upto int64, err error) {
+func (l *fakeLog) mark(e Marker) (upto int64, err error) {
 	epoch, coordinator, open := l.producer(e.ProducerID)
 	switch {
 	case epoch >= e.MarkerEpoch && e.MarkerEpoch > e.Epoch:
@@ -241,10 +241,10 @@ func (f *fakeLogs) reopen(c *Coordinator, p meta.PartitionID, epoch int32) {
 			continue
 		}
 		f.mu.Lock()
-		_, err := l.mark(Ending{ProducerID: who.ID, Epoch: who.Epoch, MarkerEpoch: who.Epoch, CoordinatorEpoch: epoch})
+		_, err := l.mark(Marker{ProducerID: who.ID, Epoch: who.Epoch, MarkerEpoch: who.Epoch, CoordinatorEpoch: epoch})
 		f.mu.Unlock()
 		if err != nil {
-			c.Stray(p, who)
+			c.AbortOrphan(p, who)
 		}
 	}
 	f.mu.Lock()

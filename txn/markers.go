@@ -47,7 +47,7 @@ func (t *txn) mark() {
 	left := t.markers[:0]
 	for _, m := range t.markers {
 		if m.wait == nil && !missing[m.p] {
-			wait, err := t.c.o.Logs.Mark(m.p, t.ending(m.end))
+			wait, err := t.c.o.Logs.AppendMarker(m.p, t.ending(m.end))
 			if err == nil && wait == nil {
 				continue // the partition is gone
 			}
@@ -67,8 +67,8 @@ func (t *txn) mark() {
 	}
 }
 
-func (t *txn) ending(e meta.TxnEnd) Ending {
-	return Ending{ProducerID: e.ProducerID, Epoch: e.Epoch, MarkerEpoch: e.MarkerEpoch, Commit: e.Commit, CoordinatorEpoch: t.c.o.Epoch()}
+func (t *txn) ending(e meta.TxnEnd) Marker {
+	return Marker{ProducerID: e.ProducerID, Epoch: e.Epoch, MarkerEpoch: e.MarkerEpoch, Commit: e.Commit, CoordinatorEpoch: t.c.o.Epoch()}
 }
 
 // flush waits until the markers that have been written are durable, as long as ctx lasts; for those that have been waited for in vain as long as slow does, nil: not at all. What a failure has taken is to be written again.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/testkit"
 )
 
 // D3: a marker that is lost with the life of its log is written again: when the next transaction ends, or before, and the transaction has one outcome in all of its partitions.
@@ -98,7 +99,7 @@ func TestMarkerCannotBeWritten(t *testing.T) {
 			p.began()
 			p.wrote("a", p0, p1)
 			tries := b.offline(p0)
-			check(b, p.end(commit)) // it is decided
+			testkit.Check(b, p.end(commit)) // it is decided
 			want := map[bool]outcome{true: committed, false: aborted}[commit]
 			b.reads("a", open, p0)
 			b.reads("a", want, p1)
@@ -139,9 +140,9 @@ func TestMarkerCannotBeWrittenInThisLife(t *testing.T) {
 			each(t, func(b *bed, p *producer) {
 				p.began()
 				p.wrote("a", p0, p1)
-				check(b, b.logs.hookless(func() error { life, _ := b.logs.Life(p0); return life.WaitDurable(bg, life.EndOffset()) }))
+				testkit.Check(b, b.logs.hookless(func() error { life, _ := b.logs.Log(p0); return life.WaitDurable(bg, life.EndOffset()) }))
 				b.offline(p0)
-				check(b, p.end(commit))
+				testkit.Check(b, p.end(commit))
 				p.wrote("b", p1)
 				p.commit()
 				p.began()
@@ -207,7 +208,7 @@ func TestPartitionIsDeleted(t *testing.T) {
 		is(b, p.add(p1), kafka.ErrConcurrentTxns)
 		b.logs.remove(p1)
 		b.logs.hooked(nil)
-		check(b, p.add(p2))
+		testkit.Check(b, p.add(p2))
 		b.reads("b", committed, p2)
 		p.abort()
 	})
@@ -225,7 +226,7 @@ func TestLifeHasChanged(t *testing.T) {
 			}
 			b.logs.reopen(b.c, p0, b.epoch)
 			for range 2 {
-				check(b, p.add(p0))
+				testkit.Check(b, p.add(p0))
 				is(b, p.end(true), kafka.ErrTxnAborted)
 			}
 			b.pass(time.Second)
@@ -271,7 +272,7 @@ func TestLifeHasChangedSinceTheRestart(t *testing.T) {
 			if again {
 				p.wrote("b", p0)
 			} else {
-				check(b, b.logs.append(p0, p.now, "b"))
+				testkit.Check(b, b.logs.append(p0, p.now, "b"))
 			}
 			b.logs.fail(p0, 0)
 			b.logs.reopen(b.c, p0, b.epoch)
@@ -298,13 +299,13 @@ func TestRecordsAreLostWithThePower(t *testing.T) {
 func TestStray(t *testing.T) {
 	bubble(t, func(b *bed) {
 		nobody := Producer{4711, 3}
-		check(b, b.logs.append(p0, nobody, "a"))
-		check(b, b.logs.append(p1, nobody, "b"))
-		b.c.Stray(p0, nobody)
+		testkit.Check(b, b.logs.append(p0, nobody, "a"))
+		testkit.Check(b, b.logs.append(p1, nobody, "b"))
+		b.c.AbortOrphan(p0, nobody)
 		b.pass(moment)
 		b.reads("a", aborted, p0)
 		b.logs.hooked(func(string) error { return kafka.ErrPartitionFailed })
-		b.c.Stray(p1, nobody)
+		b.c.AbortOrphan(p1, nobody)
 		b.pass(time.Minute)
 		b.reads("b", open, p1)
 		b.logs.hooked(nil)
@@ -321,9 +322,9 @@ func TestStrayIsSomebodysAgain(t *testing.T) {
 	bubble(t, func(b *bed) {
 		p := b.foreign("x").keeping().began()
 		b.logs.hooked(func(string) error { return kafka.ErrPartitionFailed })
-		b.c.Stray(p0, p.now)
+		b.c.AbortOrphan(p0, p.now)
 		b.pass(time.Minute)
-		check(b, p.add(p0, p1))
+		testkit.Check(b, p.add(p0, p1))
 		b.logs.hooked(nil)
 		p.wrote("a", p0, p1)
 		b.pass(timeout / 2)
@@ -368,7 +369,7 @@ func TestStrayOfAProducerThatHasGoneOn(t *testing.T) {
 			}
 			return nil
 		})
-		b.c.Stray(p0, Producer{p.now.ID, 0})
+		b.c.AbortOrphan(p0, Producer{p.now.ID, 0})
 		b.pass(time.Hour)
 		b.logs.hooked(nil)
 		if tries != 1 {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/testkit"
 )
 
 // D5: offsets are there with the commit, all of them, and not before. Until it is decided they are pending; whoever waits is told when.
@@ -49,11 +50,11 @@ func TestOffsetsAreReleased(t *testing.T) {
 	for name, end := range map[string]func(p *producer){
 		"abort":   func(p *producer) { p.abort() },
 		"timeout": func(p *producer) { p.b.pass(timeout + moment) },
-		"leave":   func(p *producer) { check(p.b, p.leave()) },
+		"leave":   func(p *producer) { testkit.Check(p.b, p.leave()) },
 		"init":    func(p *producer) { p.began() },
 		"operator": func(p *producer) {
 			known, err := p.b.c.Abort(bg, p.now)
-			check(p.b, err)
+			testkit.Check(p.b, err)
 			if !known {
 				p.b.Fatal("unknown")
 			}
@@ -99,7 +100,7 @@ func TestOffsetsAreFenced(t *testing.T) {
 		})
 		is(b, err, refused)
 		b.pending("g", p2, "")
-		check(b, b.c.CommitOffsets(bg, "x", p.now, "g", map[meta.PartitionID]meta.Offset{p1: {Offset: 2}}, func(_ bool, hold func() error) error {
+		testkit.Check(b, b.c.CommitOffsets(bg, "x", p.now, "g", map[meta.PartitionID]meta.Offset{p1: {Offset: 2}}, func(_ bool, hold func() error) error {
 			err := hold()
 			b.pending("g", p1, "x")
 			return err
@@ -118,7 +119,7 @@ func TestOffsetOfTwo(t *testing.T) {
 			x.offsets("g", p2, 1)
 			y.offsets("g", p2, 2)
 			b.pending("g", p2, "x")
-			check(b, x.end(first))
+			testkit.Check(b, x.end(first))
 			b.pending("g", p2, "y")
 			b.committedOffset("g", p2, map[bool]int64{true: 1, false: -1}[first])
 			y.commit()

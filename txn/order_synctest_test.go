@@ -9,6 +9,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -161,7 +162,7 @@ func TestNoMarkerBeforeData(t *testing.T) {
 			go func() { done <- p.end(true) }()
 			b.pass(timeout / 2)
 			before, _, err := b.store.Txn("x")
-			check(b, err)
+			testkit.Check(b, err)
 			if State(before.State).deciding() {
 				b.Fatal("decided")
 			}
@@ -196,10 +197,10 @@ func TestDecisionIsDurableBeforeMarkers(t *testing.T) {
 				}
 				marks++
 				s, err := meta.Open(meta.Options{FS: b.disk.Cut(vfs.Cut{}), Dir: "/meta"})
-				check(b, err)
+				testkit.Check(b, err)
 				defer s.Close()
 				r, _, err := s.Txn("x")
-				check(b, err)
+				testkit.Check(b, err)
 				if !State(r.State).deciding() || r.Last.ProducerID != who.ID || r.Last.Epoch != who.Epoch || r.Last.Commit != commit {
 					b.Errorf("%s: the store has %+v", step, r)
 				}
@@ -208,7 +209,7 @@ func TestDecisionIsDurableBeforeMarkers(t *testing.T) {
 				}
 				return nil
 			})
-			check(b, p.end(commit))
+			testkit.Check(b, p.end(commit))
 			b.logs.hooked(nil)
 			if marks != 2 {
 				b.Fatalf("%d markers", marks)

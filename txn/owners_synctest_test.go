@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/testkit"
 )
 
 // owners returns the producer ids in the map of transaction owners.
@@ -22,7 +23,7 @@ func TestFinishedTransactionLeavesNoOwner(t *testing.T) {
 		"commit":       (*producer).commit,
 		"abort":        (*producer).abort,
 		"timeout":      func(p *producer) { p.b.pass(timeout) },
-		"leave":        func(p *producer) { check(p.b, p.leave()) },
+		"leave":        func(p *producer) { testkit.Check(p.b, p.leave()) },
 		"new instance": func(p *producer) { p.began() },
 		"commit and new instance": func(p *producer) {
 			p.commit()

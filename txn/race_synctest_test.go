@@ -13,6 +13,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/testkit"
 )
 
 // A crowd is many instances of a few ids, at work at the same time.
@@ -108,7 +109,7 @@ func (c *crowd) may(err error, kinds ...error) {
 // D2, D4, D5: whatever many instances of some ids do at the same time, and whatever fails meanwhile, each transaction has one outcome, in all of its partitions, which is the one that its producer was told, and no producer and
 // epoch is handed out twice. In the end nothing is open or pending.
 func TestCrowd(t *testing.T) {
-	first := startSeed(t)
+	first := testkit.Seed(t)
 	for name, trouble := range map[string]func(c *crowd, rng *rand.Rand){
 		"nothing": func(c *crowd, rng *rand.Rand) {},
 		"markers": func(c *crowd, rng *rand.Rand) {
@@ -126,7 +127,7 @@ func TestCrowd(t *testing.T) {
 			time.Sleep(time.Duration(rng.IntN(200)) * time.Millisecond)
 			c.disk.Inject(nil)
 			if err := c.store.Err(); err != nil {
-				_ = c.store.Heal(err)
+				_ = c.store.Recover(err)
 			}
 		},
 		"logs": func(c *crowd, rng *rand.Rand) {

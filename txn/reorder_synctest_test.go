@@ -7,6 +7,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/testkit"
 )
 
 // A message is one of a producer's, of its first transaction, which it commits, or of the second, which it aborts.
@@ -116,7 +117,7 @@ func (m *model) deliver(b *bed, p *producer, x message, n int) {
 				b.Fatalf("%v was appended outside of its transaction", q.now)
 			}
 			if mayBe {
-				check(b, got)
+				testkit.Check(b, got)
 			}
 		}
 		if mayBe {
@@ -137,7 +138,7 @@ func (m *model) deliver(b *bed, p *producer, x message, n int) {
 	}
 	is(b, got, want)
 	d, err := b.c.Describe(p.id)
-	check(b, err)
+	testkit.Check(b, err)
 	if d.Producer != m.first.later(m.epoch) || (d.State == Ongoing) != m.open {
 		b.Fatalf("%v %v, want epoch %d, open %v", d.State, d.Producer, m.epoch, m.open)
 	}
@@ -162,7 +163,7 @@ func sent(rng *rand.Rand, wild bool) (order []message) {
 // D4: messages of two transactions come late, twice, and in any order, and time passes between them: whatever is accepted is part of the one transaction that it was sent for, and ends with it; the rest is refused. Of a producer
 // that keeps its epoch, whatever is accepted is part of the one that is open, and ends with that.
 func TestReorderedMessages(t *testing.T) {
-	first := startSeed(t)
+	first := testkit.Seed(t)
 	bubble(t, func(b *bed) {
 		saw := map[error]int{}
 		n := *interleavings
@@ -205,7 +206,7 @@ func TestReorderedMessages(t *testing.T) {
 				saw[m.owned(0)]++
 			}()
 			p.began() // what is open is no more
-			check(b, p.leave())
+			testkit.Check(b, p.leave())
 			for _, at := range []meta.PartitionID{p0, p1} {
 				b.logs.at(at, func(l *fakeLog) { l.entries, l.durable = nil, 0 })
 			}

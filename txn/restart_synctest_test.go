@@ -78,7 +78,7 @@ func (s *play) txn(p *producer, value string, o int64, end bool, parts ...meta.P
 	if o > 0 {
 		p.offsets("g", p2, o)
 	}
-	check(s.b, p.end(end))
+	testkit.Check(s.b, p.end(end))
 	s.note(func() {
 		s.had[p.id] = p.now
 		s.told[value] = map[bool]outcome{true: committed, false: aborted}[end]
@@ -123,7 +123,7 @@ var scripts = []script{
 		s.write(p, "t1", p0, p1)
 		p = s.began(s.b.native("n"))
 		s.txn(p, "t2", 2, true, p0, p1)
-		check(s.b, p.leave())
+		testkit.Check(s.b, p.leave())
 		s.txn(s.began(s.b.foreign("n")), "t3", 3, true, p0, p1)
 	}},
 	{"two", func(s *play) {
@@ -157,7 +157,7 @@ func record(t *testing.T, sc script, share float64, seed uint64) (images []image
 // D1, D3, D5: a process may stop after any operation, with any share of what was not synced. In the next one each transaction has one outcome in all of its partitions and for its offsets, which is the one that its
 // producer has been told; what was decided is brought to its end by itself, what a native producer has left open is aborted at once, and a foreign one goes on. Nobody is handed an epoch that somebody has had.
 func TestStopAnywhere(t *testing.T) {
-	first := startSeed(t)
+	first := testkit.Seed(t)
 	for _, sc := range scripts {
 		t.Run(sc.name, func(t *testing.T) {
 			n := 0
@@ -197,7 +197,7 @@ func (b *bed) recovers(im image) {
 	b.Helper()
 	foreign := map[string]Description{}
 	ds, err := b.c.List()
-	check(b, err)
+	testkit.Check(b, err)
 	for _, d := range ds {
 		if d.State == Ongoing {
 			foreign[d.ID] = d
@@ -219,7 +219,7 @@ func (b *bed) recovers(im image) {
 		}
 		p := b.foreign(d.ID)
 		p.now = d.Producer
-		check(b, p.add(p0))
+		testkit.Check(b, p.add(p0))
 	}
 	b.pass(timeout + 2*finishAfter)
 	outcomes := b.agrees()
@@ -271,7 +271,7 @@ func TestManyAreFinished(t *testing.T) {
 		for i := range n {
 			p := b.native(fmt.Sprint("x", i)).began()
 			p.wrote(p.id, p0, part(int32(1+i%2)))
-			check(b, p.end(i%3 != 1))
+			testkit.Check(b, p.end(i%3 != 1))
 		}
 		disk, logs = b.disk.Cut(vfs.Cut{}), b.logs.cut(0)
 	})
@@ -329,7 +329,7 @@ func TestDecidedIsMarkedLater(t *testing.T) {
 
 // D1, D3, D5: the same as TestStopAnywhere for random work of several producers, with stops at random moments, over many lives.
 func TestStopOftenAtRandom(t *testing.T) {
-	first := startSeed(t)
+	first := testkit.Seed(t)
 	for s := range testkit.Size[uint64](4, 20) {
 		rng := rand.New(rand.NewPCG(first, s))
 		bubble(t, func(b *bed) {
@@ -344,7 +344,7 @@ func TestStopOftenAtRandom(t *testing.T) {
 				}
 				end := func(p *producer, commit bool) {
 					b.Helper()
-					check(b, p.end(commit))
+					testkit.Check(b, p.end(commit))
 					for _, v := range writes[p] {
 						told[v] = map[bool]outcome{true: committed, false: aborted}[commit]
 					}

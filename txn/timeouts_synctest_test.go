@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/testkit"
 )
 
 // D4: a transaction is aborted when its timeout has passed since it began, and not a tick before, whatever it has done meanwhile. The epoch rises: its batches that come late are refused, a commit of it is told
@@ -65,7 +66,7 @@ func TestTimeoutOfTheNext(t *testing.T) {
 			p.wrote("a", p0)
 			b.pass(timeout - moment)
 			b.state("x", Ongoing, p.now)
-			check(b, p.end(i%2 == 0))
+			testkit.Check(b, p.end(i%2 == 0))
 		}
 		p.timeout = time.Second
 		p.began()
@@ -88,7 +89,7 @@ func TestTimeoutWhileACommitWaits(t *testing.T) {
 		b.pass(timeout - moment)
 		b.reads("a", open, p0, p1)
 		letGo()
-		check(b, <-done)
+		testkit.Check(b, <-done)
 		b.reads("a", committed, p0, p1)
 		b.pass(2 * finishAfter)
 		p.wrote("b", p0, p1)

@@ -47,7 +47,7 @@ type txn struct {
 	foreign  bool      // the producer may outlive the process
 	backoff  time.Duration
 	// lives are the logs that the transaction writes to, as they were when it began to; nil: of a transaction that was there when the store was opened.
-	lives   map[meta.PartitionID]Life
+	lives   map[meta.PartitionID]Log
 	markers []marker // that are not known to be durable, in the order of the decisions
 	broken  error    // why the transaction can only be aborted
 
@@ -187,7 +187,7 @@ func (t *txn) begin() {
 	if t.state() == Ongoing {
 		return
 	}
-	t.lives, t.broken = map[meta.PartitionID]Life{}, nil
+	t.lives, t.broken = map[meta.PartitionID]Log{}, nil
 	t.c.setOwner(t.now().ID, t)
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -213,7 +213,7 @@ func (c *Coordinator) AddPartitions(ctx context.Context, id string, p Producer, 
 			if err := t.clearFor(ctx, part); err != nil {
 				return err
 			}
-			life, err := c.o.Logs.Life(part)
+			life, err := c.o.Logs.Log(part)
 			if err != nil {
 				return err
 			}
@@ -250,7 +250,7 @@ func (t *txn) note(parts []meta.PartitionID) error {
 
 // goOn takes up a transaction that was open when the store was opened.
 func (t *txn) goOn() {
-	t.lives = map[meta.PartitionID]Life{}
+	t.lives = map[meta.PartitionID]Log{}
 	for _, o := range t.record().Offsets {
 		t.hold(o.Group, map[meta.PartitionID]meta.Offset{o.Partition: {Offset: o.Offset, LeaderEpoch: o.Epoch, Time: o.Time, Metadata: o.Metadata}})
 	}
@@ -258,7 +258,7 @@ func (t *txn) goOn() {
 		t.broken = errors.New("the engine was stopped while it was open, and what it had written may be lost")
 	}
 	for _, p := range t.mu.parts {
-		life, err := t.c.o.Logs.Life(p)
+		life, err := t.c.o.Logs.Log(p)
 		if err != nil && !errors.Is(err, kafka.ErrUnknownTopic) {
 			t.broken = err
 		}

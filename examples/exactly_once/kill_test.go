@@ -2,14 +2,13 @@ package main
 
 import (
 	"bytes"
+	"flag"
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
 	"runtime"
-	"strconv"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -25,6 +24,7 @@ const childEnv = "RUNNEL_EXACTLY_ONCE_CHILD"
 
 func TestMain(m *testing.M) {
 	if os.Getenv(childEnv) != "" {
+		flag.CommandLine = flag.NewFlagSet(os.Args[0], flag.ExitOnError) // without the flags of the tests
 		main()
 	}
 	goleak.VerifyTestMain(m)
@@ -39,25 +39,11 @@ func program(args ...string) (cmd *exec.Cmd, stdout, stderr *bytes.Buffer) {
 	return cmd, stdout, stderr
 }
 
-// random returns a source whose seed is logged and can be set in the environment.
-func random(t *testing.T) *rand.Rand {
-	t.Helper()
-	seed := uint64(time.Now().UnixNano())
-	if s := os.Getenv("RUNNEL_SEED"); s != "" {
-		var err error
-		if seed, err = strconv.ParseUint(s, 10, 64); err != nil {
-			t.Fatal("RUNNEL_SEED:", err)
-		}
-	}
-	t.Logf("RUNNEL_SEED=%d", seed)
-	return rand.New(rand.NewPCG(seed, 0))
-}
-
 // D1, D5: whenever it is killed, what readers of committed records see is what the transfers that the group has committed make of the opening balances, behind every single one of them; and the run
 // after that goes on from there.
 func TestKilledRunsApplyEachTransferOnce(t *testing.T) {
 	kills := testkit.Size(4, 12)
-	cmd, stdout, stderr := program("-dir", filepath.Join(t.TempDir(), "bank"), "-kills", fmt.Sprint(kills), "-seed", fmt.Sprint(random(t).Uint64()))
+	cmd, stdout, stderr := program("-dir", filepath.Join(t.TempDir(), "bank"), "-kills", fmt.Sprint(kills), "-seed", fmt.Sprint(testkit.Rand(t).Uint64()))
 	err := cmd.Run()
 	t.Logf("%v, standard error %q, standard output:\n%s", err, stderr, stdout)
 	if err != nil {
@@ -91,7 +77,7 @@ func TestInterrupt(t *testing.T) {
 			t.Fatal(err)
 		}
 		var sent atomic.Bool
-		timer := time.AfterFunc(time.Duration(300+random(t).IntN(300))*time.Millisecond, func() {
+		timer := time.AfterFunc(time.Duration(300+testkit.Rand(t).IntN(300))*time.Millisecond, func() {
 			sent.Store(true)
 			cmd.Process.Signal(os.Interrupt)
 		})

@@ -37,7 +37,7 @@ func child(args ...string) *exec.Cmd {
 }
 
 func TestKilledRunsLoseNothingAndCountNothingTwice(t *testing.T) {
-	rnd := random(t)
+	rnd := testkit.Rand(t)
 	rounds, lines := testkit.Size(1, 6), testkit.Size(20_000, 200_000)
 	tmp := t.TempDir()
 	kills := 0

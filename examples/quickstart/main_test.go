@@ -10,30 +10,14 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
-	"time"
 
 	"go.uber.org/goleak"
 
 	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
-
-// random returns a source whose seed is logged and can be set in the environment.
-func random(t *testing.T) *rand.Rand {
-	t.Helper()
-	seed := uint64(time.Now().UnixNano())
-	if s := os.Getenv("RUNNEL_SEED"); s != "" {
-		var err error
-		if seed, err = strconv.ParseUint(s, 10, 64); err != nil {
-			t.Fatal("RUNNEL_SEED:", err)
-		}
-	}
-	t.Logf("RUNNEL_SEED=%d", seed)
-	return rand.New(rand.NewPCG(seed, 0))
-}
 
 func write(t *testing.T, name, text string) string {
 	t.Helper()
@@ -238,7 +222,7 @@ func TestInputThatCannotBeReadAgainIsRefused(t *testing.T) {
 
 // After a power cut each partition has a beginning of its lines: how many differs.
 func TestPartitionsThatStoppedAtDifferentLinesGoOn(t *testing.T) {
-	rnd := random(t)
+	rnd := testkit.Rand(t)
 	tmp := t.TempDir()
 	for i := range testkit.Size(3, 20) {
 		text := randomLines(rnd, 1+rnd.IntN(2000))

@@ -89,7 +89,7 @@ func TestBombs(t *testing.T) {
 			var buf []byte
 			var before, after runtime.MemStats
 			runtime.ReadMemStats(&before)
-			plain, err := new(Decompressor).Plain(packed, &buf, limit)
+			plain, err := new(Decompressor).Decompress(packed, &buf, limit)
 			runtime.ReadMemStats(&after)
 			allocated := after.TotalAlloc - before.TotalAlloc
 			real := len(bomb.records) > 1000

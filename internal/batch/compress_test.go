@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"encoding/binary"
 	"errors"
-	"flag"
 	"fmt"
 	"math/rand/v2"
 	"strings"
@@ -19,13 +18,12 @@ import (
 )
 
 var (
-	seed   = flag.Uint64("seed", 1, "first seed of the random tests")
 	rounds = testkit.SizeFlag("rounds", 20, 60, "number of seeds of the random tests")
 )
 
 // eachSeed runs f with a source of chance for each seed, and names the seed of a failure.
 func eachSeed(t *testing.T, f func(t *testing.T, rng *rand.Rand)) {
-	for s := *seed; s < *seed+uint64(*rounds) && !t.Failed(); s++ {
+	for s := testkit.SeedOr(1); s < testkit.SeedOr(1)+uint64(*rounds) && !t.Failed(); s++ {
 		func() {
 			defer func() {
 				if t.Failed() {
@@ -64,7 +62,7 @@ func TestCompressedComesBack(t *testing.T) {
 			if err := Check(out); err != nil || out.Codec() != c.codec {
 				t.Fatalf("%s %d: codec %s, %v", c.codec, c.level, out.Codec(), err)
 			}
-			plain, err := new(Decompressor).Plain(out, &buf, len(b)-HeaderSize)
+			plain, err := new(Decompressor).Decompress(out, &buf, len(b)-HeaderSize)
 			if err != nil {
 				t.Fatalf("%s %d: %v", c.codec, c.level, err)
 			}
@@ -119,7 +117,7 @@ func TestEmptyBatchesStayPlain(t *testing.T) {
 		b := bytes.Clone(filler) // as nobody writes it
 		Batch(b).setCodec(c)
 		var buf []byte
-		plain, err := new(Decompressor).Plain(Batch(reseal(b)), &buf, 0)
+		plain, err := new(Decompressor).Decompress(Batch(reseal(b)), &buf, 0)
 		if err != nil || len(plain) != HeaderSize || plain.Codec() != None {
 			t.Errorf("%s: %x, %v", c, plain, err)
 		}
@@ -191,13 +189,13 @@ func TestReadsWhatOtherClientsWrite(t *testing.T) {
 	} {
 		for _, spare := range []int{0, 1, 1 << 20} {
 			var buf []byte
-			plain, err := new(Decompressor).Plain(withRecords(b, c.codec, c.records), &buf, len(records)+spare)
+			plain, err := new(Decompressor).Decompress(withRecords(b, c.codec, c.records), &buf, len(records)+spare)
 			if err != nil || !bytes.Equal(plain[HeaderSize:], records) {
 				t.Errorf("%s, room for %d bytes more: %v", c.name, spare, err)
 			}
 		}
 		var buf []byte
-		if _, err := new(Decompressor).Plain(withRecords(b, c.codec, c.records), &buf, len(records)-1); !errors.Is(err, ErrTooLarge) {
+		if _, err := new(Decompressor).Decompress(withRecords(b, c.codec, c.records), &buf, len(records)-1); !errors.Is(err, ErrTooLarge) {
 			t.Errorf("%s, room for a byte less: %v", c.name, err)
 		}
 	}
@@ -251,13 +249,13 @@ func TestPlainUsesTheBuffer(t *testing.T) {
 	for _, c := range codecs[1:] {
 		out := packed(t, NewCompressor(c, 0), b)
 		buf := make([]byte, 0, 2*len(b))
-		plain, err := new(Decompressor).Plain(out, &buf, len(b))
+		plain, err := new(Decompressor).Decompress(out, &buf, len(b))
 		if err != nil || &plain[0] != &buf[:1][0] {
 			t.Errorf("%s: the buffer is not used (%v)", c, err)
 		}
 		var empty []byte
-		first, err := new(Decompressor).Plain(out, &empty, len(b))
-		again, err2 := new(Decompressor).Plain(out, &empty, len(b))
+		first, err := new(Decompressor).Decompress(out, &empty, len(b))
+		again, err2 := new(Decompressor).Decompress(out, &empty, len(b))
 		if err != nil || err2 != nil || &first[0] != &again[0] {
 			t.Errorf("%s: what was grown is not used again (%v, %v)", c, err, err2)
 		}
@@ -267,7 +265,7 @@ func TestPlainUsesTheBuffer(t *testing.T) {
 			t.Errorf("%s: the memory for the result is not used (%v)", c, err)
 		}
 	}
-	plain, err := new(Decompressor).Plain(b, nil, 0)
+	plain, err := new(Decompressor).Decompress(b, nil, 0)
 	if err != nil || &plain[0] != &b[0] {
 		t.Errorf("a batch that is not compressed is not returned as it is (%v)", err)
 	}
@@ -278,7 +276,7 @@ func TestFramesAreThoseOfJava(t *testing.T) {
 	var buf []byte
 	for c, shape := range map[Codec]func([]byte) string{LZ4: lz4Shape, Snappy: xerialShape} {
 		theirs, _ := javaVector(t, "large-"+c.String())
-		plain, err := new(Decompressor).Plain(theirs, &buf, maxRecords)
+		plain, err := new(Decompressor).Decompress(theirs, &buf, maxRecords)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -42,7 +42,7 @@ func (f *Filter) Apply(b Batch, keep func(r *Record) bool, horizon int64) (out B
 	if limit == 0 {
 		limit = maxRecords
 	}
-	plain, err := f.plainer.Plain(b, &f.plain, limit)
+	plain, err := f.plainer.Decompress(b, &f.plain, limit)
 	if err != nil {
 		return nil, 0, err
 	}

@@ -116,7 +116,7 @@ func FuzzPlain(f *testing.F) {
 		before := bytes.Clone(b)
 		limit := min(1<<(2*int(choice>>3)), 1<<20)
 		var buf []byte
-		plain, err := new(Decompressor).Plain(b, &buf, limit)
+		plain, err := new(Decompressor).Decompress(b, &buf, limit)
 		if !bytes.Equal(b, before) {
 			t.Fatal("the source has changed")
 		}
@@ -147,7 +147,7 @@ func FuzzPlain(f *testing.F) {
 		// What could be decompressed can be compressed again.
 		again := packed(t, NewCompressor(b.Codec(), 0), reseal(bytes.Clone(plain)))
 		var other []byte
-		same, err := new(Decompressor).Plain(again, &other, limit)
+		same, err := new(Decompressor).Decompress(again, &other, limit)
 		if err != nil || !bytes.Equal(same[HeaderSize:], plain[HeaderSize:]) {
 			t.Fatalf("compressed again it does not come back: %v", err)
 		}

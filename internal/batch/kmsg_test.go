@@ -6,9 +6,10 @@ import (
 	"math/rand/v2"
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/testkit"
-	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // kmsg is another implementation of the format, made from Kafka's own description of it.

@@ -23,7 +23,7 @@ type Decompressor struct {
 	zstd *zstd.Decoder
 }
 
-// Plain returns b with its records as they are without compression. A batch whose codec is none is returned as it is, and buf and limit mean nothing. Any other is decompressed into *buf, which is grown as needed and keeps the
+// Decompress returns b with its records as they are without compression. A batch whose codec is none is returned as it is, and buf and limit mean nothing. Any other is decompressed into *buf, which is grown as needed and keeps the
 // memory for the next call; *buf must not overlap b. What is returned aliases it: header and records, codec none, the
 // length field right and the checksum that of the compressed batch, so that it can be read but does not pass Check.
 //
@@ -31,7 +31,7 @@ type Decompressor struct {
 // ErrTooLarge, found before much more than limit has been allocated or produced, whatever the batch says of its size;
 // beside it a decoder uses memory of its own, up to about 8 MiB. Bytes that do not decompress are an error that matches
 // ErrCodec.
-func (d *Decompressor) Plain(b Batch, buf *[]byte, limit int) (Batch, error) {
+func (d *Decompressor) Decompress(b Batch, buf *[]byte, limit int) (Batch, error) {
 	codec := b.Codec()
 	if codec == None {
 		return b, nil

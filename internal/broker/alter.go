@@ -63,9 +63,9 @@ func (t *Topic) configure(given map[string]string) error {
 	return nil
 }
 
-// DeleteRecords makes offset, or the log end if it is -1, the partition's log start offset, durably, and removes what lies before it. See rlog.Log.TrimTo.
+// DeleteRecords makes offset, or the log end if it is -1, the partition's log start offset, durably, and removes what lies before it. See log.Log.TrimTo.
 func (p *Partition) DeleteRecords(ctx context.Context, offset int64) error {
-	f, err := p.Life()
+	f, err := p.Log()
 	if err != nil {
 		return err
 	}

@@ -36,7 +36,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/group"
-	rlog "github.com/runnelmq/runnel/log"
+	"github.com/runnelmq/runnel/log"
 	"github.com/runnelmq/runnel/txn"
 
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -88,8 +88,8 @@ type Broker struct {
 	metaFailed, resync bool
 	clock              clock
 	syncs              chan struct{}
-	files              *rlog.Files
-	logEvents          rlog.Events
+	files              *log.FileBudget
+	logEvents          log.Events
 	flush              flusher
 	clean              cleaner
 
@@ -118,7 +118,7 @@ type Broker struct {
 }
 
 func newBroker(o Options) *Broker {
-	b := &Broker{o: o, syncs: make(chan struct{}, maxSyncs), files: rlog.NewFiles(maxFiles(o.FS.MaxOpen())), logEvents: o.logEvents()}
+	b := &Broker{o: o, syncs: make(chan struct{}, maxSyncs), files: log.NewFileBudget(maxFiles(o.FS.MaxOpen())), logEvents: o.logEvents()}
 	b.clock.wall = o.WallClock
 	return b
 }
@@ -148,7 +148,7 @@ func Open(o Options) (_ *Broker, err error) {
 	if b.meta, err = o.openMeta(b.heal.need); err != nil {
 		return nil, err
 	}
-	clean, epoch, err := b.meta.Begin()
+	clean, epoch, err := b.meta.MarkOpen()
 	if err != nil {
 		return nil, err
 	}
@@ -221,7 +221,7 @@ func (b *Broker) Close() error {
 	b.life.Unlock()
 	b.stop()
 	if failed := b.meta.Err(); failed != nil {
-		_ = b.meta.Heal(failed) // the disk may work again
+		_ = b.meta.Recover(failed) // the disk may work again
 	}
 	if b.o.ReadOnly {
 		return b.abort()

@@ -16,19 +16,13 @@ import (
 	"github.com/runnelmq/runnel/group"
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const root = "/data"
-
-func check(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 func tryOpen(sim *vfs.Sim, ev Events) (*Broker, error) {
 	return Open(Options{
@@ -39,7 +33,7 @@ func tryOpen(sim *vfs.Sim, ev Events) (*Broker, error) {
 func open(t testing.TB, sim *vfs.Sim) *Broker {
 	t.Helper()
 	b, err := tryOpen(sim, Events{})
-	check(t, err)
+	testkit.Check(t, err)
 	return b
 }
 
@@ -47,25 +41,25 @@ func open(t testing.TB, sim *vfs.Sim) *Broker {
 func put(t testing.TB, b *Broker, tp kafka.TopicPartition, n int) {
 	t.Helper()
 	p, err := b.Partition(tp)
-	check(t, err)
+	testkit.Check(t, err)
 	for i := range n {
 		var bt batch.Builder
 		bt.Reset(nil)
 		bt.Append(1, nil, fmt.Append(nil, i), nil)
-		f, err := p.Life()
-		check(t, err)
+		f, err := p.Log()
+		testkit.Check(t, err)
 		a, err := f.Append(bt.Seal(batch.NoProducer()))
-		check(t, err)
-		check(t, f.WaitDurable(context.Background(), a.Last+1))
+		testkit.Check(t, err)
+		testkit.Check(t, f.WaitDurable(context.Background(), a.Last+1))
 	}
 }
 
 func end(t testing.TB, b *Broker, tp kafka.TopicPartition) int64 {
 	t.Helper()
 	p, err := b.Partition(tp)
-	check(t, err)
+	testkit.Check(t, err)
 	_, end, _, err := p.Bounds()
-	check(t, err)
+	testkit.Check(t, err)
 	return end
 }
 
@@ -95,11 +89,11 @@ func TestCutAtEveryOperationOfTheFirstLife(t *testing.T) {
 	all := images(sim, func(step func()) {
 		b := open(t, sim)
 		step()
-		check(t, b.CreateTopic("a", 1, nil))
+		testkit.Check(t, b.CreateTopic("a", 1, nil))
 		step()
 		put(t, b, tp, 1)
 		step()
-		check(t, b.Close())
+		testkit.Check(t, b.Close())
 		step()
 	})
 	for _, im := range all {
@@ -112,13 +106,13 @@ func TestCutAtEveryOperationOfTheFirstLife(t *testing.T) {
 			t.Fatalf("after %v: %v", im.op, err)
 		}
 		if err != nil {
-			check(t, b.CreateTopic("a", 1, nil))
+			testkit.Check(t, b.CreateTopic("a", 1, nil))
 		}
 		if n := end(t, b, tp); im.done >= 3 && n != 1 {
 			t.Fatalf("after %v: the log ends at %d", im.op, n)
 		}
 		put(t, b, tp, 1)
-		check(t, b.Close())
+		testkit.Check(t, b.Close())
 	}
 }
 
@@ -126,23 +120,23 @@ func TestCutAtEveryOperationOfTheFirstLife(t *testing.T) {
 func TestCutAtEveryOperationOfADeletion(t *testing.T) {
 	sim := vfs.NewSim(2)
 	b := open(t, sim)
-	check(t, b.CreateTopic("a", 3, nil))
-	check(t, b.CreateTopic("b", 1, nil))
+	testkit.Check(t, b.CreateTopic("a", 3, nil))
+	testkit.Check(t, b.CreateTopic("b", 1, nil))
 	for n := range int32(2) {
 		put(t, b, kafka.TopicPartition{Topic: "a", Partition: n}, 3)
 	}
 	put(t, b, kafka.TopicPartition{Topic: "b"}, 3)
 	p, err := b.Partition(kafka.TopicPartition{Topic: "a"})
-	check(t, err)
-	check(t, b.CommitOffsets(context.Background(), group.Identity{Group: "g", Generation: -1}, []Commit{{Partition: p, Offset: 2}}))
+	testkit.Check(t, err)
+	testkit.Check(t, b.CommitOffsets(context.Background(), group.Identity{Group: "g", Generation: -1}, []Commit{{Partition: p, Offset: 2}}))
 	all := images(sim, func(step func()) {
-		check(t, b.DeleteTopic("a"))
+		testkit.Check(t, b.DeleteTopic("a"))
 		step()
 	})
 	if infos, err := b.meta.Topics(); err != nil || len(infos) != 1 {
 		t.Fatalf("the metadata knows %v, %v", infos, err)
 	}
-	check(t, b.Close())
+	testkit.Check(t, b.Close())
 	if len(all) < 20 {
 		t.Fatalf("%d images", len(all))
 	}
@@ -167,20 +161,20 @@ func TestCutAtEveryOperationOfADeletion(t *testing.T) {
 		default:
 			gone++
 			infos, err := im.sim.List(path.Join(root, dirTopics))
-			check(t, err)
+			testkit.Check(t, err)
 			for _, i := range infos {
 				if strings.HasPrefix(i.Name, "a") {
 					t.Fatalf("after %v: %s is left", im.op, i.Name)
 				}
 			}
-			check(t, b.CreateTopic("a", 1, nil))
+			testkit.Check(t, b.CreateTopic("a", 1, nil))
 			p, err = b.Partition(kafka.TopicPartition{Topic: "a"})
-			check(t, err)
+			testkit.Check(t, err)
 			if _, ok, err := b.CommittedOffset("g", p); ok || err != nil || end(t, b, p.TopicPartition()) != 0 {
 				t.Fatalf("after %v: the new topic knows the old one: %v %v", im.op, ok, err)
 			}
 		}
-		check(t, b.Close())
+		testkit.Check(t, b.Close())
 	}
 	if kept == 0 || gone == 0 {
 		t.Fatalf("%d times kept, %d times gone", kept, gone)
@@ -192,13 +186,13 @@ func TestDirectoryWithoutItsParts(t *testing.T) {
 	build := func(t *testing.T) *vfs.Sim {
 		sim := vfs.NewSim(3)
 		b := open(t, sim)
-		check(t, b.CreateTopic("a", 1, nil))
+		testkit.Check(t, b.CreateTopic("a", 1, nil))
 		put(t, b, kafka.TopicPartition{Topic: "a"}, 1)
-		check(t, b.Close())
+		testkit.Check(t, b.Close())
 		return sim
 	}
 	remove := func(t *testing.T, sim *vfs.Sim, dir string) {
-		check(t, sim.Pebble().RemoveAll(dir))
+		testkit.Check(t, sim.Pebble().RemoveAll(dir))
 	}
 	t.Run("meta", func(t *testing.T) {
 		sim := build(t)
@@ -210,14 +204,14 @@ func TestDirectoryWithoutItsParts(t *testing.T) {
 	t.Run("what is in meta", func(t *testing.T) {
 		sim := build(t)
 		remove(t, sim, path.Join(root, dirMeta))
-		check(t, sim.Mkdir(path.Join(root, dirMeta)))
+		testkit.Check(t, sim.Mkdir(path.Join(root, dirMeta)))
 		if _, err := tryOpen(sim, Events{}); err == nil {
 			t.Fatal("opened")
 		}
 	})
 	t.Run("RUNNEL", func(t *testing.T) {
 		sim := build(t)
-		check(t, sim.Remove(path.Join(root, fileRunnel)))
+		testkit.Check(t, sim.Remove(path.Join(root, fileRunnel)))
 		if _, err := tryOpen(sim, Events{}); !errors.Is(err, kafka.ErrCorrupt) {
 			t.Fatal(err)
 		}
@@ -225,10 +219,10 @@ func TestDirectoryWithoutItsParts(t *testing.T) {
 	t.Run("a later format", func(t *testing.T) {
 		sim := build(t)
 		f, err := sim.Open(path.Join(root, fileRunnel), 0)
-		check(t, err)
+		testkit.Check(t, err)
 		_, err = f.WriteAt([]byte("runnel 2"), 0)
-		check(t, err)
-		check(t, f.Close())
+		testkit.Check(t, err)
+		testkit.Check(t, f.Close())
 		if _, err := tryOpen(sim, Events{}); !errors.Is(err, kafka.ErrUnsupported) {
 			t.Fatal(err)
 		}
@@ -239,7 +233,7 @@ func TestDirectoryWithoutItsParts(t *testing.T) {
 		b := open(t, sim)
 		defer b.Close()
 		p, err := b.Partition(kafka.TopicPartition{Topic: "a"})
-		check(t, err)
+		testkit.Check(t, err)
 		if _, _, _, err := p.Bounds(); !errors.Is(err, kafka.ErrCorrupt) {
 			t.Fatal(err)
 		}
@@ -250,29 +244,29 @@ func TestDirectoryWithoutItsParts(t *testing.T) {
 func TestStrayDirectories(t *testing.T) {
 	sim := vfs.NewSim(4)
 	b := open(t, sim)
-	check(t, b.CreateTopic("a", 1, nil))
+	testkit.Check(t, b.CreateTopic("a", 1, nil))
 	put(t, b, kafka.TopicPartition{Topic: "a"}, 2)
-	check(t, b.Close())
+	testkit.Check(t, b.Close())
 	topics := path.Join(root, dirTopics)
 	for _, name := range []string{"a-1", "b-0", "notes", "a-00", "a--1"} {
-		check(t, sim.Mkdir(path.Join(topics, name)))
+		testkit.Check(t, sim.Mkdir(path.Join(topics, name)))
 		f, err := sim.Create(path.Join(topics, name, "keep"), 0)
-		check(t, err)
-		check(t, f.Close())
+		testkit.Check(t, err)
+		testkit.Check(t, f.Close())
 	}
 	// A partition of ours with another topic's id.
 	f, err := sim.Open(path.Join(topics, "a-0", "partition.metadata"), 0)
-	check(t, err)
+	testkit.Check(t, err)
 	_, err = f.WriteAt([]byte("AAAA"), int64(len("version: 0\ntopic_id: ")))
-	check(t, err)
-	check(t, f.Close())
+	testkit.Check(t, err)
+	testkit.Check(t, f.Close())
 
 	var moved []string
 	b, err = tryOpen(sim, Events{StrayDirectory: func(from, to string) { moved = append(moved, path.Base(from)) }})
-	check(t, err)
+	testkit.Check(t, err)
 	defer b.Close()
 	p, err := b.Partition(kafka.TopicPartition{Topic: "a"})
-	check(t, err)
+	testkit.Check(t, err)
 	// Its own records are not there: that is a loss, and not an empty log.
 	if _, _, _, err := p.Bounds(); !errors.Is(err, kafka.ErrCorrupt) {
 		t.Fatal(err)
@@ -281,7 +275,7 @@ func TestStrayDirectories(t *testing.T) {
 		t.Fatalf("moved %v", moved)
 	}
 	infos, err := sim.List(topics)
-	check(t, err)
+	testkit.Check(t, err)
 	strays := 0
 	for _, i := range infos {
 		if strings.HasSuffix(i.Name, suffixStray) {
@@ -301,30 +295,30 @@ func TestCommittedOffsetBehindTheEnd(t *testing.T) {
 	sim := vfs.NewSim(5)
 	b := open(t, sim)
 	tp := kafka.TopicPartition{Topic: "a"}
-	check(t, b.CreateTopic("a", 1, nil))
+	testkit.Check(t, b.CreateTopic("a", 1, nil))
 	put(t, b, tp, 5)
 	p, err := b.Partition(tp)
-	check(t, err)
-	check(t, b.CommitOffsets(context.Background(), group.Identity{Group: "g", Generation: -1}, []Commit{{Partition: p, Offset: 5, Metadata: "m"}}))
-	check(t, b.Close())
-	check(t, b2(t, sim, func(b *Broker, p *Partition) error { return b.meta.SetRecoveryPoint(p.id, 0, true) }))
+	testkit.Check(t, err)
+	testkit.Check(t, b.CommitOffsets(context.Background(), group.Identity{Group: "g", Generation: -1}, []Commit{{Partition: p, Offset: 5, Metadata: "m"}}))
+	testkit.Check(t, b.Close())
+	testkit.Check(t, b2(t, sim, func(b *Broker, p *Partition) error { return b.meta.SetRecoveryPoint(p.id, 0, true) }))
 	name := path.Join(root, dirTopics, "a-0", strings.Repeat("0", 20)+".log")
 	f, err := sim.Open(name, 0)
-	check(t, err)
-	check(t, f.Truncate(f.Size()-10))
-	check(t, f.Close())
+	testkit.Check(t, err)
+	testkit.Check(t, f.Truncate(f.Size()-10))
+	testkit.Check(t, f.Close())
 
 	var clamped string
 	b, err = tryOpen(sim, Events{OffsetClamped: func(group string, tp kafka.TopicPartition, from, to int64) {
 		clamped = fmt.Sprint(group, tp, from, to)
 	}})
-	check(t, err)
+	testkit.Check(t, err)
 	defer b.Close()
 	p, err = b.Partition(tp)
-	check(t, err)
+	testkit.Check(t, err)
 	put(t, b, tp, 5)
 	o, ok, err := b.CommittedOffset("g", p)
-	check(t, err)
+	testkit.Check(t, err)
 	if !ok || o.Offset != 4 || o.Metadata != "m" || clamped != fmt.Sprint("g", tp, 5, 4) || b.Counts().Clamped != 1 {
 		t.Fatalf("%+v %v, reported %q", o, ok, clamped)
 	}

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	rlog "github.com/runnelmq/runnel/log"
+	"github.com/runnelmq/runnel/log"
 
 	"github.com/runnelmq/runnel/internal/kafka"
 )
@@ -17,7 +17,7 @@ var errUnwanted = errors.New("the topic is not compacted any more")
 // soiled is a partition that is worth a pass.
 type soiled struct {
 	p     *Partition
-	f     *Life
+	f     *LogHandle
 	ratio float64
 }
 
@@ -32,12 +32,12 @@ func (c *cleaner) compact() bool {
 		if !cfg.Compact || !rolled && !timed {
 			return
 		}
-		f, err := p.Life()
+		f, err := p.Log()
 		if err != nil || f.l.Err() != nil {
 			p.clean.rolled.Store(true) // when it is open again
 			return
 		}
-		d := f.l.Dirty(now, cfg.MinLag)
+		d := f.l.Uncompacted(now, cfg.MinLag)
 		if d.Dirty == 0 {
 			return
 		}
@@ -63,7 +63,7 @@ func (c *cleaner) compactPartition(w soiled) {
 		if !cfg.Compact {
 			return
 		}
-		done, err := w.f.l.Compact(c.ctx, rlog.Compaction{
+		done, err := w.f.l.Compact(c.ctx, log.Compaction{
 			Now:             c.surely(),
 			DeleteRetention: cfg.DeleteRetention,
 			MinLag:          cfg.MinLag,
@@ -83,7 +83,7 @@ func (c *cleaner) compactPartition(w soiled) {
 // surely is the wall clock in ms, without what of it is in doubt: tombstones do not go for a jump.
 func (c *cleaner) surely() int64 { return c.b.clock.millis() - c.clock.Ahead.Milliseconds() }
 
-func (c *cleaner) report(w soiled, done rlog.Compacted) {
+func (c *cleaner) report(w soiled, done log.Compacted) {
 	for _, err := range done.Damaged {
 		c.b.o.Logger.Error("segment is damaged and is not compacted", "partition", w.p.tp, "error", err)
 		var d *kafka.CorruptError

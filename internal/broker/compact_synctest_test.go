@@ -12,6 +12,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -37,13 +38,13 @@ func whileCompacted(t *testing.T, fn func(c *compacted)) {
 			WallClock: func() time.Time { return time.Now().Add(time.Duration(c.ahead.Load())) },
 			Events:    Events{Compacted: func(kafka.TopicPartition, int64, int64, int64, int64) { c.passes.Add(1) }},
 		})
-		check(t, err)
-		defer func() { check(t, b.Close()) }()
-		check(t, b.CreateTopic("a", 1, map[string]string{
+		testkit.Check(t, err)
+		defer func() { testkit.Check(t, b.Close()) }()
+		testkit.Check(t, b.CreateTopic("a", 1, map[string]string{
 			"cleanup.policy": "compact", "segment.bytes": "1024", "min.cleanable.dirty.ratio": "0", "delete.retention.ms": "3600000",
 		}))
 		c.Partition, err = b.Partition(kafka.TopicPartition{Topic: "a"})
-		check(t, err)
+		testkit.Check(t, err)
 		fn(c)
 	})
 }
@@ -51,13 +52,13 @@ func whileCompacted(t *testing.T, fn func(c *compacted)) {
 // set appends a record of a key; without a value a tombstone.
 func (c *compacted) set(key string, value []byte) {
 	c.Helper()
-	f, err := c.Life()
-	check(c, err)
+	f, err := c.Partition.Log()
+	testkit.Check(c.T, err)
 	var bt batch.Builder
 	bt.Reset(nil)
 	bt.Append(time.Now().UnixMilli(), []byte(key), value, nil)
 	_, err = f.Append(bt.Seal(batch.NoProducer()))
-	check(c, err)
+	testkit.Check(c.T, err)
 }
 
 // roll fills a segment, so that what is in the log is sealed, and lets the cleaner look at it.
@@ -71,13 +72,13 @@ func (c *compacted) roll() {
 // keys are those of all records in the log, in order.
 func (c *compacted) keys() (keys []string) {
 	c.Helper()
-	f, err := c.Life()
-	check(c, err)
+	f, err := c.Partition.Log()
+	testkit.Check(c.T, err)
 	cur := f.NewCursor(0)
 	defer cur.Close()
 	for {
 		b, err := cur.Next(f.EndOffset())
-		check(c, err)
+		testkit.Check(c.T, err)
 		if b == nil {
 			return keys
 		}
@@ -85,7 +86,7 @@ func (c *compacted) keys() (keys []string) {
 		for r := (batch.Record{}); it.Next(&r); {
 			keys = append(keys, string(r.Key))
 		}
-		check(c, it.Err())
+		testkit.Check(c.T, it.Err())
 	}
 }
 

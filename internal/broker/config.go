@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	rlog "github.com/runnelmq/runnel/log"
+	"github.com/runnelmq/runnel/log"
 
 	"github.com/runnelmq/runnel/index"
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -18,7 +18,7 @@ import (
 
 // Config is a topic's settings, parsed.
 type Config struct {
-	rlog.Settings       // segment.bytes, segment.ms, segment.index.bytes, index.interval.bytes, message.timestamp.type
+	log.Settings        // segment.bytes, segment.ms, segment.index.bytes, index.interval.bytes, message.timestamp.type
 	MaxMessageBytes int // max.message.bytes
 
 	Delete          bool          // cleanup.policy has delete
@@ -46,10 +46,10 @@ const MinSegmentBytes = 1 << 10
 // ParseConfig reads settings by Kafka's names. All faults are reported at once; they match kafka.ErrInvalidConfig.
 func ParseConfig(m map[string]string) (Config, error) {
 	c := Config{
-		Settings: rlog.Settings{
-			SegmentBytes:  rlog.DefaultSegmentBytes,
-			SegmentAge:    rlog.DefaultSegmentAge,
-			IndexBytes:    rlog.DefaultIndexBytes,
+		Settings: log.Settings{
+			SegmentBytes:  log.DefaultSegmentBytes,
+			SegmentAge:    log.DefaultSegmentAge,
+			IndexBytes:    log.DefaultIndexBytes,
 			IndexInterval: index.Interval,
 		},
 		MaxMessageBytes: DefaultMaxMessageBytes,
@@ -79,11 +79,11 @@ func ParseConfig(m map[string]string) (Config, error) {
 		}
 		switch name {
 		case "segment.bytes":
-			c.SegmentBytes = number(MinSegmentBytes, rlog.MaxSegmentBytes)
+			c.SegmentBytes = number(MinSegmentBytes, log.MaxSegmentBytes)
 		case "segment.ms":
 			c.SegmentAge = duration(1)
 		case "segment.index.bytes":
-			c.IndexBytes = int(number(1<<10, rlog.DefaultIndexBytes*10))
+			c.IndexBytes = int(number(1<<10, log.DefaultIndexBytes*10))
 		case "index.interval.bytes":
 			if c.IndexInterval = number(0, math.MaxInt32); c.IndexInterval == 0 {
 				c.IndexInterval = -1 // to the log, 0 is the default

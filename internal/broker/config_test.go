@@ -4,14 +4,15 @@ import (
 	"testing"
 	"time"
 
-	rlog "github.com/runnelmq/runnel/log"
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/log"
 )
 
 // A topic without settings has these, and keeps them from one version to the next. But for retention they are Kafka's.
 // The values are written out, so that a constant that changes is noticed.
 func TestConfigDefaults(t *testing.T) {
 	want := Config{
-		Settings: rlog.Settings{
+		Settings: log.Settings{
 			SegmentBytes:  1_073_741_824,
 			SegmentAge:    7 * 24 * time.Hour,
 			IndexBytes:    10_485_760,
@@ -26,7 +27,7 @@ func TestConfigDefaults(t *testing.T) {
 		DirtyRatio:      0.5,
 	}
 	got, err := ParseConfig(nil)
-	check(t, err)
+	testkit.Check(t, err)
 	if got != want {
 		t.Fatalf("the defaults are\n%+v, want\n%+v", got, want)
 	}

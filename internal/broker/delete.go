@@ -9,7 +9,7 @@ import (
 	"strings"
 	"sync/atomic"
 
-	rlog "github.com/runnelmq/runnel/log"
+	"github.com/runnelmq/runnel/log"
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
@@ -213,7 +213,7 @@ func (b *Broker) owns(d *deletion, tp kafka.TopicPartition, successor *Topic) (b
 	if tp.Topic != d.topic.Name || int(n) >= d.topic.Partitions {
 		return false, nil
 	}
-	if id, err := rlog.Metadata(b.o.FS, b.inTopics(tp.String())); err == nil {
+	if id, err := log.ReadTopicID(b.o.FS, b.inTopics(tp.String())); err == nil {
 		return id == d.topic.ID.String(), nil
 	}
 	if successor == nil || int(n) >= len(successor.Partitions()) {
@@ -267,8 +267,8 @@ func (b *Broker) syncTopics(dirs []doomedDir, a *attempt) bool {
 // removeDir performs step 3 for one directory. One that holds a log without the topic's id is set aside instead.
 func (b *Broker) removeDir(d *deletion, dir doomedDir, a *attempt) {
 	name := b.inTopics(dir.name)
-	left, err := rlog.Remove(b.o.FS, name, d.topic.ID.String())
-	stray := errors.Is(err, rlog.ErrStray)
+	left, err := log.Remove(b.o.FS, name, d.topic.ID.String())
+	stray := errors.Is(err, log.ErrStray)
 	if stray {
 		err = b.setAside(dir.name)
 	} else if err == nil && !dir.renamed {

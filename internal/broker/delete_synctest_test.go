@@ -16,6 +16,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -44,7 +45,7 @@ func topicsPath(names ...string) string { return path.Join(root, dirTopics, path
 
 func (x *dirTest) close() {
 	if x.b != nil {
-		check(x, x.b.Close())
+		testkit.Check(x, x.b.Close())
 	}
 }
 
@@ -66,7 +67,7 @@ func (x *dirTest) reopen(readOnly bool) {
 			StrayDirectory: func(_, to string) { note("stray", path.Base(to)) },
 		},
 	})
-	check(x, err)
+	testkit.Check(x, err)
 }
 
 // crash ends the broker as the end of the process would.
@@ -77,9 +78,9 @@ func (x *dirTest) crash() {
 
 func (x *dirTest) create(name string, partitions, records int) meta.Topic {
 	x.Helper()
-	check(x, x.b.CreateTopic(name, partitions, nil))
+	testkit.Check(x, x.b.CreateTopic(name, partitions, nil))
 	t, err := x.b.Topic(name)
-	check(x, err)
+	testkit.Check(x, err)
 	for _, p := range t.Partitions() {
 		put(x, x.b, p.tp, records)
 	}
@@ -122,7 +123,7 @@ func (x *dirTest) wantEvents(want ...string) {
 func (x *dirTest) wantEntries(dir string, want ...string) {
 	x.Helper()
 	infos, err := x.sim.List(topicsPath(dir))
-	check(x, err)
+	testkit.Check(x, err)
 	if !slices.EqualFunc(infos, want, func(i vfs.Info, name string) bool { return i.Name == name }) {
 		x.Fatalf("topics/%s has %v, want %q", dir, infos, want)
 	}
@@ -138,8 +139,8 @@ func (x *dirTest) wantEnd(partition string, want int64) {
 func (x *dirTest) wantRefused(partition string, want error) {
 	x.Helper()
 	p, err := x.b.Partition(parseDir(partition))
-	check(x, err)
-	_, err = p.Life()
+	testkit.Check(x, err)
+	_, err = p.Log()
 	x.wantErr(err, want)
 }
 
@@ -147,9 +148,9 @@ func (x *dirTest) wantRefused(partition string, want error) {
 func (x *dirTest) wantPending(want int) {
 	x.Helper()
 	ds, err := x.b.meta.Deletions()
-	check(x, err)
+	testkit.Check(x, err)
 	st, err := x.b.meta.Partition(meta.PartitionID{Topic: x.old.ID})
-	check(x, err)
+	testkit.Check(x, err)
 	if len(ds) != want || st != (meta.Partition{}) {
 		x.Fatalf("pending deletions %v, want %d; the old partition has %+v", ds, want, st)
 	}
@@ -168,7 +169,7 @@ func TestRenamedDirectoryIsKept(t *testing.T) {
 				if withID {
 					name = x.doomed("a-0")
 				}
-				check(x, x.sim.Rename(topicsPath("a-0"), topicsPath(name)))
+				testkit.Check(x, x.sim.Rename(topicsPath("a-0"), topicsPath(name)))
 				x.reopen(true)
 				x.wantEvents("a-0 damaged")
 				x.reopen(false)
@@ -176,7 +177,7 @@ func TestRenamedDirectoryIsKept(t *testing.T) {
 				x.wantRefused("a-0", kafka.ErrCorrupt)
 				x.wantEnd("a-1", 3)
 				x.close()
-				check(x, x.sim.Rename(topicsPath(name+".0-stray"), topicsPath("a-0")))
+				testkit.Check(x, x.sim.Rename(topicsPath(name+".0-stray"), topicsPath("a-0")))
 				x.reopen(false)
 				x.wantEnd("a-0", 3)
 				x.wantEvents()
@@ -189,13 +190,13 @@ func TestRenamedDirectoryIsKept(t *testing.T) {
 func TestDeletionChecksTheID(t *testing.T) {
 	withTopicA(t, func(x *dirTest) {
 		x.create("b", 1, 2)
-		check(x, x.b.meta.BeginDeletion(x.old))
+		testkit.Check(x, x.b.meta.BeginDeletion(x.old))
 		x.close()
-		check(x, x.sim.Rename(topicsPath("b-0"), topicsPath(x.doomed("a-7"))))
+		testkit.Check(x, x.sim.Rename(topicsPath("b-0"), topicsPath(x.doomed("a-7"))))
 		x.reopen(false)
 		x.wantPending(0)
 		x.close()
-		check(x, x.sim.Rename(topicsPath(x.doomed("a-7")+".0-stray"), topicsPath("b-0")))
+		testkit.Check(x, x.sim.Rename(topicsPath(x.doomed("a-7")+".0-stray"), topicsPath("b-0")))
 		x.reopen(false)
 		x.wantEnd("b-0", 2)
 		x.wantEntries("", "b-0")
@@ -232,9 +233,9 @@ func TestDeletionIsRetried(t *testing.T) {
 // A mount point is emptied in place, and a new partition of that name takes it over.
 func TestDeletionInAMountPoint(t *testing.T) {
 	withTopicA(t, func(x *dirTest) {
-		check(x, x.sim.Mkdir(topicsPath("a-0", "lost+found")))
+		testkit.Check(x, x.sim.Mkdir(topicsPath("a-0", "lost+found")))
 		x.refuse("/a-0", vfs.OpRename, vfs.OpRemove)
-		check(x, x.b.DeleteTopic("a"))
+		testkit.Check(x, x.b.DeleteTopic("a"))
 		x.wantEntries("a-0", "lost+found")
 		x.reopen(false)
 		x.wantEvents("a-0 deleting")
@@ -252,7 +253,7 @@ func TestNewPartitionWaitsForItsDirectory(t *testing.T) {
 		withTopicA(t, func(x *dirTest) {
 			want := []string{"a-0"}
 			if loseID {
-				check(x, x.sim.Remove(topicsPath("a-0", "partition.metadata")))
+				testkit.Check(x, x.sim.Remove(topicsPath("a-0", "partition.metadata")))
 				want = append(want, x.doomed("a-0")+".0-stray")
 			}
 			x.refuse("", vfs.OpRename, vfs.OpRemove)
@@ -293,7 +294,7 @@ func TestRetryKeepsNewRecords(t *testing.T) {
 		x.create("a", 2, 1)
 		x.close()
 		x.allow()
-		check(x, x.sim.Remove(topicsPath("a-0", "partition.metadata")))
+		testkit.Check(x, x.sim.Remove(topicsPath("a-0", "partition.metadata")))
 		x.reopen(false)
 		x.wantEntries("", "a-0", "a-1")
 		x.wantEnd("a-0", 1)
@@ -305,9 +306,9 @@ func TestRetryKeepsNewRecords(t *testing.T) {
 func TestStrayThatCannotBeMoved(t *testing.T) {
 	withTopicA(t, func(x *dirTest) {
 		x.close()
-		check(x, x.sim.Mkdir(topicsPath("mount")))
-		check(x, x.sim.Rename(topicsPath("a-1"), topicsPath("b-0")))
-		check(x, x.sim.Remove(topicsPath("b-0", "partition.metadata")))
+		testkit.Check(x, x.sim.Mkdir(topicsPath("mount")))
+		testkit.Check(x, x.sim.Rename(topicsPath("a-1"), topicsPath("b-0")))
+		testkit.Check(x, x.sim.Remove(topicsPath("b-0", "partition.metadata")))
 		x.refuse("", vfs.OpRename)
 		x.reopen(false)
 		x.create("b", 1, 0)
@@ -325,7 +326,7 @@ func TestDeletionOfALongName(t *testing.T) {
 	withTopicA(t, func(x *dirTest) {
 		name := strings.Repeat("n", 249)
 		x.old = x.create(name, 3, 1)
-		check(x, x.sim.Rename(topicsPath(name+"-0"), topicsPath(vfs.FitName(name+"-0", x.doomed("")))))
+		testkit.Check(x, x.sim.Rename(topicsPath(name+"-0"), topicsPath(vfs.FitName(name+"-0", x.doomed("")))))
 		x.refuse(".log", vfs.OpRemove)
 		x.wantErr(x.b.DeleteTopic(name), kafka.ErrStorage)
 		x.reopen(false)
@@ -366,9 +367,9 @@ func TestCutAtEveryOperationOfAnOldDeletion(t *testing.T) {
 	for _, stop := range []func(*dirTest){(*dirTest).close, (*dirTest).crash} {
 		withTopicA(t, func(x *dirTest) {
 			x.old.State = meta.Deleting
-			check(x, x.b.meta.PutTopic(x.old))
+			testkit.Check(x, x.b.meta.PutTopic(x.old))
 			stop(x)
-			check(x, x.sim.Rename(topicsPath("a-1"), topicsPath(x.doomed("a-1"))))
+			testkit.Check(x, x.sim.Rename(topicsPath("a-1"), topicsPath(x.doomed("a-1"))))
 			x.reopen(true)
 			x.wantEvents("a-0 deleting", "a-1 deleting")
 			x.refuse("/a-0", vfs.OpRename, vfs.OpRemove)
@@ -386,7 +387,7 @@ func TestCutAtEveryOperationOfAnOldDeletion(t *testing.T) {
 				x.wantPending(0)
 				x.wantEvents()
 				infos, err := x.b.meta.Topics()
-				check(x, err)
+				testkit.Check(x, err)
 				switch {
 				case im.done > 0:
 					x.wantEnd("a-0", 1)
@@ -406,23 +407,23 @@ func TestDeletionThroughASymlink(t *testing.T) {
 	defer disk.Close()
 	o := Options{FS: disk, Dir: dir, Logger: slog.New(slog.DiscardHandler), SyncInterval: time.Hour, SyncBytes: 1 << 30}
 	b, err := Open(o)
-	check(t, err)
+	testkit.Check(t, err)
 	defer b.Close()
 	tp := parseDir("a-0")
-	check(t, os.Mkdir(target, 0o755))
+	testkit.Check(t, os.Mkdir(target, 0o755))
 	if err := os.Symlink(target, path.Join(dir, dirTopics, "a-0")); err != nil {
 		t.Skip(err)
 	}
-	check(t, b.CreateTopic("a", 1, nil))
+	testkit.Check(t, b.CreateTopic("a", 1, nil))
 	put(t, b, tp, 2)
-	check(t, os.Rename(target, target+".away"))
+	testkit.Check(t, os.Rename(target, target+".away"))
 	if err := b.DeleteTopic("a"); !errors.Is(err, kafka.ErrStorage) || b.Deleting()[tp] == nil {
 		t.Fatalf("error %v, deleting %v", err, b.Deleting())
 	}
-	check(t, b.CreateTopic("a", 1, nil))
+	testkit.Check(t, b.CreateTopic("a", 1, nil))
 	put(t, b, tp, 1)
-	check(t, os.Rename(target+".away", target))
-	check(t, b.retryCleanup())
+	testkit.Check(t, os.Rename(target+".away", target))
+	testkit.Check(t, b.retryCleanup())
 	if left, err := os.ReadDir(target); err != nil || len(left) > 0 || end(t, b, tp) != 1 {
 		t.Fatalf("the target has %v (%v), the new partition ends at %d", left, err, end(t, b, tp))
 	}

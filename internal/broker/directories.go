@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	rlog "github.com/runnelmq/runnel/log"
+	"github.com/runnelmq/runnel/log"
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
@@ -175,7 +175,7 @@ func (p *Partition) checkDir(st meta.Partition, skipped bool) error {
 	if !b.cleanup.hasStray(name) || p.dirMissing() {
 		return nil
 	}
-	if has, err := rlog.HasFiles(b.o.FS, dir); err != nil || !has {
+	if has, err := log.HasFiles(b.o.FS, dir); err != nil || !has {
 		return err
 	}
 	return b.setAside(name)
@@ -194,7 +194,7 @@ func (p *Partition) checkRenamed() error {
 		if !ok || rest == "" || '0' <= rest[0] && rest[0] <= '9' {
 			continue
 		}
-		if id, err := rlog.Metadata(b.o.FS, b.inTopics(i.Name)); err == nil && id == p.id.Topic.String() {
+		if id, err := log.ReadTopicID(b.o.FS, b.inTopics(i.Name)); err == nil && id == p.id.Topic.String() {
 			reason := fmt.Errorf("the directory was renamed to %s; the number of its records is unknown", i.Name)
 			return &kafka.CorruptError{TopicPartition: p.tp, From: 0, To: 1, File: b.inTopics(name), Reason: reason}
 		}

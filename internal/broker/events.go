@@ -3,7 +3,7 @@ package broker
 import (
 	"time"
 
-	rlog "github.com/runnelmq/runnel/log"
+	"github.com/runnelmq/runnel/log"
 
 	"github.com/runnelmq/runnel/internal/kafka"
 )
@@ -26,10 +26,10 @@ type Events struct {
 }
 
 // logEvents is what all logs report; see Partition.logEvents for what one of them does besides.
-func (o *Options) logEvents() rlog.Events {
+func (o *Options) logEvents() log.Events {
 	ev, lg := o.Events, o.Logger
-	return rlog.Events{
-		TailCut: func(tp kafka.TopicPartition, c rlog.Cut) {
+	return log.Events{
+		TailCut: func(tp kafka.TopicPartition, c log.Cut) {
 			lg.Warn("torn tail cut", "partition", tp, "end", c.End, "file", c.File, "pos", c.Pos, "bytes", c.Bytes,
 				"whole_batches", c.Batches, "records", c.Records, "quarantine", c.Quarantine)
 			if ev.TailCut != nil {

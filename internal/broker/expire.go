@@ -4,7 +4,7 @@ import (
 	"errors"
 	"time"
 
-	rlog "github.com/runnelmq/runnel/log"
+	"github.com/runnelmq/runnel/log"
 
 	"github.com/runnelmq/runnel/internal/kafka"
 )
@@ -67,13 +67,13 @@ func (c *cleaner) expirePartition(p *Partition, now int64, doubt time.Duration) 
 	if wait := p.clean.due - now; !p.clean.pending.Swap(false) && wait > 0 && wait <= lookAgainAfter.Milliseconds() { // longer, if the clock has been put back
 		return
 	}
-	f, err := p.Life()
+	f, err := p.Log()
 	if err != nil || f.l.Err() != nil {
 		p.clean.pending.Store(true) // when it is open again
 		return
 	}
 	cfg := p.t.config.Load() // now: who changes it says so afterwards
-	r := rlog.Retention{Now: now, Age: -1, Bytes: -1, Doubt: doubt}
+	r := log.Retention{Now: now, Age: -1, Bytes: -1, Doubt: doubt}
 	if cfg.Delete {
 		r.Age, r.Bytes = cfg.Retention, cfg.RetentionBytes
 	}
@@ -107,9 +107,9 @@ func (c *cleaner) expirePartition(p *Partition, now int64, doubt time.Duration) 
 }
 
 // retain runs with the engine kept open, since what it removes is recorded in meta.
-func (c *cleaner) retain(f *Life, r rlog.Retention) (rlog.Removed, error) {
+func (c *cleaner) retain(f *LogHandle, r log.Retention) (log.Removed, error) {
 	if err := c.b.enter(); err != nil {
-		return rlog.Removed{}, err
+		return log.Removed{}, err
 	}
 	defer c.b.leave()
 	return f.l.Retain(r)

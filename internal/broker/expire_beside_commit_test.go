@@ -31,11 +31,11 @@ func newDated(t *testing.T) *dated {
 	t.Helper()
 	d := &dated{T: t}
 	b, err := Open(Options{FS: vfs.NewMemory(), Dir: root, SyncInterval: time.Hour, SyncBytes: 1 << 30, WallClock: func() time.Time { return time.UnixMilli(d.now.Load()) }})
-	check(t, err)
-	t.Cleanup(func() { check(t, b.Close()) })
+	testkit.Check(t, err)
+	t.Cleanup(func() { testkit.Check(t, b.Close()) })
 	d.Broker = b
 	for _, topic := range []string{"a", "b"} {
-		check(t, b.CreateTopic(topic, 1, nil))
+		testkit.Check(t, b.CreateTopic(topic, 1, nil))
 	}
 	return d
 }
@@ -43,7 +43,7 @@ func newDated(t *testing.T) *dated {
 func (d *dated) partition(topic string) *Partition {
 	d.Helper()
 	p, err := d.Partition(kafka.TopicPartition{Topic: topic})
-	check(d, err)
+	testkit.Check(d, err)
 	return p
 }
 
@@ -52,7 +52,7 @@ func (d *dated) commit(at int64, id group.Identity, topics ...string) {
 	d.Helper()
 	d.now.Store(at)
 	for _, topic := range topics {
-		check(d, d.CommitOffsets(d.Context(), id, []Commit{{Partition: d.partition(topic), LeaderEpoch: -1}}))
+		testkit.Check(d, d.CommitOffsets(d.Context(), id, []Commit{{Partition: d.partition(topic), LeaderEpoch: -1}}))
 	}
 }
 
@@ -66,10 +66,10 @@ func (d *dated) join() group.Identity {
 		Protocols: []group.Protocol{{Name: "range", Metadata: s.Append(nil)}},
 	}, func(j group.Joined) { joined <- j })
 	j := <-joined
-	check(d, j.Err)
+	testkit.Check(d, j.Err)
 	id := group.Identity{Group: "g", MemberID: j.MemberID, Generation: j.Generation}
 	d.SyncGroup(group.SyncRequest{Identity: id}, func(s group.Synced) { synced <- s.Err })
-	check(d, <-synced)
+	testkit.Check(d, <-synced)
 	return id
 }
 
@@ -77,7 +77,7 @@ func (d *dated) join() group.Identity {
 func (d *dated) has(topic string) bool {
 	d.Helper()
 	_, ok, err := d.CommittedOffset("g", d.partition(topic))
-	check(d, err)
+	testkit.Check(d, err)
 	return ok
 }
 
@@ -110,7 +110,7 @@ func TestOffsetCommittedAfterTheLookIsKept(t *testing.T) {
 				old = append(old, oldOffset{p.id, p.t})
 			}
 			d.commit(late, id, tc.fresh...)
-			check(t, d.groups.Hold("g", func(g group.Description) (bool, error) {
+			testkit.Check(t, d.groups.Hold("g", func(g group.Description) (bool, error) {
 				removed, err := d.expireGroup(g, old, len(old), since)
 				if removed != (tc.want == nil) {
 					t.Errorf("removed %v", removed)
@@ -181,6 +181,6 @@ func TestOffsetsAreDeletedBesideMembers(t *testing.T) {
 		if !d.has("a") {
 			t.Error("an offset of a topic that a member subscribes to is gone")
 		}
-		check(t, d.LeaveGroup(id, false))
+		testkit.Check(t, d.LeaveGroup(id, false))
 	})
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/runnelmq/runnel/group"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -26,12 +27,12 @@ func whileAging(t *testing.T, fn func(a *aging)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		b, err := Open(Options{FS: vfs.NewSim(1), Dir: root, Logger: slog.New(slog.DiscardHandler), SyncInterval: time.Hour, SyncBytes: 1 << 30})
-		check(t, err)
-		defer func() { check(t, b.Close()) }()
+		testkit.Check(t, err)
+		defer func() { testkit.Check(t, b.Close()) }()
 		a := &aging{t, b, []string{"a", "b", "other"}}
 		for _, topic := range a.topics {
-			check(t, b.CreateTopic(topic, 1, nil))
-			check(t, b.CommitOffsets(t.Context(), group.Identity{Group: "g", Generation: -1}, []Commit{{Partition: a.partition(topic), LeaderEpoch: -1}}))
+			testkit.Check(t, b.CreateTopic(topic, 1, nil))
+			testkit.Check(t, b.CommitOffsets(t.Context(), group.Identity{Group: "g", Generation: -1}, []Commit{{Partition: a.partition(topic), LeaderEpoch: -1}}))
 		}
 		fn(a)
 	})
@@ -40,7 +41,7 @@ func whileAging(t *testing.T, fn func(a *aging)) {
 func (a *aging) partition(topic string) *Partition {
 	a.Helper()
 	p, err := a.Partition(kafka.TopicPartition{Topic: topic})
-	check(a, err)
+	testkit.Check(a, err)
 	return p
 }
 
@@ -48,18 +49,18 @@ func (a *aging) partition(topic string) *Partition {
 func (a *aging) state() group.State {
 	a.Helper()
 	d, err := a.DescribeGroup("g")
-	check(a, err)
+	testkit.Check(a, err)
 	return d.State
 }
 
 // look removes what is too old, and requires that the offsets in these topics are left.
 func (a *aging) look(when string, want ...string) {
 	a.Helper()
-	check(a, a.expireOffsets(time.Now().Add(-retention).UnixMilli()))
+	testkit.Check(a, a.expireOffsets(time.Now().Add(-retention).UnixMilli()))
 	got := []string{}
 	for _, topic := range a.topics {
 		_, ok, err := a.CommittedOffset("g", a.partition(topic))
-		check(a, err)
+		testkit.Check(a, err)
 		if ok {
 			got = append(got, topic)
 		}
@@ -93,7 +94,7 @@ func (m *joiner) join() *joiner {
 
 // sync asks for the assignment; the leader's is of nothing.
 func (m *joiner) sync() {
-	m.a.SyncGroup(group.SyncRequest{Identity: m.identity()}, func(s group.Synced) { check(m.a, s.Err) })
+	m.a.SyncGroup(group.SyncRequest{Identity: m.identity()}, func(s group.Synced) { testkit.Check(m.a, s.Err) })
 }
 
 func (m *joiner) identity() group.Identity {
@@ -152,7 +153,7 @@ func TestOffsetsExpireInAStableAndInAnEmptyGroup(t *testing.T) {
 			t.Fatalf("state %v", s)
 		}
 		for _, x := range []*joiner{n, m} {
-			check(t, a.LeaveGroup(x.identity(), false))
+			testkit.Check(t, a.LeaveGroup(x.identity(), false))
 			a.look("when one has left", "a", "b")
 		}
 		time.Sleep(retention)

@@ -12,6 +12,7 @@ import (
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -48,19 +49,19 @@ func whileFlushing(t *testing.T, fn func(t *testing.T, d *syncHook, p *Partition
 	synctest.Test(t, func(t *testing.T) {
 		d := &syncHook{Sim: vfs.NewSim(1)}
 		b, err := Open(Options{FS: d, Dir: root, Logger: slog.New(slog.DiscardHandler), SyncInterval: time.Second, SyncBytes: 1 << 30})
-		check(t, err)
-		defer func() { check(t, b.Close()) }()
-		check(t, b.CreateTopic("a", 1, nil))
+		testkit.Check(t, err)
+		defer func() { testkit.Check(t, b.Close()) }()
+		testkit.Check(t, b.CreateTopic("a", 1, nil))
 		p, err := b.Partition(kafka.TopicPartition{Topic: "a"})
-		check(t, err)
-		f, err := p.Life()
-		check(t, err)
+		testkit.Check(t, err)
+		f, err := p.Log()
+		testkit.Check(t, err)
 		fn(t, d, p, func() {
 			var bt batch.Builder
 			bt.Reset(nil)
 			bt.Append(1, nil, []byte("v"), nil)
 			_, err := f.Append(bt.Seal(batch.NoProducer()))
-			check(t, err)
+			testkit.Check(t, err)
 		})
 	})
 }
@@ -92,8 +93,8 @@ func TestBackgroundSyncMakesRecoveryPointsDurable(t *testing.T) {
 		write()
 		pass(time.Minute)
 		s, err := meta.Open(meta.Options{FS: d.Cut(vfs.Cut{}), Dir: path.Join(root, dirMeta)})
-		check(t, err)
-		defer func() { check(t, s.Close()) }()
+		testkit.Check(t, err)
+		defer func() { testkit.Check(t, s.Close()) }()
 		if st, err := s.Partition(p.id); err != nil || st.RecoveryPoint != 1 {
 			t.Fatalf("A9: the log was synced up to offset 1 a minute before the power cut, recovery begins at %d, %v", st.RecoveryPoint, err)
 		}

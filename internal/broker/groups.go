@@ -68,7 +68,7 @@ type Commit struct {
 	Offset      int64 // of the next record to be read
 	LeaderEpoch int32 // of the record before, -1 if it is not known
 	Metadata    string
-	Life        *Life // in which the offset was read; nil: the one that the partition is in
+	Life        *LogHandle // in which the offset was read; nil: the one that the partition is in
 }
 
 // MaxMetadata is the greatest length of an offset's metadata in bytes (offset.metadata.max.bytes).
@@ -126,7 +126,7 @@ func checkCommits(ctx context.Context, id group.Identity, cs []Commit) error {
 func (b *Broker) commitFenced(id group.Identity, batch *meta.Batch) error {
 	var wait func() error
 	if err := b.groups.Fence(id, func() (err error) {
-		wait, err = batch.Begin()
+		wait, err = batch.CommitNoWait()
 		return err
 	}); err != nil {
 		return err
@@ -150,7 +150,7 @@ func WaitDurable(ctx context.Context, cs []Commit) []error {
 
 // enter finds the life that the commit is of.
 func (c *Commit) enter() error {
-	f, err := c.Partition.Life()
+	f, err := c.Partition.Log()
 	if err != nil {
 		return err
 	}

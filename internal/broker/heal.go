@@ -86,7 +86,7 @@ func (b *Broker) healMeta() error {
 			b.o.Events.MetaFailed(failed)
 		}
 	}
-	err := b.meta.Heal(failed)
+	err := b.meta.Recover(failed)
 	if b.meta.Err() != nil {
 		return err
 	}

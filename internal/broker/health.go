@@ -149,8 +149,8 @@ func (p *Partition) reopen() error {
 	if err := p.b.raiseEpoch(); err != nil {
 		return err
 	}
-	old.l.Settle()
-	if old.l.Unproven() {
+	old.l.Quiesce()
+	if old.l.NeedsReread() {
 		old.l.Abandon()
 		if !old.l.Released() {
 			return fmt.Errorf("%s: %w: it is still being read", p.tp, kafka.ErrPartitionFailed)
@@ -163,7 +163,7 @@ func (p *Partition) reopen() error {
 		p.damaged(err)
 	} else if err != nil {
 		return err
-	} else if err := f.l.Prove(); err != nil {
+	} else if err := f.l.ProbeSync(); err != nil {
 		f.l.Abandon()
 		return err
 	}

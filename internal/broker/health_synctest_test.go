@@ -9,6 +9,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/testkit"
 )
 
 // A8: damage that has been found stays the partition's state until it is given up: a failure that comes and passes, before
@@ -30,9 +31,9 @@ func TestDamageOutlastsAFailure(t *testing.T) {
 					l.health(p, kafka.PartitionDamaged)
 				}
 				l.failing(p)
-				f, err := p.Life()
-				check(l, err)
-				if f.l.Prove() == nil {
+				f, err := p.Log()
+				testkit.Check(l, err)
+				if f.l.ProbeSync() == nil {
 					l.Fatal("the sync has not failed")
 				}
 				pass(time.Second)
@@ -65,15 +66,15 @@ func firstSegment(p *Partition) string {
 func (l *ledger) findsDamage(p *Partition) {
 	l.Helper()
 	file, err := l.sim.Open(firstSegment(p), 0)
-	check(l, err)
+	testkit.Check(l, err)
 	at := int64(batch.HeaderSize)
 	was := make([]byte, 1)
 	_, err = file.ReadAt(was, at)
-	check(l, err)
+	testkit.Check(l, err)
 	_, err = file.WriteAt([]byte{^was[0]}, at)
-	check(l, errors.Join(err, file.Close()))
-	f, err := p.Life()
-	check(l, err)
+	testkit.Check(l, errors.Join(err, file.Close()))
+	f, err := p.Log()
+	testkit.Check(l, err)
 	c := f.NewCursor(0)
 	defer c.Close()
 	if _, err := c.Next(1); !errors.Is(f.ReadError(err), kafka.ErrCorrupt) {
@@ -86,6 +87,6 @@ func (l *ledger) losesItsFile(p *Partition) {
 	l.Helper()
 	l.sim.Inject(nil)
 	file, err := l.sim.Open(firstSegment(p), 0)
-	check(l, err)
-	check(l, errors.Join(file.Truncate(0), file.Close()))
+	testkit.Check(l, err)
+	testkit.Check(l, errors.Join(file.Truncate(0), file.Close()))
 }

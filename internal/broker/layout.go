@@ -108,7 +108,7 @@ func (o *Options) openMeta(trouble func()) (*meta.Store, error) {
 	}
 	s, err := meta.Open(meta.Options{
 		FS: o.FS, Dir: dir, Create: !made, Ballast: path.Join(o.Dir, fileBallast),
-		Trouble: trouble, Corrupt: o.metaCorrupt,
+		NeedsRecovery: trouble, Corrupt: o.metaCorrupt,
 	})
 	if err != nil {
 		return nil, err

@@ -10,6 +10,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -28,13 +29,13 @@ func TestPebbleFormatRisesWithTheVersion(t *testing.T) {
 // A directory whose store a newer pebble has written says so to those who only read, too.
 func TestReadOnlyStoreOfANewerPebble(t *testing.T) {
 	sim := vfs.NewSim(1)
-	check(t, open(t, sim).Close())
+	testkit.Check(t, open(t, sim).Close())
 	dir := path.Join(root, dirMeta)
 	infos, err := sim.List(dir)
-	check(t, err)
+	testkit.Check(t, err)
 	for _, i := range infos {
 		if strings.HasPrefix(i.Name, "marker.format-version.") {
-			check(t, sim.Rename(path.Join(dir, i.Name), path.Join(dir, "marker.format-version.000999.999")))
+			testkit.Check(t, sim.Rename(path.Join(dir, i.Name), path.Join(dir, "marker.format-version.000999.999")))
 		}
 	}
 	for _, readOnly := range []bool{true, false} {

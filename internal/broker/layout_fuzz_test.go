@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -25,19 +26,19 @@ func FuzzRunnelFile(f *testing.F) {
 		fs := vfs.NewMemory()
 		defer fs.Close()
 		o := &Options{FS: fs, Dir: root}
-		check(t, mkdir(fs, path.Join(root, dirMeta)))
+		testkit.Check(t, mkdir(fs, path.Join(root, dirMeta)))
 		if store {
 			put, err := fs.Create(path.Join(root, dirMeta, "x"), 0)
-			check(t, err)
-			check(t, put.Close())
+			testkit.Check(t, err)
+			testkit.Check(t, put.Close())
 		}
 		file, err := fs.Create(path.Join(root, fileRunnel), 0)
-		check(t, err)
+		testkit.Check(t, err)
 		if len(text) > 0 {
 			_, err = file.WriteAt(text, 0)
-			check(t, err)
+			testkit.Check(t, err)
 		}
-		check(t, file.Close())
+		testkit.Check(t, file.Close())
 
 		made, err := o.readRunnel()
 		switch {
@@ -64,7 +65,7 @@ func FuzzRunnelFile(f *testing.F) {
 		if err != nil || again {
 			t.Fatalf("%q, then read again: made %t, error %v", text, again, err)
 		}
-		check(t, o.markMade())
+		testkit.Check(t, o.markMade())
 		if made, err := o.readRunnel(); !made || err != nil {
 			t.Fatalf("%q, then marked as made: made %t, error %v", text, made, err)
 		}

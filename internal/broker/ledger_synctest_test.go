@@ -10,8 +10,9 @@ import (
 	"github.com/runnelmq/runnel/group"
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
-	rlog "github.com/runnelmq/runnel/log"
+	"github.com/runnelmq/runnel/log"
 	"github.com/runnelmq/runnel/txn"
 )
 
@@ -29,8 +30,8 @@ func whileLedger(t *testing.T, fn func(l *ledger)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		l := openLedger(t, vfs.NewSim(1))
-		check(t, l.CreateTopic("out", 3, nil))
-		check(t, l.CreateTopic("in", 1, nil))
+		testkit.Check(t, l.CreateTopic("out", 3, nil))
+		testkit.Check(t, l.CreateTopic("in", 1, nil))
 		put(t, l.Broker, kafka.TopicPartition{Topic: "in"}, 9)
 		defer func() { _ = l.Close() }() // what has failed is not well
 		fn(l)
@@ -40,7 +41,7 @@ func whileLedger(t *testing.T, fn func(l *ledger)) {
 func openLedger(t testing.TB, sim *vfs.Sim) *ledger {
 	t.Helper()
 	b, err := Open(Options{FS: sim, Dir: root, Logger: slog.New(slog.DiscardHandler), SyncInterval: time.Second, SyncBytes: 1 << 30, Clean: CleanOptions{Interval: time.Hour}})
-	check(t, err)
+	testkit.Check(t, err)
 	return &ledger{t, b, sim, map[string]int32{}}
 }
 
@@ -55,7 +56,7 @@ func (l *ledger) next(sim *vfs.Sim) *ledger {
 func (l *ledger) part(topic string, n int32) *Partition {
 	l.Helper()
 	p, err := l.Partition(kafka.TopicPartition{Topic: topic, Partition: n})
-	check(l, err)
+	testkit.Check(l, err)
 	return p
 }
 
@@ -86,11 +87,11 @@ func (w *writer) begin() {
 	w.l.Helper()
 	var err error
 	w.who, err = w.tryBegin()
-	check(w.l, err)
+	testkit.Check(w.l, err)
 }
 
 func (w *writer) tryBegin() (txn.Producer, error) {
-	return w.l.InitTxn(w.l.ctx(), txn.InitRequest{ID: w.id, Timeout: txnTimeout, Native: w.native})
+	return w.l.InitTxn(w.l.ctx(), txn.InitRequest{ID: w.id, Timeout: txnTimeout, Local: w.native})
 }
 
 func (l *ledger) ctx() context.Context { return context.Background() }
@@ -109,7 +110,7 @@ func (w *writer) write(value string, ps ...*Partition) error {
 }
 
 func (w *writer) append(value string, p *Partition) error {
-	f, err := p.Life()
+	f, err := p.Log()
 	if err != nil {
 		return err
 	}
@@ -124,13 +125,13 @@ func (w *writer) append(value string, p *Partition) error {
 
 func (w *writer) wrote(value string, ps ...*Partition) {
 	w.l.Helper()
-	check(w.l, w.write(value, ps...))
+	testkit.Check(w.l, w.write(value, ps...))
 }
 
 // offset makes an offset of group "g" in the topic that is read from part of the transaction.
 func (w *writer) offset(o int64) {
 	w.l.Helper()
-	check(w.l, w.offsetOf("g", o))
+	testkit.Check(w.l, w.offsetOf("g", o))
 }
 
 func (w *writer) offsetOf(name string, o int64) error {
@@ -155,7 +156,7 @@ func (l *ledger) offset() int64 {
 func (l *ledger) offsetOf(name string) int64 {
 	l.Helper()
 	o, ok, err := l.CommittedOffset(name, l.part("in", 0))
-	check(l, err)
+	testkit.Check(l, err)
 	if !ok {
 		return -1
 	}
@@ -165,15 +166,15 @@ func (l *ledger) offsetOf(name string) int64 {
 // reads is what a reader of committed records gets of a partition, and whether anything there is undecided.
 func (l *ledger) reads(p *Partition) (values string, all bool) {
 	l.Helper()
-	f, err := p.Life()
-	check(l, err)
+	f, err := p.Log()
+	testkit.Check(l, err)
 	limit := f.LastStableOffset()
 	c := f.NewCursor(f.l.StartOffset())
 	defer c.Close()
-	var d rlog.Decided
+	var d log.AbortFilter
 	for {
 		b, err := c.Next(limit)
-		check(l, err)
+		testkit.Check(l, err)
 		if b == nil {
 			return values, limit == f.EndOffset()
 		}
@@ -181,7 +182,7 @@ func (l *ledger) reads(p *Partition) (values string, all bool) {
 			continue
 		}
 		gone, err := d.Aborted(c, b, limit)
-		check(l, err)
+		testkit.Check(l, err)
 		if gone {
 			continue
 		}
@@ -189,7 +190,7 @@ func (l *ledger) reads(p *Partition) (values string, all bool) {
 		for r := (batch.Record{}); it.Next(&r); {
 			values += string(r.Value)
 		}
-		check(l, it.Err())
+		testkit.Check(l, it.Err())
 	}
 }
 

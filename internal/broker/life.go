@@ -9,17 +9,17 @@ import (
 	"slices"
 	"sync/atomic"
 
-	rlog "github.com/runnelmq/runnel/log"
+	"github.com/runnelmq/runnel/log"
 
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// Life is a partition's log from one opening to the next. A partition that has failed and is opened again begins another one, whose end may lie before that of the last:
+// LogHandle is a partition's log from one opening to the next. A partition that has failed and is opened again begins another one, whose end may lie before that of the last:
 // offsets, sequences and cursors of one life mean nothing in another, so whoever appends or reads holds on to a Life.
-type Life struct {
+type LogHandle struct {
 	p     *Partition
-	l     *rlog.Log
+	l     *log.Log
 	epoch int32 // leader epoch of what is appended in it
 	// begins says where this life and those before it began, since the engine was opened.
 	begins []begin
@@ -33,17 +33,17 @@ type begin struct {
 	offset int64
 }
 
-// KeptSince is the offset up to which the log is what it was in an earlier life: what was read behind it may be gone, and other records stand in its place.
+// ValidUpTo is the offset up to which the log is what it was in an earlier life: what was read behind it may be gone, and other records stand in its place.
 // The lives are different ones.
-func (f *Life) KeptSince(old *Life) int64 {
+func (f *LogHandle) ValidUpTo(old *LogHandle) int64 {
 	return leastOffset(f.begins[len(old.begins):])
 }
 
-// Append appends a sealed batch; see rlog.Log.Append. It is synced in the background; WaitDurable waits for that.
-func (f *Life) Append(bt batch.Batch) (rlog.Appended, error) {
+// Append appends a sealed batch; see log.Log.Append. It is synced in the background; WaitDurable waits for that.
+func (f *LogHandle) Append(bt batch.Batch) (log.Appended, error) {
 	p := f.p
 	if p.b.closed.Load() {
-		return rlog.Appended{}, kafka.ErrClosed
+		return log.Appended{}, kafka.ErrClosed
 	}
 	n := int64(len(bt))
 	a, err := f.l.Append(bt)
@@ -59,7 +59,7 @@ func (f *Life) Append(bt batch.Batch) (rlog.Appended, error) {
 }
 
 // appended tells whoever has to know of an append of n bytes.
-func (f *Life) appended(a rlog.Appended, n int64) {
+func (f *LogHandle) appended(a log.Appended, n int64) {
 	p := f.p
 	if p.state.Load() == int32(kafka.PartitionDiskFull) {
 		p.better(kafka.PartitionDiskFull)
@@ -77,39 +77,39 @@ func (f *Life) appended(a rlog.Appended, n int64) {
 	}
 }
 
-// WaitDurable waits until everything below offset upto is durable; see rlog.Log.WaitDurable.
-func (f *Life) WaitDurable(ctx context.Context, upto int64) error {
+// WaitDurable waits until everything below offset upto is durable; see log.Log.WaitDurable.
+func (f *LogHandle) WaitDurable(ctx context.Context, upto int64) error {
 	return f.explain(f.l.WaitDurable(ctx, upto))
 }
 
 // NextSequence is the sequence that follows the last batch of a producer in this epoch.
-func (f *Life) NextSequence(producerID int64, epoch int16) int32 {
+func (f *LogHandle) NextSequence(producerID int64, epoch int16) int32 {
 	return f.l.NextSequence(producerID, epoch)
 }
 
 // DurableEnd is the offset up to which nothing can be lost any more.
-func (f *Life) DurableEnd() int64 { return f.l.DurableEnd() }
+func (f *LogHandle) DurableEnd() int64 { return f.l.DurableEnd() }
 
-// Behind is rlog.Log.Behind.
-func (f *Life) Behind(from, to int64, committed bool) (records, oldest int64, err error) {
-	records, oldest, err = f.l.Behind(from, to, committed)
+// Backlog is log.Log.Behind.
+func (f *LogHandle) Backlog(from, to int64, committed bool) (records, oldest int64, err error) {
+	records, oldest, err = f.l.Backlog(from, to, committed)
 	return records, oldest, f.ReadError(err)
 }
 
-// BytesFrom is rlog.Log.BytesFrom.
-func (f *Life) BytesFrom(offset int64) (int64, error) {
+// BytesFrom is log.Log.BytesFrom.
+func (f *LogHandle) BytesFrom(offset int64) (int64, error) {
 	n, err := f.l.BytesFrom(offset)
 	return n, f.ReadError(err)
 }
 
 // Err is why the life is at its end, matching kafka.ErrPartitionFailed, or nil.
-func (f *Life) Err() error { return f.l.Err() }
+func (f *LogHandle) Err() error { return f.l.Err() }
 
 // Epoch is the leader epoch of what is appended in this life.
-func (f *Life) Epoch() int32 { return f.epoch }
+func (f *LogHandle) Epoch() int32 { return f.epoch }
 
 // keptOf is the offset up to which records of a leader epoch can be in the log: where a later one has begun.
-func (f *Life) keptOf(epoch int32) int64 {
+func (f *LogHandle) keptOf(epoch int32) int64 {
 	i := slices.IndexFunc(f.begins, func(b begin) bool { return b.epoch > epoch })
 	if i < 0 {
 		return math.MaxInt64
@@ -126,25 +126,25 @@ func leastOffset(bs []begin) int64 {
 }
 
 // EndOffset is the log end offset.
-func (f *Life) EndOffset() int64 { return f.l.EndOffset() }
+func (f *LogHandle) EndOffset() int64 { return f.l.EndOffset() }
 
 // Bounds returns the log start offset, the log end offset and the durable end.
-func (f *Life) Bounds() (start, end, durable int64) {
+func (f *LogHandle) Bounds() (start, end, durable int64) {
 	f.refresh()
 	return f.l.StartOffset(), f.l.EndOffset(), f.l.DurableEnd()
 }
 
 // LastStableOffset is the offset up to which every transaction is decided.
-func (f *Life) LastStableOffset() int64 { return f.l.LastStableOffset() }
+func (f *LogHandle) LastStableOffset() int64 { return f.l.LastStableOffset() }
 
-// Tight reports whether too many files are open: cursors that are not needed are to be closed.
-func (f *Life) Tight() bool { return f.p.b.files.Tight() }
+// AtFileLimit reports whether too many files are open: cursors that are not needed are to be closed.
+func (f *LogHandle) AtFileLimit() bool { return f.p.b.files.AtLimit() }
 
 // NewCursor returns a cursor at offset, which the caller closes.
-func (f *Life) NewCursor(offset int64) *rlog.Cursor { return f.l.NewCursor(offset) }
+func (f *LogHandle) NewCursor(offset int64) *log.Cursor { return f.l.NewCursor(offset) }
 
 // ReadError is what a reader of the life is told of an error of its cursor. Damage that he has found is the partition's state from then on.
-func (f *Life) ReadError(err error) error {
+func (f *LogHandle) ReadError(err error) error {
 	if errors.Is(err, kafka.ErrCorrupt) && f.p.life.Load() == f && f.l.Err() == nil {
 		f.p.damaged(err)
 	}
@@ -155,12 +155,12 @@ func (f *Life) ReadError(err error) error {
 }
 
 // explain says of a log that was closed why.
-func (f *Life) explain(err error) error {
+func (f *LogHandle) explain(err error) error {
 	if !errors.Is(err, kafka.ErrClosed) {
 		return err
 	}
 	if f.p.t.Deleted() {
-		return f.p.Gone()
+		return f.p.DeletedError()
 	}
 	if ferr := f.l.Err(); ferr != nil {
 		return ferr // it was closed to be opened again
@@ -168,7 +168,7 @@ func (f *Life) explain(err error) error {
 	return err
 }
 
-// Gone is the error of a partition whose topic was deleted.
-func (p *Partition) Gone() error {
+// DeletedError is the error of a partition whose topic was deleted.
+func (p *Partition) DeletedError() error {
 	return fmt.Errorf("%w: %q was deleted", kafka.ErrUnknownTopic, p.tp.Topic)
 }

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"math"
 
-	rlog "github.com/runnelmq/runnel/log"
+	"github.com/runnelmq/runnel/log"
 	"github.com/runnelmq/runnel/txn"
 
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -141,7 +141,7 @@ func (p *Partition) repairKeys(ctx context.Context, r *meta.Repair, loss *Metada
 		return f.l.Flush(ctx)
 	}
 	loss.Checkpoints = append(loss.Checkpoints, p.tp)
-	start, point, err := rlog.RebuildCheckpoints(ctx, rlog.Options{
+	start, point, err := log.RebuildCheckpoints(ctx, log.Options{
 		FS: p.b.o.FS, Dir: p.dir(), TopicID: p.id.Topic.String(),
 		Dirty: lost.Known.Dirty, LogStart: lost.Known.LogStart, RecoveryPoint: lost.Known.RecoveryPoint,
 		Epoch: p.b.epoch.Load(),
@@ -153,13 +153,13 @@ func (p *Partition) repairKeys(ctx context.Context, r *meta.Repair, loss *Metada
 }
 
 // openNames returns the named producers that have been opened since the engine was.
-func (b *Broker) openNames() map[string]meta.Name {
+func (b *Broker) openNames() map[string]meta.ProducerIdentity {
 	b.names.Lock()
 	defer b.names.Unlock()
-	open := map[string]meta.Name{}
+	open := map[string]meta.ProducerIdentity{}
 	for name, n := range b.names.byName {
 		n.mu.Lock()
-		last := meta.Name{ProducerID: n.mu.id, Epoch: n.mu.epoch}
+		last := meta.ProducerIdentity{ProducerID: n.mu.id, Epoch: n.mu.epoch}
 		n.mu.Unlock()
 		if last.Epoch == kafka.NoEpoch { // its epochs are used up
 			last.Epoch = math.MaxInt16

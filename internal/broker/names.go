@@ -8,7 +8,7 @@ import (
 	"math"
 	"sync"
 
-	rlog "github.com/runnelmq/runnel/log"
+	"github.com/runnelmq/runnel/log"
 
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -22,12 +22,12 @@ const SequenceHeader = "runnel.seq"
 // names are the named producers of this life of the engine.
 type names struct {
 	sync.Mutex
-	byName map[string]*Name
+	byName map[string]*NamedProducer
 }
 
-// Name is a producer that lives on across restarts: one producer id, an epoch for each of its instances, and the last
+// NamedProducer is a producer that lives on across restarts: one producer id, an epoch for each of its instances, and the last
 // sequence of its source in each partition.
-type Name struct {
+type NamedProducer struct {
 	b    *Broker
 	name string
 
@@ -39,14 +39,14 @@ type Name struct {
 	}
 }
 
-func (n *Name) set(id int64, epoch int16) {
+func (n *NamedProducer) set(id int64, epoch int16) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.mu.id, n.mu.epoch = id, epoch
 }
 
-// OpenName makes the caller the only live instance of the named producer: earlier ones get kafka.ErrFenced from now on.
-func (b *Broker) OpenName(name string) (n *Name, id int64, epoch int16, err error) {
+// OpenNamedProducer makes the caller the only live instance of the named producer: earlier ones get kafka.ErrFenced from now on.
+func (b *Broker) OpenNamedProducer(name string) (n *NamedProducer, id int64, epoch int16, err error) {
 	if err := b.enterToChange(); err != nil {
 		return nil, 0, 0, err
 	}
@@ -55,13 +55,13 @@ func (b *Broker) OpenName(name string) (n *Name, id int64, epoch int16, err erro
 	defer b.names.Unlock()
 	n = b.names.byName[name]
 	if n == nil {
-		n = &Name{b: b, name: name}
+		n = &NamedProducer{b: b, name: name}
 	}
 	last, known, err := b.meta.Name(name)
 	if err != nil {
 		return nil, 0, 0, err
 	}
-	next := meta.Name{ProducerID: last.ProducerID, Epoch: last.Epoch + 1}
+	next := meta.ProducerIdentity{ProducerID: last.ProducerID, Epoch: last.Epoch + 1}
 	if known && last.Epoch == math.MaxInt16 {
 		// The records of the old id are found by it, so what they say has to be known first; nobody adds to them from here on.
 		n.set(last.ProducerID, kafka.NoEpoch)
@@ -75,14 +75,14 @@ func (b *Broker) OpenName(name string) (n *Name, id int64, epoch int16, err erro
 		if err != nil {
 			return nil, 0, 0, err
 		}
-		next = meta.Name{ProducerID: id}
+		next = meta.ProducerIdentity{ProducerID: id}
 	}
 	if err := b.meta.SetName(name, next); err != nil {
 		return nil, 0, 0, err
 	}
 	n.set(next.ProducerID, next.Epoch)
 	if b.names.byName == nil {
-		b.names.byName = map[string]*Name{}
+		b.names.byName = map[string]*NamedProducer{}
 	}
 	b.names.byName[name] = n
 	return n, next.ProducerID, next.Epoch, nil
@@ -153,8 +153,8 @@ func (p *Partition) settleNames() error {
 	return p.b.meta.Sync()
 }
 
-// Live returns the producer id, or kafka.ErrFenced if epoch is not that of the live instance.
-func (n *Name) Live(epoch int16) (id int64, err error) {
+// CheckEpoch returns the producer id, or kafka.ErrFenced if epoch is not that of the live instance.
+func (n *NamedProducer) CheckEpoch(epoch int16) (id int64, err error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if epoch != n.mu.epoch {
@@ -163,47 +163,47 @@ func (n *Name) Live(epoch int16) (id int64, err error) {
 	return n.mu.id, nil
 }
 
-// State is where a named producer stands in one partition. It is locked while a batch of it is appended, so that the sequence is looked at,
+// NamedProducerState is where a named producer stands in one partition. It is locked while a batch of it is appended, so that the sequence is looked at,
 // the batch appended and the sequence moved as one step. It is of one life of the partition.
-type State struct {
+type NamedProducerState struct {
 	sync.Mutex
-	f    *Life
+	f    *LogHandle
 	last int64 // sequence of the last record in the log
 	next int64 // offset from which the log says more
 }
 
 type namedStates struct {
 	sync.Mutex
-	byName map[string]*State
+	byName map[string]*NamedProducerState
 }
 
 // State returns where the producer stands in p. An instance that has been fenced gets kafka.ErrFenced.
-func (n *Name) State(p *Partition, epoch int16) (*State, error) {
+func (n *NamedProducer) State(p *Partition, epoch int16) (*NamedProducerState, error) {
 	if err := p.b.enter(); err != nil {
 		return nil, err
 	}
 	defer p.b.leave()
-	id, err := n.Live(epoch)
+	id, err := n.CheckEpoch(epoch)
 	if err != nil {
 		return nil, err
 	}
 	return p.namedState(n.name, id)
 }
 
-// Life is the partition's life that the state is of.
-func (s *State) Life() *Life { return s.f }
+// Log is the partition's life that the state is of.
+func (s *NamedProducerState) Log() *LogHandle { return s.f }
 
-// Last is the sequence of the producer's last record in the partition, 0 if there is none. The state is locked.
-func (s *State) Last() int64 { return s.last }
+// LastSequence is the sequence of the producer's last record in the partition, 0 if there is none. The state is locked.
+func (s *NamedProducerState) LastSequence() int64 { return s.last }
 
-// Next is the offset behind the producer's last record, or one at which that record is known to lie below. The state is locked.
-func (s *State) Next() int64 { return s.next }
+// NextOffset is the offset behind the producer's last record, or one at which that record is known to lie below. The state is locked.
+func (s *NamedProducerState) NextOffset() int64 { return s.next }
 
 // Append appends a batch of the instance with this epoch, whose last record with a sequence has this one (0: none has). The
 // state is locked.
-func (n *Name) Append(s *State, epoch int16, b batch.Batch, sequence int64) (rlog.Appended, error) {
-	if _, err := n.Live(epoch); err != nil {
-		return rlog.Appended{}, err
+func (n *NamedProducer) Append(s *NamedProducerState, epoch int16, b batch.Batch, sequence int64) (log.Appended, error) {
+	if _, err := n.CheckEpoch(epoch); err != nil {
+		return log.Appended{}, err
 	}
 	a, err := s.f.Append(b)
 	if err != nil || a.Duplicate {
@@ -217,7 +217,7 @@ func (n *Name) Append(s *State, epoch int16, b batch.Batch, sequence int64) (rlo
 }
 
 // namedState returns the state of a name, reading it from its checkpoint and the records behind that the first time.
-func (p *Partition) namedState(name string, id int64) (*State, error) {
+func (p *Partition) namedState(name string, id int64) (*NamedProducerState, error) {
 	f, err := p.opened()
 	if err != nil {
 		return nil, err
@@ -238,20 +238,20 @@ func (p *Partition) namedState(name string, id int64) (*State, error) {
 		return nil, kafka.Storage(f.explain(err))
 	}
 	if p.named.byName == nil {
-		p.named.byName = map[string]*State{}
+		p.named.byName = map[string]*NamedProducerState{}
 	}
 	p.named.byName[name] = st
 	return st, nil
 }
 
 // readState reads where a name stands from its checkpoint and the records behind that; see replay for passOver.
-func (p *Partition) readState(f *Life, name string, id int64, passOver func(err error)) (*State, error) {
+func (p *Partition) readState(f *LogHandle, name string, id int64, passOver func(err error)) (*NamedProducerState, error) {
 	cp, err := p.b.meta.Sequence(p.id, name)
 	if err != nil {
 		return nil, err
 	}
 	l := f.l
-	st := &State{f: f, last: cp.Sequence, next: max(cp.Next, l.StartOffset())}
+	st := &NamedProducerState{f: f, last: cp.Sequence, next: max(cp.Next, l.StartOffset())}
 	end := l.LastOffset(id) + 1
 	if cp.Next > l.EndOffset() { // the log has lost its end: what is left of it tells
 		st.last, st.next, end = 0, l.StartOffset(), l.EndOffset()
@@ -284,7 +284,7 @@ func (p *Partition) settleBehindDamage(name string, id int64) error {
 }
 
 // replay reads the records behind the checkpoint, up to the producer's last one. passOver, if there is one, is told of damage, which is an error otherwise.
-func (s *State) replay(l *rlog.Log, id, end int64, passOver func(err error)) error {
+func (s *NamedProducerState) replay(l *log.Log, id, end int64, passOver func(err error)) error {
 	c := l.NewCursor(s.next)
 	defer c.Close()
 	var plainer batch.Decompressor
@@ -313,13 +313,13 @@ func (s *State) replay(l *rlog.Log, id, end int64, passOver func(err error)) err
 	return nil
 }
 
-func (s *State) look(c *rlog.Cursor, b batch.Batch, id int64, plainer *batch.Decompressor) (err error) {
+func (s *NamedProducerState) look(c *log.Cursor, b batch.Batch, id int64, plainer *batch.Decompressor) (err error) {
 	defer vfs.Catch(vfs.Arm(), c.File(), &err)
 	if b.ProducerID() != id {
 		return nil
 	}
 	var buf []byte
-	plain, err := plainer.Plain(b, &buf, rlog.MaxPlain)
+	plain, err := plainer.Decompress(b, &buf, log.MaxDecompressed)
 	if err != nil {
 		return err
 	}
@@ -339,7 +339,7 @@ type savedState struct {
 }
 
 // snapshot copies the states before a sync that will cover them. A state that is locked has nothing in flight, so it is known up to the log's end.
-func (ns *namedStates) snapshot(f *Life) []savedState {
+func (ns *namedStates) snapshot(f *LogHandle) []savedState {
 	ns.Lock()
 	defer ns.Unlock()
 	var out []savedState

@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	rlog "github.com/runnelmq/runnel/log"
+	"github.com/runnelmq/runnel/log"
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
@@ -22,13 +22,13 @@ type Partition struct {
 	id   meta.PartitionID
 	born int64 // see Born
 
-	life     atomic.Pointer[Life]
+	life     atomic.Pointer[LogHandle]
 	unsynced atomic.Int64 // bytes appended since the flusher last took the partition up
 	queued   atomic.Bool  // the flusher knows
 	watchers watchers
 	state    atomic.Int32 // kafka.PartitionState; changed with health locked
 	refused  atomic.Int64 // bytes of the batch for which there was no space
-	counts   rlog.Counts
+	counts   log.Counts
 	health   health
 
 	mu struct {
@@ -54,15 +54,15 @@ func newPartition(b *Broker, t *Topic, n int32) *Partition {
 // TopicPartition names the partition.
 func (p *Partition) TopicPartition() kafka.TopicPartition { return p.tp }
 
-// Born is after which change of the topics the partition was made: see Changes.
-func (p *Partition) Born() int64 { return p.born }
+// CreatedAtChange is after which change of the topics the partition was made: see Changes.
+func (p *Partition) CreatedAtChange() int64 { return p.born }
 
 // Topic is the life of the topic that the partition belongs to.
 func (p *Partition) Topic() *Topic { return p.t }
 
 // opened returns the partition's log, opening it if nobody has, for a caller that has entered the broker. A partition whose log has lost records stays closed until the
 // engine is opened again.
-func (p *Partition) opened() (*Life, error) {
+func (p *Partition) opened() (*LogHandle, error) {
 	if f := p.life.Load(); f != nil {
 		return f, nil
 	}
@@ -73,7 +73,7 @@ func (p *Partition) opened() (*Life, error) {
 	}
 	switch {
 	case p.t.Deleted():
-		return nil, p.Gone()
+		return nil, p.DeletedError()
 	case p.mu.closed:
 		return nil, kafka.ErrClosed
 	case p.mu.err != nil:
@@ -107,18 +107,18 @@ func (p *Partition) opened() (*Life, error) {
 const forgetEvery = time.Hour
 
 // forget drops what the log knows of producers that are long gone, if nobody has for a while.
-func (p *Partition) forget(f *Life) {
+func (p *Partition) forget(f *LogHandle) {
 	now := p.b.clock.millis()
 	if last := f.forgot.Load(); now-last < forgetEvery.Milliseconds() || !f.forgot.CompareAndSwap(last, now) {
 		return
 	}
-	if err := f.l.Forget(now, p.settleNames); err != nil {
+	if err := f.l.ExpireProducers(now, p.settleNames); err != nil {
 		p.b.o.Logger.Warn("producers that are long gone are kept", "partition", p.tp, "error", err)
 	}
 }
 
 // begin makes f the life that the partition is in.
-func (p *Partition) begin(f *Life) {
+func (p *Partition) begin(f *LogHandle) {
 	p.endStrays(f)
 	p.life.Store(f)
 	for cfg := (*topicConfig)(nil); cfg != p.t.config.Load(); { // it may change
@@ -133,7 +133,7 @@ func (p *Partition) begin(f *Life) {
 }
 
 // open opens the log. The life before it, if there was one, knows better than meta what is durable, and what of the rest is to be believed.
-func (p *Partition) open(last *Life) (*Life, error) {
+func (p *Partition) open(last *LogHandle) (*LogHandle, error) {
 	b := p.b
 	st, err := b.meta.Partition(p.id)
 	if err != nil {
@@ -153,7 +153,7 @@ func (p *Partition) open(last *Life) (*Life, error) {
 	if err != nil {
 		return nil, err
 	}
-	o := rlog.Options{
+	o := log.Options{
 		FS:             b.o.FS,
 		Dir:            p.dir(),
 		Quarantine:     path.Join(b.o.Dir, dirQuarantine),
@@ -179,22 +179,22 @@ func (p *Partition) open(last *Life) (*Life, error) {
 		MayBegin:       p.mayBegin,
 	}
 	if o.ReadOnly = b.o.ReadOnly; b.foreign {
-		o.LogStart, o.RecoveryPoint = rlog.UnknownStart, 0
+		o.LogStart, o.RecoveryPoint = log.UnknownStart, 0
 		o.Dirty, o.CacheIntact = true, true // its writer is alive
 	}
-	f := &Life{p: p, epoch: o.Epoch}
+	f := &LogHandle{p: p, epoch: o.Epoch}
 	if last != nil {
-		o.Believe, o.DurableEndKnown = last.l.Believed(), last.l.DurableEndKnown()
-		o.CacheIntact = o.CacheIntact && !o.DurableEndKnown && !last.l.Unproven()
+		o.TrustedEnd, o.DurableEndKnown = last.l.TrustedEnd(), last.l.DurableEndKnown()
+		o.CacheIntact = o.CacheIntact && !o.DurableEndKnown && !last.l.NeedsReread()
 		o.RecoveryPoint = max(o.RecoveryPoint, last.l.DurableEnd())
 		f.begins = last.begins
 	}
-	l, err := rlog.Open(o)
-	if errors.Is(err, rlog.ErrStray) && !o.ReadOnly {
+	l, err := log.Open(o)
+	if errors.Is(err, log.ErrStray) && !o.ReadOnly {
 		if err := b.setAside(p.tp.String()); err != nil {
 			return nil, err
 		}
-		l, err = rlog.Open(o)
+		l, err = log.Open(o)
 	}
 	if err != nil {
 		return nil, err
@@ -218,7 +218,7 @@ func (p *Partition) cacheIntact() bool {
 	return err == nil && was != "" && was == p.b.o.FS.CacheID(p.dir())
 }
 
-func (p *Partition) logEvents() rlog.Events {
+func (p *Partition) logEvents() log.Events {
 	ev := p.b.logEvents
 	ev.Rolled = func() { p.b.clean.rolled(p) }
 	ev.Failed = func(_ kafka.TopicPartition, err error) { p.note(kafka.PartitionFailed, err) }
@@ -255,7 +255,7 @@ func (c checkpoints) SetCleaned(offset int64) error {
 	return certain(c.p.b.meta.SetCleaned(c.p.id, offset))
 }
 
-func (c checkpoints) SetTxnIndex(base int64, t rlog.TxnIndex, sync bool) error {
+func (c checkpoints) SetTxnIndex(base int64, t log.TxnIndex, sync bool) error {
 	return certain(c.p.b.meta.SetTxnIndex(c.p.id, base, meta.TxnIndex(t), sync))
 }
 
@@ -264,14 +264,14 @@ func (c checkpoints) DropTxnIndexes(base int64) error {
 }
 
 // txnIndexes is what checkpoints has recorded.
-func (p *Partition) txnIndexes() (map[int64]rlog.TxnIndex, error) {
+func (p *Partition) txnIndexes() (map[int64]log.TxnIndex, error) {
 	all, err := p.b.meta.TxnIndexes(p.id)
 	if all == nil || err != nil {
 		return nil, err
 	}
-	m := make(map[int64]rlog.TxnIndex, len(all))
+	m := make(map[int64]log.TxnIndex, len(all))
 	for base, t := range all {
-		m[base] = rlog.TxnIndex(t)
+		m[base] = log.TxnIndex(t)
 	}
 	return m, nil
 }
@@ -284,8 +284,8 @@ func certain(err error) error {
 	return err
 }
 
-// Life returns the life that the partition is in, opening its log if nobody has.
-func (p *Partition) Life() (*Life, error) {
+// Log returns the life that the partition is in, opening its log if nobody has.
+func (p *Partition) Log() (*LogHandle, error) {
 	if p.b.closed.Load() {
 		return nil, kafka.ErrClosed
 	}
@@ -301,7 +301,7 @@ func (p *Partition) Life() (*Life, error) {
 
 // Bounds returns the log start offset, the log end offset and the durable end.
 func (p *Partition) Bounds() (start, end, durable int64, err error) {
-	f, err := p.Life()
+	f, err := p.Log()
 	if err != nil {
 		return 0, 0, 0, err
 	}
@@ -310,10 +310,10 @@ func (p *Partition) Bounds() (start, end, durable int64, err error) {
 }
 
 // OffsetForTime finds the first record at or after t (ms).
-func (p *Partition) OffsetForTime(t int64) (rlog.Found, bool, error) {
-	f, err := p.Life()
+func (p *Partition) OffsetForTime(t int64) (log.TimeOffset, bool, error) {
+	f, err := p.Log()
 	if err != nil {
-		return rlog.Found{}, false, err
+		return log.TimeOffset{}, false, err
 	}
 	f.refresh()
 	found, ok, err := f.l.OffsetForTime(t, f.l.EndOffset())

@@ -8,7 +8,7 @@ import (
 	"path"
 	"time"
 
-	rlog "github.com/runnelmq/runnel/log"
+	"github.com/runnelmq/runnel/log"
 	"github.com/runnelmq/runnel/txn"
 
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -93,7 +93,7 @@ func emptyMeta(ground vfs.FS, trouble func()) (*meta.Store, error) {
 	if err := ground.Mkdir(dirCopy + ".empty"); err != nil {
 		return nil, err
 	}
-	return meta.Open(meta.Options{FS: ground, Dir: dirCopy + ".empty", Create: true, Ballast: "/" + fileBallast, Trouble: trouble})
+	return meta.Open(meta.Options{FS: ground, Dir: dirCopy + ".empty", Create: true, Ballast: "/" + fileBallast, NeedsRecovery: trouble})
 }
 
 // copyMeta opens a copy of the metadata store; kafka.ErrLocked if somebody has the directory locked.
@@ -115,7 +115,7 @@ func (o *Options) copyMeta(ground vfs.FS, trouble func()) (s *meta.Store, err er
 		}
 		s, err = meta.Open(meta.Options{
 			FS: ground, Dir: dir, Origin: o.metaDir(), Ballast: "/" + fileBallast,
-			Trouble: trouble, Corrupt: o.metaCorrupt,
+			NeedsRecovery: trouble, Corrupt: o.metaCorrupt,
 		})
 		if err == nil {
 			return s, nil
@@ -173,7 +173,7 @@ func (b *Broker) findTopics() error {
 		if tp.Topic == "" {
 			continue
 		}
-		text, err := rlog.Metadata(b.o.FS, path.Join(topics, i.Name))
+		text, err := log.ReadTopicID(b.o.FS, path.Join(topics, i.Name))
 		if errors.Is(err, fs.ErrNotExist) {
 			continue // nothing has been appended to it yet
 		}
@@ -234,11 +234,11 @@ func (p *Partition) findTxns(ds map[txn.Producer]*txn.Description) error {
 		if d == nil || s.TxnStart < 0 {
 			continue
 		}
-		_, first, err := f.l.Behind(s.TxnStart, s.TxnStart+1, false)
+		_, first, err := f.l.Backlog(s.TxnStart, s.TxnStart+1, false)
 		if err != nil {
 			return err
 		}
-		d.Found(p.id, first)
+		d.AddOpenPartition(p.id, first)
 	}
 	return nil
 }
@@ -255,7 +255,7 @@ func (b *Broker) enterToChange() error {
 const lookAgain = 10 * time.Millisecond
 
 // refresh looks for what somebody else has done to a log that is read only. An error shows when the log is read.
-func (f *Life) refresh() {
+func (f *LogHandle) refresh() {
 	if !f.p.b.o.ReadOnly {
 		return
 	}

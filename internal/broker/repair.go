@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 
-	rlog "github.com/runnelmq/runnel/log"
+	"github.com/runnelmq/runnel/log"
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
@@ -22,7 +22,7 @@ func (p *Partition) SkipCorrupt(from, to int64) error {
 	}
 	defer p.b.leave()
 	if p.t.Deleted() {
-		return p.Gone()
+		return p.DeletedError()
 	}
 	if err := p.skip(meta.Range{From: from, To: to}); err != nil {
 		return err
@@ -32,7 +32,7 @@ func (p *Partition) SkipCorrupt(from, to int64) error {
 	if err != nil {
 		return err
 	}
-	f.l.Skip(rlog.Range{From: from, To: to})
+	f.l.Skip(log.Range{From: from, To: to})
 	p.watchers.wake()
 	return nil
 }
@@ -47,11 +47,11 @@ func (p *Partition) skip(r meta.Range) error {
 	return nil
 }
 
-func (p *Partition) skips() ([]rlog.Range, error) {
+func (p *Partition) skips() ([]log.Range, error) {
 	rs, err := p.b.meta.Skips(p.id)
-	out := make([]rlog.Range, len(rs))
+	out := make([]log.Range, len(rs))
 	for i, r := range rs {
-		out[i] = rlog.Range(r)
+		out[i] = log.Range(r)
 	}
 	return out, err
 }
@@ -76,7 +76,7 @@ func (b *Broker) Verify(ctx context.Context, report func(*kafka.CorruptError)) e
 }
 
 func (p *Partition) verify(ctx context.Context, report func(*kafka.CorruptError)) error {
-	f, err := p.Life()
+	f, err := p.Log()
 	var lost *kafka.CorruptError
 	if errors.As(err, &lost) {
 		if isMetaDamage(lost) { // say which records could not be verified

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/group"
-	rlog "github.com/runnelmq/runnel/log"
+	"github.com/runnelmq/runnel/log"
 	"github.com/runnelmq/runnel/txn"
 
 	"github.com/runnelmq/runnel/internal/batch"
@@ -25,8 +25,8 @@ func (b *Broker) newTxnCoordinator(unclean bool) (*txn.Coordinator, error) {
 // txnLogs are the partitions as the coordinator sees them. Whoever calls it has entered the broker, or is waited for by Close.
 type txnLogs struct{ b *Broker }
 
-// Life implements txn.Logs.
-func (l txnLogs) Life(id meta.PartitionID) (txn.Life, error) {
+// Log implements txn.Logs.
+func (l txnLogs) Log(id meta.PartitionID) (txn.Log, error) {
 	p := l.b.partition(id)
 	if p == nil {
 		return nil, fmt.Errorf("%w: it was deleted", kafka.ErrUnknownTopic)
@@ -34,8 +34,8 @@ func (l txnLogs) Life(id meta.PartitionID) (txn.Life, error) {
 	return p.opened()
 }
 
-// Mark implements txn.Logs.
-func (l txnLogs) Mark(id meta.PartitionID, e txn.Ending) (wait func(ctx context.Context) error, err error) {
+// AppendMarker implements txn.Logs.
+func (l txnLogs) AppendMarker(id meta.PartitionID, e txn.Marker) (wait func(ctx context.Context) error, err error) {
 	p := l.b.partition(id)
 	if p == nil {
 		return nil, nil
@@ -55,8 +55,8 @@ func (l txnLogs) Mark(id meta.PartitionID, e txn.Ending) (wait func(ctx context.
 }
 
 // mark appends the end of a transaction.
-func (f *Life) mark(e txn.Ending) (rlog.Appended, error) {
-	a, err := f.l.Mark(rlog.Ending{
+func (f *LogHandle) mark(e txn.Marker) (log.Appended, error) {
+	a, err := f.l.AppendMarker(log.TxnEnd{
 		ProducerID: e.ProducerID, Epoch: e.Epoch, MarkerEpoch: e.MarkerEpoch,
 		Marker: batch.Marker{Commit: e.Commit, CoordinatorEpoch: e.CoordinatorEpoch},
 	})
@@ -76,7 +76,7 @@ func (p *Partition) mayBegin(producerID int64, epoch int16) error {
 }
 
 // endStrays ends what is open in a log that has just been opened, before anybody reads or appends: what was decided, and has lost its marker with the end of the log, as it was decided; what nobody can decide any more is aborted.
-func (p *Partition) endStrays(f *Life) {
+func (p *Partition) endStrays(f *LogHandle) {
 	if p.b.txns == nil {
 		return
 	}
@@ -94,8 +94,8 @@ func (p *Partition) endStrays(f *Life) {
 			continue
 		}
 		p.b.o.Logger.Info("transaction is aborted: its producer is gone", "partition", p.tp, "producer", who, "offset", t.First)
-		if _, err := f.mark(txn.Ending{ProducerID: t.ProducerID, Epoch: t.Epoch, MarkerEpoch: t.Epoch, CoordinatorEpoch: p.b.epoch.Load()}); err != nil {
-			p.b.txns.Stray(p.id, who)
+		if _, err := f.mark(txn.Marker{ProducerID: t.ProducerID, Epoch: t.Epoch, MarkerEpoch: t.Epoch, CoordinatorEpoch: p.b.epoch.Load()}); err != nil {
+			p.b.txns.AbortOrphan(p.id, who)
 		}
 	}
 }
@@ -140,7 +140,7 @@ func (b *Broker) CommitOffsetsInTxn(ctx context.Context, id string, who txn.Prod
 	}
 	return b.txns.CommitOffsets(ctx, id, who, member.Group, offsets, func(foreign bool, hold func() error) error {
 		if foreign {
-			return b.groups.FenceForeignTxn(member, hold)
+			return b.groups.FenceRemoteTxn(member, hold)
 		}
 		return b.groups.Fence(member, hold)
 	})
@@ -184,8 +184,8 @@ func (b *Broker) PartitionName(id meta.PartitionID) (tp kafka.TopicPartition, ok
 	return tp, false
 }
 
-// Holder is the id of a transaction that is about to commit an offset of a group in p, "" if there is none.
-func (b *Broker) Holder(group string, p *Partition) string {
+// PendingOffsetTxn is the id of a transaction that is about to commit an offset of a group in p, "" if there is none.
+func (b *Broker) PendingOffsetTxn(group string, p *Partition) string {
 	if b.txns == nil {
 		return ""
 	}
@@ -193,8 +193,8 @@ func (b *Broker) Holder(group string, p *Partition) string {
 }
 
 // OldestTxn is the open transaction in p that began first, and its transactional id, "" if nobody knows it.
-func (b *Broker) OldestTxn(p *Partition) (t rlog.OpenTxn, id string, ok bool) {
-	f, err := p.Life()
+func (b *Broker) OldestTxn(p *Partition) (t log.OpenTxn, id string, ok bool) {
+	f, err := p.Log()
 	if err != nil {
 		return t, "", false
 	}
@@ -226,7 +226,7 @@ func (b *Broker) AbortTxn(ctx context.Context, p *Partition, producerID int64) e
 		if known, err := b.txns.Abort(ctx, who); known || err != nil {
 			return err
 		}
-		a, err := f.mark(txn.Ending{ProducerID: t.ProducerID, Epoch: t.Epoch, MarkerEpoch: t.Epoch, CoordinatorEpoch: b.epoch.Load()})
+		a, err := f.mark(txn.Marker{ProducerID: t.ProducerID, Epoch: t.Epoch, MarkerEpoch: t.Epoch, CoordinatorEpoch: b.epoch.Load()})
 		if err != nil {
 			return err
 		}
@@ -236,8 +236,8 @@ func (b *Broker) AbortTxn(ctx context.Context, p *Partition, producerID int64) e
 }
 
 // Producers says what p's log knows of producers, by id.
-func (p *Partition) Producers() ([]rlog.ProducerState, error) {
-	f, err := p.Life()
+func (p *Partition) Producers() ([]log.ProducerState, error) {
+	f, err := p.Log()
 	if err != nil {
 		return nil, err
 	}

@@ -30,13 +30,13 @@ func TestTransaction(t *testing.T) {
 			if open, id, ok := l.OldestTxn(l.part("out", 0)); !ok || id != "x" || open.First != 0 {
 				l.Fatal(open, id, ok)
 			}
-			if l.Holder("g", l.part("in", 0)) != "x" || l.offset() != -1 {
+			if l.PendingOffsetTxn("g", l.part("in", 0)) != "x" || l.offset() != -1 {
 				l.Fatal(l.offset())
 			}
 			old := *w
-			check(t, w.end(true))
+			testkit.Check(t, w.end(true))
 			l.shows("a", "a", "a")
-			if l.Holder("g", l.part("in", 0)) != "" || l.offset() != 5 {
+			if l.PendingOffsetTxn("g", l.part("in", 0)) != "" || l.offset() != 5 {
 				l.Fatal(l.offset())
 			}
 			if err := old.append("late", l.part("out", 0)); !errors.Is(err, kafka.ErrFenced) {
@@ -44,10 +44,10 @@ func TestTransaction(t *testing.T) {
 			}
 			w.wrote("b", l.out(0, 1)...)
 			w.offset(6)
-			check(t, w.end(false))
+			testkit.Check(t, w.end(false))
 			l.shows("a", "a", "a")
 			w.wrote("c", l.out(1)...)
-			check(t, w.end(true))
+			testkit.Check(t, w.end(true))
 			l.shows("a", "ac", "a")
 			if l.offset() != 5 {
 				l.Fatal(l.offset())
@@ -71,9 +71,9 @@ func TestTransactionTakesTooLong(t *testing.T) {
 		if err := w.end(true); !errors.Is(err, kafka.ErrTxnAborted) {
 			l.Fatal(err)
 		}
-		check(t, w.end(false))
+		testkit.Check(t, w.end(false))
 		w.wrote("b", l.out(0)...)
-		check(t, w.end(true))
+		testkit.Check(t, w.end(true))
 		l.shows("b", "", "")
 	})
 }
@@ -102,14 +102,14 @@ func TestPartitionFailsInATransaction(t *testing.T) {
 		if err := w.end(true); !errors.Is(err, kafka.ErrTxnAborted) {
 			l.Fatal(err)
 		}
-		check(t, w.end(false))
+		testkit.Check(t, w.end(false))
 		pass(time.Minute)
 		l.shows("", "", "")
 		if l.offset() != -1 {
 			l.Fatal(l.offset())
 		}
 		w.wrote("b", l.out(0, 1, 2)...)
-		check(t, w.end(true))
+		testkit.Check(t, w.end(true))
 		l.shows("b", "b", "b")
 	})
 }
@@ -120,14 +120,14 @@ func TestMarkerIsLost(t *testing.T) {
 		whileLedger(t, func(l *ledger) {
 			w := l.writer("x", true)
 			w.wrote("a", l.out(0, 1, 2)...)
-			check(t, w.end(true))
+			testkit.Check(t, w.end(true))
 			if next {
 				w.wrote("b", l.out(0)...)
 			}
 			p := l.part("out", 1)
 			l.failing(p)
-			f, err := p.Life()
-			check(t, err)
+			f, err := p.Log()
+			testkit.Check(t, err)
 			if f.WaitDurable(l.ctx(), f.EndOffset()) == nil {
 				t.Fatal("the sync has not failed")
 			}
@@ -137,7 +137,7 @@ func TestMarkerIsLost(t *testing.T) {
 				t.Fatalf("next %v: %q, %v", next, values, all)
 			}
 			if next {
-				check(t, w.end(true))
+				testkit.Check(t, w.end(true))
 			}
 			pass(5 * time.Second)
 			sim := l.sim.Cut(vfs.Cut{})
@@ -151,20 +151,20 @@ func TestMarkerIsLost(t *testing.T) {
 // Topics of a transaction may be deleted while it is open, and its commit is one of the others.
 func TestTopicOfATransactionIsDeleted(t *testing.T) {
 	whileLedger(t, func(l *ledger) {
-		check(t, l.CreateTopic("gone", 1, nil))
+		testkit.Check(t, l.CreateTopic("gone", 1, nil))
 		w := l.writer("x", true)
 		w.wrote("a", append(l.out(0), l.part("gone", 0))...)
 		w.offset(5)
-		check(t, l.DeleteTopic("gone"))
-		check(t, l.DeleteTopic("in"))
-		check(t, w.end(true))
-		check(t, l.CreateTopic("in", 1, nil))
+		testkit.Check(t, l.DeleteTopic("gone"))
+		testkit.Check(t, l.DeleteTopic("in"))
+		testkit.Check(t, w.end(true))
+		testkit.Check(t, l.CreateTopic("in", 1, nil))
 		if l.offset() != -1 {
 			l.Fatal(l.offset())
 		}
 		l.shows("a", "", "")
 		w.wrote("b", l.out(0)...)
-		check(t, w.end(true))
+		testkit.Check(t, w.end(true))
 		l.shows("ab", "", "")
 	})
 }
@@ -177,18 +177,18 @@ func TestAbortTxn(t *testing.T) {
 			l.Fatal(err)
 		}
 		w.wrote("a", l.out(0, 1)...)
-		check(t, l.AbortTxn(l.ctx(), l.part("out", 1), w.who.ID))
+		testkit.Check(t, l.AbortTxn(l.ctx(), l.part("out", 1), w.who.ID))
 		l.shows("", "", "")
 		if err := w.end(true); !errors.Is(err, kafka.ErrTxnAborted) {
 			l.Fatal(err)
 		}
-		check(t, w.end(false))
+		testkit.Check(t, w.end(false))
 		hung := l.writer("h", true)
 		hung.wrote("h", l.out(2)...)
 		nobody, err := l.newTxnCoordinator(false) // knows of no transaction
-		check(t, err)
+		testkit.Check(t, err)
 		nobody, l.txns = l.txns, nobody
-		check(t, l.AbortTxn(l.ctx(), l.part("out", 2), hung.who.ID))
+		testkit.Check(t, l.AbortTxn(l.ctx(), l.part("out", 2), hung.who.ID))
 		l.txns = nobody
 		l.shows("", "", "")
 	})
@@ -200,13 +200,13 @@ func TestCloseInATransaction(t *testing.T) {
 		w, f := l.writer("x", true), l.writer("f", false)
 		w.wrote("a", l.out(0, 1)...)
 		f.wrote("f", l.out(2)...)
-		check(t, l.Close())
+		testkit.Check(t, l.Close())
 		if err := w.end(true); !errors.Is(err, kafka.ErrClosed) {
 			t.Fatal(err)
 		}
 		l.next(l.sim)
 		ds, err := l.Txns()
-		check(t, err)
+		testkit.Check(t, err)
 		if len(ds) != 2 || ds[0].State != txn.Ongoing || ds[1].State != txn.CompleteAbort {
 			t.Fatalf("%+v", ds)
 		}
@@ -215,7 +215,7 @@ func TestCloseInATransaction(t *testing.T) {
 			t.Fatal(id, ok)
 		}
 		f.l = l
-		check(t, f.end(true))
+		testkit.Check(t, f.end(true))
 		l.shows("", "", "f")
 	})
 }
@@ -225,19 +225,19 @@ func TestTransactionLosesRecordsWithThePower(t *testing.T) {
 	whileLedger(t, func(l *ledger) {
 		w := l.writer("f", false)
 		w.wrote("a", l.out(0, 1)...)
-		f, err := l.part("out", 0).Life()
-		check(t, err)
-		check(t, f.WaitDurable(l.ctx(), f.EndOffset())) // one of two
+		f, err := l.part("out", 0).Log()
+		testkit.Check(t, err)
+		testkit.Check(t, f.WaitDurable(l.ctx(), f.EndOffset())) // one of two
 		sim := l.sim.Cut(vfs.Cut{})
-		check(t, l.Close())
+		testkit.Check(t, l.Close())
 		l.next(sim)
 		if err := w.end(true); !errors.Is(err, kafka.ErrTxnAborted) {
 			t.Fatal(err)
 		}
-		check(t, w.end(false))
+		testkit.Check(t, w.end(false))
 		l.shows("", "", "")
 		w.wrote("b", l.out(0, 1)...)
-		check(t, w.end(true))
+		testkit.Check(t, w.end(true))
 		l.shows("b", "b", "")
 	})
 }
@@ -261,16 +261,16 @@ func TestCutAtEveryOperationOfATransaction(t *testing.T) {
 				w := l.writer("x", native)
 				w.wrote("a", l.out(0, 1, 2)...)
 				w.offset(1)
-				check(t, w.end(true))
+				testkit.Check(t, w.end(true))
 				note("a", "committed")
 				w.wrote("b", l.out(0, 1, 2)...)
 				w.offset(2)
-				check(t, w.end(false))
+				testkit.Check(t, w.end(false))
 				note("b", "aborted")
 				pass(3 * time.Second)
 				w.wrote("c", l.out(0, 1, 2)...)
 				w.offset(3)
-				check(t, w.end(true))
+				testkit.Check(t, w.end(true))
 				note("c", "committed")
 				w.wrote("d", l.out(0, 1, 2)...)
 				pass(2 * time.Second)
@@ -285,7 +285,7 @@ func TestCutAtEveryOperationOfATransaction(t *testing.T) {
 			}
 			synctest.Test(t, func(t *testing.T) {
 				l := openLedger(t, im.sim)
-				defer func() { check(t, l.Close()) }()
+				defer func() { testkit.Check(t, l.Close()) }()
 				if native {
 					l.settled(im, tells[im.done])
 				}
@@ -293,7 +293,7 @@ func TestCutAtEveryOperationOfATransaction(t *testing.T) {
 				l.settled(im, tells[im.done])
 				w := l.writer("x", native)
 				w.wrote("z", l.out(0, 1, 2)...)
-				check(t, w.end(true))
+				testkit.Check(t, w.end(true))
 			})
 		}
 		t.Logf("%d images", len(all))
@@ -348,7 +348,7 @@ func TestCloseBesideTransactions(t *testing.T) {
 			}()
 		}
 		time.Sleep(20 * time.Millisecond)
-		check(t, l.Close())
+		testkit.Check(t, l.Close())
 		for range n {
 			<-done
 		}
@@ -369,13 +369,13 @@ func TestOffsetsOfNoMemberInATransaction(t *testing.T) {
 		joined := make(chan group.Joined, 1)
 		l.JoinGroup(group.JoinRequest{Group: "g", SessionTimeout: time.Minute, RebalanceTimeout: time.Minute, ProtocolType: group.ConsumerProtocol, Protocols: []group.Protocol{{Name: "range"}}, Notify: func() {}},
 			func(j group.Joined) { joined <- j })
-		check(l, (<-joined).Err)
+		testkit.Check(l, (<-joined).Err)
 		if err := l.writer("native", true).offsetOf("g", 5); !errors.Is(err, kafka.ErrUnknownMember) {
 			l.Fatal(err)
 		}
 		w := l.writer("foreign", false)
 		w.offset(5)
-		check(l, w.end(true))
+		testkit.Check(l, w.end(true))
 		if l.offset() != 5 {
 			l.Fatal(l.offset())
 		}

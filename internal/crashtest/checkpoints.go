@@ -4,7 +4,7 @@ import (
 	"maps"
 	"math/rand/v2"
 
-	rlog "github.com/runnelmq/runnel/log"
+	"github.com/runnelmq/runnel/log"
 )
 
 // marks is what a log keeps outside of its files. Exported fields, because images are written with gob.
@@ -14,10 +14,10 @@ type marks struct {
 	RecoveryPoint int64
 	LogStart      int64
 	Cleaned       int64
-	Txns          map[int64]rlog.TxnIndex
+	Txns          map[int64]log.TxnIndex
 }
 
-// A store is rlog.Checkpoints as the metadata store behaves: one sequence of writes, of which those before the last
+// A store is log.Checkpoints as the metadata store behaves: one sequence of writes, of which those before the last
 // synced one survive anything, and of those after it a prefix. Also the end of the process can lose them, because pebble
 // buffers what is not synced.
 type store struct {
@@ -58,14 +58,14 @@ func (s *store) at(op string) {
 	}
 }
 
-// MarkDirty implements rlog.Checkpoints.
+// MarkDirty implements log.Checkpoints.
 func (s *store) MarkDirty(epoch int32, _ int64) error {
 	m := s.now()
 	m.Dirty, m.Epoch = true, epoch
 	return s.write(m, true, "mark dirty")
 }
 
-// SetRecoveryPoint implements rlog.Checkpoints.
+// SetRecoveryPoint implements log.Checkpoints.
 func (s *store) SetRecoveryPoint(offset int64, sync bool) error {
 	if s.claimed != nil {
 		s.claimed(offset)
@@ -75,35 +75,35 @@ func (s *store) SetRecoveryPoint(offset int64, sync bool) error {
 	return s.write(m, sync, "recovery point")
 }
 
-// SetLogStart implements rlog.Checkpoints.
+// SetLogStart implements log.Checkpoints.
 func (s *store) SetLogStart(offset int64) error {
 	m := s.now()
 	m.LogStart = offset
 	return s.write(m, true, "log start")
 }
 
-// SetCleaned implements rlog.Checkpoints.
+// SetCleaned implements log.Checkpoints.
 func (s *store) SetCleaned(offset int64) error {
 	m := s.now()
 	m.Cleaned = offset
 	return s.write(m, false, "cleaned")
 }
 
-// SetTxnIndex implements rlog.Checkpoints.
-func (s *store) SetTxnIndex(base int64, t rlog.TxnIndex, sync bool) error {
+// SetTxnIndex implements log.Checkpoints.
+func (s *store) SetTxnIndex(base int64, t log.TxnIndex, sync bool) error {
 	m := s.now()
-	txns := map[int64]rlog.TxnIndex{}
+	txns := map[int64]log.TxnIndex{}
 	maps.Copy(txns, m.Txns)
 	txns[base] = t
 	m.Txns = txns
 	return s.write(m, sync, "transaction index")
 }
 
-// DropTxnIndexes implements rlog.Checkpoints.
+// DropTxnIndexes implements log.Checkpoints.
 func (s *store) DropTxnIndexes(base int64) error {
 	m := s.now()
 	m.Txns = maps.Clone(m.Txns)
-	maps.DeleteFunc(m.Txns, func(b int64, _ rlog.TxnIndex) bool { return b < base })
+	maps.DeleteFunc(m.Txns, func(b int64, _ log.TxnIndex) bool { return b < base })
 	return s.write(m, false, "drop transaction indexes")
 }
 

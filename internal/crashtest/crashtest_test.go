@@ -4,7 +4,6 @@ import (
 	"flag"
 	"fmt"
 	"io"
-	"math/rand/v2"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -27,7 +26,6 @@ var (
 	bankKills  = testkit.SizeFlag("bankkills", 4, 100, "kills -9 of a child process that moves money")
 	mutations  = testkit.SizeFlag("mutations", 40, 2000, "damaged directories of the whole engine")
 	hints      = testkit.SizeFlag("hints", 500, 50_000, "damaged index files and snapshots of a log alone")
-	seed       = flag.Uint64("seed", 0, "seed of the first history; 0: a new one")
 	images     = flag.String("images", "", "directory for images of failures; default: the system's")
 	replay     = flag.String("replay", "", "image file of a failure that TestReplay checks again")
 )
@@ -67,7 +65,7 @@ func beKilled(env string, run func(dir string, seed uint64, round int, out io.Wr
 
 // A1, A3 to A5, C1, E3: what was acknowledged is there after kill -9 at any moment, on a real disk.
 func TestKill(t *testing.T) {
-	l := KillLoop{Dir: killDir(t), Seed: startSeed(t), Kills: *kills}
+	l := KillLoop{Dir: killDir(t), Seed: testkit.Seed(t), Kills: *kills}
 	l.Child = func(round int) *exec.Cmd { return killedCommand(t, killChildEnv, l.Seed, round, l.Dir) }
 	begin := time.Now()
 	s, err := l.Run()
@@ -79,7 +77,7 @@ func TestKill(t *testing.T) {
 
 // D1, D5, E5: money that is moved between accounts in transactions is neither lost nor made by kill -9 at any moment, and every transfer is made once.
 func TestBankKill(t *testing.T) {
-	l := BankLoop{Dir: killDir(t), Seed: startSeed(t), Kills: *bankKills}
+	l := BankLoop{Dir: killDir(t), Seed: testkit.Seed(t), Kills: *bankKills}
 	l.Child = func(round int) *exec.Cmd { return killedCommand(t, bankChildEnv, l.Seed, round, l.Dir) }
 	begin := time.Now()
 	s, err := l.Run()
@@ -115,19 +113,9 @@ func killedCommand(t *testing.T, env string, seed uint64, round int, dir string)
 	return cmd
 }
 
-// startSeed is the seed that a test starts with.
-func startSeed(t *testing.T) uint64 {
-	s := *seed
-	if s == 0 {
-		s = uint64(rand.Uint32())
-	}
-	t.Logf("seed %d (again with: go test ./internal/crashtest -run %s -args -seed %d)", s, t.Name(), s)
-	return s
-}
-
 // A1 to A7, C1, C2: whatever the log has acknowledged is there after a kill or a loss of power at any operation.
 func TestLogSurvivesEveryCut(t *testing.T) {
-	c := LogCampaign{Seed: startSeed(t), Cuts: *cuts, Images: *images}
+	c := LogCampaign{Seed: testkit.Seed(t), Cuts: *cuts, Images: *images}
 	begin := time.Now()
 	s, err := c.Run()
 	t.Logf("%+v, %.0f cuts/s", s, float64(s.Cuts)/time.Since(begin).Seconds())
@@ -139,7 +127,7 @@ func TestLogSurvivesEveryCut(t *testing.T) {
 // A1 to A7, A9, A10, C1, E3: whatever the engine has acknowledged, topics, records, offsets and sequences, is there after a
 // kill or a loss of power at any operation.
 func TestEngineSurvivesEveryCut(t *testing.T) {
-	c := EngineCampaign{Seed: startSeed(t), Cuts: *engineCuts, Images: *images}
+	c := EngineCampaign{Seed: testkit.Seed(t), Cuts: *engineCuts, Images: *images}
 	begin := time.Now()
 	s, err := c.Run()
 	t.Logf("%+v, %.0f cuts/s", s, float64(s.Cuts)/time.Since(begin).Seconds())

@@ -292,7 +292,7 @@ func fillOld(t *testing.T, eng *stream.Engine) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	life, err := pt.Life()
+	life, err := pt.Log()
 	if err != nil {
 		t.Fatal(err)
 	}

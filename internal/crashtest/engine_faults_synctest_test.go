@@ -37,7 +37,7 @@ func TestEngineSurvivesFailingOperationsUnderLoad(t *testing.T) {
 }
 
 func runEngineFaults(t *testing.T, runs int, load bool) {
-	start := startSeed(t)
+	start := testkit.Seed(t)
 	begin := time.Now()
 	n, histories, failed := 0, 0, 0
 	for seed := start; n < runs; seed++ {

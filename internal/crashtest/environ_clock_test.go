@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -27,7 +28,7 @@ const hour = int64(time.Hour / time.Millisecond)
 // F8, A13: while the wall clock steps back and forth, timestamps follow it, offsets and their order stay, and a lookup by time
 // finds what a scan finds, also among timestamps of clients that lie in the far future.
 func TestClockSteps(t *testing.T) {
-	r := random(startSeed(t), 20)
+	r := random(testkit.Seed(t), 20)
 	dir, tp, clock := t.TempDir(), part("t", 0), newWallClock()
 	o := stream.Options{WallClock: clock.now, MinFree: -1}
 	eng := openAt(t, dir, o)

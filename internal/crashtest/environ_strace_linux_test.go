@@ -80,7 +80,7 @@ func TestAllSyncsFail(t *testing.T) {
 		return
 	}
 	strace := findStrace(t)
-	r := random(startSeed(t), 25)
+	r := random(testkit.Seed(t), 25)
 	for range 3 {
 		when := strconv.Itoa(between(r, 1, 25)) + "+" // of each thread
 		t.Logf("from %s on", when)

@@ -43,7 +43,7 @@ func TestFailingDevice(t *testing.T) {
 				exhaustDevice(t, args[1], args[2], args[3], random(seed, 23))
 				return
 			}
-			first := startSeed(t)
+			first := testkit.Seed(t)
 			for round := range *environ {
 				failDevice(t, fs, first+uint64(round))
 			}

@@ -36,7 +36,7 @@ func TestFullDisk(t *testing.T) {
 					fillAtRandom(t, args[0], random(seed, 21), reserve)
 					return
 				}
-				first := startSeed(t)
+				first := testkit.Seed(t)
 				m := NewMount(t, fastDir(), fs)
 				for round := range *environ {
 					dir := filepath.Join(m.Dir, strconv.Itoa(round))

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -99,7 +100,7 @@ func randomBytes(r *rand.Rand, n int) []byte {
 // FORMAT.md, "Kafka's and ours": what is Kafka's in the format is read by Kafka: segments, indexes and producer state after a close in order.
 func TestKafkaDump(t *testing.T) {
 	needKafkaDump(t)
-	r := random(startSeed(t), 77)
+	r := random(testkit.Seed(t), 77)
 	dir := dumpDir(t, "written")
 	// The engine is opened again with half of the records written: segments and snapshots go on where they ended.
 	for part := range 2 {
@@ -115,7 +116,7 @@ func TestKafkaDumpAfterKills(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	l := KillLoop{Dir: dumpDir(t, "killed"), Seed: startSeed(t), Kills: min(*kills, 20)}
+	l := KillLoop{Dir: dumpDir(t, "killed"), Seed: testkit.Seed(t), Kills: min(*kills, 20)}
 	l.Child = func(round int) *exec.Cmd {
 		cmd := exec.Command(self)
 		cmd.Env = append(os.Environ(), fmt.Sprintf("%s=%d %d %s", killChildEnv, l.Seed, round, l.Dir))
@@ -133,7 +134,7 @@ func TestKafkaDumpNoticesDamage(t *testing.T) {
 	needKafkaDump(t)
 	dir := dumpDir(t, "damaged")
 	topic := dumpTopic{name: "t", config: smallSegments(1, map[string]string{"index.interval.bytes": "1"}), records: 200, single: 1, record: mixedRecord}
-	writeDumpTopics(t, random(startSeed(t), 78), dir, 0, topic)
+	writeDumpTopics(t, random(testkit.Seed(t), 78), dir, 0, topic)
 	for _, d := range []struct {
 		name, suffix, says string
 		harm               func(b []byte) []byte

@@ -25,7 +25,7 @@ const linearLives = 4
 // B3, A1 to A4: append, read and end offset of a partition are linearizable also if the process ends or the power goes in between: an operation
 // without an answer may have happened, and a loss of power may take a suffix of what was not acknowledged as synced.
 func TestPartitionIsLinearizableAcrossStops(t *testing.T) {
-	start := startSeed(t)
+	start := testkit.Seed(t)
 	begin := time.Now()
 	ops, open := 0, 0
 	for s := start; s < start+uint64(*crashHistories); s++ {

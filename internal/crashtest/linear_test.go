@@ -138,7 +138,7 @@ func (h *linearHistory) add(client int, call int64, in linearInput, out linearOu
 
 // B3, A4: append, read and end offset of a partition are linearizable, and no reader sees half a batch.
 func TestPartitionIsLinearizable(t *testing.T) {
-	start := startSeed(t)
+	start := testkit.Seed(t)
 	ops := 0
 	for s := start; s < start+uint64(*histories); s++ {
 		h, err := runLinear(t.Context(), s)

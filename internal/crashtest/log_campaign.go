@@ -8,7 +8,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/vfs"
-	rlog "github.com/runnelmq/runnel/log"
+	"github.com/runnelmq/runnel/log"
 )
 
 // A LogCampaign runs random histories of one log on a simulated disk. After every operation of disk and checkpoints the
@@ -58,7 +58,7 @@ type logHistory struct {
 
 	disk  *vfs.Sim
 	st    *store
-	log   *rlog.Log
+	log   *log.Log
 	epoch int32
 	want  logWant
 	ops   int
@@ -135,7 +135,7 @@ func (h *logHistory) open() error {
 	h.epoch = m.Epoch
 	h.images = true
 	var err error
-	h.log, err = rlog.Open(h.shape.options(syncFS{h.disk, h.around}, h.st, m))
+	h.log, err = log.Open(h.shape.options(syncFS{h.disk, h.around}, h.st, m))
 	if err != nil {
 		h.log = nil
 		return fmt.Errorf("open (%+v): %w", m, err)

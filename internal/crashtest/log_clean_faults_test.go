@@ -12,7 +12,7 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
-	rlog "github.com/runnelmq/runnel/log"
+	"github.com/runnelmq/runnel/log"
 )
 
 var cleanFaults = testkit.SizeFlag("cleanfaults", 1, 4,
@@ -21,7 +21,7 @@ var cleanFaults = testkit.SizeFlag("cleanfaults", 1, 4,
 // A10 to A12, F2 to F4: every operation of disk and checkpoints that compaction, trimming or retention asks for fails, once and for ever, with an I/O error and for want of
 // space. Nothing that was acknowledged is lost, the error says what it is, and when the log is opened again, everything is as it was or as it should be.
 func TestCleaningSurvivesFailingOperations(t *testing.T) {
-	start := startSeed(t)
+	start := testkit.Seed(t)
 	begin := time.Now()
 	runs := 0
 	for seed := start; seed < start+uint64(*cleanFaults); seed++ {
@@ -72,7 +72,7 @@ func prepareCleaning(seed uint64) (*cleanPlan, error) {
 		return nil, err
 	}
 	st := &store{}
-	l, err := rlog.Open(p.shape.options(p.disk, st, marks{}))
+	l, err := log.Open(p.shape.options(p.disk, st, marks{}))
 	if err != nil {
 		return nil, err
 	}
@@ -85,8 +85,8 @@ func prepareCleaning(seed uint64) (*cleanPlan, error) {
 	more(20)
 	if err == nil {
 		w.begin(activeBase(p.disk, partitionDir(0)), earliest, 0)
-		var done rlog.Compacted
-		if done, err = l.Compact(context.Background(), rlog.Compaction{Now: earliest, MapBytes: 1 << 20}); err == nil {
+		var done log.Compacted
+		if done, err = l.Compact(context.Background(), log.Compaction{Now: earliest, MapBytes: 1 << 20}); err == nil {
 			err = w.ended(done)
 		}
 	}
@@ -107,7 +107,7 @@ func (p *cleanPlan) stopHalfway(r *rand.Rand) error {
 	disk := p.disk.Crash()
 	m := p.marks
 	m.Epoch++
-	l, err := rlog.Open(p.shape.options(disk, &store{Durable: m}, m))
+	l, err := log.Open(p.shape.options(disk, &store{Durable: m}, m))
 	if err != nil {
 		return err
 	}
@@ -121,7 +121,7 @@ func (p *cleanPlan) stopHalfway(r *rand.Rand) error {
 			p.half = disk.Crash()
 		}
 	})
-	_, err = l.Compact(context.Background(), rlog.Compaction{Now: earliest + 1000, DeleteRetention: time.Hour, MapBytes: 1 << 20})
+	_, err = l.Compact(context.Background(), log.Compaction{Now: earliest + 1000, DeleteRetention: time.Hour, MapBytes: 1 << 20})
 	disk.OnOp(nil)
 	if p.half == nil {
 		p.half = disk.Crash()
@@ -138,7 +138,7 @@ type cleanFaultRun struct {
 	disk  *vfs.Sim
 	st    *store
 	want  logWant
-	log   *rlog.Log
+	log   *log.Log
 	step  string
 	ops   int
 }
@@ -222,7 +222,7 @@ func (x *cleanFaultRun) open() error {
 	m := x.st.now()
 	m.Dirty = true
 	m.Epoch++
-	l, err := rlog.Open(x.shape.options(x.disk, x.st, m))
+	l, err := log.Open(x.shape.options(x.disk, x.st, m))
 	if err != nil {
 		return fmt.Errorf("open (%+v): %w", m, err)
 	}
@@ -236,7 +236,7 @@ func (x *cleanFaultRun) clean() error {
 	switch x.what {
 	case "compact":
 		w.begin(activeBase(x.disk, partitionDir(0)), earliest+1000, time.Second)
-		done, err := x.log.Compact(ctx, rlog.Compaction{Now: earliest + 1000, DeleteRetention: time.Second, MapBytes: 1 << 20})
+		done, err := x.log.Compact(ctx, log.Compaction{Now: earliest + 1000, DeleteRetention: time.Second, MapBytes: 1 << 20})
 		if err != nil {
 			return err
 		}
@@ -257,7 +257,7 @@ func (x *cleanFaultRun) clean() error {
 		}
 		w.Start = max(w.Start, at)
 	case "retain":
-		gone, err := x.log.Retain(rlog.Retention{Now: earliest + 8*24*3_600_000, Age: -1, Bytes: 2000})
+		gone, err := x.log.Retain(log.Retention{Now: earliest + 8*24*3_600_000, Age: -1, Bytes: 2000})
 		if err != nil {
 			return err
 		}
@@ -300,7 +300,7 @@ func (x *cleanFaultRun) live() error {
 			return err
 		}
 		// What could not be removed goes with the next run.
-		_, err := x.log.Retain(rlog.Retention{Now: earliest, Age: -1, Bytes: -1})
+		_, err := x.log.Retain(log.Retention{Now: earliest, Age: -1, Bytes: -1})
 		if err = errors.Join(err, checkFiles(x.disk, partitionDir(0), x.want.Start)); err != nil {
 			return err
 		}
@@ -321,7 +321,7 @@ func (x *cleanFaultRun) reopened(is left) error {
 	m.Dirty = true
 	m.Epoch += 2
 	is.disk.SetFree(-1)
-	l, err := rlog.Open(x.shape.options(is.disk, &store{Durable: m}, m))
+	l, err := log.Open(x.shape.options(is.disk, &store{Durable: m}, m))
 	if err != nil {
 		return fmt.Errorf("A1/A2: open (%+v): %w", m, err)
 	}
@@ -341,7 +341,7 @@ func (x *cleanFaultRun) reopened(is left) error {
 }
 
 // expire goes on until every tombstone's time is over: no older value comes back. (A12)
-func (x *cleanFaultRun) expire(w *logWant, l *rlog.Log, disk *vfs.Sim, epoch int32) error {
+func (x *cleanFaultRun) expire(w *logWant, l *log.Log, disk *vfs.Sim, epoch int32) error {
 	for i := range int64(3) {
 		before := activeBase(disk, partitionDir(0))
 		for activeBase(disk, partitionDir(0)) == before {
@@ -352,7 +352,7 @@ func (x *cleanFaultRun) expire(w *logWant, l *rlog.Log, disk *vfs.Sim, epoch int
 		now := earliest + (i+2)*10_000_000
 		active := activeBase(disk, partitionDir(0))
 		w.begin(active, now, time.Second)
-		done, err := l.Compact(context.Background(), rlog.Compaction{Now: now, DeleteRetention: time.Second, MapBytes: 1 << 20})
+		done, err := l.Compact(context.Background(), log.Compaction{Now: now, DeleteRetention: time.Second, MapBytes: 1 << 20})
 		if err == nil {
 			err = w.ended(done)
 		}

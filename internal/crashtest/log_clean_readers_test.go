@@ -18,7 +18,7 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
-	rlog "github.com/runnelmq/runnel/log"
+	"github.com/runnelmq/runnel/log"
 )
 
 var readerRounds = testkit.SizeFlag("readerrounds", 1, 2,
@@ -57,7 +57,7 @@ func (s *lockedStore) SetCleaned(offset int64) error {
 	return s.do(func(st *store) error { return st.SetCleaned(offset) })
 }
 
-func (s *lockedStore) SetTxnIndex(base int64, t rlog.TxnIndex, sync bool) error {
+func (s *lockedStore) SetTxnIndex(base int64, t log.TxnIndex, sync bool) error {
 	return s.do(func(st *store) error { return st.SetTxnIndex(base, t, sync) })
 }
 
@@ -78,7 +78,7 @@ func ownRecord(o int64) record {
 // B1: readers of a log whose segments are compacted, retained, trimmed and closed under them meet no fault and no wrong byte: on a real disk, where what is gone is
 // unmapped, and in memory, which the race detector sees.
 func TestReadersOfSegmentsThatAreTakenAway(t *testing.T) {
-	start := startSeed(t)
+	start := testkit.Seed(t)
 	for _, ground := range []struct {
 		name    string
 		fs      vfs.FS
@@ -98,7 +98,7 @@ func TestReadersOfSegmentsThatAreTakenAway(t *testing.T) {
 				m.Epoch++
 				o := s.options(ground.fs, &st.st, m)
 				o.Dir, o.Quarantine, o.Checkpoints = ground.dir+"/t-0", ground.dir+"/q", st
-				l, err := rlog.Open(o)
+				l, err := log.Open(o)
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -113,7 +113,7 @@ func TestReadersOfSegmentsThatAreTakenAway(t *testing.T) {
 }
 
 type takenAway struct {
-	log     *rlog.Log
+	log     *log.Log
 	batches int // to append
 	read    *atomic.Int64
 	done    atomic.Bool // the appender has ended
@@ -179,7 +179,7 @@ func (x *takenAway) append(r *rand.Rand) error {
 
 func (x *takenAway) compact(*rand.Rand) error {
 	for now := int64(earliest); !x.done.Load(); now += 1000 {
-		done, err := x.log.Compact(context.Background(), rlog.Compaction{Now: now, MapBytes: 1 << 20})
+		done, err := x.log.Compact(context.Background(), log.Compaction{Now: now, MapBytes: 1 << 20})
 		if err != nil || len(done.Damaged) > 0 {
 			return fmt.Errorf("compact: %+v, %v", done, err)
 		}
@@ -194,7 +194,7 @@ func (x *takenAway) remove(r *rand.Rand) error {
 		if end > from && r.IntN(4) == 0 {
 			err = x.log.TrimTo(context.Background(), from+r.Int64N(end-from)/8)
 		} else {
-			_, err = x.log.Retain(rlog.Retention{Now: earliest, Age: -1, Bytes: 32<<10 + r.Int64N(256<<10)})
+			_, err = x.log.Retain(log.Retention{Now: earliest, Age: -1, Bytes: 32<<10 + r.Int64N(256<<10)})
 		}
 		if err != nil {
 			return err
@@ -234,7 +234,7 @@ func (x *takenAway) follow(r *rand.Rand) error {
 	return nil
 }
 
-func (x *takenAway) readOne(c *rlog.Cursor, r *rand.Rand) (err error) {
+func (x *takenAway) readOne(c *log.Cursor, r *rand.Rand) (err error) {
 	want := c.Offset()
 	b, err := c.Next(x.log.EndOffset())
 	if err != nil {
@@ -256,7 +256,7 @@ func (x *takenAway) readOne(c *rlog.Cursor, r *rand.Rand) (err error) {
 		return fmt.Errorf("looking for %d found %s", want, describe(b))
 	}
 	var buf []byte
-	plain, err := new(batch.Decompressor).Plain(b, &buf, 1<<20)
+	plain, err := new(batch.Decompressor).Decompress(b, &buf, 1<<20)
 	if err != nil {
 		return err
 	}

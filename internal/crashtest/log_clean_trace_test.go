@@ -13,7 +13,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/vfs"
-	rlog "github.com/runnelmq/runnel/log"
+	"github.com/runnelmq/runnel/log"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -24,7 +24,7 @@ type tracer struct {
 	disk  *vfs.Sim
 	st    *store
 	shape shape
-	log   *rlog.Log
+	log   *log.Log
 	lines []string
 }
 
@@ -40,7 +40,7 @@ func newTracer(t *testing.T) *tracer {
 func (x *tracer) open(t *testing.T) {
 	m := x.st.now()
 	var err error
-	if x.log, err = rlog.Open(x.shape.options(x.disk, x.st, m)); err != nil {
+	if x.log, err = log.Open(x.shape.options(x.disk, x.st, m)); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -89,14 +89,14 @@ func TestTraces(t *testing.T) {
 		"retain": func(t *testing.T, x *tracer) {
 			x.append(t, 7)
 			x.trace(t, func() error {
-				_, err := x.log.Retain(rlog.Retention{Now: earliest + 1000, Age: -1, Bytes: 1000})
+				_, err := x.log.Retain(log.Retention{Now: earliest + 1000, Age: -1, Bytes: 1000})
 				return err
 			})
 		},
 		"retain-everything": func(t *testing.T, x *tracer) {
 			x.append(t, 3)
 			x.trace(t, func() error {
-				_, err := x.log.Retain(rlog.Retention{Now: earliest + 1000, Age: 1, Bytes: -1})
+				_, err := x.log.Retain(log.Retention{Now: earliest + 1000, Age: 1, Bytes: -1})
 				return err
 			})
 		},
@@ -137,7 +137,7 @@ func TestTraces(t *testing.T) {
 }
 
 func (x *tracer) compact() error {
-	_, err := x.log.Compact(context.Background(), rlog.Compaction{Now: earliest + 1000})
+	_, err := x.log.Compact(context.Background(), log.Compaction{Now: earliest + 1000})
 	return err
 }
 

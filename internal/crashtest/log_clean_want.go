@@ -14,7 +14,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/vfs"
-	rlog "github.com/runnelmq/runnel/log"
+	"github.com/runnelmq/runnel/log"
 )
 
 // earliest is the least timestamp of a record; all lie within a second.
@@ -46,7 +46,7 @@ func (w *logWant) begin(to, now int64, retention time.Duration) {
 }
 
 // ended notes that it has ended: what it looked at is as it should be. One that found nothing to do was none.
-func (w *logWant) ended(done rlog.Compacted) error {
+func (w *logWant) ended(done log.Compacted) error {
 	w.Passes = slices.Clone(w.Passes)
 	last := len(w.Passes) - 1
 	p := &w.Passes[last]
@@ -63,11 +63,11 @@ func (w *logWant) ended(done rlog.Compacted) error {
 }
 
 // compact makes a pass, and reads the log.
-func (w *logWant) compact(l *rlog.Log, r *rand.Rand, to int64) error {
+func (w *logWant) compact(l *log.Log, r *rand.Rand, to int64) error {
 	now := earliest + 1000 + int64(len(w.Passes))*1000
 	retention := time.Duration(r.IntN(3)) * time.Second
 	w.begin(to, now, retention)
-	done, err := l.Compact(context.Background(), rlog.Compaction{Now: now, DeleteRetention: retention, MapBytes: 1 << 20})
+	done, err := l.Compact(context.Background(), log.Compaction{Now: now, DeleteRetention: retention, MapBytes: 1 << 20})
 	if err != nil {
 		return fmt.Errorf("A12: compact: %w", err)
 	}
@@ -79,7 +79,7 @@ func (w *logWant) compact(l *rlog.Log, r *rand.Rand, to int64) error {
 }
 
 // trim makes an offset the log start.
-func (w *logWant) trim(l *rlog.Log, r *rand.Rand) error {
+func (w *logWant) trim(l *log.Log, r *rand.Rand) error {
 	at := w.Start + r.Int64N(w.Written-w.Start+1)
 	if err := l.TrimTo(context.Background(), at); err != nil {
 		return fmt.Errorf("A11: trim to %d: %w", at, err)
@@ -91,8 +91,8 @@ func (w *logWant) trim(l *rlog.Log, r *rand.Rand) error {
 }
 
 // retain removes what is too much or too old.
-func (w *logWant) retain(l *rlog.Log, r *rand.Rand) error {
-	c := rlog.Retention{Now: earliest + 1000, Age: -1, Bytes: -1, Most: 10}
+func (w *logWant) retain(l *log.Log, r *rand.Rand) error {
+	c := log.Retention{Now: earliest + 1000, Age: -1, Bytes: -1, Most: 10}
 	switch r.IntN(4) {
 	case 0:
 		c.Age = time.Duration(r.Int64N(1200)) * time.Millisecond
@@ -115,7 +115,7 @@ func (w *logWant) retain(l *rlog.Log, r *rand.Rand) error {
 }
 
 // tidy takes something away that the log need not keep; the last segment begins at active.
-func (w *logWant) tidy(l *rlog.Log, r *rand.Rand, active int64) error {
+func (w *logWant) tidy(l *log.Log, r *rand.Rand, active int64) error {
 	switch n := r.IntN(10); {
 	case n < 6 && active > w.Start:
 		return w.compact(l, r, active)

@@ -13,7 +13,7 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
-	rlog "github.com/runnelmq/runnel/log"
+	"github.com/runnelmq/runnel/log"
 )
 
 var logFaults = testkit.SizeFlag("logfaults", 1, 30,
@@ -22,7 +22,7 @@ var logFaults = testkit.SizeFlag("logfaults", 1, 30,
 // F2 to F4, A1 to A5, C1: every operation of a log's history fails, once and for ever, with an I/O error and for want of space. An append that
 // fails has no effect unless it says that nobody knows, what was acknowledged is there afterwards, and a sync that failed is not believed.
 func TestLogSurvivesFailingOperations(t *testing.T) {
-	start := startSeed(t)
+	start := testkit.Seed(t)
 	begin := time.Now()
 	runs := 0
 	for seed := start; seed < start+uint64(*logFaults); seed++ {
@@ -57,7 +57,7 @@ type logFaultRun struct {
 	shape shape
 	disk  *vfs.Sim
 	st    *store
-	log   *rlog.Log
+	log   *log.Log
 	epoch int32
 	want  logWant
 	step  string
@@ -144,7 +144,7 @@ func (x *logFaultRun) image() error {
 		m, w := im.logs[0].Marks, im.logs[0].Want
 		m.Epoch++
 		im.disk.SetFree(-1)
-		l, err := rlog.Open(x.shape.options(im.disk, &store{Durable: m}, m))
+		l, err := log.Open(x.shape.options(im.disk, &store{Durable: m}, m))
 		if err != nil {
 			return fmt.Errorf("%s: A2: open (%+v): %w", im.place, m, err)
 		}
@@ -225,7 +225,7 @@ func (x *logFaultRun) open() error {
 	if lost {
 		x.want.Written = x.want.Synced // what the page cache still shows the disk does not have
 	}
-	l, err := rlog.Open(o)
+	l, err := log.Open(o)
 	if err != nil {
 		if !x.fault.active() || !x.unreadable(err) {
 			return fmt.Errorf("A1/A2: open (%+v): %w", m, err)

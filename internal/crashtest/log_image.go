@@ -9,7 +9,7 @@ import (
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/vfs"
-	rlog "github.com/runnelmq/runnel/log"
+	"github.com/runnelmq/runnel/log"
 )
 
 // producerIDs are the producer ids that histories use.
@@ -28,15 +28,15 @@ type shape struct {
 	Clean         bool // the log is trimmed, retained and compacted
 }
 
-func (s *shape) options(fs vfs.FS, st *store, m marks) rlog.Options { return s.of(0, fs, st, m) }
+func (s *shape) options(fs vfs.FS, st *store, m marks) log.Options { return s.of(0, fs, st, m) }
 
 // of are the options of the log of partition i.
-func (s *shape) of(i int, fs vfs.FS, st *store, m marks) rlog.Options {
-	return rlog.Options{
+func (s *shape) of(i int, fs vfs.FS, st *store, m marks) log.Options {
+	return log.Options{
 		FS: fs, Dir: partitionDir(i), Quarantine: quarantine, Checkpoints: st,
 		TopicPartition: kafka.TopicPartition{Topic: "t", Partition: int32(i)}, TopicID: "AAAAAAAAAAAAAAAAAAAAAA",
 		Dirty: m.Dirty, RecoveryPoint: m.RecoveryPoint, Epoch: m.Epoch, LogStart: m.LogStart, Cleaned: m.Cleaned, TxnIndexes: m.Txns,
-		Settings: rlog.Settings{SegmentBytes: s.SegmentBytes, IndexBytes: s.IndexBytes, IndexInterval: s.IndexInterval},
+		Settings: log.Settings{SegmentBytes: s.SegmentBytes, IndexBytes: s.IndexBytes, IndexInterval: s.IndexInterval},
 		MinFree:  1,
 	}
 }
@@ -147,7 +147,7 @@ func (im *logImage) recover(inner *[]*logImage) error {
 			w.Written = w.Synced
 		}
 	}
-	l, err := rlog.Open(im.Shape.options(im.disk, st, m))
+	l, err := log.Open(im.Shape.options(im.disk, st, m))
 	rate = 0
 	if err != nil {
 		return fmt.Errorf("A1/A2: open (%+v): %w", m, err)
@@ -241,7 +241,7 @@ func (im *logImage) recover(inner *[]*logImage) error {
 		}
 		rate = 0
 		m = st.now()
-		if l, err = rlog.Open(im.Shape.options(im.disk, st, m)); err != nil {
+		if l, err = log.Open(im.Shape.options(im.disk, st, m)); err != nil {
 			return fmt.Errorf("A2: open after close (%+v): %w", m, err)
 		}
 	}
@@ -258,7 +258,7 @@ func (im *logImage) recover(inner *[]*logImage) error {
 }
 
 // appendTo appends a batch and checks the answer.
-func appendTo(l *rlog.Log, w *logWant, b batch.Batch, epoch int32) error {
+func appendTo(l *log.Log, w *logWant, b batch.Batch, epoch int32) error {
 	want := bytes.Clone(b)
 	batch.Batch(want).SetOffset(w.end(), epoch)
 	w.Sent = append(w.Sent, want)
@@ -266,7 +266,7 @@ func appendTo(l *rlog.Log, w *logWant, b batch.Batch, epoch int32) error {
 	if err != nil {
 		return fmt.Errorf("A1: append of %s: %w", describe(want), err)
 	}
-	ok := rlog.Appended{Base: batch.Batch(want).BaseOffset(), Last: batch.Batch(want).LastOffset(), LeaderEpoch: epoch}
+	ok := log.Appended{Base: batch.Batch(want).BaseOffset(), Last: batch.Batch(want).LastOffset(), LeaderEpoch: epoch}
 	if a != ok || l.EndOffset() != ok.Last+1 {
 		return fmt.Errorf("A5: append of %s was answered %+v, and the log ends at %d", describe(want), a, l.EndOffset())
 	}

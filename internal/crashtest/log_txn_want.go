@@ -8,7 +8,7 @@ import (
 
 	"github.com/runnelmq/runnel/index"
 	"github.com/runnelmq/runnel/internal/batch"
-	rlog "github.com/runnelmq/runnel/log"
+	"github.com/runnelmq/runnel/log"
 )
 
 // txnProducers are the producer ids that write in transactions.
@@ -22,7 +22,7 @@ type logTxns struct {
 }
 
 // append sends a batch of a transaction of producer i.
-func (x *logTxns) append(l *rlog.Log, w *logWant, i int, rs []record) error {
+func (x *logTxns) append(l *log.Log, w *logWant, i int, rs []record) error {
 	stamp := batch.Stamp{ProducerID: txnProducers[i], ProducerEpoch: x.epochs[i], BaseSequence: x.sequences[i], Attributes: batch.AttrTransactional}
 	x.sequences[i] += int32(len(rs))
 	x.open[i] = true
@@ -30,11 +30,11 @@ func (x *logTxns) append(l *rlog.Log, w *logWant, i int, rs []record) error {
 }
 
 // mark ends the transaction of producer i.
-func (x *logTxns) mark(l *rlog.Log, w *logWant, i int, commit bool) error {
-	e := rlog.Ending{ProducerID: txnProducers[i], Epoch: x.epochs[i], MarkerEpoch: x.epochs[i] + 1, Marker: batch.Marker{Commit: commit}}
+func (x *logTxns) mark(l *log.Log, w *logWant, i int, commit bool) error {
+	e := log.TxnEnd{ProducerID: txnProducers[i], Epoch: x.epochs[i], MarkerEpoch: x.epochs[i] + 1, Marker: batch.Marker{Commit: commit}}
 	x.epochs[i]++
 	x.sequences[i], x.open[i] = 0, false
-	a, err := l.Mark(e)
+	a, err := l.AppendMarker(e)
 	if err != nil || a.Base != w.end() || a.Last != a.Base {
 		return fmt.Errorf("D2: the marker at %d got %+v, error %v", w.end(), a, err)
 	}
@@ -78,7 +78,7 @@ func (w *logWant) aborted() (all []index.AbortedTxn, stable int64) {
 }
 
 // probeAborted asks which transactions have been aborted somewhere. (B2)
-func (w *logWant) probeAborted(l *rlog.Log, r *rand.Rand) error {
+func (w *logWant) probeAborted(l *log.Log, r *rand.Rand) error {
 	all, stable := w.aborted()
 	if is := l.LastStableOffset(); is != stable {
 		return fmt.Errorf("B2: the last stable offset is %d, it was %d", is, stable)

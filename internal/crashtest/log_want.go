@@ -10,7 +10,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/kafka"
-	rlog "github.com/runnelmq/runnel/log"
+	"github.com/runnelmq/runnel/log"
 )
 
 // A logWant is what a partition's log has to hold. Slices of Sent are only ever appended to, so that images can share
@@ -51,7 +51,7 @@ func (w *logWant) cut(n int) logWant {
 func (w *logWant) claim(durable int64) { w.Synced = max(w.Synced, durable) }
 
 // verify reads the whole log, compares it with what was sent, and returns how many batches, from the first offset on, it holds or has held.
-func (w *logWant) verify(l *rlog.Log, lower, upper int64) (n int, err error) {
+func (w *logWant) verify(l *log.Log, lower, upper int64) (n int, err error) {
 	start, end := l.StartOffset(), l.EndOffset()
 	if start < w.Start || start > w.end() {
 		return 0, fmt.Errorf("A11: the log starts at %d, acknowledged is %d", start, w.Start)
@@ -112,7 +112,7 @@ func (w *logWant) index(offset int64) int {
 }
 
 // probe reads one batch in the middle through the indexes.
-func (w *logWant) probe(l *rlog.Log, offset int64) error {
+func (w *logWant) probe(l *log.Log, offset int64) error {
 	if offset < w.Start {
 		return nil
 	}
@@ -214,7 +214,7 @@ func again(b batch.Batch) batch.Batch {
 }
 
 // checkProducers retries, skips and goes back in time with every known producer. (C1, C2)
-func (w *logWant) checkProducers(l *rlog.Log, ids []int64) error {
+func (w *logWant) checkProducers(l *log.Log, ids []int64) error {
 	end := l.EndOffset()
 	for _, id := range ids {
 		p := w.producer(id)

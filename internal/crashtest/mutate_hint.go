@@ -10,7 +10,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/vfs"
-	rlog "github.com/runnelmq/runnel/log"
+	"github.com/runnelmq/runnel/log"
 )
 
 // A HintCampaign damages index files and producer snapshots of one log, one at a time. They are hints: the log has to give the
@@ -78,7 +78,7 @@ func makeLogs(r *rand.Rand) ([]*hintImage, error) {
 	}
 	st := &store{}
 	var w logWant
-	l, err := rlog.Open(s.options(disk, st, st.now()))
+	l, err := log.Open(s.options(disk, st, st.now()))
 	if err != nil {
 		return nil, err
 	}
@@ -156,7 +156,7 @@ func (im *hintImage) check() error {
 	w.Written = w.end()
 	m := im.Marks
 	for range 2 {
-		l, err := rlog.Open(im.Shape.options(disk, st, m))
+		l, err := log.Open(im.Shape.options(disk, st, m))
 		if err != nil {
 			return fmt.Errorf("A14: open (%+v): %w", m, err)
 		}
@@ -177,7 +177,7 @@ func (im *hintImage) check() error {
 }
 
 // ask asks for offsets and times before and after the whole log has been read, and retries what producers have sent.
-func (im *hintImage) ask(l *rlog.Log, w *logWant, r *rand.Rand) error {
+func (im *hintImage) ask(l *log.Log, w *logWant, r *rand.Rand) error {
 	for range 2 {
 		for range 3 {
 			if err := errors.Join(w.probe(l, r.Int64N(w.Written)), w.probeTime(l, r), w.probeAborted(l, r)); err != nil {
@@ -195,7 +195,7 @@ func (im *hintImage) ask(l *rlog.Log, w *logWant, r *rand.Rand) error {
 }
 
 // probeTime looks for a time that a record has, or nearly. (A13)
-func (w *logWant) probeTime(l *rlog.Log, r *rand.Rand) error {
+func (w *logWant) probeTime(l *log.Log, r *rand.Rand) error {
 	times := w.times()
 	t := times[r.IntN(len(times))] + r.Int64N(3) - 1
 	want := int64(slices.IndexFunc(times, func(is int64) bool { return is >= t }))

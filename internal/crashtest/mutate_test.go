@@ -13,7 +13,7 @@ import (
 // F7, A3, A8, A14, C3: whatever is done to one file or name of a closed engine's directory, there is the same data, or a part of
 // it and an explicit error.
 func TestMutations(t *testing.T) {
-	c := MutationCampaign{Seed: startSeed(t), Mutations: *mutations, Images: *images}
+	c := MutationCampaign{Seed: testkit.Seed(t), Mutations: *mutations, Images: *images}
 	begin := time.Now()
 	s, err := c.Run(t.Context())
 	t.Logf("%v\n%.0f mutations/s", s, float64(s.Mutations)/time.Since(begin).Seconds())
@@ -24,7 +24,7 @@ func TestMutations(t *testing.T) {
 
 // A13, A14, C1, C3: whatever is done to an index or a snapshot, every answer of the log is the same.
 func TestHintMutations(t *testing.T) {
-	c := HintCampaign{Seed: startSeed(t), Mutations: *hints, Images: *images}
+	c := HintCampaign{Seed: testkit.Seed(t), Mutations: *hints, Images: *images}
 	begin := time.Now()
 	s, err := c.Run()
 	t.Logf("%+v, %.0f mutations/s", s, float64(s.Mutations)/time.Since(begin).Seconds())
@@ -36,7 +36,7 @@ func TestHintMutations(t *testing.T) {
 // A8, A3: every byte of a batch's header is told from what was written, or changes nothing that anybody reads: of a batch below the
 // recovery point, of one above it, and of one in a directory that was closed in order.
 func TestEveryHeaderByte(t *testing.T) {
-	start := startSeed(t)
+	start := testkit.Seed(t)
 	goldens, err := makeGoldens(t.Context(), start)
 	if err != nil {
 		t.Fatal(err)
@@ -63,7 +63,7 @@ func TestEveryHeaderByte(t *testing.T) {
 // The image of a mutation that failed is checked again as it was: one whose model is wrong fails in the same way, and one that is right
 // passes.
 func TestMutationImageReplays(t *testing.T) {
-	goldens, err := makeGoldens(t.Context(), startSeed(t))
+	goldens, err := makeGoldens(t.Context(), testkit.Seed(t))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -42,7 +42,7 @@ func powerCutLoop(t *testing.T, all int, bank bool) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	start := startSeed(t)
+	start := testkit.Seed(t)
 	systems := FileSystems()
 	for i, fs := range systems {
 		cuts := (all + len(systems) - 1 - i) / len(systems)

@@ -50,7 +50,7 @@ func TestReadOnlyBesideAWriter(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	start := startSeed(t)
+	start := testkit.Seed(t)
 	var writers, readers sync.WaitGroup
 	for name := range besideTopics {
 		for i := range int32(besideTopics[name].Partitions) {

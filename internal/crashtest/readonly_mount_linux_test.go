@@ -137,7 +137,7 @@ func asNobody(t *testing.T, dirs []string) {
 // cutForView cuts the power of a directory's file system while records are only written, some of their pages having reached the disk.
 func cutForView(t *testing.T, m *Mount) string {
 	t.Helper()
-	r := random(startSeed(t), 31)
+	r := random(testkit.Seed(t), 31)
 	dir := filepath.Join(m.Dir, "power-cut")
 	eng := openAt(t, dir, stream.Options{MinFree: -1, SyncInterval: 10 * hang})
 	fillForViews(t, eng)

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/runnelmq/runnel/internal/vfs"
-	rlog "github.com/runnelmq/runnel/log"
+	"github.com/runnelmq/runnel/log"
 )
 
 // A recoveryScript is a small history of one or two logs that ends in a stop from which recovery has something to do.
@@ -50,7 +50,7 @@ type scripted struct {
 	r       *rand.Rand
 	disk    *vfs.Sim
 	shape   shape
-	logs    []*rlog.Log
+	logs    []*log.Log
 	stores  []*store
 	wants   []logWant
 	epochs  []int32
@@ -91,7 +91,7 @@ func (s *scripted) open(i int) (err error) {
 	m := s.stores[i].now()
 	m.Epoch++
 	s.epochs[i] = m.Epoch
-	if s.logs[i], err = rlog.Open(s.shape.of(i, s.disk, s.stores[i], m)); err != nil {
+	if s.logs[i], err = log.Open(s.shape.of(i, s.disk, s.stores[i], m)); err != nil {
 		return err
 	}
 	n, err := s.wants[i].verify(s.logs[i], s.wants[i].Synced, s.wants[i].end())

@@ -16,7 +16,7 @@ import (
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
-	rlog "github.com/runnelmq/runnel/log"
+	"github.com/runnelmq/runnel/log"
 )
 
 var (
@@ -78,7 +78,7 @@ type recoveryRun struct {
 // A7: recovery is idempotent and itself crash-safe. It is stopped after every operation, and again after every operation of the
 // recovery from that, and from some of those again: every one of these recoveries gives what an undisturbed one would have given.
 func TestRecoveryIsIdempotent(t *testing.T) {
-	start := startSeed(t)
+	start := testkit.Seed(t)
 	begin := time.Now()
 	recoveries, stops := 0, 0
 	for _, s := range recoveryScripts {
@@ -139,7 +139,7 @@ func (x *recoveryRun) explore(im *recoveryImage, depth int) error {
 }
 
 // options are those of one of the logs for recovery number n of an image: each of them is another life, with an epoch of its own.
-func (x *recoveryRun) options(im *recoveryImage, i int) (rlog.Options, *store) {
+func (x *recoveryRun) options(im *recoveryImage, i int) (log.Options, *store) {
 	m := im.logs[i].Marks
 	m.Dirty = true
 	m.Epoch += int32(1 + strings.Count(im.place, ";"))
@@ -170,7 +170,7 @@ func (x *recoveryRun) recover(im *recoveryImage, reached func(op string)) (got r
 
 func (x *recoveryRun) open(im *recoveryImage, i int) (batches int, err error) {
 	o, _ := x.options(im, i)
-	l, err := rlog.Open(o)
+	l, err := log.Open(o)
 	if err != nil {
 		return 0, fmt.Errorf("A7: open: %w", err)
 	}
@@ -278,7 +278,7 @@ func (x *recoveryRun) live(im *recoveryImage, got recovered) error {
 	noise := func(n int) []byte { return fill(x.r, n) }
 	for i := range im.logs {
 		o, st := x.options(im, i)
-		l, err := rlog.Open(o)
+		l, err := log.Open(o)
 		if err != nil {
 			return fmt.Errorf("A7: open again: %w", err)
 		}
@@ -305,7 +305,7 @@ func (x *recoveryRun) live(im *recoveryImage, got recovered) error {
 		m := st.now()
 		m.Dirty, m.Epoch = true, m.Epoch+1
 		cut := im.disk.Cut(vfs.Cut{Seed: x.r.Uint64(), Keep: x.kind.later - float64(int(x.kind.later))})
-		if l, err = rlog.Open(x.shape.of(i, cut, st, m)); err != nil {
+		if l, err = log.Open(x.shape.of(i, cut, st, m)); err != nil {
 			return fmt.Errorf("A6: open after living on: %w", err)
 		}
 		_, err = w.verify(l, w.Written, w.Written)

@@ -139,7 +139,7 @@ func TestCommitAfterKillIsDurable(t *testing.T) {
 // A1 to A3, A5, A9, A10, C1, E3: a short life with everything in it, stopped in two ways after every operation.
 func TestEngineScriptSurvivesEveryCut(t *testing.T) {
 	testkit.LongOnly(t, "recovers an engine after every operation of a script")
-	start := startSeed(t)
+	start := testkit.Seed(t)
 	cuts := 0
 	for _, keep := range []float64{0, 2} {
 		var stats EngineStats

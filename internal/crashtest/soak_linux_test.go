@@ -39,7 +39,7 @@ func TestSoak(t *testing.T) {
 			if end, ok := t.Deadline(); ok && time.Until(end) < *soak+hang {
 				t.Fatalf("-soak %v needs a -timeout that is longer", *soak)
 			}
-			first := startSeed(t)
+			first := testkit.Seed(t)
 			m := NewMount(t, fastDir(), fs)
 			soakChild(t, m.Dir, first)
 		})

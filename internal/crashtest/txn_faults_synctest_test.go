@@ -24,7 +24,7 @@ var (
 // D1, D3, D5, F4: whichever operation of the disk fails, a sync of one of a transaction's partitions above all, once or for ever: a commit is refused or complete. When the disk works again readers come to the end of every
 // partition, and a transaction is seen as it was answered, in all partitions and with its offsets, now and after a loss of power.
 func TestTransactionsSurviveFailingOperations(t *testing.T) {
-	start := startSeed(t)
+	start := testkit.Seed(t)
 	begin := time.Now()
 	n, failed := 0, 0
 	var refused, unknown, committed int

@@ -60,7 +60,7 @@ func followReadme(t *testing.T, versionSuffix string) {
 func isolate(t *testing.T) {
 	for _, name := range strings.Fields(run(t, t.TempDir(), "git", "rev-parse", "--local-env-vars")) {
 		t.Setenv(name, "") // restores the variable after the test
-		check(t, os.Unsetenv(name))
+		testkit.Check(t, os.Unsetenv(name))
 	}
 	for name, value := range map[string]string{
 		"CGO_ENABLED":         "0", // Runnel needs no C compiler

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	_ "github.com/runnelmq/runnel/stream" // a change to the library invalidates the cached test result
 )
 
@@ -40,7 +41,7 @@ type readme struct {
 func readReadme(t *testing.T) readme {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(root, "README.md"))
-	check(t, err)
+	testkit.Check(t, err)
 	_, section, _ := strings.Cut(strings.ReplaceAll(string(text), "\r\n", "\n"), heading+"\n")
 	section, _, _ = strings.Cut(section, "\n## ")
 	find := func(what, pattern string, n int) (found []string) {
@@ -96,13 +97,6 @@ func wantOutput(t *testing.T, want, dir string, command ...string) {
 
 func writeFile(t *testing.T, name, text string) {
 	t.Helper()
-	check(t, os.MkdirAll(filepath.Dir(name), 0o755))
-	check(t, os.WriteFile(name, []byte(text), 0o644))
-}
-
-func check(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.Check(t, os.MkdirAll(filepath.Dir(name), 0o755))
+	testkit.Check(t, os.WriteFile(name, []byte(text), 0o644))
 }

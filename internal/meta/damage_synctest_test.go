@@ -16,22 +16,23 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
 // newestTable returns the name and the bytes of the table that was written last.
 func newestTable(t *testing.T, sim *vfs.Sim) (name string, data []byte) {
 	infos, err := sim.List(dir)
-	check(t, err)
+	testkit.Check(t, err)
 	for _, i := range infos {
 		if strings.HasSuffix(i.Name, ".sst") && !strings.HasPrefix(i.Name, prefixDamaged) {
 			name, data = path.Join(dir, i.Name), make([]byte, i.Size)
 		}
 	}
 	f, err := sim.OpenRead(name)
-	check(t, err)
+	testkit.Check(t, err)
 	_, err = f.ReadAt(data, 0)
-	check(t, errors.Join(err, f.Close()))
+	testkit.Check(t, errors.Join(err, f.Close()))
 	return name, data
 }
 
@@ -40,9 +41,9 @@ func flipBits(t *testing.T, sim *vfs.Sim, pos int, mask byte) {
 	name, data := newestTable(t, sim)
 	data[(pos+len(data))%len(data)] ^= mask
 	f, err := sim.Open(name, 0)
-	check(t, err)
+	testkit.Check(t, err)
 	_, err = f.WriteAt(data, 0)
-	check(t, errors.Join(err, f.Sync(), f.Close()))
+	testkit.Check(t, errors.Join(err, f.Sync(), f.Close()))
 }
 
 func setOffsets(t *testing.T, s *Store, groups int, offset int64) {
@@ -50,7 +51,7 @@ func setOffsets(t *testing.T, s *Store, groups int, offset int64) {
 	for g := range groups {
 		b.SetOffset(id(1, 0), fmt.Sprintf("g%03d", g), Offset{Offset: offset})
 	}
-	check(t, b.Commit(true))
+	testkit.Check(t, b.Commit(true))
 }
 
 // offsetStore returns a disk with a table of offsets and a range deletion.
@@ -58,8 +59,8 @@ func offsetStore(t *testing.T, groups int) *vfs.Sim {
 	sim := vfs.NewSim(1)
 	s := open(t, sim)
 	setOffsets(t, s, groups, 1)
-	check(t, s.DropTxnIndexes(id(1, 0), 5))
-	check(t, s.Close())
+	testkit.Check(t, s.DropTxnIndexes(id(1, 0), 5))
+	testkit.Check(t, s.Close())
 	return sim
 }
 
@@ -107,7 +108,7 @@ func TestReadWithDamagedFooter(t *testing.T) {
 		if _, ok, err := s.Offset(id(1, 0), "g001"); !ok || !s.Damaged() {
 			t.Errorf("byte %d: found %v, damaged %v, error %v", pos, ok, s.Damaged(), err)
 		}
-		check(t, s.Close())
+		testkit.Check(t, s.Close())
 	}
 }
 
@@ -117,19 +118,19 @@ func TestCompactionMeetsDamage(t *testing.T) {
 		sim := offsetStore(t, 500)
 		flipBits(t, sim, 20, 0xff)
 		var troubles atomic.Int32
-		s, err := Open(Options{FS: sim, Dir: dir, Trouble: func() {
+		s, err := Open(Options{FS: sim, Dir: dir, NeedsRecovery: func() {
 			if troubles.Add(1) > 10 {
 				panic("the compaction is retried without a pause")
 			}
 		}})
-		check(t, err)
+		testkit.Check(t, err)
 		defer s.Close()
 		for i := range 30 {
 			setOffsets(t, s, 2, int64(i))
-			check(t, s.life.db.Flush())
+			testkit.Check(t, s.life.db.Flush())
 			synctest.Wait()
-			check(t, s.Err())
-			check(t, s.Heal(nil))
+			testkit.Check(t, s.Err())
+			testkit.Check(t, s.Recover(nil))
 		}
 		if n := s.life.db.Metrics().Levels[0].TablesCount; n > 8 || !s.Damaged() || troubles.Load() == 0 {
 			t.Fatalf("%d tables in level 0, damaged %v, %d calls of Trouble", n, s.Damaged(), troubles.Load())
@@ -159,15 +160,15 @@ func TestDamageRevivesNoOlderValue(t *testing.T) {
 					want[n] = fmt.Sprint(r.Uint64(), r.Uint64())
 					b.set(key(n), []byte(want[n]))
 				}
-				check(t, b.Commit(false))
+				testkit.Check(t, b.Commit(false))
 			}
-			check(t, s.life.db.Flush())
+			testkit.Check(t, s.life.db.Flush())
 			if round == int(seed%4) || round == 3 {
 				flipBits(t, sim, r.IntN(5000), 0xff)
 			}
 			if round == 1 { // the second damage meets what the first has left
 				_, err := s.Verify(t.Context())
-				check(t, err)
+				testkit.Check(t, err)
 				s.life.compactions.pause()
 			}
 		}
@@ -178,7 +179,7 @@ func TestDamageRevivesNoOlderValue(t *testing.T) {
 				t.Errorf("seed %d, key %d: %q, error %v, want %q", seed, n, got, err, want[n])
 			}
 		}
-		check(t, s.Close())
+		testkit.Check(t, s.Close())
 	}
 }
 
@@ -200,12 +201,12 @@ func TestIsolationOnAFailingDisk(t *testing.T) {
 		sim.Inject(nil)
 		reached = n.Load() >= at
 		_ = s.read(func(db *pebble.DB) error { db.TestOnlyWaitForCleaning(); return nil })
-		check(t, s.Heal(s.Err()))
+		testkit.Check(t, s.Recover(s.Err()))
 		_, _, lost := s.Offset(id(1, 0), "g000")
 		if _, ok, err := s.Offset(id(1, 0), "g499"); !ok || !errors.Is(lost, kafka.ErrCorrupt) {
 			t.Errorf("operation %d: readable key: %v, lost key: %v", at, err, lost)
 		}
-		check(t, s.Close())
+		testkit.Check(t, s.Close())
 	}
 }
 
@@ -214,19 +215,19 @@ func TestFirstProducerID(t *testing.T) {
 	for _, want := range []int64{1 << 40, 0, 3000} {
 		s := open(t, vfs.NewSim(1))
 		if want != 1<<40 {
-			check(t, s.set(keyIncarnation, make([]byte, 4), true))
+			testkit.Check(t, s.set(keyIncarnation, make([]byte, 4), true))
 		}
 		if want == 3000 {
-			check(t, s.set(keyProducerID, putInt64(want), true))
+			testkit.Check(t, s.set(keyProducerID, putInt64(want), true))
 		}
 		for range 2 {
-			_, _, err := s.Begin()
-			check(t, err)
+			_, _, err := s.MarkOpen()
+			testkit.Check(t, err)
 		}
 		if got, err := s.ProducerIDs().Next(); got != want || err != nil {
 			t.Errorf("first id %d, error %v, want %d", got, err, want)
 		}
-		check(t, s.Close())
+		testkit.Check(t, s.Close())
 	}
 }
 
@@ -240,9 +241,9 @@ func TestWritesBesideIsolation(t *testing.T) {
 	go func() { _, err := s.Verify(t.Context()); done <- err }()
 	n := 0
 	for ; len(done) == 0; n++ {
-		check(t, s.SetName(fmt.Sprint(n), Name{}))
+		testkit.Check(t, s.SetName(fmt.Sprint(n), ProducerIdentity{}))
 	}
-	check(t, <-done)
+	testkit.Check(t, <-done)
 	if names, err := s.Names(); len(names) != n {
 		t.Fatalf("%d of %d names, error %v", len(names), n, err)
 	}

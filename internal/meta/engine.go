@@ -24,10 +24,10 @@ var (
 	keyClock       = []byte("\x00clock")
 )
 
-// Begin starts a life of the engine: it reports whether the last one was closed in order (a new store was),
+// MarkOpen starts a life of the engine: it reports whether the last one was closed in order (a new store was),
 // removes the clean mark and, if the last life was not closed in order, raises the incarnation. When it returns, all
 // of that is durable: whatever happens next, the following Begin sees an unclean stop unless MarkClean ran.
-func (s *Store) Begin() (clean bool, incarnation int32, err error) {
+func (s *Store) MarkOpen() (clean bool, incarnation int32, err error) {
 	clean, err = s.get(keyClean, func([]byte) error { return nil })
 	if err != nil {
 		return false, 0, err

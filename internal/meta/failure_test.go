@@ -28,7 +28,7 @@ func newWork(s *Store) *work {
 // step writes one key and returns its error.
 func (w *work) step() error {
 	w.next++
-	n := Name{ProducerID: w.next, Epoch: int16(w.next % 7)}
+	n := ProducerIdentity{ProducerID: w.next, Epoch: int16(w.next % 7)}
 	name := fmt.Sprintf("%03d%s", w.next%17, strings.Repeat("n", 2<<10))
 	err := w.s.SetName(name, n)
 	switch {
@@ -69,9 +69,9 @@ func TestFailureAtEveryOperation(t *testing.T) {
 	s := open(t, sim)
 	w := newWork(s)
 	for range steps {
-		check(t, w.step())
+		testkit.Check(t, w.step())
 	}
-	check(t, s.Close())
+	testkit.Check(t, s.Close())
 	t.Logf("%d operations", count)
 	stride := 1
 	if !testkit.Long() {
@@ -91,7 +91,7 @@ func TestFailureAtEveryOperation(t *testing.T) {
 func failAt(at int, forever bool, reason error, steps int) (err error) {
 	sim := vfs.NewSim(11)
 	trouble := 0
-	o := Options{FS: sim, Dir: dir, Create: true, Trouble: func() { trouble++ }}
+	o := Options{FS: sim, Dir: dir, Create: true, NeedsRecovery: func() { trouble++ }}
 	n := 0
 	var hit vfs.Op
 	sim.Inject(func(op vfs.Op) error {
@@ -136,14 +136,14 @@ func failAt(at int, forever bool, reason error, steps int) (err error) {
 			if forever && w.next%3 == 0 {
 				sim.Inject(nil)
 			}
-			_ = s.Heal(s.Err())
+			_ = s.Recover(s.Err())
 		}
 	}
 	if failed != nil && trouble == 0 {
 		return errors.New("nobody was told")
 	}
 	sim.Inject(nil)
-	if err := s.Heal(s.Err()); err != nil {
+	if err := s.Recover(s.Err()); err != nil {
 		return fmt.Errorf("heal: %w", err)
 	}
 	if err := w.verify(); err != nil {
@@ -170,8 +170,8 @@ func TestFailureOfAFlushIsKnownAtOnce(t *testing.T) {
 	for _, kind := range []vfs.OpKind{vfs.OpCreate, vfs.OpWrite, vfs.OpSync} {
 		sim := vfs.NewSim(15)
 		told := 0
-		s, err := Open(Options{FS: sim, Dir: dir, Create: true, Trouble: func() { told++ }})
-		check(t, err)
+		s, err := Open(Options{FS: sim, Dir: dir, Create: true, NeedsRecovery: func() { told++ }})
+		testkit.Check(t, err)
 		held := make(chan struct{})
 		g := s.guard.Load()
 		tell := g.failed
@@ -194,13 +194,13 @@ func TestFailureOfAFlushIsKnownAtOnce(t *testing.T) {
 		}
 		close(held)
 		sim.Inject(nil)
-		check(t, s.Heal(s.Err()))
+		testkit.Check(t, s.Recover(s.Err()))
 		if told == 0 {
 			t.Errorf("%v: nobody was told", kind)
 		}
-		check(t, w.verify())
-		check(t, w.step())
-		check(t, s.Close())
+		testkit.Check(t, w.verify())
+		testkit.Check(t, w.step())
+		testkit.Check(t, s.Close())
 	}
 }
 
@@ -209,7 +209,7 @@ func TestTwoMeetAFullDisk(t *testing.T) {
 	sim := vfs.NewSim(13)
 	sim.SetFree(1 << 20)
 	b := ballast{fs: sim, name: "/BALLAST"}
-	check(t, b.fill())
+	testkit.Check(t, b.fill())
 	g := &guard{FS: sim.Pebble(), full: func() { b.release() }, failed: func() {}}
 	var met, done sync.WaitGroup
 	met.Add(2)
@@ -227,7 +227,7 @@ func TestTwoMeetAFullDisk(t *testing.T) {
 		})
 	}
 	done.Wait()
-	check(t, g.err())
+	testkit.Check(t, g.err())
 }
 
 // F2: space that the last process held back serves the next one when the disk is full as it opens.
@@ -235,10 +235,10 @@ func TestBallastOfTheLastProcess(t *testing.T) {
 	sim := vfs.NewSim(14)
 	sim.SetFree(64 << 20)
 	s := open(t, sim)
-	check(t, s.SetName("n", Name{1, 1}))
-	check(t, s.Close())
+	testkit.Check(t, s.SetName("n", ProducerIdentity{1, 1}))
+	testkit.Check(t, s.Close())
 	sim.SetFree(0)
 	s = open(t, sim)
-	check(t, s.SetName("n", Name{1, 2}))
-	check(t, s.Close())
+	testkit.Check(t, s.SetName("n", ProducerIdentity{1, 2}))
+	testkit.Check(t, s.Close())
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/atomicfs"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -24,21 +25,21 @@ func TestPebbleFormatIsPinned(t *testing.T) {
 func TestStoreOfANewerPebble(t *testing.T) {
 	sim := vfs.NewSim(1)
 	s := open(t, sim)
-	check(t, s.SetName("n", Name{1, 1}))
-	check(t, s.Close())
+	testkit.Check(t, s.SetName("n", ProducerIdentity{1, 1}))
+	testkit.Check(t, s.Close())
 	m, v, err := atomicfs.LocateMarker(sim.Pebble(), dir, "format-version")
-	check(t, err)
-	check(t, m.Move(fmt.Sprintf("%03d", PebbleFormat+1)))
+	testkit.Check(t, err)
+	testkit.Check(t, m.Move(fmt.Sprintf("%03d", PebbleFormat+1)))
 	for range 2 {
 		if _, err := Open(Options{FS: sim, Dir: dir}); !errors.Is(err, kafka.ErrUnsupported) || errors.Is(err, kafka.ErrCorrupt) {
 			t.Fatalf("error %v", err)
 		}
 	}
-	check(t, m.Move(v))
-	check(t, m.Close())
+	testkit.Check(t, m.Move(v))
+	testkit.Check(t, m.Close())
 	s = open(t, sim)
 	defer s.Close()
-	if n, ok, err := s.Name("n"); err != nil || !ok || n != (Name{1, 1}) {
+	if n, ok, err := s.Name("n"); err != nil || !ok || n != (ProducerIdentity{1, 1}) {
 		t.Fatalf("%+v %v %v", n, ok, err)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -35,14 +36,14 @@ func FuzzMetaValues(f *testing.F) {
 			keys = append(keys, append([]byte{space}, suffix...))
 		}
 		for _, k := range keys {
-			check(t, s.set(k, v, false))
+			testkit.Check(t, s.set(k, v, false))
 		}
 		defer func() {
 			b := s.NewBatch()
 			for _, k := range keys {
-				check(t, b.b.Delete(k, nil))
+				testkit.Check(t, b.b.Delete(k, nil))
 			}
-			check(t, b.Commit(false))
+			testkit.Check(t, b.Commit(false))
 		}()
 		readValues(t, s, p, string(suffix))
 	})
@@ -59,12 +60,12 @@ func readValues(t *testing.T, s *Store, p PartitionID, suffix string) {
 	}
 	commit := func(b *Batch) {
 		t.Helper()
-		check(t, b.Commit(false))
+		testkit.Check(t, b.Commit(false))
 	}
 	topics, err := s.Topics()
 	if typed("topics", err) {
 		for _, topic := range topics {
-			check(t, s.PutTopic(topic))
+			testkit.Check(t, s.PutTopic(topic))
 		}
 		again, err := s.Topics()
 		if !typed("topics again", err) || len(again) < len(topics) {
@@ -72,7 +73,7 @@ func readValues(t *testing.T, s *Store, p PartitionID, suffix string) {
 		}
 		for _, topic := range topics {
 			b := s.NewBatch()
-			check(t, b.b.Delete(topicKey(topic.Name), nil))
+			testkit.Check(t, b.b.Delete(topicKey(topic.Name), nil))
 			commit(b)
 		}
 	}
@@ -93,7 +94,7 @@ func readValues(t *testing.T, s *Store, p PartitionID, suffix string) {
 		}
 	}
 	if n, ok, err := s.Name(suffix); typed("name", err) && ok {
-		check(t, s.SetName(suffix, n))
+		testkit.Check(t, s.SetName(suffix, n))
 		if again, _, err := s.Name(suffix); err != nil || again != n {
 			t.Fatalf("name %+v, then %+v, %v", n, again, err)
 		}
@@ -108,7 +109,7 @@ func readValues(t *testing.T, s *Store, p PartitionID, suffix string) {
 	typed("dirty partitions", err)
 	_, err = s.ProducerIDs().Next()
 	typed("producer ids", err)
-	if clean, _, err := s.Begin(); typed("begin", err) && !clean {
+	if clean, _, err := s.MarkOpen(); typed("begin", err) && !clean {
 		t.Fatal("the clean mark is there, and was not seen")
 	}
 }

@@ -23,7 +23,7 @@ type GroupMember struct {
 	InstanceID       string `json:"instance,omitempty"`
 	ClientID         string `json:"client,omitempty"`
 	Host             string `json:"host,omitempty"`
-	Native           bool   `json:"native,omitempty"` // it lived in the process that wrote this
+	Local            bool   `json:"native,omitempty"` // it lived in the process that wrote this
 	RebalanceTimeout int64  `json:"rebalanceMs"`
 	SessionTimeout   int64  `json:"sessionMs"`
 	Metadata         []byte `json:"metadata,omitempty"` // of the protocol

@@ -10,6 +10,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -26,13 +27,6 @@ func open(t testing.TB, sim *vfs.Sim) *Store {
 	return s
 }
 
-func check(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 func id(topic byte, partition int32) PartitionID {
 	return PartitionID{TopicID{topic}, partition}
 }
@@ -43,9 +37,9 @@ func TestCleanMark(t *testing.T) {
 	begin := func() (bool, int32) {
 		t.Helper()
 		s := open(t, sim)
-		clean, incarnation, err := s.Begin()
-		check(t, err)
-		check(t, s.Close())
+		clean, incarnation, err := s.MarkOpen()
+		testkit.Check(t, err)
+		testkit.Check(t, s.Close())
 		return clean, incarnation
 	}
 	wantLife := func(wantClean bool, want int32) {
@@ -57,16 +51,16 @@ func TestCleanMark(t *testing.T) {
 	wantLife(true, 0)
 	wantLife(false, 1)
 	s := open(t, sim)
-	_, _, err := s.Begin()
-	check(t, err)
-	check(t, s.MarkClean(nil, false)) // a partition failed
-	check(t, s.Close())
+	_, _, err := s.MarkOpen()
+	testkit.Check(t, err)
+	testkit.Check(t, s.MarkClean(nil, false)) // a partition failed
+	testkit.Check(t, s.Close())
 	wantLife(false, 3)
 	s = open(t, sim)
-	_, _, err = s.Begin()
-	check(t, err)
-	check(t, s.MarkClean(nil, true))
-	check(t, s.Close())
+	_, _, err = s.MarkOpen()
+	testkit.Check(t, err)
+	testkit.Check(t, s.MarkClean(nil, true))
+	testkit.Check(t, s.Close())
 	wantLife(true, 4)
 	wantLife(false, 5)
 }
@@ -75,13 +69,13 @@ func TestCleanMark(t *testing.T) {
 func TestCleanMarkIsGoneBeforeBeginReturns(t *testing.T) {
 	sim := vfs.NewSim(2)
 	s := open(t, sim)
-	_, _, err := s.Begin()
-	check(t, err)
-	check(t, s.MarkClean(nil, true))
-	check(t, s.Close())
+	_, _, err := s.MarkOpen()
+	testkit.Check(t, err)
+	testkit.Check(t, s.MarkClean(nil, true))
+	testkit.Check(t, s.Close())
 	s = open(t, sim)
-	clean, _, err := s.Begin()
-	check(t, err)
+	clean, _, err := s.MarkOpen()
+	testkit.Check(t, err)
 	if !clean {
 		t.Fatal("not clean")
 	}
@@ -89,15 +83,15 @@ func TestCleanMarkIsGoneBeforeBeginReturns(t *testing.T) {
 	for seed := range uint64(50) {
 		images = append(images, sim.Cut(vfs.Cut{Seed: seed, Keep: -1}), sim.Cut(vfs.Cut{Seed: seed, Keep: 0}))
 	}
-	check(t, s.Close())
+	testkit.Check(t, s.Close())
 	for i, image := range images {
 		s := open(t, image)
-		clean, n, err := s.Begin()
-		check(t, err)
+		clean, n, err := s.MarkOpen()
+		testkit.Check(t, err)
 		if clean || n != 1 {
 			t.Fatalf("image %d: clean %v, incarnation %d", i, clean, n)
 		}
-		check(t, s.Close())
+		testkit.Check(t, s.Close())
 	}
 }
 
@@ -120,7 +114,7 @@ func TestProducerIDsAreGivenOutOnce(t *testing.T) {
 		ids := s.ProducerIDs()
 		for range idBlock + 3 + life {
 			n, err := ids.Next()
-			check(t, err)
+			testkit.Check(t, err)
 			if given[n] {
 				t.Fatalf("%d again", n)
 			}
@@ -128,24 +122,24 @@ func TestProducerIDsAreGivenOutOnce(t *testing.T) {
 			order = append(order, n)
 			count.Add(1)
 		}
-		check(t, s.Close())
+		testkit.Check(t, s.Close())
 		s = open(t, sim)
 	}
 	sim.OnOp(nil)
-	check(t, s.Close())
+	testkit.Check(t, s.Close())
 	if len(images) < 20 {
 		t.Fatalf("%d images", len(images))
 	}
 	for i, im := range images {
 		s := open(t, im.sim)
 		n, err := s.ProducerIDs().Next()
-		check(t, err)
+		testkit.Check(t, err)
 		for _, old := range order[:im.given] {
 			if old == n {
 				t.Fatalf("image %d gives out %d again", i, n)
 			}
 		}
-		check(t, s.Close())
+		testkit.Check(t, s.Close())
 	}
 }
 
@@ -154,33 +148,33 @@ func TestPartitionState(t *testing.T) {
 	defer s.Close()
 	p := id(1, 7)
 	st, err := s.Partition(p)
-	check(t, err)
+	testkit.Check(t, err)
 	if st != (Partition{}) {
 		t.Fatalf("%+v", st)
 	}
-	check(t, s.MarkDirty(p, 3, 100))
-	check(t, s.MarkDirty(p, 3, 200)) // a later life with the same epoch: its start stays
-	check(t, s.MarkDirty(p, 5, 300))
-	check(t, s.MarkDirty(id(1, 8), 0, 0))
-	check(t, s.SetRecoveryPoint(p, 42, false))
+	testkit.Check(t, s.MarkDirty(p, 3, 100))
+	testkit.Check(t, s.MarkDirty(p, 3, 200)) // a later life with the same epoch: its start stays
+	testkit.Check(t, s.MarkDirty(p, 5, 300))
+	testkit.Check(t, s.MarkDirty(id(1, 8), 0, 0))
+	testkit.Check(t, s.SetRecoveryPoint(p, 42, false))
 	st, err = s.Partition(p)
-	check(t, err)
+	testkit.Check(t, err)
 	if st != (Partition{Dirty: true, RecoveryPoint: 42}) {
 		t.Fatalf("%+v", st)
 	}
 	es, err := s.Epochs(p)
-	check(t, err)
+	testkit.Check(t, err)
 	if fmt.Sprint(es) != "[{3 100} {5 300}]" {
 		t.Fatalf("epochs %v", es)
 	}
-	check(t, s.MarkClean(map[PartitionID]int64{p: 50}, true))
+	testkit.Check(t, s.MarkClean(map[PartitionID]int64{p: 50}, true))
 	st, err = s.Partition(p)
-	check(t, err)
+	testkit.Check(t, err)
 	if st != (Partition{RecoveryPoint: 50}) {
 		t.Fatalf("%+v", st)
 	}
 	dirty, err := s.DirtyPartitions()
-	check(t, err)
+	testkit.Check(t, err)
 	if fmt.Sprint(dirty) != fmt.Sprint([]PartitionID{id(1, 8)}) {
 		t.Fatalf("dirty %v", dirty)
 	}
@@ -199,33 +193,33 @@ func TestDropTopicDropsAllOfItAndNothingElse(t *testing.T) {
 		topics[2].ID[i] = 0xff
 	}
 	for _, topic := range topics {
-		check(t, s.PutTopic(topic))
+		testkit.Check(t, s.PutTopic(topic))
 		for n := range int32(2) {
 			p := PartitionID{topic.ID, n}
-			check(t, s.MarkDirty(p, 0, 0))
-			check(t, s.SetRecoveryPoint(p, 1, false))
+			testkit.Check(t, s.MarkDirty(p, 0, 0))
+			testkit.Check(t, s.SetRecoveryPoint(p, 1, false))
 			b := s.NewBatch()
 			b.SetOffset(p, "g", Offset{Offset: 9, LeaderEpoch: 2, Time: 77, Metadata: "m"})
 			b.SetSequence(p, "n", Sequence{Sequence: 5, Next: 6})
-			check(t, b.Commit(true))
+			testkit.Check(t, b.Commit(true))
 		}
 	}
 	for k, dropped := range topics {
-		check(t, s.BeginDeletion(dropped))
-		check(t, s.DropTopic(dropped))
+		testkit.Check(t, s.BeginDeletion(dropped))
+		testkit.Check(t, s.DropTopic(dropped))
 		left, err := s.Topics()
-		check(t, err)
+		testkit.Check(t, err)
 		if len(left) != len(topics)-k-1 {
 			t.Fatalf("%d topics left", len(left))
 		}
 		for i, topic := range topics {
 			p := PartitionID{topic.ID, 1}
 			o, ok, err := s.Offset(p, "g")
-			check(t, err)
+			testkit.Check(t, err)
 			q, err := s.Sequence(p, "n")
-			check(t, err)
+			testkit.Check(t, err)
 			st, err := s.Partition(p)
-			check(t, err)
+			testkit.Check(t, err)
 			gone := i <= k
 			if ok == gone || (q == Sequence{}) != gone || (st == Partition{}) != gone {
 				t.Fatalf("after dropping %q: %q has %+v %+v %+v", dropped.Name, topic.Name, o, q, st)
@@ -241,9 +235,9 @@ func TestTopicsComeBackAsTheyWere(t *testing.T) {
 	s := open(t, vfs.NewSim(6))
 	defer s.Close()
 	want := Topic{Name: "Orders", ID: TopicID{1, 2, 3}, Partitions: 4, State: Deleting, Config: map[string]string{"segment.ms": "1"}}
-	check(t, s.PutTopic(want))
+	testkit.Check(t, s.PutTopic(want))
 	got, err := s.Topics()
-	check(t, err)
+	testkit.Check(t, err)
 	if len(got) != 1 || fmt.Sprint(got[0]) != fmt.Sprint(want) {
 		t.Fatalf("%v", got)
 	}
@@ -258,10 +252,10 @@ func TestDamagedValues(t *testing.T) {
 	defer s.Close()
 	p := id(1, 0)
 	for _, k := range [][]byte{keyIncarnation, keyProducerID, topicKey("t"), p.key(kindRecovery, ""), p.key(kindStart, ""), p.key(kindEpoch, "abcd"), p.key(kindOffset, "g"), p.key(kindName, "n"), nameKey("n"), append([]byte{spaceDirty}, "short"...)} {
-		check(t, s.set(k, []byte("x"), false))
+		testkit.Check(t, s.set(k, []byte("x"), false))
 	}
 	for name, fn := range map[string]func() error{
-		"begin":       func() error { _, _, err := s.Begin(); return err },
+		"begin":       func() error { _, _, err := s.MarkOpen(); return err },
 		"producer id": func() error { _, err := s.ProducerIDs().Next(); return err },
 		"topics":      func() error { _, err := s.Topics(); return err },
 		"partition":   func() error { _, err := s.Partition(p); return err },

@@ -2,8 +2,8 @@ package meta
 
 import "encoding/binary"
 
-// Name is the producer id and epoch of a named producer.
-type Name struct {
+// ProducerIdentity is the producer id and epoch of a named producer.
+type ProducerIdentity struct {
 	ProducerID int64
 	Epoch      int16
 }
@@ -11,12 +11,12 @@ type Name struct {
 func nameKey(name string) []byte { return append([]byte{spaceName}, name...) }
 
 // Name returns the producer id and the last epoch of a named producer, if it was ever opened.
-func (s *Store) Name(name string) (n Name, ok bool, err error) {
+func (s *Store) Name(name string) (n ProducerIdentity, ok bool, err error) {
 	ok, err = s.get(nameKey(name), func(v []byte) error {
 		if len(v) != 10 {
 			return corrupt("producer name", v)
 		}
-		n = Name{int64(binary.BigEndian.Uint64(v)), int16(binary.BigEndian.Uint16(v[8:]))}
+		n = ProducerIdentity{int64(binary.BigEndian.Uint64(v)), int16(binary.BigEndian.Uint16(v[8:]))}
 		return nil
 	})
 	return n, ok, err
@@ -41,9 +41,11 @@ func (s *Store) Names() (ns []NamedProducer, err error) {
 }
 
 // SetName records the producer id and epoch of a named producer, durably.
-func (s *Store) SetName(name string, n Name) error { return s.set(nameKey(name), n.encode(), true) }
+func (s *Store) SetName(name string, n ProducerIdentity) error {
+	return s.set(nameKey(name), n.encode(), true)
+}
 
-func (n Name) encode() []byte {
+func (n ProducerIdentity) encode() []byte {
 	v := binary.BigEndian.AppendUint64(nil, uint64(n.ProducerID))
 	return binary.BigEndian.AppendUint16(v, uint16(n.Epoch))
 }

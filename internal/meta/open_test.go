@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -20,9 +21,9 @@ func TestFailingReadsWhileOpening(t *testing.T) {
 		s := open(t, sim)
 		w := newWork(s)
 		for range 20 {
-			check(t, w.step())
+			testkit.Check(t, w.step())
 		}
-		check(t, s.Close())
+		testkit.Check(t, s.Close())
 	}
 	disk := sim.Crash()
 	failed := 0
@@ -42,7 +43,7 @@ func TestFailingReadsWhileOpening(t *testing.T) {
 		sim.Inject(nil) // compactions may go on reading
 		if err == nil {
 			if n < at {
-				check(t, s.Close())
+				testkit.Check(t, s.Close())
 				break
 			}
 			_ = s.Close()
@@ -66,7 +67,7 @@ func TestManyLives(t *testing.T) {
 		most := 0
 		for life := range 150 {
 			s := open(t, sim)
-			check(t, s.SetName("n", Name{int64(life), 1}))
+			testkit.Check(t, s.SetName("n", ProducerIdentity{int64(life), 1}))
 			tables := func() int { return int(s.life.db.Metrics().Levels[0].TablesCount) }
 			for i := 0; i < 100_000 && tables() > 20; i++ { // the life is long enough for a compaction
 				runtime.Gosched()
@@ -76,7 +77,7 @@ func TestManyLives(t *testing.T) {
 			if !orderly {
 				next = sim.Crash()
 			}
-			check(t, s.Close())
+			testkit.Check(t, s.Close())
 			sim = next
 		}
 		if most > 40 {

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -16,20 +17,20 @@ func TestDirtyMarkSurvivesAPowerCut(t *testing.T) {
 	p := id(1, 0)
 	for _, life := range []string{"the first life", "a life after a clean stop"} {
 		s := open(t, sim)
-		_, epoch, err := s.Begin()
-		check(t, err)
+		_, epoch, err := s.MarkOpen()
+		testkit.Check(t, err)
 		if epoch != 0 {
 			t.Fatalf("%s has epoch %d: this test needs a clean stop before it", life, epoch)
 		}
-		check(t, s.MarkDirty(p, epoch, 0))
+		testkit.Check(t, s.MarkDirty(p, epoch, 0))
 		after := open(t, sim.Cut(vfs.Cut{}))
 		dirty, err := after.DirtyPartitions()
-		check(t, err)
+		testkit.Check(t, err)
 		if !slices.Contains(dirty, p) {
 			t.Errorf("A9: in %s a power cut behind MarkDirty leaves the partition marked clean", life)
 		}
-		check(t, after.Close())
-		check(t, s.MarkClean(map[PartitionID]int64{p: 1}, true))
-		check(t, s.Close())
+		testkit.Check(t, after.Close())
+		testkit.Check(t, s.MarkClean(map[PartitionID]int64{p: 1}, true))
+		testkit.Check(t, s.Close())
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -23,7 +24,7 @@ func hold(t *testing.T) *held {
 	t.Helper()
 	sim := vfs.NewSim(15)
 	h := &held{Store: open(t, sim), healed: make(chan error, 1)}
-	check(t, h.SetName("n", Name{1, 1}))
+	testkit.Check(t, h.SetName("n", ProducerIdentity{1, 1}))
 	fails := make(chan struct{})
 	sim.Inject(func(op vfs.Op) error {
 		if op.Kind != vfs.OpSync {
@@ -35,8 +36,8 @@ func hold(t *testing.T) *held {
 	h.fail = func() { close(fails) }
 	b := h.NewBatch()
 	b.SetOffset(id(1, 0), "g", Offset{Offset: 7})
-	wait, err := b.Begin()
-	check(t, err)
+	wait, err := b.CommitNoWait()
+	testkit.Check(t, err)
 	h.wait = wait
 	go func() {
 		func() {
@@ -44,7 +45,7 @@ func hold(t *testing.T) *held {
 			defer h.life.Unlock()
 		}()
 		sim.Inject(nil)
-		h.healed <- h.Heal(h.Err())
+		h.healed <- h.Recover(h.Err())
 	}()
 	for h.life.TryRLock() { // until somebody waits
 		h.life.RUnlock()
@@ -74,13 +75,13 @@ func (h *held) settle(t *testing.T) {
 	if err := h.wait(); !errors.Is(err, kafka.ErrOutcomeUnknown) {
 		t.Fatalf("error %v", err)
 	}
-	check(t, <-h.healed)
+	testkit.Check(t, <-h.healed)
 	o, ok, err := h.Offset(id(1, 0), "g")
-	if check(t, err); !ok || o.Offset != 7 {
+	if testkit.Check(t, err); !ok || o.Offset != 7 {
 		t.Fatalf("offset %+v, %v", o, ok)
 	}
-	check(t, h.SetName("n", Name{1, 2}))
-	check(t, h.Close())
+	testkit.Check(t, h.SetName("n", ProducerIdentity{1, 2}))
+	testkit.Check(t, h.Close())
 }
 
 // F4: who holds the database may call the store again while it is to be exchanged, which waits for who holds it: the call is an error as long as the store has failed, and does not hang.
@@ -90,10 +91,10 @@ func TestWhoHoldsTheDatabaseMayUseTheStore(t *testing.T) {
 			_, _, err := s.Name("n")
 			return err
 		},
-		"write":  func(s *Store) error { return s.SetName("n", Name{1, 3}) },
+		"write":  func(s *Store) error { return s.SetName("n", ProducerIdentity{1, 3}) },
 		"commit": func(s *Store) error { return s.NewBatch().Commit(true) },
 		"begin": func(s *Store) error {
-			wait, err := s.NewBatch().Begin()
+			wait, err := s.NewBatch().CommitNoWait()
 			if err == nil {
 				err = wait()
 			}

@@ -182,10 +182,10 @@ func (r *Repair) SetBounds(p PartitionID, logStart, recoveryPoint int64) {
 // Names proposes values for named producers, and reports whether any may be lost. open are those that the engine has in
 // memory. An older value gets the highest epoch, so that the next instance takes a new producer id and no epoch is
 // used twice.
-func (r *Repair) Names(open map[string]Name) (lost bool, err error) {
+func (r *Repair) Names(open map[string]ProducerIdentity) (lost bool, err error) {
 	err = r.s.scan(olderKey([]byte{spaceName}), func(name, v []byte) error {
 		if len(v) == 10 {
-			r.set(nameKey(string(name)), Name{int64(binary.BigEndian.Uint64(v)), math.MaxInt16}.encode())
+			r.set(nameKey(string(name)), ProducerIdentity{int64(binary.BigEndian.Uint64(v)), math.MaxInt16}.encode())
 		}
 		return nil
 	})

@@ -26,8 +26,8 @@ type Options struct {
 	Dir     string
 	Create  bool   // make the store if it is missing; else a missing one is kafka.ErrCorrupt
 	Ballast string // file that holds space back for the store; it is made, and missing now and then
-	// Trouble is called, from any goroutine and with locks held, when Heal has something to do. nil: nobody heals.
-	Trouble func()
+	// NeedsRecovery is called, from any goroutine and with locks held, when Heal has something to do. nil: nobody heals.
+	NeedsRecovery func()
 	// Corrupt is called once for each damaged place, from any goroutine and with locks held. It may be nil.
 	Corrupt func(*kafka.CorruptError)
 	// Origin is the directory that errors name, if Dir is a copy of it. Default: Dir.
@@ -186,8 +186,8 @@ func (l *logger) Errorf(string, ...any)             {}
 func (l *logger) Fatalf(format string, args ...any) { l.g.freeze(fmt.Errorf(format, args...)) }
 
 func (s *Store) trouble() {
-	if s.o.Trouble != nil {
-		s.o.Trouble()
+	if s.o.NeedsRecovery != nil {
+		s.o.NeedsRecovery()
 	}
 }
 
@@ -206,12 +206,12 @@ func (s *Store) Err() error {
 	return nil
 }
 
-// Heal opens the database again after failed, which Err has returned (nil: it has not failed), and takes the ballast back that was given away. A failure that
+// Recover opens the database again after failed, which Err has returned (nil: it has not failed), and takes the ballast back that was given away. A failure that
 // came after that look is left for the next call: Trouble asks for it. Heal returns what could not be done yet: then it is to be called again, some time later.
 // It also isolates damage that a compaction has met.
 //
 // What was synced before the failure is there again; of the rest a prefix. The outcome of a commit that failed is known only by reading.
-func (s *Store) Heal(failed error) error {
+func (s *Store) Recover(failed error) error {
 	if failed != nil && s.Err() != nil {
 		if err := s.reopen(); err != nil {
 			return err
@@ -423,9 +423,9 @@ func (b *Batch) Commit(sync bool) error {
 	return b.s.write(func(db *pebble.DB) error { return db.Apply(&b.b, writeOptions(sync)) })
 }
 
-// Begin is the first half of Commit(true): when it returns nil, the batch is visible, and will be durable before every batch that begins later. wait is the second half, and must be
+// CommitNoWait is the first half of Commit(true): when it returns nil, the batch is visible, and will be durable before every batch that begins later. wait is the second half, and must be
 // called, by the same goroutine.
-func (b *Batch) Begin() (wait func() error, err error) {
+func (b *Batch) CommitNoWait() (wait func() error, err error) {
 	if err := b.s.enter(); err != nil {
 		return nil, err
 	}

@@ -3,6 +3,8 @@ package vfs
 import (
 	"path"
 	"testing"
+
+	"github.com/runnelmq/runnel/internal/testkit"
 )
 
 // A directory's cache id outlives the process that wrote there, and changes with each failed sync in it.
@@ -16,9 +18,9 @@ func TestCacheIDChangesWithAFailedSync(t *testing.T) {
 		t.Skip("this kernel or file system has no cache id")
 	}
 	f, err := d.Create(path.Join(dir, "f"), 0)
-	check(t, err)
-	check(t, f.Sync())
-	check(t, f.Close())
+	testkit.Check(t, err)
+	testkit.Check(t, f.Sync())
+	testkit.Check(t, f.Close())
 	if got := next.CacheID(dir); got != id || id == otherID {
 		t.Fatalf("%q, after a good sync %q, of another directory %q", id, got, otherID)
 	}

@@ -11,6 +11,8 @@ import (
 	"runtime"
 	"slices"
 	"testing"
+
+	"github.com/runnelmq/runnel/internal/testkit"
 )
 
 // What every ground must do alike.
@@ -31,7 +33,7 @@ func TestConformance(t *testing.T) {
 }
 
 func testFS(t *testing.T, v FS, dir string) {
-	t.Cleanup(func() { check(t, v.Close()) })
+	t.Cleanup(func() { testkit.Check(t, v.Close()) })
 	for _, c := range []struct {
 		name string
 		test func(t *testing.T, v FS, dir string)
@@ -53,16 +55,9 @@ func testFS(t *testing.T, v FS, dir string) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			dir := path.Join(dir, c.name)
-			check(t, v.Mkdir(dir))
+			testkit.Check(t, v.Mkdir(dir))
 			c.test(t, v, dir)
 		})
-	}
-}
-
-func check(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
 	}
 }
 
@@ -73,26 +68,18 @@ func wantIs(t testing.TB, err, target error) {
 	}
 }
 
-func must[T any](v T, err error) func(testing.TB) T {
-	return func(t testing.TB) T {
-		t.Helper()
-		check(t, err)
-		return v
-	}
-}
-
 // put makes a file with the given content.
 func put(t testing.TB, v FS, name, content string) {
 	t.Helper()
-	f := must(v.Create(name, 1<<20))(t)
-	must(f.WriteAt([]byte(content), 0))(t)
-	check(t, f.Close())
+	f := testkit.Must(v.Create(name, 1<<20))(t)
+	testkit.Must(f.WriteAt([]byte(content), 0))(t)
+	testkit.Check(t, f.Close())
 }
 
 // get returns the content of a file.
 func get(t testing.TB, v FS, name string) string {
 	t.Helper()
-	f := must(v.OpenRead(name))(t)
+	f := testkit.Must(v.OpenRead(name))(t)
 	defer f.Close()
 	return string(window(t, f, 0, int(f.Size())))
 }
@@ -101,7 +88,7 @@ func get(t testing.TB, v FS, name string) string {
 func window(t testing.TB, f File, off int64, n int) []byte {
 	t.Helper()
 	var buf []byte
-	w := bytes.Clone(must(f.Window(off, n, &buf))(t))
+	w := bytes.Clone(testkit.Must(f.Window(off, n, &buf))(t))
 	r := make([]byte, n)
 	if _, err := f.ReadAt(r, off); err != nil {
 		t.Fatal(err)
@@ -116,9 +103,9 @@ func testNames(t *testing.T, v FS, dir string) {
 	for _, n := range []string{"b", "c", "a"} {
 		put(t, v, path.Join(dir, n), n+"!")
 	}
-	check(t, v.Mkdir(path.Join(dir, "b0")))
+	testkit.Check(t, v.Mkdir(path.Join(dir, "b0")))
 	want := []Info{{Name: "a", Size: 2}, {Name: "b", Size: 2}, {Name: "b0", Dir: true}, {Name: "c", Size: 2}}
-	infos := must(v.List(dir))(t)
+	infos := testkit.Must(v.List(dir))(t)
 	if !slices.EqualFunc(infos, want, func(got, want Info) bool {
 		want.ModTime, want.ID = got.ModTime, got.ID
 		return got == want && got.ModTime.IsZero() == got.Dir && (got.ID == 0) == (got.Dir || runtime.GOOS == "windows")
@@ -129,11 +116,11 @@ func testNames(t *testing.T, v FS, dir string) {
 		t.Fatalf("%v and %v have the same id", a, b)
 	}
 	for _, want := range infos {
-		if got := must(v.Stat(path.Join(dir, want.Name)))(t); got != want {
+		if got := testkit.Must(v.Stat(path.Join(dir, want.Name)))(t); got != want {
 			t.Fatalf("stat %v, list %v", got, want)
 		}
 	}
-	check(t, v.SyncDir(dir))
+	testkit.Check(t, v.SyncDir(dir))
 
 	missing := path.Join(dir, "missing")
 	nested := path.Join(missing, "x")
@@ -171,10 +158,10 @@ func testRename(t *testing.T, v FS, dir string) {
 	a, b, sub := path.Join(dir, "a"), path.Join(dir, "b"), path.Join(dir, "sub")
 	put(t, v, a, "new")
 	put(t, v, b, "old")
-	f := must(v.OpenRead(b))(t)
+	f := testkit.Must(v.OpenRead(b))(t)
 	defer f.Close()
 	if runtime.GOOS != "windows" {
-		check(t, v.Rename(a, b))
+		testkit.Check(t, v.Rename(a, b))
 		if got := get(t, v, b); got != "new" {
 			t.Fatalf("after the rename the file holds %q", got)
 		}
@@ -182,56 +169,56 @@ func testRename(t *testing.T, v FS, dir string) {
 			t.Fatalf("the file that was replaced holds %q for its reader", got)
 		}
 	}
-	check(t, v.Mkdir(sub))
-	check(t, v.Rename(b, path.Join(sub, "c")))
-	check(t, v.Rename(sub, path.Join(dir, "moved")))
+	testkit.Check(t, v.Mkdir(sub))
+	testkit.Check(t, v.Rename(b, path.Join(sub, "c")))
+	testkit.Check(t, v.Rename(sub, path.Join(dir, "moved")))
 	if got := get(t, v, path.Join(dir, "moved", "c")); got != "new" {
 		t.Fatalf("the file in the renamed directory holds %q", got)
 	}
-	check(t, v.Mkdir(sub))
+	testkit.Check(t, v.Mkdir(sub))
 	put(t, v, a, "a")
 	wantIs(t, v.Rename(a, sub), fs.ErrExist)
 	if err := v.Rename(sub, path.Join(sub, "self")); err == nil {
 		t.Fatal("a directory was moved into itself")
 	}
-	check(t, v.Rename(a, a))
+	testkit.Check(t, v.Rename(a, a))
 }
 
 func testRemove(t *testing.T, v FS, dir string) {
 	a, sub := path.Join(dir, "a"), path.Join(dir, "sub")
 	put(t, v, a, "content")
-	f := must(v.Open(a, 1<<20))(t)
-	check(t, v.Remove(a))
+	f := testkit.Must(v.Open(a, 1<<20))(t)
+	testkit.Check(t, v.Remove(a))
 	wantIs(t, v.Remove(a), fs.ErrNotExist)
 	put(t, v, a, "another")
 	if got := string(window(t, f, 0, 7)); got != "content" {
 		t.Fatalf("the removed file holds %q", got)
 	}
-	must(f.WriteAt([]byte("C"), 0))(t)
+	testkit.Must(f.WriteAt([]byte("C"), 0))(t)
 	if got := string(window(t, f, 0, 7)); got != "Content" {
 		t.Fatalf("the removed file holds %q", got)
 	}
-	check(t, f.Close())
+	testkit.Check(t, f.Close())
 	if got := get(t, v, a); got != "another" {
 		t.Fatalf("the new file holds %q", got)
 	}
-	check(t, v.Mkdir(sub))
+	testkit.Check(t, v.Mkdir(sub))
 	put(t, v, path.Join(sub, "x"), "")
 	if err := v.Remove(sub); err == nil {
 		t.Fatal("a directory that is not empty was removed")
 	}
-	check(t, v.Remove(path.Join(sub, "x")))
-	check(t, v.Remove(sub))
+	testkit.Check(t, v.Remove(path.Join(sub, "x")))
+	testkit.Check(t, v.Remove(sub))
 }
 
 func testReadWrite(t *testing.T, v FS, dir string) {
-	f := must(v.Create(path.Join(dir, "f"), 1<<20))(t)
+	f := testkit.Must(v.Create(path.Join(dir, "f"), 1<<20))(t)
 	defer f.Close()
 	p := make([]byte, 100)
 	if n, err := f.ReadAt(p, 0); n != 0 || err != io.EOF {
 		t.Fatalf("reading an empty file: %d, %v", n, err)
 	}
-	must(f.WriteAt([]byte("0123456789"), 0))(t)
+	testkit.Must(f.WriteAt([]byte("0123456789"), 0))(t)
 	if n, err := f.ReadAt(p, 8); n != 2 || err != io.EOF || string(p[:n]) != "89" {
 		t.Fatalf("reading past the end: %d, %v", n, err)
 	}
@@ -240,7 +227,7 @@ func testReadWrite(t *testing.T, v FS, dir string) {
 		_, err := f.Window(int64(r.off), r.n, &buf)
 		wantIs(t, err, io.ErrUnexpectedEOF)
 	}
-	if w := must(f.Window(10, 0, &buf))(t); len(w) != 0 {
+	if w := testkit.Must(f.Window(10, 0, &buf))(t); len(w) != 0 {
 		t.Fatal("an empty window is not empty")
 	}
 	if _, err := f.WriteAt([]byte("x"), -1); err == nil {
@@ -253,19 +240,19 @@ func testReadWrite(t *testing.T, v FS, dir string) {
 		t.Fatalf("size %d, want 10", f.Size())
 	}
 	// A hole reads as zeros, and a window is cut to its length.
-	must(f.WriteAt([]byte("end"), 200_000))(t)
+	testkit.Must(f.WriteAt([]byte("end"), 200_000))(t)
 	if w := window(t, f, 10, 199_990); len(bytes.Trim(w, "\x00")) != 0 {
 		t.Fatal("a hole is not zero")
 	}
-	w := must(f.Window(0, 5, &buf))(t)
+	w := testkit.Must(f.Window(0, 5, &buf))(t)
 	if len(w) != 5 || string(w) != "01234" {
 		t.Fatalf("window %q", w)
 	}
 	if f.Name() != path.Join(dir, "f") {
 		t.Fatalf("name %q", f.Name())
 	}
-	check(t, f.Sync())
-	check(t, f.DropCache(0))
+	testkit.Check(t, f.Sync())
+	testkit.Check(t, f.DropCache(0))
 	if got := string(window(t, f, 200_000, 3)); got != "end" {
 		t.Fatalf("after DropCache: %q", got)
 	}
@@ -275,28 +262,28 @@ func testReadWrite(t *testing.T, v FS, dir string) {
 }
 
 func testReserveTruncate(t *testing.T, v FS, dir string) {
-	f := must(v.Create(path.Join(dir, "f"), 1<<20))(t)
+	f := testkit.Must(v.Create(path.Join(dir, "f"), 1<<20))(t)
 	defer f.Close()
-	check(t, f.Reserve(100_000))
+	testkit.Check(t, f.Reserve(100_000))
 	if f.Size() != 100_000 {
 		t.Fatalf("size %d after Reserve", f.Size())
 	}
-	check(t, f.Reserve(50_000))
+	testkit.Check(t, f.Reserve(50_000))
 	if f.Size() != 100_000 {
 		t.Fatalf("size %d after a smaller Reserve", f.Size())
 	}
 	x := bytes.Repeat([]byte("x"), 100_000)
-	must(f.WriteAt(x, 0))(t)
+	testkit.Must(f.WriteAt(x, 0))(t)
 	for _, grow := range []func(int64) error{f.Reserve, f.Truncate, func(n int64) error {
 		_, err := f.WriteAt([]byte{0}, n-1)
 		return err
 	}} {
-		must(f.WriteAt(x, 0))(t)
-		check(t, f.Truncate(5_000))
+		testkit.Must(f.WriteAt(x, 0))(t)
+		testkit.Check(t, f.Truncate(5_000))
 		if f.Size() != 5_000 {
 			t.Fatalf("size %d after Truncate", f.Size())
 		}
-		check(t, grow(100_000))
+		testkit.Check(t, grow(100_000))
 		w := window(t, f, 0, 100_000)
 		if !bytes.Equal(w[:5_000], x[:5_000]) || len(bytes.Trim(w[5_000:], "\x00")) != 0 {
 			t.Fatal("bytes that were cut off are back")
@@ -306,9 +293,9 @@ func testReserveTruncate(t *testing.T, v FS, dir string) {
 		t.Fatal("a negative size was accepted")
 	}
 	// Beyond the limit the file works on.
-	check(t, f.Reserve(3<<20))
-	must(f.WriteAt(x, 1<<20-50_000))(t)
-	must(f.WriteAt(x, 2<<20))(t)
+	testkit.Check(t, f.Reserve(3<<20))
+	testkit.Must(f.WriteAt(x, 1<<20-50_000))(t)
+	testkit.Must(f.WriteAt(x, 2<<20))(t)
 	for _, off := range []int64{1<<20 - 50_000, 2 << 20} {
 		if !bytes.Equal(window(t, f, off, len(x)), x) {
 			t.Fatalf("what was written at %d is not there", off)
@@ -322,7 +309,7 @@ func testModel(t *testing.T, v FS, dir string) {
 		r := rand.New(rand.NewPCG(seed, 7))
 		limit := []int64{0, 100_000, 300_000}[r.IntN(3)]
 		name := path.Join(dir, "f")
-		f := must(v.Create(name, limit))(t)
+		f := testkit.Must(v.Create(name, limit))(t)
 		var model []byte
 		resize := func(n int) {
 			if n > len(model) {
@@ -334,19 +321,19 @@ func testModel(t *testing.T, v FS, dir string) {
 			off := r.IntN(1 << (1 + r.IntN(18)))
 			switch r.IntN(8) {
 			case 0:
-				check(t, f.Reserve(int64(n)))
+				testkit.Check(t, f.Reserve(int64(n)))
 				resize(n)
 			case 1:
-				check(t, f.Truncate(int64(n)))
+				testkit.Check(t, f.Truncate(int64(n)))
 				resize(n)
 				clear(model[n:])
 				model = model[:n]
 			case 2:
-				check(t, f.Close())
-				f = must(v.Open(name, limit))(t)
+				testkit.Check(t, f.Close())
+				f = testkit.Must(v.Open(name, limit))(t)
 			case 3:
-				check(t, f.Sync())
-				check(t, f.DropCache(0))
+				testkit.Check(t, f.Sync())
+				testkit.Check(t, f.DropCache(0))
 			default:
 				p := bytes.Repeat([]byte{byte(i + 1)}, n)
 				if got, err := f.WriteAt(p, int64(off)); got != n || err != nil {
@@ -367,8 +354,8 @@ func testModel(t *testing.T, v FS, dir string) {
 		if got := window(t, f, 0, len(model)); !bytes.Equal(got, model) {
 			t.Fatalf("seed %d: content differs", seed)
 		}
-		check(t, f.Close())
-		check(t, v.Remove(name))
+		testkit.Check(t, f.Close())
+		testkit.Check(t, v.Remove(name))
 	}
 }
 
@@ -376,19 +363,19 @@ func testModel(t *testing.T, v FS, dir string) {
 func testLateMapping(t *testing.T, v FS, dir string) {
 	name := path.Join(dir, "f")
 	put(t, v, name, "head")
-	f := must(v.Open(name, 4<<20))(t)
+	f := testkit.Must(v.Open(name, 4<<20))(t)
 	defer f.Close()
-	check(t, f.Reserve(2<<20))
+	testkit.Check(t, f.Reserve(2<<20))
 	p := make([]byte, 10_000)
 	off := int64(4)
 	for i := range 100 {
 		for j := range p {
 			p[j] = byte(i)
 		}
-		must(f.WriteAt(p, off))(t)
+		testkit.Must(f.WriteAt(p, off))(t)
 		off += int64(len(p))
 	}
-	must(f.WriteAt([]byte("HEAD"), 0))(t) // before what is mapped
+	testkit.Must(f.WriteAt([]byte("HEAD"), 0))(t) // before what is mapped
 	if got := string(window(t, f, 0, 4)); got != "HEAD" {
 		t.Fatalf("head %q", got)
 	}
@@ -402,9 +389,9 @@ func testLateMapping(t *testing.T, v FS, dir string) {
 func testReadOnly(t *testing.T, v FS, dir string) {
 	name := path.Join(dir, "f")
 	put(t, v, name, "content")
-	w := must(v.Open(name, 1<<20))(t)
+	w := testkit.Must(v.Open(name, 1<<20))(t)
 	defer w.Close()
-	r := must(v.OpenRead(name))(t)
+	r := testkit.Must(v.OpenRead(name))(t)
 	defer r.Close()
 	_, err := r.WriteAt([]byte("x"), 0)
 	for _, err := range []error{err, r.Reserve(100), r.Truncate(0), r.Sync()} {
@@ -416,7 +403,7 @@ func testReadOnly(t *testing.T, v FS, dir string) {
 		t.Fatalf("content %q", got)
 	}
 	// It sees the file grow.
-	must(w.WriteAt([]byte(" and more"), 7))(t)
+	testkit.Must(w.WriteAt([]byte(" and more"), 7))(t)
 	if got := string(window(t, r, 0, 16)); got != "content and more" {
 		t.Fatalf("content %q", got)
 	}
@@ -426,12 +413,12 @@ func testReadOnly(t *testing.T, v FS, dir string) {
 }
 
 func testClosed(t *testing.T, v FS, dir string) {
-	f := must(v.Create(path.Join(dir, "f"), 1<<20))(t)
-	check(t, f.Reserve(1000))
-	must(f.WriteAt([]byte("x"), 0))(t)
+	f := testkit.Must(v.Create(path.Join(dir, "f"), 1<<20))(t)
+	testkit.Check(t, f.Reserve(1000))
+	testkit.Must(f.WriteAt([]byte("x"), 0))(t)
 	var buf []byte
-	must(f.Window(0, 1, &buf))(t)
-	check(t, f.Close())
+	testkit.Must(f.Window(0, 1, &buf))(t)
+	testkit.Check(t, f.Close())
 	_, werr := f.WriteAt([]byte("x"), 0)
 	_, rerr := f.ReadAt(make([]byte, 1), 0)
 	_, werr2 := f.Window(0, 1, &buf)

@@ -15,21 +15,23 @@ import (
 	"time"
 
 	pebblevfs "github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/runnelmq/runnel/internal/testkit"
 )
 
 // B1, F7: a directory that is deleted under its user: what is open works on as it did, mapped or not, what is by name is
 // an error that says so, and nothing is a signal.
 func TestDiskDirectoryDeletedUnderOpenFiles(t *testing.T) {
 	d := newDisk()
-	t.Cleanup(func() { check(t, d.Close()) })
+	t.Cleanup(func() { testkit.Check(t, d.Close()) })
 	dir := filepath.Join(t.TempDir(), "data")
-	check(t, d.Mkdir(dir))
+	testkit.Check(t, d.Mkdir(dir))
 	in := func(name string) string { return filepath.Join(dir, name) }
 	put(t, d, in("other"), "other")
-	l := must(d.Lock(in("LOCK")))(t)
+	l := testkit.Must(d.Lock(in("LOCK")))(t)
 
 	const piece, pieces, before = 1000, 2000, 500
-	files := []File{must(d.Create(in("mapped"), 4<<20))(t), must(d.Create(in("unmapped"), 0))(t)}
+	files := []File{testkit.Must(d.Create(in("mapped"), 4<<20))(t), testkit.Must(d.Create(in("unmapped"), 0))(t)}
 	ends := make([]atomic.Int64, len(files))
 	var half, all sync.WaitGroup
 	half.Add(len(files))
@@ -71,7 +73,7 @@ func TestDiskDirectoryDeletedUnderOpenFiles(t *testing.T) {
 		})
 	}
 	half.Wait()
-	check(t, os.RemoveAll(dir))
+	testkit.Check(t, os.RemoveAll(dir))
 	gone := func() {
 		t.Helper()
 		_, err1 := d.Create(in("new"), 1<<20)
@@ -97,16 +99,16 @@ func TestDiskDirectoryDeletedUnderOpenFiles(t *testing.T) {
 	all.Wait()
 	gone()
 	for _, f := range files {
-		check(t, f.DropCache(0))
-		check(t, f.Truncate(pieces*piece))
-		check(t, f.Sync())
+		testkit.Check(t, f.DropCache(0))
+		testkit.Check(t, f.Truncate(pieces*piece))
+		testkit.Check(t, f.Sync())
 		var buf []byte
 		for at := int64(0); at < pieces*piece; at += piece {
-			check(t, checkPiece(f, at, piece, &buf))
+			testkit.Check(t, checkPiece(f, at, piece, &buf))
 		}
-		check(t, f.Close())
+		testkit.Check(t, f.Close())
 	}
-	check(t, l.Close())
+	testkit.Check(t, l.Close())
 }
 
 // checkPiece compares n bytes at off, which tell their place, under the guard that the engine reads with.

@@ -26,19 +26,19 @@ func mount(t *testing.T, kind, options string) string {
 	if err := unix.Mount("none", dir, kind, 0, options); err != nil {
 		t.Skipf("cannot mount %s: %v", kind, err)
 	}
-	t.Cleanup(func() { check(t, unix.Unmount(dir, unix.MNT_DETACH)) })
+	t.Cleanup(func() { testkit.Check(t, unix.Unmount(dir, unix.MNT_DETACH)) })
 	return dir
 }
 
 func testDisk(t *testing.T) *disk {
 	d := newDisk()
-	t.Cleanup(func() { check(t, d.Close()) })
+	t.Cleanup(func() { testkit.Check(t, d.Close()) })
 	return d
 }
 
 func newDiskFile(t *testing.T, d *disk, limit int64) *diskFile {
 	t.Helper()
-	f := must(d.Create(filepath.Join(t.TempDir(), "f"), limit))(t).(*diskFile)
+	f := testkit.Must(d.Create(filepath.Join(t.TempDir(), "f"), limit))(t).(*diskFile)
 	t.Cleanup(func() { _ = f.Close() })
 	return f
 }
@@ -57,14 +57,14 @@ func TestDiskFaultBecomesAnError(t *testing.T) {
 	d := testDisk(t)
 	d.ahead.off.Store(true)
 	f := mapped(t, d, 1<<20)
-	check(t, f.Reserve(1<<20))
-	must(f.WriteAt(bytes.Repeat([]byte("x"), 1<<20), 0))(t)
+	testkit.Check(t, f.Reserve(1<<20))
+	testkit.Must(f.WriteAt(bytes.Repeat([]byte("x"), 1<<20), 0))(t)
 	var buf []byte
-	w := must(f.Window(0, 1<<20, &buf))(t)
+	w := testkit.Must(f.Window(0, 1<<20, &buf))(t)
 	if buf != nil {
 		t.Fatal("the window is not mapped")
 	}
-	check(t, os.Truncate(f.name, 0))
+	testkit.Check(t, os.Truncate(f.name, 0))
 
 	touch := func(at int) (b byte, err error) {
 		defer Catch(Arm(), f, &err)
@@ -89,9 +89,9 @@ func TestDiskFaultBecomesAnError(t *testing.T) {
 		defer Catch(Arm(), other, &err)
 		t.Log(w[20_000])
 	}()
-	check(t, os.Truncate(f.name, 1<<20))
-	must(f.WriteAt([]byte("back"), 8192))(t)
-	if b := must(touch(8192))(t); b != 'b' {
+	testkit.Check(t, os.Truncate(f.name, 1<<20))
+	testkit.Must(f.WriteAt([]byte("back"), 8192))(t)
+	if b := testkit.Must(touch(8192))(t); b != 'b' {
 		t.Fatalf("byte %q", b)
 	}
 }
@@ -106,7 +106,7 @@ func wantFault(t *testing.T, err error, name string, off int64) {
 }
 
 func TestCatchLetsOtherPanicsGo(t *testing.T) {
-	f := must(NewMemory().Create("f", 0))(t)
+	f := testkit.Must(NewMemory().Create("f", 0))(t)
 	panicking := func(do func()) (r any, err error) {
 		defer func() { r = recover() }()
 		func() {
@@ -131,22 +131,22 @@ func TestCatchLetsOtherPanicsGo(t *testing.T) {
 func TestDiskMappedAndPositionedAgree(t *testing.T) {
 	d := testDisk(t)
 	f := mapped(t, d, 1<<20)
-	check(t, f.Reserve(1<<20))
-	must(f.WriteAt([]byte("mapped"), 70_000))(t)
-	o := must(os.OpenFile(f.name, os.O_RDWR, 0))(t)
+	testkit.Check(t, f.Reserve(1<<20))
+	testkit.Must(f.WriteAt([]byte("mapped"), 70_000))(t)
+	o := testkit.Must(os.OpenFile(f.name, os.O_RDWR, 0))(t)
 	defer o.Close()
 	p := make([]byte, 6)
-	must(o.ReadAt(p, 70_000))(t)
+	testkit.Must(o.ReadAt(p, 70_000))(t)
 	if string(p) != "mapped" {
 		t.Fatalf("pread sees %q", p)
 	}
 	var buf []byte
-	w := must(f.Window(70_000, 6, &buf))(t)
-	must(o.WriteAt([]byte("pwrite"), 70_000))(t)
+	w := testkit.Must(f.Window(70_000, 6, &buf))(t)
+	testkit.Must(o.WriteAt([]byte("pwrite"), 70_000))(t)
 	if string(w) != "pwrite" || buf != nil {
 		t.Fatalf("the window shows %q", w)
 	}
-	must(f.WriteAt([]byte("stored"), 70_000))(t)
+	testkit.Must(f.WriteAt([]byte("stored"), 70_000))(t)
 	if string(w) != "stored" {
 		t.Fatalf("the window shows %q", w)
 	}
@@ -176,25 +176,25 @@ func mountExt4(t *testing.T) string {
 	}
 	image, dir := filepath.Join(t.TempDir(), "image"), t.TempDir()
 	put(t, testDisk(t), image, "")
-	check(t, os.Truncate(image, 16<<20))
+	testkit.Check(t, os.Truncate(image, 16<<20))
 	for _, command := range [][]string{{"mkfs.ext4", "-q", image}, {"mount", "-o", "loop", image, dir}} {
 		if out, err := exec.Command(command[0], command[1:]...).CombinedOutput(); err != nil {
 			t.Skipf("%s: %v %s", command[0], err, out)
 		}
 	}
-	t.Cleanup(func() { check(t, unix.Unmount(dir, unix.MNT_DETACH)) })
+	t.Cleanup(func() { testkit.Check(t, unix.Unmount(dir, unix.MNT_DETACH)) })
 	return dir
 }
 
 func testDiskFull(t *testing.T, dir string) {
 	for _, limit := range []int64{0, 64 << 20} {
 		d := testDisk(t)
-		f := must(d.Create(filepath.Join(dir, "f"), limit))(t)
-		check(t, f.Reserve(100_000))
-		must(f.WriteAt(bytes.Repeat([]byte("x"), 100_000), 0))(t)
+		f := testkit.Must(d.Create(filepath.Join(dir, "f"), limit))(t)
+		testkit.Check(t, f.Reserve(100_000))
+		testkit.Must(f.WriteAt(bytes.Repeat([]byte("x"), 100_000), 0))(t)
 		wantIs(t, f.Reserve(64<<20), ErrNoSpace)
 		wantIs(t, f.Reserve(64<<20), syscall.ENOSPC)
-		if st := must(d.Stat(f.Name()))(t); st.Size != 100_000 || f.Size() != 100_000 {
+		if st := testkit.Must(d.Stat(f.Name()))(t); st.Size != 100_000 || f.Size() != 100_000 {
 			t.Fatalf("size %d (%d)", st.Size, f.Size())
 		}
 		if free, total, err := d.Free(dir); err != nil || free < total/4 {
@@ -202,25 +202,25 @@ func testDiskFull(t *testing.T, dir string) {
 		}
 		_, err := f.WriteAt(make([]byte, 32<<20), 100_000)
 		wantIs(t, err, ErrNoSpace)
-		check(t, f.Truncate(100_000))
-		check(t, f.Reserve(200_000))
+		testkit.Check(t, f.Truncate(100_000))
+		testkit.Check(t, f.Reserve(200_000))
 		if w := window(t, f, 0, 200_000); len(bytes.Trim(w, "\x00")) != 100_000 {
 			t.Fatal("content differs")
 		}
-		check(t, f.Close())
-		check(t, d.Remove(f.Name()))
+		testkit.Check(t, f.Close())
+		testkit.Check(t, d.Remove(f.Name()))
 	}
 }
 
 func TestDiskWithoutFallocate(t *testing.T) {
 	dir := mount(t, "ramfs", "")
 	d := testDisk(t)
-	f := must(d.Create(filepath.Join(dir, "f"), 1<<20))(t).(*diskFile)
-	check(t, f.Reserve(1000))
+	f := testkit.Must(d.Create(filepath.Join(dir, "f"), 1<<20))(t).(*diskFile)
+	testkit.Check(t, f.Reserve(1000))
 	if !f.noReserve || f.writer.Load() != nil || f.reader.Load() != nil {
 		t.Fatal("a file without reservations is mapped")
 	}
-	check(t, f.Close())
+	testkit.Check(t, f.Close())
 	testFS(t, d, dir)
 }
 
@@ -231,10 +231,10 @@ func TestDiskFaultAhead(t *testing.T) {
 		f := mapped(t, d, 64<<20)
 		defer d.Close()
 		defer f.Close()
-		check(t, f.Reserve(16<<20))
+		testkit.Check(t, f.Reserve(16<<20))
 		var off int64
 		write := func(n int) {
-			must(f.WriteAt(make([]byte, n), off))(t)
+			testkit.Must(f.WriteAt(make([]byte, n), off))(t)
 			off += int64(n)
 		}
 		write(1000)
@@ -272,7 +272,7 @@ func TestDiskFaultAhead(t *testing.T) {
 		}
 		write(int(f.high-off) - 1000)
 		synctest.Wait()
-		check(t, f.Reserve(32<<20))
+		testkit.Check(t, f.Reserve(32<<20))
 		write(1)
 		synctest.Wait()
 		if f.ahead.done.Load() <= 16<<20 {
@@ -280,7 +280,7 @@ func TestDiskFaultAhead(t *testing.T) {
 		}
 		// and a small one again when the file is synced often.
 		for range 3 {
-			check(t, f.Sync())
+			testkit.Check(t, f.Sync())
 			for range 4 {
 				write(minWindow / 4)
 				synctest.Wait()
@@ -292,16 +292,16 @@ func TestDiskFaultAhead(t *testing.T) {
 		if f.ahead.off.Load() {
 			t.Fatal("the helper was sent where it could not go")
 		}
-		check(t, f.Truncate(100))
+		testkit.Check(t, f.Truncate(100))
 		if done := f.ahead.done.Load(); done > 100 {
 			t.Fatalf("populated up to %d of 100", done)
 		}
-		check(t, f.Close())
+		testkit.Check(t, f.Close())
 		if f.populateStep() {
 			t.Fatal("work on a closed file")
 		}
-		check(t, d.Close())
-		check(t, d.Close())
+		testkit.Check(t, d.Close())
+		testkit.Check(t, d.Close())
 		f.fs.ahead.kick(f)
 	})
 }
@@ -319,9 +319,9 @@ func TestLetGoKeepsWhatWasStored(t *testing.T) {
 	d := NewDisk()
 	defer d.Close()
 	f, err := d.Create(filepath.Join(t.TempDir(), "x"), 16<<20)
-	check(t, err)
+	testkit.Check(t, err)
 	defer f.Close()
-	check(t, f.Reserve(8<<20))
+	testkit.Check(t, f.Reserve(8<<20))
 	want := make([]byte, 0, 8<<20)
 	piece := make([]byte, 60_000)
 	for n := 0; len(want)+len(piece) <= 8<<20; n++ {
@@ -329,48 +329,48 @@ func TestLetGoKeepsWhatWasStored(t *testing.T) {
 			piece[i] = byte(n + i*7)
 		}
 		_, err := f.WriteAt(piece, int64(len(want)))
-		check(t, err)
+		testkit.Check(t, err)
 		want = append(want, piece...)
 		if n%20 == 19 {
-			check(t, f.Sync())
+			testkit.Check(t, f.Sync())
 		}
 	}
-	check(t, f.Sync())
+	testkit.Check(t, f.Sync())
 	if kept := f.(*diskFile).mu.kept; f.(*diskFile).writer.Load() != nil && kept < 4<<20 {
 		t.Fatalf("only %d bytes were let go", kept)
 	}
 	_, err = f.WriteAt([]byte("again"), 12345)
-	check(t, err)
+	testkit.Check(t, err)
 	copy(want[12345:], "again")
-	check(t, f.Sync())
+	testkit.Check(t, f.Sync())
 	for range 2 {
 		got := make([]byte, len(want))
 		_, err := f.ReadAt(got, 0)
-		check(t, err)
+		testkit.Check(t, err)
 		var buf []byte
 		w, err := f.Window(0, len(want), &buf)
-		check(t, err)
+		testkit.Check(t, err)
 		if !bytes.Equal(got, want) || !bytes.Equal(w, want) {
 			t.Fatal("the file holds something else")
 		}
-		check(t, f.DropCache(0))
+		testkit.Check(t, f.DropCache(0))
 	}
 }
 
 // F11: the limit is the one the process runs under, and never infinite.
 func TestDiskMaxOpen(t *testing.T) {
 	var old unix.Rlimit
-	check(t, unix.Getrlimit(unix.RLIMIT_NOFILE, &old))
-	t.Cleanup(func() { check(t, unix.Setrlimit(unix.RLIMIT_NOFILE, &old)) })
+	testkit.Check(t, unix.Getrlimit(unix.RLIMIT_NOFILE, &old))
+	t.Cleanup(func() { testkit.Check(t, unix.Setrlimit(unix.RLIMIT_NOFILE, &old)) })
 	d := testDisk(t)
-	check(t, unix.Setrlimit(unix.RLIMIT_NOFILE, &unix.Rlimit{Cur: 256, Max: old.Max}))
+	testkit.Check(t, unix.Setrlimit(unix.RLIMIT_NOFILE, &unix.Rlimit{Cur: 256, Max: old.Max}))
 	if n := d.MaxOpen(); n != 256 {
 		t.Fatalf("limit %d under one of 256", n)
 	}
 	name := filepath.Join(t.TempDir(), "f")
-	check(t, unix.Setrlimit(unix.RLIMIT_NOFILE, &unix.Rlimit{Cur: 3, Max: old.Max}))
+	testkit.Check(t, unix.Setrlimit(unix.RLIMIT_NOFILE, &unix.Rlimit{Cur: 3, Max: old.Max}))
 	_, err := d.Create(name, 0)
-	check(t, unix.Setrlimit(unix.RLIMIT_NOFILE, &old))
+	testkit.Check(t, unix.Setrlimit(unix.RLIMIT_NOFILE, &old))
 	wantFull(t, err)
 	if n := openLimit(unix.Rlimit{Cur: unix.RLIM_INFINITY}); n != maxOpenCap {
 		t.Fatalf("limit %d where there is none", n)
@@ -381,8 +381,8 @@ func TestDiskMaxOpen(t *testing.T) {
 func TestDiskRefusedTruncateKeepsFaultAhead(t *testing.T) {
 	d := testDisk(t)
 	f := mapped(t, d, 1<<20)
-	check(t, f.Reserve(1<<20))
-	must(f.WriteAt(make([]byte, 4*aheadAfter), 0))(t)
+	testkit.Check(t, f.Reserve(1<<20))
+	testkit.Must(f.WriteAt(make([]byte, 4*aheadAfter), 0))(t)
 	positions := func() [3]int64 {
 		f.mu.Lock()
 		defer f.mu.Unlock()

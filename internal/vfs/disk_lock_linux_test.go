@@ -11,15 +11,17 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/runnelmq/runnel/internal/testkit"
 )
 
 func TestDiskLockAcrossProcesses(t *testing.T) {
 	name := filepath.Join(t.TempDir(), "LOCK")
 	child := exec.Command(os.Args[0])
 	child.Env = append(os.Environ(), lockChild+"="+name)
-	in := must(child.StdinPipe())(t)
-	out := must(child.StdoutPipe())(t)
-	check(t, child.Start())
+	in := testkit.Must(child.StdinPipe())(t)
+	out := testkit.Must(child.StdoutPipe())(t)
+	testkit.Check(t, child.Start())
 	if line, _ := bufio.NewReader(out).ReadString('\n'); line != "locked\n" {
 		t.Fatalf("the child says %q", line)
 	}
@@ -32,14 +34,14 @@ func TestDiskLockAcrossProcesses(t *testing.T) {
 	if held, pid, err := d.Locked(name); !held || pid != child.Process.Pid || err != nil {
 		t.Fatalf("held %v by %d (%v), want the process %d", held, pid, err, child.Process.Pid)
 	}
-	check(t, child.Process.Kill())
+	testkit.Check(t, child.Process.Kill())
 	_ = child.Wait()
 	_ = in.Close()
 	if held, _, err := d.Locked(name); held || err != nil {
 		t.Fatalf("held %v by a process that is dead (%v)", held, err)
 	}
-	l := must(d.Lock(name))(t)
-	check(t, l.Close())
+	l := testkit.Must(d.Lock(name))(t)
+	testkit.Check(t, l.Close())
 }
 
 // F5, F6: Locked works where nothing can be written: on a read-only mount, and on a disk that is full.
@@ -47,12 +49,12 @@ func TestDiskLockedWritesNothing(t *testing.T) {
 	d := testDisk(t)
 	rw := mount(t, "tmpfs", "size=64k")
 	ro := t.TempDir()
-	check(t, unix.Mount(rw, ro, "", unix.MS_BIND, ""))
-	t.Cleanup(func() { check(t, unix.Unmount(ro, unix.MNT_DETACH)) })
-	check(t, unix.Mount("", ro, "", unix.MS_REMOUNT|unix.MS_BIND|unix.MS_RDONLY, ""))
-	check(t, must(d.Lock(filepath.Join(rw, "LOCK")))(t).Close())
+	testkit.Check(t, unix.Mount(rw, ro, "", unix.MS_BIND, ""))
+	t.Cleanup(func() { testkit.Check(t, unix.Unmount(ro, unix.MNT_DETACH)) })
+	testkit.Check(t, unix.Mount("", ro, "", unix.MS_REMOUNT|unix.MS_BIND|unix.MS_RDONLY, ""))
+	testkit.Check(t, testkit.Must(d.Lock(filepath.Join(rw, "LOCK")))(t).Close())
 
-	full := must(d.Create(filepath.Join(rw, "full"), 0))(t)
+	full := testkit.Must(d.Create(filepath.Join(rw, "full"), 0))(t)
 	defer full.Close()
 	_, err := full.WriteAt(make([]byte, 1<<20), 0)
 	wantIs(t, err, ErrNoSpace)
@@ -70,9 +72,9 @@ func TestDiskLockedWritesNothing(t *testing.T) {
 		}
 	}
 	want(false)
-	l := must(d.Lock(filepath.Join(rw, "LOCK")))(t)
+	l := testkit.Must(d.Lock(filepath.Join(rw, "LOCK")))(t)
 	want(true)
-	check(t, l.Close())
+	testkit.Check(t, l.Close())
 	want(false)
 }
 
@@ -80,8 +82,8 @@ func TestDiskLockedWritesNothing(t *testing.T) {
 func TestDiskLockRefusedByASharedLock(t *testing.T) {
 	d := testDisk(t)
 	name := filepath.Join(t.TempDir(), "LOCK")
-	check(t, must(d.Lock(name))(t).Close())
-	f := must(os.Open(name))(t)
+	testkit.Check(t, testkit.Must(d.Lock(name))(t).Close())
+	f := testkit.Must(os.Open(name))(t)
 	if ok, err := flock(f, false); !ok || err != nil {
 		t.Fatal(ok, err)
 	}
@@ -90,40 +92,40 @@ func TestDiskLockRefusedByASharedLock(t *testing.T) {
 	if !errors.As(err, &locked) || locked.PID != 0 {
 		t.Fatalf("error %v, want one that names nobody", err)
 	}
-	check(t, f.Close())
-	check(t, must(d.Lock(name))(t).Close())
+	testkit.Check(t, f.Close())
+	testkit.Check(t, testkit.Must(d.Lock(name))(t).Close())
 }
 
 // F6: a process that is being started has the lock file too until it runs its program. That must not keep the lock.
 func TestDiskLockIsGivenBackAtOnce(t *testing.T) {
 	d := testDisk(t)
 	name := filepath.Join(t.TempDir(), "LOCK")
-	l := must(d.Lock(name))(t)
-	child := must(unix.Dup(int(l.(diskLock).f.Fd())))(t)
+	l := testkit.Must(d.Lock(name))(t)
+	child := testkit.Must(unix.Dup(int(l.(diskLock).f.Fd())))(t)
 	defer unix.Close(child)
-	check(t, l.Close())
+	testkit.Check(t, l.Close())
 	if held, _, err := d.Locked(name); held || err != nil {
 		t.Fatalf("held %v after Close (%v)", held, err)
 	}
-	check(t, must(d.Lock(name))(t).Close())
+	testkit.Check(t, testkit.Must(d.Lock(name))(t).Close())
 }
 
 // A lock on a file that the name no longer leads to would exclude nobody.
 func TestDiskLockOfARemovedFile(t *testing.T) {
 	name := filepath.Join(t.TempDir(), "LOCK")
-	f := must(os.Create(name))(t)
+	f := testkit.Must(os.Create(name))(t)
 	defer f.Close()
-	check(t, os.Remove(name))
+	testkit.Check(t, os.Remove(name))
 	if ok, err := lockFile(f, name); ok || err != nil {
 		t.Fatalf("a removed file was locked: %v, %v", ok, err)
 	}
 	put(t, testDisk(t), name, "")
-	g := must(os.Open(name))(t)
+	g := testkit.Must(os.Open(name))(t)
 	defer g.Close()
 	if ok, err := lockFile(f, name); ok || err != nil {
 		t.Fatalf("a file that was replaced was locked: %v, %v", ok, err)
 	}
-	l := must(testDisk(t).Lock(name))(t)
-	check(t, l.Close())
-	must(io.ReadAll(g))(t)
+	l := testkit.Must(testDisk(t).Lock(name))(t)
+	testkit.Check(t, l.Close())
+	testkit.Must(io.ReadAll(g))(t)
 }

@@ -18,8 +18,8 @@ func TestDiskDropsTheWriterMapping(t *testing.T) {
 	f := mapped(t, d, 1<<20)
 	f.dropWriter()
 	f.noReserve = true
-	check(t, f.Reserve(100_000))
-	must(f.WriteAt([]byte("x"), 50_000))(t)
+	testkit.Check(t, f.Reserve(100_000))
+	testkit.Must(f.WriteAt([]byte("x"), 50_000))(t)
 	if f.Size() != 100_000 || f.writer.Load() != nil || d.maps.Load() != 0 {
 		t.Fatalf("size %d, %d mappings", f.Size(), d.maps.Load())
 	}
@@ -39,13 +39,13 @@ func TestDiskMapBudget(t *testing.T) {
 	}
 	use := func(f *diskFile, write, read bool) {
 		t.Helper()
-		check(t, f.Reserve(1<<20))
-		must(f.WriteAt([]byte("content"), 1000))(t)
+		testkit.Check(t, f.Reserve(1<<20))
+		testkit.Must(f.WriteAt([]byte("content"), 1000))(t)
 		var buf []byte
-		if w := must(f.Window(1000, 7, &buf))(t); string(w) != "content" {
+		if w := testkit.Must(f.Window(1000, 7, &buf))(t); string(w) != "content" {
 			t.Fatalf("window %q", w)
 		}
-		check(t, f.Sync())
+		testkit.Check(t, f.Sync())
 		if (f.writer.Load() != nil) != write || (buf == nil) != read {
 			t.Fatalf("mapped for writing %v, for reading %v", f.writer.Load() != nil, buf == nil)
 		}
@@ -58,14 +58,14 @@ func TestDiskMapBudget(t *testing.T) {
 		use(f, i < 3, false)
 	}
 	maps(3)
-	check(t, files[0].Close())
+	testkit.Check(t, files[0].Close())
 	maps(2)
 	use(newDiskFile(t, d, 1<<20), true, false)
-	check(t, files[1].Close())
-	check(t, files[2].Close())
+	testkit.Check(t, files[1].Close())
+	testkit.Check(t, files[2].Close())
 	use(newDiskFile(t, d, 1<<20), true, true)
 	maps(3)
-	check(t, files[3].Close())
+	testkit.Check(t, files[3].Close())
 	maps(3)
 }
 
@@ -73,8 +73,8 @@ func TestDiskMapBudget(t *testing.T) {
 func TestDiskMapRefused(t *testing.T) {
 	d := testDisk(t)
 	f := newDiskFile(t, d, 1<<60)
-	check(t, f.Reserve(1<<20))
-	must(f.WriteAt([]byte("content"), 1000))(t)
+	testkit.Check(t, f.Reserve(1<<20))
+	testkit.Must(f.WriteAt([]byte("content"), 1000))(t)
 	if got := string(window(t, f, 1000, 7)); got != "content" {
 		t.Fatalf("content %q", got)
 	}
@@ -132,22 +132,22 @@ func TestDiskMapBudgetFollowsTheKernel(t *testing.T) {
 func TestDiskMapsAReopenedFileThatIsWritten(t *testing.T) {
 	d := testDisk(t)
 	f := mapped(t, d, 1<<20)
-	check(t, f.Close())
-	check(t, os.Truncate(f.name, 1<<20)) // holes all over
-	f = must(d.Open(f.name, 1<<20))(t).(*diskFile)
+	testkit.Check(t, f.Close())
+	testkit.Check(t, os.Truncate(f.name, 1<<20)) // holes all over
+	f = testkit.Must(d.Open(f.name, 1<<20))(t).(*diskFile)
 	defer f.Close()
 	p := make([]byte, 100_000)
 	for i := range 3 {
 		if f.writer.Load() != nil {
 			t.Fatalf("mapped after %d writes", i)
 		}
-		must(f.WriteAt(p, int64(i)*100_000))(t)
+		testkit.Must(f.WriteAt(p, int64(i)*100_000))(t)
 	}
 	if f.writer.Load() == nil || f.low != 300_000 || f.high != 1<<20 {
 		t.Fatalf("not mapped, or wrongly: from %d to %d", f.low, f.high)
 	}
 	var st unix.Stat_t
-	check(t, unix.Stat(f.name, &st))
+	testkit.Check(t, unix.Stat(f.name, &st))
 	if st.Blocks*512 < 1<<20 {
 		t.Fatalf("%d bytes allocated: a store could need a block", st.Blocks*512)
 	}

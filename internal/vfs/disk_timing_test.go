@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"path/filepath"
 	"testing"
+
+	"github.com/runnelmq/runnel/internal/testkit"
 )
 
 const segmentSize = 64 << 20
@@ -48,31 +50,31 @@ func benchmarkFresh(b *testing.B, fs FS, dir string, size int, limit int64) {
 		if f == nil || off+int64(size) > segmentSize {
 			b.StopTimer()
 			if f != nil {
-				check(b, f.Close())
-				check(b, fs.Remove(f.Name()))
+				testkit.Check(b, f.Close())
+				testkit.Check(b, fs.Remove(f.Name()))
 			}
-			f = must(fs.Create(filepath.Join(dir, fmt.Sprint(n)), limit))(b)
+			f = testkit.Must(fs.Create(filepath.Join(dir, fmt.Sprint(n)), limit))(b)
 			off, reserved = 0, 0
 			b.StartTimer()
 		}
 		if off+int64(size) > reserved {
 			reserved = min(max(64<<10, 2*reserved, off+int64(size)), segmentSize)
-			check(b, f.Reserve(reserved))
+			testkit.Check(b, f.Reserve(reserved))
 		}
 		if _, err := f.WriteAt(p, off); err != nil {
 			b.Fatal(err)
 		}
 		off += int64(size)
 	}
-	check(b, f.Close())
+	testkit.Check(b, f.Close())
 }
 
 func benchmarkCached(b *testing.B, d *disk, size int) {
 	name := filepath.Join(b.TempDir(), "f")
-	f := must(d.Create(name, 0))(b).(*diskFile)
-	check(b, f.Reserve(segmentSize))
+	f := testkit.Must(d.Create(name, 0))(b).(*diskFile)
+	testkit.Check(b, f.Reserve(segmentSize))
 	for off := range int64(segmentSize >> 16) { // small writes: the kernel makes large folios of large ones
-		must(f.WriteAt(make([]byte, 1<<16), off<<16))(b)
+		testkit.Must(f.WriteAt(make([]byte, 1<<16), off<<16))(b)
 	}
 	p := make([]byte, size)
 	b.SetBytes(int64(size))
@@ -80,8 +82,8 @@ func benchmarkCached(b *testing.B, d *disk, size int) {
 	for off := int64(segmentSize); b.Loop(); off += int64(size) {
 		if off+int64(size) > segmentSize { // map it anew
 			b.StopTimer()
-			check(b, f.Close())
-			f = must(d.Open(name, segmentSize))(b).(*diskFile)
+			testkit.Check(b, f.Close())
+			f = testkit.Must(d.Open(name, segmentSize))(b).(*diskFile)
 			f.mapLate(0)
 			off = 0
 			b.StartTimer()
@@ -90,5 +92,5 @@ func benchmarkCached(b *testing.B, d *disk, size int) {
 			b.Fatal(err)
 		}
 	}
-	check(b, f.Close())
+	testkit.Check(b, f.Close())
 }

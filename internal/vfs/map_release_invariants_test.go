@@ -12,6 +12,8 @@ import (
 	"strings"
 	"testing"
 	"unsafe"
+
+	"github.com/runnelmq/runnel/internal/testkit"
 )
 
 // addresses are [from, to).
@@ -24,12 +26,12 @@ func addressesOf(b []byte) addresses { return addresses{addrOf(b), addrOf(b) + u
 // inaccessible says which of the ranges lie in memory that the process keeps and nobody may touch.
 func inaccessible(t *testing.T, ranges []addresses) []bool {
 	t.Helper()
-	f := must(os.Open("/proc/self/maps"))(t)
+	f := testkit.Must(os.Open("/proc/self/maps"))(t)
 	defer f.Close()
 	found := make([]bool, len(ranges))
 	for sc := bufio.NewScanner(f); sc.Scan(); {
 		var m addresses
-		must(fmt.Sscanf(sc.Text(), "%x-%x", &m.from, &m.to))(t)
+		testkit.Must(fmt.Sscanf(sc.Text(), "%x-%x", &m.from, &m.to))(t)
 		if strings.Fields(sc.Text())[1] != "---p" {
 			continue
 		}
@@ -64,26 +66,26 @@ func addrOf(b []byte) uintptr { return uintptr(unsafe.Pointer(unsafe.SliceData(b
 func TestLateTouchFaults(t *testing.T) {
 	d := testDisk(t)
 	f := mapped(t, d, 1<<20)
-	check(t, f.Reserve(1<<20))
-	must(f.WriteAt([]byte("content"), 0))(t)
-	r := must(d.OpenRead(f.name))(t)
+	testkit.Check(t, f.Reserve(1<<20))
+	testkit.Must(f.WriteAt([]byte("content"), 0))(t)
+	r := testkit.Must(d.OpenRead(f.name))(t)
 	var buf []byte
 	late := map[string][]byte{
-		"window of the writer": must(f.Window(0, 7, &buf))(t),
-		"window of the reader": must(r.Window(0, 7, &buf))(t),
+		"window of the writer": testkit.Must(f.Window(0, 7, &buf))(t),
+		"window of the reader": testkit.Must(r.Window(0, 7, &buf))(t),
 		"writer's mapping":     f.writer.Load().data,
 	}
 	if buf != nil {
 		t.Fatal("a window is not mapped")
 	}
-	check(t, f.Close())
-	check(t, r.Close())
+	testkit.Check(t, f.Close())
+	testkit.Check(t, r.Close())
 	for i := range 8 { // that would take the same addresses
-		g := must(d.Create(filepath.Join(t.TempDir(), fmt.Sprint(i)), 1<<20))(t)
+		g := testkit.Must(d.Create(filepath.Join(t.TempDir(), fmt.Sprint(i)), 1<<20))(t)
 		defer g.Close()
-		check(t, g.Reserve(1<<20))
-		must(g.WriteAt([]byte("another"), 0))(t)
-		must(g.Window(0, 7, &buf))(t)
+		testkit.Check(t, g.Reserve(1<<20))
+		testkit.Must(g.WriteAt([]byte("another"), 0))(t)
+		testkit.Must(g.Window(0, 7, &buf))(t)
 	}
 	for name, b := range late {
 		for _, write := range []bool{false, true} {
@@ -104,14 +106,14 @@ func TestLateTouchFaults(t *testing.T) {
 func TestFewRangesAreKept(t *testing.T) {
 	d := testDisk(t)
 	f := mapped(t, d, 1<<20)
-	check(t, f.Reserve(1<<20))
+	testkit.Check(t, f.Reserve(1<<20))
 	var released []addresses
 	for range 8 * keptRanges {
-		r := must(d.OpenRead(f.name))(t)
+		r := testkit.Must(d.OpenRead(f.name))(t)
 		var buf []byte
-		must(r.Window(0, 1, &buf))(t)
+		testkit.Must(r.Window(0, 1, &buf))(t)
 		released = append(released, addressesOf(r.(*diskFile).reader.Load().data))
-		check(t, r.Close())
+		testkit.Check(t, r.Close())
 	}
 	n := 0
 	for i, there := range inaccessible(t, released) {

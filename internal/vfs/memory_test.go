@@ -16,7 +16,7 @@ func TestMemoryConcurrentUse(t *testing.T) { appendAndRead(t, NewMemory(), "/f")
 func TestSimConcurrentUse(t *testing.T)    { appendAndRead(t, NewSim(1), "/f") }
 
 func appendAndRead(t *testing.T, v FS, name string) {
-	f := must(v.Create(name, 4<<20))(t)
+	f := testkit.Must(v.Create(name, 4<<20))(t)
 	const size = 24
 	entries := testkit.Size[int64](4000, 20_000)
 	var end atomic.Int64
@@ -66,17 +66,17 @@ func appendAndRead(t *testing.T, v FS, name string) {
 		end.Store(i + 1)
 	}
 	wg.Wait()
-	check(t, f.Close())
+	testkit.Check(t, f.Close())
 }
 
 // Windows that readers hold keep their bytes when the file is cut and written again.
 func TestMemoryWindowSurvivesTruncate(t *testing.T) {
-	f := must(NewMemory().Create("f", 0))(t)
-	must(f.WriteAt(bytes.Repeat([]byte("a"), 200_000), 0))(t)
+	f := testkit.Must(NewMemory().Create("f", 0))(t)
+	testkit.Must(f.WriteAt(bytes.Repeat([]byte("a"), 200_000), 0))(t)
 	var windows [][]byte
 	var buf []byte
 	for _, off := range []int64{0, 5000, 70_000, 150_000} {
-		windows = append(windows, must(f.Window(off, 1000, &buf))(t))
+		windows = append(windows, testkit.Must(f.Window(off, 1000, &buf))(t))
 	}
 	if buf != nil {
 		t.Fatal("a window within a chunk was copied")
@@ -90,8 +90,8 @@ func TestMemoryWindowSurvivesTruncate(t *testing.T) {
 			}
 		}
 	}()
-	check(t, f.Truncate(5500))
-	must(f.WriteAt(bytes.Repeat([]byte("b"), 200_000), 5500))(t)
+	testkit.Check(t, f.Truncate(5500))
+	testkit.Must(f.WriteAt(bytes.Repeat([]byte("b"), 200_000), 5500))(t)
 	<-done
 	if got := window(t, f, 5499, 2); string(got) != "ab" {
 		t.Fatalf("content %q", got)
@@ -111,9 +111,9 @@ func TestMemoryChunks(t *testing.T) {
 			t.Fatalf("offset %d: chunk %d from %d, %d bytes", off, i, start, size)
 		}
 	}
-	f := must(NewMemory().Create("f", 0))(t).(*memFile)
-	check(t, f.Reserve(1<<30))
-	must(f.WriteAt([]byte("x"), 1<<29))(t)
+	f := testkit.Must(NewMemory().Create("f", 0))(t).(*memFile)
+	testkit.Check(t, f.Reserve(1<<30))
+	testkit.Must(f.WriteAt([]byte("x"), 1<<29))(t)
 	for i := range *f.data.table.Load() {
 		if c := f.data.chunk(i); c != nil && len(c) > 1<<maxChunkBits {
 			t.Fatalf("a chunk of %d bytes", len(c))

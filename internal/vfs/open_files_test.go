@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"path"
 	"testing"
+
+	"github.com/runnelmq/runnel/internal/testkit"
 )
 
 // F11: beyond SetMaxOpen opening and creating fail and leave nothing behind, and a close makes room.
@@ -18,9 +20,9 @@ func TestMaxOpenIsCounted(t *testing.T) {
 			if n := v.MaxOpen(); n != 3 {
 				t.Fatalf("limit %d, set were 3", n)
 			}
-			r := must(v.OpenRead("f"))(t)
-			w := must(v.Open("f", 0))(t)
-			c := must(v.Create("c", 0))(t)
+			r := testkit.Must(v.OpenRead("f"))(t)
+			w := testkit.Must(v.Open("f", 0))(t)
+			c := testkit.Must(v.Create("c", 0))(t)
 			full := func() {
 				t.Helper()
 				_, err := v.OpenRead("f")
@@ -29,22 +31,22 @@ func TestMaxOpenIsCounted(t *testing.T) {
 				wantFull(t, err)
 				_, err = v.Create("d", 0)
 				wantFull(t, err)
-				if n := len(must(v.List("/"))(t)); n != 2 {
+				if n := len(testkit.Must(v.List("/"))(t)); n != 2 {
 					t.Fatalf("%d files", n)
 				}
 			}
 			full()
 			for _, f := range []File{r, w, c} {
-				check(t, f.Close())
+				testkit.Check(t, f.Close())
 				if f.Close() == nil {
 					t.Fatal("closed twice")
 				}
-				must(v.OpenRead("f"))(t)
+				testkit.Must(v.OpenRead("f"))(t)
 				full()
 			}
 			v.(interface{ SetMaxOpen(int) }).SetMaxOpen(0)
 			for i := range 10 {
-				must(v.Create(path.Join("/", fmt.Sprint(i)), 0))(t)
+				testkit.Must(v.Create(path.Join("/", fmt.Sprint(i)), 0))(t)
 			}
 		})
 	}

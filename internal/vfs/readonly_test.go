@@ -9,14 +9,16 @@ import (
 	"time"
 
 	pebblevfs "github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/runnelmq/runnel/internal/testkit"
 )
 
 // F5: the view refuses everything that would change something, and shows everything else.
 func testReadOnlyView(t *testing.T, v FS, dir string) {
 	f, g, sub := path.Join(dir, "f"), path.Join(dir, "g"), path.Join(dir, "sub")
 	put(t, v, f, "content")
-	check(t, v.Mkdir(sub))
-	before := must(v.List(dir))(t)
+	testkit.Check(t, v.Mkdir(sub))
+	before := testkit.Must(v.List(dir))(t)
 	ro := ReadOnly(v)
 	refused := func(name string, err error) {
 		t.Helper()
@@ -55,42 +57,42 @@ func testReadOnlyView(t *testing.T, v FS, dir string) {
 	if p.Unwrap() != v.Pebble() {
 		t.Fatal("pebble does not find what is below the view")
 	}
-	d := must(p.OpenDir(dir))(t)
+	d := testkit.Must(p.OpenDir(dir))(t)
 	refused(dir, d.Sync())
 	refused(dir, d.SyncData())
-	check(t, d.Close())
-	pf := must(p.Open(f))(t)
+	testkit.Check(t, d.Close())
+	pf := testkit.Must(p.Open(f))(t)
 	if _, err := pf.Write([]byte("x")); err == nil {
 		t.Fatal("pebble could write")
 	}
 	b := make([]byte, 7)
-	if must(pf.ReadAt(b, 0))(t); string(b) != "content" {
+	if testkit.Must(pf.ReadAt(b, 0))(t); string(b) != "content" {
 		t.Fatalf("pebble reads %q", b)
 	}
-	check(t, pf.Close())
+	testkit.Check(t, pf.Close())
 
-	r := must(ro.OpenRead(f))(t)
+	r := testkit.Must(ro.OpenRead(f))(t)
 	_, err = r.WriteAt([]byte("x"), 0)
 	for _, err := range []error{err, r.Reserve(100), r.Truncate(0), r.Sync()} {
 		if err == nil {
 			t.Fatal("a file of the view was written")
 		}
 	}
-	check(t, r.Close())
+	testkit.Check(t, r.Close())
 	if got := get(t, ro, f); got != "content" {
 		t.Fatalf("content %q", got)
 	}
-	if got := must(ro.List(dir))(t); !slices.Equal(got, before) {
+	if got := testkit.Must(ro.List(dir))(t); !slices.Equal(got, before) {
 		t.Fatalf("the directory is %v, and was %v", got, before)
 	}
 	if _, _, err := ro.Free(dir); err != nil || ro.MaxOpen() != v.MaxOpen() || UsageOf(ro) != UsageOf(v) {
 		t.Fatal("the view counts otherwise")
 	}
-	l := must(v.Lock(f))(t)
+	l := testkit.Must(v.Lock(f))(t)
 	if held, _, err := ro.Locked(f); !held || err != nil {
 		t.Fatalf("held %v, %v", held, err)
 	}
-	check(t, l.Close())
+	testkit.Check(t, l.Close())
 }
 
 // A method that FS or pebble's FS gains must be sorted into those that change something and those that do not.

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"slices"
 	"testing"
+
+	"github.com/runnelmq/runnel/internal/testkit"
 )
 
 var errInjected = errors.New("injected")
@@ -12,11 +14,11 @@ var errInjected = errors.New("injected")
 // A failed sync is the last word about its pages, although the next one says nil.
 func TestSimFailedSyncLosesWhatItShouldHaveWritten(t *testing.T) {
 	s := NewSim(1)
-	f := must(s.Create("f", 0))(t)
-	check(t, s.SyncDir("/"))
-	must(f.WriteAt(bytes.Repeat([]byte("a"), 2048), 0))(t)
-	check(t, f.Sync())
-	must(f.WriteAt(bytes.Repeat([]byte("b"), 1024), 0))(t)
+	f := testkit.Must(s.Create("f", 0))(t)
+	testkit.Check(t, s.SyncDir("/"))
+	testkit.Must(f.WriteAt(bytes.Repeat([]byte("a"), 2048), 0))(t)
+	testkit.Check(t, f.Sync())
+	testkit.Must(f.WriteAt(bytes.Repeat([]byte("b"), 1024), 0))(t)
 	s.Inject(func(op Op) error {
 		if op.Kind == OpSync {
 			return errInjected
@@ -25,7 +27,7 @@ func TestSimFailedSyncLosesWhatItShouldHaveWritten(t *testing.T) {
 	})
 	wantIs(t, f.Sync(), errInjected)
 	s.Inject(nil)
-	check(t, f.Sync())
+	testkit.Check(t, f.Sync())
 	want := func(what, got, pattern string) {
 		t.Helper()
 		var sectors string
@@ -40,10 +42,10 @@ func TestSimFailedSyncLosesWhatItShouldHaveWritten(t *testing.T) {
 	want("cut", get(t, s.Cut(Cut{Keep: 1}), "f"), "aaaa")
 	want("crash and cut", get(t, s.Crash().Cut(Cut{Keep: 1}), "f"), "aaaa")
 	// What is written anew is durable again, and only that.
-	must(f.WriteAt([]byte("c"), 512))(t)
-	check(t, f.Sync())
+	testkit.Must(f.WriteAt([]byte("c"), 512))(t)
+	testkit.Check(t, f.Sync())
 	want("rewritten", get(t, s.Cut(Cut{Keep: 0}), "f"), "acaa")
-	check(t, f.DropCache(0))
+	testkit.Check(t, f.DropCache(0))
 	want("dropped", get(t, s, "f"), "acaa")
 }
 
@@ -52,9 +54,9 @@ func TestSimInjection(t *testing.T) {
 	var fail func(Op) error
 	s.Inject(func(op Op) error { return fail(op) })
 	fail = func(Op) error { return nil }
-	check(t, s.Mkdir("d"))
-	f := must(s.Create("d/f", 0))(t)
-	must(f.WriteAt([]byte("0123"), 0))(t)
+	testkit.Check(t, s.Mkdir("d"))
+	f := testkit.Must(s.Create("d/f", 0))(t)
+	testkit.Must(f.WriteAt([]byte("0123"), 0))(t)
 
 	var seen []string
 	fail = func(op Op) error {
@@ -90,8 +92,8 @@ func TestSimInjection(t *testing.T) {
 
 func TestSimFullDisk(t *testing.T) {
 	s := NewSim(1)
-	f := must(s.Create("f", 0))(t)
-	check(t, f.Reserve(1000))
+	f := testkit.Must(s.Create("f", 0))(t)
+	testkit.Check(t, f.Reserve(1000))
 	s.SetFree(500)
 	wantIs(t, f.Reserve(1501), ErrNoSpace)
 	_, err := f.WriteAt(make([]byte, 1501), 0)
@@ -99,17 +101,17 @@ func TestSimFullDisk(t *testing.T) {
 	if f.Size() != 1000 {
 		t.Fatalf("size %d after a failed Reserve", f.Size())
 	}
-	must(f.WriteAt(make([]byte, 1000), 0))(t) // reserved space is there
-	check(t, f.Reserve(1500))
+	testkit.Must(f.WriteAt(make([]byte, 1000), 0))(t) // reserved space is there
+	testkit.Check(t, f.Reserve(1500))
 	if free, total, _ := s.Free(""); free != 0 || total != 1500 {
 		t.Fatalf("free %d of %d", free, total)
 	}
-	wantIs(t, must(s.Cut(Cut{Keep: 1}).Open("f", 0))(t).Reserve(1501), ErrNoSpace)
-	check(t, s.Remove("f"))
+	wantIs(t, testkit.Must(s.Cut(Cut{Keep: 1}).Open("f", 0))(t).Reserve(1501), ErrNoSpace)
+	testkit.Check(t, s.Remove("f"))
 	if free, _, _ := s.Free(""); free != 0 {
 		t.Fatalf("free %d while the file is open", free)
 	}
-	check(t, f.Close())
+	testkit.Check(t, f.Close())
 	if free, _, _ := s.Free(""); free != 1500 {
 		t.Fatalf("free %d after the last close", free)
 	}

@@ -21,7 +21,7 @@ func openPebble(t testing.TB, v FS) *pebble.DB { return openPebbleIn(t, v, "/met
 
 func openPebbleIn(t testing.TB, v FS, dir string) *pebble.DB {
 	t.Helper()
-	return must(pebble.Open(dir, &pebble.Options{FS: v.Pebble(), Logger: silent{t}, MemTableSize: 16 << 10,
+	return testkit.Must(pebble.Open(dir, &pebble.Options{FS: v.Pebble(), Logger: silent{t}, MemTableSize: 16 << 10,
 		FormatMajorVersion: pebble.FormatNewest}))(t)
 }
 
@@ -43,7 +43,7 @@ func TestSimPebbleLosesNoSyncedKey(t *testing.T) {
 				if err != nil || string(got) != v {
 					t.Fatalf("seed %d, life %d: %s is %q (%v), want %q", seed, life, k, got, err, v)
 				}
-				check(t, c.Close())
+				testkit.Check(t, c.Close())
 			}
 			cutAt, cut := r.IntN(60), (*Sim)(nil)
 			for i := range 60 {
@@ -54,14 +54,14 @@ func TestSimPebbleLosesNoSyncedKey(t *testing.T) {
 				k, v := fmt.Sprintf("k%02d", r.IntN(30)), fmt.Sprint(life, i)
 				switch r.IntN(20) {
 				case 0:
-					check(t, db.Flush())
+					testkit.Check(t, db.Flush())
 				default:
 					v += string(make([]byte, r.IntN(1500)))
-					check(t, db.Set([]byte(k), []byte(v), pebble.Sync))
+					testkit.Check(t, db.Set([]byte(k), []byte(v), pebble.Sync))
 					synced[k] = v
 				}
 			}
-			check(t, db.Close())
+			testkit.Check(t, db.Close())
 			s = cut
 		}
 	}
@@ -79,13 +79,13 @@ func TestSimPebbleAfterEveryOperation(t *testing.T) {
 	})
 	db := openPebble(t, s)
 	for i := range 8 {
-		check(t, db.Set(fmt.Appendf(nil, "k%d", i), []byte("v"), pebble.Sync))
+		testkit.Check(t, db.Set(fmt.Appendf(nil, "k%d", i), []byte("v"), pebble.Sync))
 		n++
 		if i == 4 {
-			check(t, db.Flush())
+			testkit.Check(t, db.Flush())
 		}
 	}
-	check(t, db.Close())
+	testkit.Check(t, db.Close())
 	s.OnOp(nil)
 	for i, im := range images {
 		if _, err := im.Stat("/meta"); err != nil && acked[i] == 0 {
@@ -97,8 +97,8 @@ func TestSimPebbleAfterEveryOperation(t *testing.T) {
 			if err != nil {
 				t.Fatalf("image %d: key %d: %v", i, k, err)
 			}
-			check(t, c.Close())
+			testkit.Check(t, c.Close())
 		}
-		check(t, db.Close())
+		testkit.Check(t, db.Close())
 	}
 }

@@ -142,7 +142,7 @@ func fireAlone(t *testing.T, now time.Duration, delays []time.Duration, idle boo
 
 // Every delay from nothing to twice what a level reaches fires once, at its tick.
 func TestFiresAtEveryDelay(t *testing.T) {
-	r := newRand(t)
+	r := testkit.Rand(t)
 	for level, step := range []int64{1, 1, 1, int64(*delayStep)} {
 		t.Run(fmt.Sprintf("level=%d", level), func(t *testing.T) {
 			fireTogether(t, phases(r, level), func() []time.Duration { return delays(r, level, step) })
@@ -152,7 +152,7 @@ func TestFiresAtEveryDelay(t *testing.T) {
 
 // The same without any other timer.
 func TestFiresAtEveryDelayAlone(t *testing.T) {
-	r := newRand(t)
+	r := testkit.Rand(t)
 	for level, step := range []int64{1, 1, int64(*delayStep)} {
 		for _, idle := range []bool{false, true} {
 			t.Run(fmt.Sprintf("level=%d/idle=%v", level, idle), func(t *testing.T) {
@@ -167,7 +167,7 @@ func TestFiresAtEveryDelayAlone(t *testing.T) {
 // The borders of all levels up to the one that reaches 15 days, counted from the wheel's tick 0 and from the moment of
 // arming, in a crowd and alone.
 func TestFiresAtEveryBorder(t *testing.T) {
-	r := newRand(t)
+	r := testkit.Rand(t)
 	for level := range 7 {
 		t.Run(fmt.Sprintf("phases of level=%d", level), func(t *testing.T) {
 			all := phases(r, level)

@@ -13,7 +13,7 @@ import (
 
 // MODEL: random operations against a list that is sorted by time.
 func TestModel(t *testing.T) {
-	r := newRand(t)
+	r := testkit.Rand(t)
 	rounds := testkit.Size(5, 25)
 	for range rounds {
 		bubble(t, func(t *testing.T, w *Wheel) { model(t, w, r) })

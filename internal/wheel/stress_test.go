@@ -119,7 +119,7 @@ func TestManyTimers(t *testing.T) {
 	// place. So most of the longer ones are cancelled.
 	longest := max(100*time.Millisecond, time.Duration(n)*400*time.Nanosecond)
 
-	r := newRand(t)
+	r := testkit.Rand(t)
 	s := &storm{w: New(Options{OnPanic: func(v any) { t.Errorf("panic: %v", v) }}), begin: time.Now()}
 	defer s.w.Close()
 	s.live = make([]atomic.Pointer[drop], n/10)

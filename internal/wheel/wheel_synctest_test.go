@@ -1,26 +1,13 @@
 package wheel
 
 import (
-	"flag"
 	"fmt"
 	"math"
-	"math/rand/v2"
 	"runtime"
 	"testing"
 	"testing/synctest"
 	"time"
 )
-
-var seed = flag.Uint64("seed", 0, "seed of the random tests; 0 takes a new one")
-
-func newRand(t *testing.T) *rand.Rand {
-	s := *seed
-	if s == 0 {
-		s = rand.Uint64()
-	}
-	t.Logf("seed %d (repeat with -args -seed=%d)", s, s)
-	return rand.New(rand.NewPCG(s, 0))
-}
 
 // bubble runs f with a wheel in virtual time.
 func bubble(t *testing.T, f func(t *testing.T, w *Wheel)) {

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -63,7 +64,7 @@ func scenarioExactlyOnce(t *testing.T, c stream.Client, dial func() stream.Clien
 
 	// The transformation fails in its third run: Process returns that error, and nothing of the run is kept.
 	is(t, "first Process", c.Process(t.Context(), cfg, after(3, func(tx stream.Txn) error {
-		must(tx.ProduceSync(t.Context(), &stream.Record{Topic: "all", Value: []byte("undone")}))(t)
+		testkit.Must(tx.ProduceSync(t.Context(), &stream.Record{Topic: "all", Value: []byte("undone")}))(t)
 		return errBoom
 	})), errBoom)
 	// The client goes away in the fourth run of the next, its records written, its transaction open. The engine is its own only client: there another producer takes the id over.
@@ -79,20 +80,20 @@ func scenarioExactlyOnce(t *testing.T, c stream.Client, dial func() stream.Clien
 	restarted := dial()
 	go func() { ended <- restarted.Process(ctx, cfg, transform) }()
 	co := newConsumer(t, c, stream.ConsumerConfig{Reset: stream.ResetEarliest, Isolation: stream.ReadCommitted, MaxWait: 20 * time.Millisecond})
-	check(t, co.Assign(tp("all", 0), tp("all", 1), tp("even", 0)))
+	testkit.Check(t, co.Assign(tp("all", 0), tp("all", 1), tp("even", 0)))
 	seen := map[string]int{}
 	for _, r := range gather(t, co, n+n/2) {
 		seen[r.Topic+" "+string(r.Value)]++
 	}
 	cancel()
 	is(t, "Process", <-ended, context.Canceled)
-	rs := must(co.Poll(t.Context(), 0))(t)
-	eq(t, "records too many", values(rs), []string{})
-	check(t, co.Close(t.Context()))
-	eq(t, "of the transaction that failed", seen["all undone"], 0)
+	rs := testkit.Must(co.Poll(t.Context(), 0))(t)
+	testkit.Eq(t, "records too many", values(rs), []string{})
+	testkit.Check(t, co.Close(t.Context()))
+	testkit.Eq(t, "of the transaction that failed", seen["all undone"], 0)
 	for k := range n {
-		eq(t, fmt.Sprintf("input %d in all", k), seen[fmt.Sprintf("all %d", k)], 1)
-		eq(t, fmt.Sprintf("input %d in even", k), seen[fmt.Sprintf("even %d", k)], 1-k%2)
+		testkit.Eq(t, fmt.Sprintf("input %d in all", k), seen[fmt.Sprintf("all %d", k)], 1)
+		testkit.Eq(t, fmt.Sprintf("input %d in even", k), seen[fmt.Sprintf("even %d", k)], 1-k%2)
 	}
 	var twice []string
 	log := map[string]int{}

@@ -11,14 +11,15 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
 // onFaults runs fn on a cluster that fn makes fail.
 func onFaults(t *testing.T, fn func(t *testing.T, k *kfake.Cluster, c *client)) {
 	onFake(t, func(t *testing.T, k *kfake.Cluster) {
-		c := must(connect(k.ListenAddrs()...))(t)
-		t.Cleanup(func() { check(t, c.Close()) })
+		c := testkit.Must(connect(k.ListenAddrs()...))(t)
+		t.Cleanup(func() { testkit.Check(t, c.Close()) })
 		create(t, c, "t", 2)
 		fn(t, k, c)
 	})
@@ -54,11 +55,11 @@ func TestContextBoundsItsCall(t *testing.T) {
 		_, err := p.ProduceSync(ctx, &stream.Record{Topic: "t", Value: []byte("on its way")})
 		is(t, "ProduceSync", err, context.Canceled)
 		is(t, "ProduceSync", err, stream.ErrOutcomeUnknown)
-		eq(t, "retriable", stream.IsRetriable(err), false)
+		testkit.Eq(t, "retriable", stream.IsRetriable(err), false)
 		release()
-		must(p.ProduceSync(t.Context(), &stream.Record{Topic: "t", Value: []byte("the next")}))(t)
-		eq(t, "the log", values(drain(t, c, stream.ReadUncommitted, tp("t", 0))), []string{"on its way", "the next"})
-		check(t, p.Close(t.Context()))
+		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "t", Value: []byte("the next")}))(t)
+		testkit.Eq(t, "the log", values(drain(t, c, stream.ReadUncommitted, tp("t", 0))), []string{"on its way", "the next"})
+		testkit.Check(t, p.Close(t.Context()))
 	})
 }
 
@@ -76,7 +77,7 @@ func TestCloseCutsShort(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		is(t, "Close", p.Close(ctx), stream.ErrClosed)
-		eq(t, "promises", len(errs), 3)
+		testkit.Eq(t, "promises", len(errs), 3)
 		for _, err := range errs {
 			is(t, "promise", err, stream.ErrClosed)
 			is(t, "promise", err, stream.ErrOutcomeUnknown)
@@ -89,11 +90,11 @@ func TestRetriesWriteOnce(t *testing.T) {
 	onFaults(t, func(t *testing.T, k *kfake.Cluster, c *client) {
 		h := k.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Err: kerr.NotEnoughReplicasAfterAppend, Count: 2})
 		p := newProducer(t, c, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()})
-		rec := must(p.ProduceSync(t.Context(), &stream.Record{Topic: "t", Value: []byte("once")}))(t)
-		eq(t, "offset", rec.Offset, int64(0))
-		eq(t, "faults", h.Hits(), 2)
-		eq(t, "the log", values(drain(t, c, stream.ReadUncommitted, tp("t", 0))), []string{"once"})
-		check(t, p.Close(t.Context()))
+		rec := testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "t", Value: []byte("once")}))(t)
+		testkit.Eq(t, "offset", rec.Offset, int64(0))
+		testkit.Eq(t, "faults", h.Hits(), 2)
+		testkit.Eq(t, "the log", values(drain(t, c, stream.ReadUncommitted, tp("t", 0))), []string{"once"})
+		testkit.Check(t, p.Close(t.Context()))
 	})
 }
 
@@ -104,11 +105,11 @@ func TestDeliveryTimeout(t *testing.T) {
 		p := newProducer(t, c, stream.ProducerConfig{DeliveryTimeout: time.Second, Partitioner: stream.ManualPartitioner()}) // kgo's least
 		_, err := p.ProduceSync(t.Context(), &stream.Record{Topic: "t"})
 		is(t, "ProduceSync", err, stream.ErrTimeout)
-		eq(t, "retriable", stream.IsRetriable(err), true)
+		testkit.Eq(t, "retriable", stream.IsRetriable(err), true)
 		h.Remove()
-		must(p.ProduceSync(t.Context(), &stream.Record{Topic: "t", Value: []byte("again")}))(t)
-		eq(t, "the log", values(drain(t, c, stream.ReadUncommitted, tp("t", 0))), []string{"again"})
-		check(t, p.Close(t.Context()))
+		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "t", Value: []byte("again")}))(t)
+		testkit.Eq(t, "the log", values(drain(t, c, stream.ReadUncommitted, tp("t", 0))), []string{"again"})
+		testkit.Check(t, p.Close(t.Context()))
 	})
 }
 
@@ -119,7 +120,7 @@ func TestPartitionError(t *testing.T) {
 		fill(t, c, tp("t", 1), 3, 6)
 		h := k.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Fetch}, Partitions: []int32{0}, Err: kerr.TopicAuthorizationFailed, Count: -1})
 		co := newConsumer(t, c, stream.ConsumerConfig{Reset: stream.ResetEarliest})
-		check(t, co.Assign(tp("t", 0), tp("t", 1)))
+		testkit.Check(t, co.Assign(tp("t", 0), tp("t", 1)))
 		var got []string
 		var failed *stream.PartitionError
 		ctx, cancel := context.WithTimeout(t.Context(), hang)
@@ -134,16 +135,16 @@ func TestPartitionError(t *testing.T) {
 			}
 			got = append(got, values(rs)...)
 		}
-		eq(t, "partition", failed.TopicPartition, tp("t", 0))
-		eq(t, "records", got, numbers(3, 6))
-		eq(t, "position", must(co.Position(tp("t", 0)))(t), int64(0))
-		eq(t, "paused", co.Paused(), []stream.TopicPartition{tp("t", 0)})
+		testkit.Eq(t, "partition", failed.TopicPartition, tp("t", 0))
+		testkit.Eq(t, "records", got, numbers(3, 6))
+		testkit.Eq(t, "position", testkit.Must(co.Position(tp("t", 0)))(t), int64(0))
+		testkit.Eq(t, "paused", co.Paused(), []stream.TopicPartition{tp("t", 0)})
 		h.Remove()
 		co.Resume(tp("t", 0))
-		eq(t, "after Resume", values(gather(t, co, 2)), numbers(0, 2))
-		check(t, co.Seek(tp("t", 0), 1))
-		eq(t, "after Seek", values(gather(t, co, 2)), numbers(1, 3))
-		check(t, co.Close(t.Context()))
+		testkit.Eq(t, "after Resume", values(gather(t, co, 2)), numbers(0, 2))
+		testkit.Check(t, co.Seek(tp("t", 0), 1))
+		testkit.Eq(t, "after Seek", values(gather(t, co, 2)), numbers(1, 3))
+		testkit.Check(t, co.Close(t.Context()))
 	})
 }
 
@@ -166,11 +167,11 @@ func TestCommitErrors(t *testing.T) {
 			k.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit}, Err: f.code})
 			err := co.Commit(t.Context())
 			is(t, "Commit", err, f.kind)
-			eq(t, f.code.Message+" is retriable", stream.IsRetriable(err), f.retriable)
-			eq(t, "committed", len(must(co.Committed(t.Context()))(t)), 0)
+			testkit.Eq(t, f.code.Message+" is retriable", stream.IsRetriable(err), f.retriable)
+			testkit.Eq(t, "committed", len(testkit.Must(co.Committed(t.Context()))(t)), 0)
 		}
-		check(t, co.Commit(t.Context()))
-		check(t, co.Close(t.Context()))
+		testkit.Check(t, co.Commit(t.Context()))
+		testkit.Check(t, co.Close(t.Context()))
 	})
 }
 

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -16,34 +17,34 @@ func scenarioGroupAdmin(t *testing.T, c stream.Client, _ func() stream.Client) {
 	fill(t, c, tp("t", 0), 0, 10)
 	fill(t, c, tp("t", 1), 0, 10)
 	a := c.Admin()
-	check(t, a.SetOffsets(t.Context(), "g", stream.Offsets{tp("t", 0): {Offset: 8, LeaderEpoch: -1, Metadata: "moved"}, tp("t", 1): {Offset: 9, LeaderEpoch: -1}}))
+	testkit.Check(t, a.SetOffsets(t.Context(), "g", stream.Offsets{tp("t", 0): {Offset: 8, LeaderEpoch: -1, Metadata: "moved"}, tp("t", 1): {Offset: 9, LeaderEpoch: -1}}))
 	is(t, "unknown partition", a.SetOffsets(t.Context(), "g", stream.Offsets{tp("t", 2): {}}), stream.ErrUnknownTopic)
 	is(t, "no name", a.SetOffsets(t.Context(), "", stream.Offsets{tp("t", 0): {}}), stream.ErrInvalidGroup)
-	gs := must(a.Groups(t.Context()))(t)
-	eq(t, "groups", len(gs), 1)
-	eq(t, "group", []any{gs[0].Group, gs[0].State, gs[0].Offsets[tp("t", 0)]}, []any{"g", "Empty", stream.OffsetMetadata{Offset: 8, LeaderEpoch: -1, Metadata: "moved"}})
+	gs := testkit.Must(a.Groups(t.Context()))(t)
+	testkit.Eq(t, "groups", len(gs), 1)
+	testkit.Eq(t, "group", []any{gs[0].Group, gs[0].State, gs[0].Offsets[tp("t", 0)]}, []any{"g", "Empty", stream.OffsetMetadata{Offset: 8, LeaderEpoch: -1, Metadata: "moved"}})
 
 	co := newConsumer(t, c, stream.ConsumerConfig{Group: "g", Topics: []string{"t"}, Reset: stream.ResetEarliest})
-	eq(t, "records", len(gather(t, co, 3)), 3)
-	eq(t, "state", must(a.Groups(t.Context(), "g"))(t)[0].State, "Stable")
+	testkit.Eq(t, "records", len(gather(t, co, 3)), 3)
+	testkit.Eq(t, "state", testkit.Must(a.Groups(t.Context(), "g"))(t)[0].State, "Stable")
 	is(t, "set under a member", a.SetOffsets(t.Context(), "g", stream.Offsets{tp("t", 0): {Offset: 1}}), stream.ErrUnknownMember)
-	check(t, co.Close(t.Context()))
+	testkit.Check(t, co.Close(t.Context()))
 
-	check(t, a.DeleteOffsets(t.Context(), "g", tp("t", 0)))
+	testkit.Check(t, a.DeleteOffsets(t.Context(), "g", tp("t", 0)))
 	co = newConsumer(t, c, stream.ConsumerConfig{Group: "g", Reset: stream.ResetEarliest})
-	at := must(co.Committed(t.Context(), tp("t", 0), tp("t", 1)))(t)
-	eq(t, "offsets left", []int64{int64(len(at)), at[tp("t", 1)].Offset}, []int64{1, 10})
-	check(t, a.DeleteGroup(t.Context(), "g"))
-	eq(t, "offsets of no group", len(must(co.Committed(t.Context(), tp("t", 0), tp("t", 1)))(t)), 0)
-	check(t, co.Close(t.Context()))
-	eq(t, "groups", len(must(a.Groups(t.Context()))(t)), 0)
+	at := testkit.Must(co.Committed(t.Context(), tp("t", 0), tp("t", 1)))(t)
+	testkit.Eq(t, "offsets left", []int64{int64(len(at)), at[tp("t", 1)].Offset}, []int64{1, 10})
+	testkit.Check(t, a.DeleteGroup(t.Context(), "g"))
+	testkit.Eq(t, "offsets of no group", len(testkit.Must(co.Committed(t.Context(), tp("t", 0), tp("t", 1)))(t)), 0)
+	testkit.Check(t, co.Close(t.Context()))
+	testkit.Eq(t, "groups", len(testkit.Must(a.Groups(t.Context()))(t)), 0)
 
-	check(t, a.SetOffsets(t.Context(), "h", stream.Offsets{tp("t", 0): {Offset: 5}}))
-	check(t, a.DeleteTopic(t.Context(), "t"))
+	testkit.Check(t, a.SetOffsets(t.Context(), "h", stream.Offsets{tp("t", 0): {Offset: 5}}))
+	testkit.Check(t, a.DeleteTopic(t.Context(), "t"))
 	create(t, c, "t", 2)
 	co = newConsumer(t, c, stream.ConsumerConfig{Group: "h"})
-	eq(t, "offsets in a deleted topic", len(must(co.Committed(t.Context(), tp("t", 0)))(t)), 0)
-	check(t, co.Close(t.Context()))
+	testkit.Eq(t, "offsets in a deleted topic", len(testkit.Must(co.Committed(t.Context(), tp("t", 0)))(t)), 0)
+	testkit.Check(t, co.Close(t.Context()))
 }
 
 // Two members of a group share its partitions; what the one who leaves has not committed comes to the other.
@@ -70,9 +71,9 @@ func scenarioTwoMembers(t *testing.T, c stream.Client, dial func() stream.Client
 	if one.Group().MemberID == two.Group().MemberID {
 		t.Fatalf("members are %+v and %+v", one.Group(), two.Group())
 	}
-	check(t, one.Close(t.Context()))
-	check(t, two.Close(t.Context()))
+	testkit.Check(t, one.Close(t.Context()))
+	testkit.Check(t, two.Close(t.Context()))
 	two = newConsumer(t, c, cfg)
-	eq(t, "records again", len(gather(t, two, 20)), 20) // nobody has committed anything
-	check(t, two.Close(t.Context()))
+	testkit.Eq(t, "records again", len(gather(t, two, 20)), 20) // nobody has committed anything
+	testkit.Check(t, two.Close(t.Context()))
 }

@@ -5,9 +5,6 @@ package cluster_test
 import (
 	"context"
 	"errors"
-	"flag"
-	"fmt"
-	"math/rand/v2"
 	"strconv"
 	"testing"
 	"time"
@@ -20,17 +17,6 @@ import (
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
-
-var seedFlag = flag.Uint64("seed", 0, "seed of the random tests; 0 takes a new one")
-
-func newRand(t testing.TB) *rand.Rand {
-	s := *seedFlag
-	if s == 0 {
-		s = rand.Uint64()
-	}
-	t.Logf("seed %d (repeat with -args -seed=%d)", s, s)
-	return rand.New(rand.NewPCG(s, 0))
-}
 
 // A scenario is a program. More clients of the same data come from dial; the engine is its own only client.
 type scenario func(t *testing.T, c stream.Client, dial func() stream.Client)
@@ -52,8 +38,8 @@ func either[T any](c stream.Client, engine, cluster T) T {
 
 func onEngine(t *testing.T, s scenario) {
 	t.Helper()
-	e := must(stream.OpenMemory(nil))(t)
-	defer func() { check(t, e.Close()) }()
+	e := testkit.Must(stream.OpenMemory(nil))(t)
+	defer func() { testkit.Check(t, e.Close()) }()
 	s(t, e, func() stream.Client { return e })
 }
 
@@ -61,8 +47,8 @@ func onCluster(t *testing.T, s scenario) {
 	t.Helper()
 	onFake(t, func(t *testing.T, k *kfake.Cluster) {
 		dial := func() stream.Client {
-			c := must(connect(k.ListenAddrs()...))(t)
-			t.Cleanup(func() { check(t, c.Close()) })
+			c := testkit.Must(connect(k.ListenAddrs()...))(t)
+			t.Cleanup(func() { testkit.Check(t, c.Close()) })
 			return c
 		}
 		s(t, dial(), dial)
@@ -73,35 +59,9 @@ func onCluster(t *testing.T, s scenario) {
 func onFake(t *testing.T, fn func(t *testing.T, k *kfake.Cluster)) {
 	t.Helper()
 	testkit.LongOnly(t, "needs loopback TCP, and waits in real time")
-	k := must(kfake.NewCluster(kfake.NumBrokers(3)))(t)
+	k := testkit.Must(kfake.NewCluster(kfake.NumBrokers(3)))(t)
 	t.Cleanup(k.Close)
 	fn(t, k)
-}
-
-func check(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
-// must returns a function that returns v, or fails the test: must(f())(t).
-func must[T any](v T, err error) func(t testing.TB) T {
-	return func(t testing.TB) T {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-		return v
-	}
-}
-
-// eq fails the test if got is not want.
-func eq[T any](t testing.TB, what string, got, want T) {
-	t.Helper()
-	if g, w := fmt.Sprintf("%+v", got), fmt.Sprintf("%+v", want); g != w {
-		t.Fatalf("%s: got %s, want %s", what, g, w)
-	}
 }
 
 // is fails the test unless err matches want.
@@ -118,17 +78,17 @@ func tp(topic string, partition int32) stream.TopicPartition {
 
 func create(t testing.TB, c stream.Client, topic string, partitions int) {
 	t.Helper()
-	check(t, c.Admin().CreateTopic(t.Context(), topic, stream.TopicConfig{Partitions: partitions}))
+	testkit.Check(t, c.Admin().CreateTopic(t.Context(), topic, stream.TopicConfig{Partitions: partitions}))
 }
 
 func newProducer(t testing.TB, c stream.Client, cfg stream.ProducerConfig) stream.Producer {
 	t.Helper()
-	return must(c.NewProducer(t.Context(), cfg))(t)
+	return testkit.Must(c.NewProducer(t.Context(), cfg))(t)
 }
 
 func newConsumer(t testing.TB, c stream.Client, cfg stream.ConsumerConfig) stream.Consumer {
 	t.Helper()
-	return must(c.NewConsumer(t.Context(), cfg))(t)
+	return testkit.Must(c.NewConsumer(t.Context(), cfg))(t)
 }
 
 // fill appends records with the values first, first+1, … end-1 to a partition.
@@ -139,8 +99,8 @@ func fill(t testing.TB, c stream.Client, to stream.TopicPartition, first, end in
 	for i := first; i < end; i++ {
 		rs = append(rs, stream.Record{Topic: to.Topic, Partition: to.Partition, Value: []byte(strconv.Itoa(i))})
 	}
-	must(p.ProduceAll(t.Context(), rs, nil))(t)
-	check(t, p.Close(t.Context()))
+	testkit.Must(p.ProduceAll(t.Context(), rs, nil))(t)
+	testkit.Check(t, p.Close(t.Context()))
 }
 
 // hang is when a wait that should have ended is reported.
@@ -165,16 +125,16 @@ func gather(t testing.TB, c stream.Consumer, n int) (rs []stream.Record) {
 func drain(t testing.TB, cl stream.Client, iso stream.Isolation, tps ...stream.TopicPartition) []stream.Record {
 	t.Helper()
 	c := newConsumer(t, cl, stream.ConsumerConfig{Reset: stream.ResetEarliest, Isolation: iso, MaxWait: 50 * time.Millisecond})
-	check(t, c.Assign(tps...))
+	testkit.Check(t, c.Assign(tps...))
 	var rs []stream.Record
 	for quiet := 0; quiet < 4; quiet++ { // markers at the end of a log move no position: quiet is the only sign
-		got := must(c.Poll(t.Context(), 0))(t)
+		got := testkit.Must(c.Poll(t.Context(), 0))(t)
 		if len(got) > 0 {
 			quiet = -1
 		}
 		rs = append(rs, got...)
 	}
-	check(t, c.Close(t.Context()))
+	testkit.Check(t, c.Close(t.Context()))
 	return rs
 }
 

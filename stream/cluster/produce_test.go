@@ -19,7 +19,7 @@ import (
 func TestRoundTrip(t *testing.T) { onBoth(t, scenarioRoundTrip) }
 
 func scenarioRoundTrip(t *testing.T, c stream.Client, _ func() stream.Client) {
-	rnd := newRand(t)
+	rnd := testkit.Rand(t)
 	create(t, c, "t", 3)
 	p := newProducer(t, c, stream.ProducerConfig{})
 	var sent []stream.Record
@@ -29,10 +29,10 @@ func scenarioRoundTrip(t *testing.T, c stream.Client, _ func() stream.Client) {
 			Headers: []stream.Header{{Key: "h", Value: []byte{byte(i)}}, {Key: "null"}, {Key: "empty", Value: []byte{}}, {Key: "h", Value: []byte("again")}},
 		})
 	}
-	out := must(p.ProduceAll(t.Context(), sent, nil))(t)
+	out := testkit.Must(p.ProduceAll(t.Context(), sent, nil))(t)
 	for i, r := range out {
 		sent[i].Partition, sent[i].Offset = r.Receipt.Partition, r.Receipt.Offset
-		eq(t, "timestamp of a receipt", r.Receipt.Timestamp.UnixMilli(), sent[i].Timestamp.UnixMilli())
+		testkit.Eq(t, "timestamp of a receipt", r.Receipt.Timestamp.UnixMilli(), sent[i].Timestamp.UnixMilli())
 	}
 	co := newConsumer(t, c, stream.ConsumerConfig{Group: "g", Topics: []string{"t"}, Reset: stream.ResetEarliest})
 	got := gather(t, co, len(sent))
@@ -45,10 +45,10 @@ func scenarioRoundTrip(t *testing.T, c stream.Client, _ func() stream.Client) {
 	slices.SortFunc(got, by)
 	slices.SortFunc(sent, by)
 	for i := range got {
-		eq(t, "record", describe(&got[i]), describe(&sent[i]))
+		testkit.Eq(t, "record", describe(&got[i]), describe(&sent[i]))
 	}
-	check(t, co.Close(t.Context()))
-	check(t, p.Close(t.Context()))
+	testkit.Check(t, co.Close(t.Context()))
+	testkit.Check(t, p.Close(t.Context()))
 }
 
 // describe tells nil from empty.
@@ -70,7 +70,7 @@ func scenarioTombstones(t *testing.T, c stream.Client, _ func() stream.Client) {
 	for _, key := range [][]byte{nil, {}, []byte("k")} {
 		for _, value := range [][]byte{nil, {}, []byte("v")} {
 			r := stream.Record{Topic: "t", Key: key, Value: value, Timestamp: time.UnixMilli(1000)}
-			r.Offset = must(p.ProduceSync(t.Context(), &r))(t).Offset
+			r.Offset = testkit.Must(p.ProduceSync(t.Context(), &r))(t).Offset
 			want = append(want, describe(&r))
 		}
 	}
@@ -78,8 +78,8 @@ func scenarioTombstones(t *testing.T, c stream.Client, _ func() stream.Client) {
 	for _, r := range drain(t, c, stream.ReadUncommitted, tp("t", 0)) {
 		got = append(got, describe(&r))
 	}
-	eq(t, "records", got, want)
-	check(t, p.Close(t.Context()))
+	testkit.Eq(t, "records", got, want)
+	testkit.Check(t, p.Close(t.Context()))
 }
 
 // A receipt says what was waited for: at least what was asked. AcksNone waits for nothing, and the record arrives all the same.
@@ -99,18 +99,18 @@ func scenarioAcks(t *testing.T, c stream.Client, _ func() stream.Client) {
 			if asked == stream.AcksDefault {
 				asked = stream.AcksSynced
 			}
-			rec := must(p.ProduceSync(t.Context(), &stream.Record{Topic: "t", Value: []byte(strconv.Itoa(n)), Acks: r}))(t)
+			rec := testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "t", Value: []byte(strconv.Itoa(n)), Acks: r}))(t)
 			switch {
 			case asked == stream.AcksNone:
-				eq(t, "receipt for AcksNone", [2]int64{rec.Offset, int64(rec.Acks)}, [2]int64{-1, int64(stream.AcksNone)})
+				testkit.Eq(t, "receipt for AcksNone", [2]int64{rec.Offset, int64(rec.Acks)}, [2]int64{-1, int64(stream.AcksNone)})
 			case rec.Acks < asked || rec.Offset != int64(n):
 				t.Fatalf("asked for %v, got %v at offset %d, want %d", asked, rec.Acks, rec.Offset, n)
 			}
 			n++
 		}
-		check(t, p.Close(t.Context()))
+		testkit.Check(t, p.Close(t.Context()))
 	}
-	eq(t, "the log", values(drain(t, c, stream.ReadUncommitted, tp("t", 0))), numbers(0, n))
+	testkit.Eq(t, "the log", values(drain(t, c, stream.ReadUncommitted, tp("t", 0))), numbers(0, n))
 }
 
 // Promises run once each, one at a time, in the order of the offsets; one may produce, and one that panics harms no other. Flush comes after them.
@@ -159,23 +159,23 @@ func scenarioPromises(t *testing.T, c stream.Client, _ func() stream.Client) {
 			<-first
 		}
 	}
-	must(p.ProduceSync(t.Context(), &stream.Record{Topic: "t", Value: []byte("more")}))(t)
+	testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "t", Value: []byte("more")}))(t)
 	for range 1000 {
 		runtime.Gosched()
 	}
 	close(gate)
-	check(t, p.Flush(t.Context()))
+	testkit.Check(t, p.Flush(t.Context()))
 	if ran.Load() < n {
 		t.Fatalf("Flush came after %d of %d promises", ran.Load(), n)
 	}
-	check(t, p.Flush(t.Context()))
-	eq(t, "promises", ran.Load(), n+1)
+	testkit.Check(t, p.Flush(t.Context()))
+	testkit.Eq(t, "promises", ran.Load(), n+1)
 	got := slices.DeleteFunc(values(drain(t, c, stream.ReadUncommitted, tp("t", 0))), func(v string) bool { return v == "more" })
 	for i, v := range got {
-		eq(t, "value", v, fmt.Sprintf("%03d", i))
+		testkit.Eq(t, "value", v, fmt.Sprintf("%03d", i))
 	}
-	eq(t, "records", len(got), n)
-	check(t, p.Close(t.Context()))
+	testkit.Eq(t, "records", len(got), n)
+	testkit.Check(t, p.Close(t.Context()))
 }
 
 // A program's keys go to the same partitions on the engine and on a cluster, where the Java client would send them.
@@ -190,20 +190,20 @@ func TestSamePartitions(t *testing.T) {
 			rs = append(rs, stream.Record{Topic: "t", Key: []byte("key " + strconv.Itoa(i))})
 		}
 		var at []int32
-		for _, r := range must(p.ProduceAll(t.Context(), rs, nil))(t) {
+		for _, r := range testkit.Must(p.ProduceAll(t.Context(), rs, nil))(t) {
 			at = append(at, r.Receipt.Partition)
 		}
 		placed = append(placed, at)
-		check(t, p.Close(t.Context()))
+		testkit.Check(t, p.Close(t.Context()))
 	})
-	eq(t, "partitions", placed[0], placed[1])
+	testkit.Eq(t, "partitions", placed[0], placed[1])
 }
 
 // A record that cannot be written has the error that says why, alone: the others of its call are written.
 func TestProduceErrors(t *testing.T) { onBoth(t, scenarioProduceErrors) }
 
 func scenarioProduceErrors(t *testing.T, c stream.Client, _ func() stream.Client) {
-	check(t, c.Admin().CreateTopic(t.Context(), "small", stream.TopicConfig{Config: map[string]string{"max.message.bytes": "2000"}}))
+	testkit.Check(t, c.Admin().CreateTopic(t.Context(), "small", stream.TopicConfig{Config: map[string]string{"max.message.bytes": "2000"}}))
 	create(t, c, "t", 2)
 	p := newProducer(t, c, stream.ProducerConfig{Partitioner: stream.ManualPartitioner(), MaxMessageBytes: 5000})
 	out, err := p.ProduceAll(t.Context(), []stream.Record{
@@ -225,7 +225,7 @@ func scenarioProduceErrors(t *testing.T, c stream.Client, _ func() stream.Client
 			t.Errorf("record %d: outcome unknown: %v", i, out[i].Err)
 		}
 	}
-	eq(t, "small", values(drain(t, c, stream.ReadUncommitted, tp("small", 0))), []string{"a", "b"})
+	testkit.Eq(t, "small", values(drain(t, c, stream.ReadUncommitted, tp("small", 0))), []string{"a", "b"})
 
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -233,9 +233,9 @@ func scenarioProduceErrors(t *testing.T, c stream.Client, _ func() stream.Client
 	is(t, "ended context", err, context.Canceled)
 	_, err = p.LastSequence(t.Context(), tp("t", 0))
 	is(t, "LastSequence without a name", err, stream.ErrUnsupported)
-	check(t, p.Close(t.Context()))
-	check(t, p.Close(t.Context()))
+	testkit.Check(t, p.Close(t.Context()))
+	testkit.Check(t, p.Close(t.Context()))
 	_, err = p.ProduceSync(t.Context(), &stream.Record{Topic: "t"})
 	is(t, "closed", err, stream.ErrClosed)
-	eq(t, "fatal", stream.IsFatal(err), true)
+	testkit.Eq(t, "fatal", stream.IsFatal(err), true)
 }
