@@ -8,7 +8,8 @@ import (
 // A call sends one record and returns its offset when its level is reached.
 type call func(key, value []byte) (offset int64, err error)
 
-// callers are goroutines, one a lane, each of which sends the next record of its lane when the one before is acknowledged.
+// callers are goroutines, one a lane, each of which sends the next record of its lane when the one before is
+// acknowledged.
 type callers struct {
 	gen      *generator
 	calls    []call

@@ -8,8 +8,9 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// COMMIT: every lane is a caller of CommitOffsets with a partition for itself, whose records are durable: it commits the position behind each of them in turn. What it
-// has committed is read back at once, on both sides, and the last positions once more after everything has been closed and opened again.
+// COMMIT: every lane is a caller of CommitOffsets with a partition for itself, whose records are durable: it commits
+// the position behind each of them in turn. What it has committed is read back at once, on both sides, and the last
+// positions once more after everything has been closed and opened again.
 
 // commitGroups has each caller commit with a consumer, and a group, of its own.
 func commitGroups(_ context.Context, e *env, w *workload) (*job, error) {
@@ -83,7 +84,9 @@ func (c *commitWork) runnel(ctx context.Context) (_ sample, err error) {
 
 // committer returns a member of a group that has all partitions and reads nothing.
 func committer(ctx context.Context, s *session, group string) (stream.Consumer, error) {
-	consumer, err := s.client.NewConsumer(ctx, stream.ConsumerConfig{Group: group, Topics: []string{topic}, ManualCommit: true, MaxWait: -1})
+	consumer, err := s.client.NewConsumer(ctx, stream.ConsumerConfig{
+		Group: group, Topics: []string{topic}, ManualCommit: true, MaxWait: -1,
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -119,7 +122,8 @@ func (c *commitWork) run(calls []call) (sample, error) {
 	for lane, told := range callers.receipts {
 		for i, at := range told {
 			if at != int64(i+1) {
-				return sample{}, fmt.Errorf("partition %d of %s: offset %d is committed where %d was", lane, c.groupOf(lane), at, i+1)
+				return sample{}, fmt.Errorf("partition %d of %s: offset %d is committed where %d was",
+					lane, c.groupOf(lane), at, i+1)
 			}
 		}
 	}
@@ -129,7 +133,8 @@ func (c *commitWork) run(calls []call) (sample, error) {
 // last compares what is there after everything has been opened again with the last commit of a lane.
 func (c *commitWork) last(lane int, at int64) error {
 	if n := c.w.perLane(c.e); at != int64(n) {
-		return fmt.Errorf("partition %d of %s: offset %d is committed after opening again where %d was", lane, c.groupOf(lane), at, n)
+		return fmt.Errorf("partition %d of %s: offset %d is committed after opening again where %d was",
+			lane, c.groupOf(lane), at, n)
 	}
 	return nil
 }

@@ -8,7 +8,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// P7 and P8: partitions are filled once; each round reads them from the start. A timed pass keeps a tally, and is followed by one that compares every byte.
+// P7 and P8: partitions are filled once; each round reads them from the start. A timed pass keeps a tally, and is
+// followed by one that compares every byte.
 
 func consumeOwned(ctx context.Context, e *env, w *workload) (*job, error) {
 	return newConsumeJob(ctx, e, w, false)
@@ -92,9 +93,12 @@ func (c *consumeWork) close() error {
 // fillSize is how many records fill hands over at a time.
 const fillSize = 4096
 
-// fill sends the first n records of a lane to the partition of the same number. They are durable when it returns: the last is waited for until it is synced.
+// fill sends the first n records of a lane to the partition of the same number. They are durable when it returns: the
+// last is waited for until it is synced.
 func fill(ctx context.Context, client stream.Client, g *generator, lane, n int) (err error) {
-	p, err := client.NewProducer(ctx, stream.ProducerConfig{Acks: stream.AcksWritten, Partitioner: stream.ManualPartitioner()})
+	p, err := client.NewProducer(ctx, stream.ProducerConfig{
+		Acks: stream.AcksWritten, Partitioner: stream.ManualPartitioner(),
+	})
 	if err != nil {
 		return err
 	}
@@ -155,7 +159,8 @@ func (c *consumeWork) runnel(ctx context.Context) (_ sample, err error) {
 func (c *consumeWork) same(got []tally) error {
 	for p, want := range c.want {
 		if got[p] != want {
-			return fmt.Errorf("partition %d: the tally of %d records is %x where that of %d has to be %x", p, got[p].records, got[p].sum, want.records, want.sum)
+			return fmt.Errorf("partition %d: the tally of %d records is %x where that of %d has to be %x",
+				p, got[p].records, got[p].sum, want.records, want.sum)
 		}
 	}
 	return nil

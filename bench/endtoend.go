@@ -12,7 +12,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// P9: callers of ProduceSync at a steady pace, one for each partition, and for each a member of a group that waits for its records in PollInto.
+// P9: callers of ProduceSync at a steady pace, one for each partition, and for each a member of a group that waits for
+// its records in PollInto.
 
 func endToEnd(_ context.Context, e *env, w *workload) (*job, error) {
 	t := &endToEndWork{e: e, w: w, gen: newGenerator(w.valueSize)}
@@ -20,7 +21,9 @@ func endToEnd(_ context.Context, e *env, w *workload) (*job, error) {
 		sides: []side{
 			{runnelLabel, t.runnel},
 			{"a Go channel of keys and references to values for each partition, whose sender yields to the reader", t.channel},
-			{"batches of one record in a mapped log, a channel that wakes the reader, and a sender that yields, for each partition", t.mapped},
+			{
+				"batches of one record in a mapped log, a channel that wakes the reader, and a sender that yields, for each partition", t.mapped,
+			},
 		},
 		close: noClose,
 	}, nil
@@ -90,7 +93,9 @@ func (w *endToEndWork) members(ctx context.Context, s *session) (of []stream.Con
 		return err
 	}
 	for range w.w.lanes {
-		c, err := s.client.NewConsumer(ctx, stream.ConsumerConfig{Group: "group", Topics: []string{topic}, Reset: stream.ResetEarliest, MaxWait: patience})
+		c, err := s.client.NewConsumer(ctx, stream.ConsumerConfig{
+			Group: "group", Topics: []string{topic}, Reset: stream.ResetEarliest, MaxWait: patience,
+		})
 		if err != nil {
 			return nil, leave, err
 		}

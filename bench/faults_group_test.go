@@ -78,18 +78,24 @@ func ownerships() []fault {
 	}
 	return []fault{
 		hear("two owners", listener{revoked: func(stream.RebalanceListener, []stream.TopicPartition) {}}),
-		hear("a partition that nobody has had is taken away", listener{revoked: func(l stream.RebalanceListener, tps []stream.TopicPartition) {
-			l.Revoked(tps)
-			l.Revoked(tps[:1])
-		}}),
-		hear("lost partitions", listener{revoked: func(l stream.RebalanceListener, tps []stream.TopicPartition) { l.Lost(tps) }}),
+		hear("a partition that nobody has had is taken away",
+			listener{revoked: func(l stream.RebalanceListener, tps []stream.TopicPartition) {
+				l.Revoked(tps)
+				l.Revoked(tps[:1])
+			}}),
+		hear("lost partitions", listener{
+			revoked: func(l stream.RebalanceListener, tps []stream.TopicPartition) { l.Lost(tps) },
+		}),
 		hear("another topic", listener{assigned: func(l stream.RebalanceListener, tps []stream.TopicPartition) {
 			l.Assigned(append(tps, stream.TopicPartition{Topic: "other"}))
 		}}),
 		{name: "a member has a partition more", has: func(tps []stream.TopicPartition) []stream.TopicPartition {
 			return append(tps, stream.TopicPartition{Topic: topic, Partition: sharedPartitions})
 		}},
-		{name: "a member has a partition less", has: func(tps []stream.TopicPartition) []stream.TopicPartition { return tps[1:] }},
+		{
+			name: "a member has a partition less",
+			has:  func(tps []stream.TopicPartition) []stream.TopicPartition { return tps[1:] },
+		},
 		{name: "the group gives a partition to nobody", groups: func(infos []stream.GroupInfo) {
 			for _, info := range infos {
 				for i, m := range info.Members {
@@ -112,7 +118,8 @@ func ownerships() []fault {
 	}
 }
 
-// A group that has its partitions is not taken for settled while one has no owner, or one member has more than its share.
+// A group that has its partitions is not taken for settled while one has no owner, or one member has more than its
+// share.
 func TestOwners(t *testing.T) {
 	tps := func(from, to int32) (tps []stream.TopicPartition) {
 		for p := from; p < to; p++ {

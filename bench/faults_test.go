@@ -12,7 +12,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A fault is something wrong with an engine: in what its consumers deliver or commit, in what its producers do with a record, or in what it says of groups.
+// A fault is something wrong with an engine: in what its consumers deliver or commit, in what its producers do with a
+// record, or in what it says of groups.
 type fault struct {
 	name    string
 	deliver func(rs []stream.Record) []stream.Record // changes what a poll has got
@@ -169,7 +170,9 @@ func (c *faultyClient) NewConsumer(ctx context.Context, cc stream.ConsumerConfig
 	return &faultyConsumer{Consumer: inner, fault: c.fault}, nil
 }
 
-func (c *faultyClient) Process(ctx context.Context, pc stream.ProcessConfig, fn func(context.Context, stream.Txn, []stream.Record) error) error {
+func (c *faultyClient) Process(
+	ctx context.Context, pc stream.ProcessConfig, fn func(context.Context, stream.Txn, []stream.Record) error,
+) error {
 	return c.Client.Process(ctx, pc, func(ctx context.Context, tx stream.Txn, rs []stream.Record) error {
 		if c.fault.deliver != nil {
 			rs = c.fault.deliver(slices.Clone(rs))
@@ -182,7 +185,8 @@ func (c *faultyClient) Admin() stream.Admin { return &faultyAdmin{c.Client.Admin
 
 func (c *faultyClient) NewProducer(ctx context.Context, pc stream.ProducerConfig) (stream.Producer, error) {
 	inner, err := c.Client.NewProducer(ctx, pc)
-	if err != nil || c.fault.produce == nil && !c.fault.more && c.fault.end == nil || c.fault.inTxn && pc.TransactionalID == "" {
+	if err != nil || c.fault.produce == nil && !c.fault.more && c.fault.end == nil ||
+		c.fault.inTxn && pc.TransactionalID == "" {
 		return inner, err
 	}
 	return c.fault.producer(inner, inner, pc.TransactionalID != ""), nil
@@ -299,7 +303,9 @@ func (p *faultyProducer) ProduceAll(ctx context.Context, rs []stream.Record, out
 func TestFaultIsNoticed(t *testing.T) {
 	const n = 1000
 	g := newGenerator(100)
-	for _, f := range append(deliveries(), fault{name: "no fault", deliver: func(rs []stream.Record) []stream.Record { return rs }}) {
+	for _, f := range append(deliveries(), fault{
+		name: "no fault", deliver: func(rs []stream.Record) []stream.Record { return rs },
+	}) {
 		t.Run(f.name, func(t *testing.T) {
 			e := &env{dir: t.TempDir(), open: func(string) (stream.Client, error) {
 				eng, err := stream.OpenMemory(nil)
@@ -324,7 +330,8 @@ func TestFaultIsNoticed(t *testing.T) {
 	}
 }
 
-// faultsOf are faults that a workload has to notice: wherever it reads records, whatever it is told of those it sends, and what it is there for.
+// faultsOf are faults that a workload has to notice: wherever it reads records, whatever it is told of those it sends,
+// and what it is there for.
 func faultsOf(w *workload) (all []fault) {
 	kind, _, _ := strings.Cut(w.name, "/")
 	if kind == "REBALANCE" {
@@ -357,7 +364,8 @@ func faultsOf(w *workload) (all []fault) {
 	return all
 }
 
-// What is lost, doubled, exchanged or wrong anywhere between those who send, read, commit or share and the log is noticed by every workload: exit status 1, and no result.
+// What is lost, doubled, exchanged or wrong anywhere between those who send, read, commit or share and the log is
+// noticed by every workload: exit status 1, and no result.
 func TestFaultIsNoResult(t *testing.T) {
 	for _, w := range workloads {
 		if !testkit.Long() && w.name != "P1" {

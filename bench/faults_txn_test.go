@@ -77,7 +77,8 @@ func (tx *faultyTxn) Commit(ctx context.Context) error {
 	return tx.Txn.Commit(ctx)
 }
 
-// Offsets that markers have may be left out, where there are markers; but none comes twice, and receipts say which they are.
+// Offsets that markers have may be left out, where there are markers; but none comes twice, and receipts say which they
+// are.
 func TestCheckerOfTransactions(t *testing.T) {
 	g := newGenerator(100)
 	for _, c := range []struct {

@@ -6,7 +6,8 @@ import (
 	"path/filepath"
 )
 
-// logFiles are the bytes of an engine's segments of one partition, as they lie on the disk, for limits that work on the same bytes.
+// logFiles are the bytes of an engine's segments of one partition, as they lie on the disk, for limits that work on the
+// same bytes.
 type logFiles struct {
 	logs   [][]byte // of whole batches
 	unmaps []func() error

@@ -17,7 +17,8 @@ const patience = 10 * time.Second
 // idleWait is how long a member of a group waits in a poll: so long nothing must come behind the last records.
 const idleWait = 20 * time.Millisecond
 
-// A part is a partition that a group reads, from its first record up to end. Its records come to take in one order, whoever of the members has them.
+// A part is a partition that a group reads, from its first record up to end. Its records come to take in one order,
+// whoever of the members has them.
 type part struct {
 	end  int64
 	take func(partition int, rs []stream.Record) error
@@ -44,7 +45,9 @@ type groupReaders struct {
 func newGroupReaders(client stream.Client, group string, borrow bool, parts []*part) *groupReaders {
 	g := &groupReaders{
 		client: client, parts: parts, failed: make(chan struct{}),
-		config: stream.ConsumerConfig{Group: group, Topics: []string{topic}, Reset: stream.ResetEarliest, Borrow: borrow, MaxWait: idleWait},
+		config: stream.ConsumerConfig{
+			Group: group, Topics: []string{topic}, Reset: stream.ResetEarliest, Borrow: borrow, MaxWait: idleWait,
+		},
 	}
 	g.left.Store(int32(len(parts)))
 	for _, p := range parts {
@@ -53,7 +56,8 @@ func newGroupReaders(client stream.Client, group string, borrow bool, parts []*p
 	return g
 }
 
-// read returns when the members have read everything, have found no more, and have left. What the group has committed is all of it then.
+// read returns when the members have read everything, have found no more, and have left. What the group has committed
+// is all of it then.
 func (g *groupReaders) read(ctx context.Context, members int) (sample, error) {
 	errs := make([]error, members)
 	g.clock = startClock()
@@ -90,7 +94,8 @@ func (g *groupReaders) member(ctx context.Context) (err error) {
 		default:
 		}
 		if n == 0 && time.Since(g.clock.begin)-time.Duration(g.moved.Load()) > patience {
-			return fmt.Errorf("nothing has come for %v, and %d of %d partitions are not at their ends", patience, g.left.Load(), len(g.parts))
+			return fmt.Errorf("nothing has come for %v, and %d of %d partitions are not at their ends",
+				patience, g.left.Load(), len(g.parts))
 		}
 	}
 }
@@ -118,7 +123,8 @@ func (g *groupReaders) takeOf(partition int, rs []stream.Record) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.done {
-		return fmt.Errorf("partition %d: there are more records than were sent, or some come again: offset %d", partition, rs[0].Offset)
+		return fmt.Errorf("partition %d: there are more records than were sent, or some come again: offset %d",
+			partition, rs[0].Offset)
 	}
 	if err := p.take(partition, rs); err != nil {
 		return fmt.Errorf("partition %d: %w", partition, err)
@@ -143,7 +149,8 @@ func (g *groupReaders) committed(ctx context.Context) error {
 	for i, p := range g.parts {
 		at, ok := infos[0].Offsets[stream.TopicPartition{Topic: topic, Partition: int32(i)}]
 		if !ok || at.Offset != p.end {
-			return fmt.Errorf("partition %d: the group has committed offset %d (%v) where %d records were read", i, at.Offset, ok, p.end)
+			return fmt.Errorf("partition %d: the group has committed offset %d (%v) where %d records were read",
+				i, at.Offset, ok, p.end)
 		}
 	}
 	return nil

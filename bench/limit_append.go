@@ -16,8 +16,8 @@ type appender interface {
 
 var errSpace = errors.New("the limit's file is full")
 
-// limitLog is the least that a log of RecordBatch v2 does for AcksWritten: records are encoded where they stay, batches get their header and checksum, and one
-// atomic store publishes them. No segments, no indexes, no sequences.
+// limitLog is the least that a log of RecordBatch v2 does for AcksWritten: records are encoded where they stay, batches
+// get their header and checksum, and one atomic store publishes them. No segments, no indexes, no sequences.
 type limitLog struct {
 	s   *space
 	end atomic.Int64 // bytes that are published

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// commitLog is the least that a log does for AcksSynced: whoever comes first writes what has gathered while the write before was under way, one batch in
-// one write, and syncs it for all who wait.
+// commitLog is the least that a log does for AcksSynced: whoever comes first writes what has gathered while the write
+// before was under way, one batch in one write, and syncs it for all who wait.
 type commitLog struct {
 	f    *os.File
 	open struct {
@@ -76,8 +76,8 @@ func (l *commitLog) commit(g *gathering) {
 	close(g.done)
 }
 
-// wait lets those come that the write before has woken, for as long as yielding brings some, and ends the gathering. A leader who did not would sync for himself and a
-// few, and the others would wait for two syncs: that is a third slower.
+// wait lets those come that the write before has woken, for as long as yielding brings some, and ends the gathering. A
+// leader who did not would sync for himself and a few, and the others would wait for two syncs: that is a third slower.
 func (l *commitLog) wait(g *gathering) {
 	for before := 0; ; {
 		l.open.Lock()

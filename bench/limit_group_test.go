@@ -47,7 +47,8 @@ func TestCommitsAreOfOneSize(t *testing.T) {
 		}
 		found++
 		if want := c.offsetKey(0); len(key) != len(want) || len(it.Value()) != offsetValueSize {
-			t.Errorf("key %x of %d bytes and value of %d, want %d and %d", key, len(key), len(it.Value()), len(want), offsetValueSize)
+			t.Errorf("key %x of %d bytes and value of %d, want %d and %d",
+				key, len(key), len(it.Value()), len(want), offsetValueSize)
 		}
 	}
 	if found != 1 {

@@ -10,7 +10,8 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// What Runnel's store has for a committed offset: the key has the topic's id, the partition and the group, the value has the offset, the epoch and the time.
+// What Runnel's store has for a committed offset: the key has the topic's id, the partition and the group, the value
+// has the offset, the epoch and the time.
 const (
 	offsetKeySize   = 22 // and the group's name
 	offsetValueSize = 20

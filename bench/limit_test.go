@@ -29,7 +29,8 @@ func limitOf(t *testing.T, g *generator, n int) []byte {
 	return log
 }
 
-// The limits do all the work of the format: what they write is what the engine's own checks accept, in batches of 16 KiB.
+// The limits do all the work of the format: what they write is what the engine's own checks accept, in batches of 16
+// KiB.
 func TestLimitWritesBatches(t *testing.T) {
 	for _, size := range []int{100, 1 << 10} {
 		log := limitOf(t, newGenerator(size), 1000)

@@ -12,8 +12,9 @@ import (
 // decisionSize is about what Runnel's store writes for the decision on a transaction in a few partitions.
 const decisionSize = 256
 
-// txnLog is the least that a transaction takes: what goes to each partition is a batch in a file of its own, which are synced all at once; and when that is
-// done, a decision in another file is. No markers, and so nobody could tell what is decided before he has read that.
+// txnLog is the least that a transaction takes: what goes to each partition is a batch in a file of its own, which are
+// synced all at once; and when that is done, a decision in another file is. No markers, and so nobody could tell what
+// is decided before he has read that.
 type txnLog struct {
 	parts     []*os.File
 	at        []int64 // where the next batch of each goes
@@ -64,7 +65,8 @@ func (t *txnWork) limit(context.Context) (_ sample, err error) {
 		return f
 	}
 	for lane := range t.w.lanes {
-		l.parts = append(l.parts, open(fmt.Sprint(lane), limitLogSize(t.perLane(), keySize+t.gen.size, max(1, t.w.each/t.w.lanes))))
+		l.parts = append(l.parts, open(fmt.Sprint(lane), limitLogSize(t.perLane(), keySize+t.gen.size,
+			max(1, t.w.each/t.w.lanes))))
 	}
 	l.decisions = open("decisions", t.w.records(t.e)*decisionSize)
 	for _, f := range append(l.parts, l.decisions) {

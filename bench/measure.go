@@ -21,8 +21,8 @@ type sample struct {
 // runnelLabel is the label of the first side.
 const runnelLabel = "Runnel"
 
-// A side is one of those that are compared in a workload. Its run does the work once, from a clean start, and returns an error unless everything it
-// wrote was read back.
+// A side is one of those that are compared in a workload. Its run does the work once, from a clean start, and returns
+// an error unless everything it wrote was read back.
 type side struct {
 	label string
 	run   func(ctx context.Context) (sample, error)

@@ -50,15 +50,18 @@ func TestSummarize(t *testing.T) {
 		{seconds: 4, allocs: 2, p50: 20, p99: 50},
 		{seconds: 1, allocs: 9, p50: 30, p99: 90},
 	}, 1000)
-	if f.Label != "x" || f.Median != 2 || f.Spread != 4 || f.Rate != 500 || f.Each != 2e6 || f.Allocs != 2 || f.P50 != 20 || f.P99 != 50 {
+	if f.Label != "x" || f.Median != 2 || f.Spread != 4 || f.Rate != 500 || f.Each != 2e6 || f.Allocs != 2 ||
+		f.P50 != 20 || f.P99 != 50 {
 		t.Errorf("%+v", f)
 	}
-	if want := []float64{2, 4, 1}; len(f.Seconds) != 3 || f.Seconds[0] != want[0] || f.Seconds[1] != want[1] || f.Seconds[2] != want[2] {
+	if want := []float64{2, 4, 1}; len(f.Seconds) != 3 || f.Seconds[0] != want[0] || f.Seconds[1] != want[1] ||
+		f.Seconds[2] != want[2] {
 		t.Errorf("seconds of the rounds: %v", f.Seconds)
 	}
 }
 
-// A record whose promise has not been kept is noticed, and so is one whose promise has been kept twice or with an error.
+// A record whose promise has not been kept is noticed, and so is one whose promise has been kept twice or with an
+// error.
 func TestPromises(t *testing.T) {
 	failed := errors.New("failed")
 	for _, c := range []struct {

@@ -8,7 +8,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// owners is what the members of a group have been told of who has which partition of the topic. At no time may two have one.
+// owners is what the members of a group have been told of who has which partition of the topic. At no time may two have
+// one.
 type owners struct {
 	mu      sync.Mutex
 	of      []int       // the number of each partition's owner, 0: none
@@ -28,7 +29,8 @@ func newOwners(partitions int) *owners {
 	return &owners{of: make([]int, partitions), has: map[int]int{}}
 }
 
-// expect returns where it will be told when so many members share all partitions evenly. The group must not be like that already.
+// expect returns where it will be told when so many members share all partitions evenly. The group must not be like
+// that already.
 func (o *owners) expect(members int) <-chan moment {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -62,7 +64,8 @@ func (o *owners) tell() {
 	}
 }
 
-// shared says whether every partition has an owner, and no member more than another but for the remainder; o.mu is held.
+// shared says whether every partition has an owner, and no member more than another but for the remainder; o.mu is
+// held.
 func (o *owners) shared() bool {
 	if len(o.has) != min(o.members, len(o.of)) {
 		return false

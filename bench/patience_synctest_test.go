@@ -63,7 +63,9 @@ func TestRecordThatDoesNotArriveIsGivenUp(t *testing.T) {
 		if err := fill(t.Context(), s.client, g, 0, 100); err != nil {
 			t.Fatal(err)
 		}
-		consumer, err := s.client.NewConsumer(t.Context(), stream.ConsumerConfig{Group: "group", Topics: []string{topic}, Reset: stream.ResetEarliest, MaxWait: patience})
+		consumer, err := s.client.NewConsumer(t.Context(), stream.ConsumerConfig{
+			Group: "group", Topics: []string{topic}, Reset: stream.ResetEarliest, MaxWait: patience,
+		})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -23,8 +23,10 @@ func printTable(w io.Writer, results []*result) error {
 	t := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, "\twork\tacks\tRunnel\ta record\tp50\tp99\tallocs\tspread\tlimit\tratio\tverified")
 	for _, r := range results {
-		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%.2f\t%.2f\t%s\t%.2f\t%s\n", r.Name, r.Description, orDash(r.Acks), rate(r.Rate),
-			duration(r.Each), duration(r.P50), duration(r.P99), r.Allocs, r.Spread, rate(r.Limits[0].Rate), r.Ratio, humanize.Comma(int64(r.ReadBack)))
+		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%.2f\t%.2f\t%s\t%.2f\t%s\n",
+			r.Name, r.Description, orDash(r.Acks), rate(r.Rate),
+			duration(r.Each), duration(r.P50), duration(r.P99), r.Allocs, r.Spread, rate(r.Limits[0].Rate), r.Ratio,
+			humanize.Comma(int64(r.ReadBack)))
 	}
 	if err := t.Flush(); err != nil {
 		return err
@@ -38,8 +40,10 @@ func printTable(w io.Writer, results []*result) error {
 		printLimits(&b, r, width)
 	}
 	about, rounds := results[0].Environment, len(results[0].Seconds)
-	fmt.Fprintf(&b, "\nRates are medians of %d rounds in which Runnel and the limits took turns; spread is the slowest round by the fastest; ratio is Runnel's rate by\n"+
-		"the limit's, in P9 the limit's p50 by Runnel's. Verified is how many records were read back and compared, every byte, in order and number, in each round\n"+
+	fmt.Fprintf(&b, "\nRates are medians of %d rounds in which Runnel and the limits took turns; spread is the "+
+		"slowest round by the fastest; ratio is Runnel's rate by\n"+
+		"the limit's, in P9 the limit's p50 by Runnel's. Verified is how many records were read back and compared, "+
+		"every byte, in order and number, in each round\n"+
 		"and on each side. In REBALANCE, COMMIT and TXN a rebalance, a commit and a transaction count as a record.\n"+
 		"%s, %s/%s, %d CPUs, GOMAXPROCS %d, %s. The ratios are those of this machine in this run.\n",
 		rounds, about.Go, about.OS, about.Arch, about.CPUs, about.GOMAXPROCS, strings.TrimSpace(about.Dir+" "+about.FileSystem))

@@ -8,8 +8,9 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// PROCESS: a group of one reads all partitions of one topic and sends each record, as it is, to the partition of the same number of another: by Process, exactly once, and beside that by the loop that
-// a program would write which does without, at least once. Both commit for each poll.
+// PROCESS: a group of one reads all partitions of one topic and sends each record, as it is, to the partition of the
+// same number of another: by Process, exactly once, and beside that by the loop that a program would write which does
+// without, at least once. Both commit for each poll.
 
 // copies is the topic that they write to, and the group.
 const copies = "copies"
@@ -40,7 +41,9 @@ type processWork struct {
 }
 
 // copy fills a topic, has it copied, and compares the copies and how far the group has come.
-func (p *processWork) copy(ctx context.Context, work func(context.Context, *session, *told) (sample, error)) (_ sample, err error) {
+func (p *processWork) copy(
+	ctx context.Context, work func(context.Context, *session, *told) (sample, error),
+) (_ sample, err error) {
 	s, err := p.e.start(ctx, p.w.lanes)
 	if err != nil {
 		return sample{}, err
@@ -73,14 +76,17 @@ func (p *processWork) copy(ctx context.Context, work func(context.Context, *sess
 		}
 		taken.read += read
 		if at := infos[0].Offsets[tpOf(topic, lane)].Offset; at != int64(n) {
-			return sample{}, fmt.Errorf("partition %d: the group has committed offset %d where %d records were copied", lane, at, n)
+			return sample{}, fmt.Errorf("partition %d: the group has committed offset %d where %d records were copied",
+				lane, at, n)
 		}
 	}
 	return taken, nil
 }
 
 func (p *processWork) consumer() stream.ConsumerConfig {
-	return stream.ConsumerConfig{Group: copies, Topics: []string{topic}, Reset: stream.ResetEarliest, ManualCommit: true, MaxWait: patience}
+	return stream.ConsumerConfig{
+		Group: copies, Topics: []string{topic}, Reset: stream.ResetEarliest, ManualCommit: true, MaxWait: patience,
+	}
 }
 
 // ends counts partitions of which the last record has come.
@@ -104,7 +110,9 @@ var errCopied = errors.New("all is copied")
 
 // exactlyOnce ends when Process comes with what was sent behind the last record, as it does when it has committed that.
 func (p *processWork) exactlyOnce(ctx context.Context, s *session, told *told) (taken sample, err error) {
-	behind, err := s.client.NewProducer(ctx, stream.ProducerConfig{Acks: stream.AcksWritten, Partitioner: stream.ManualPartitioner()})
+	behind, err := s.client.NewProducer(ctx, stream.ProducerConfig{
+		Acks: stream.AcksWritten, Partitioner: stream.ManualPartitioner(),
+	})
 	if err != nil {
 		return sample{}, err
 	}

@@ -15,7 +15,11 @@ import (
 func produceAsync(_ context.Context, e *env, w *workload) (*job, error) {
 	p := &asyncWork{e: e, w: w, gen: newGenerator(w.valueSize)}
 	return &job{
-		sides: []side{{runnelLabel, p.runnel}, {"encode + CRC32C of 16 KiB batches, behind a call, a lock and a callback a record", p.limit}},
+		sides: []side{
+			{runnelLabel, p.runnel}, {
+				"encode + CRC32C of 16 KiB batches, behind a call, a lock and a callback a record", p.limit,
+			},
+		},
 		close: noClose,
 	}, nil
 }
@@ -67,7 +71,9 @@ func (p *asyncWork) produce(ctx context.Context, s *session) (sample, error) {
 	producers := make([]stream.Producer, p.w.lanes)
 	for lane := range producers {
 		var err error
-		producers[lane], err = s.client.NewProducer(ctx, stream.ProducerConfig{Acks: p.w.acks, Partitioner: stream.ManualPartitioner()})
+		producers[lane], err = s.client.NewProducer(ctx, stream.ProducerConfig{
+			Acks: p.w.acks, Partitioner: stream.ManualPartitioner(),
+		})
 		if err != nil {
 			return sample{}, err
 		}
@@ -101,7 +107,8 @@ func lanes(n int, work func(lane int)) {
 	wg.Wait()
 }
 
-// sendAsync sends the first n records of a lane to the partition of the same number, and returns when their promises have been kept.
+// sendAsync sends the first n records of a lane to the partition of the same number, and returns when their promises
+// have been kept.
 func sendAsync(ctx context.Context, p stream.Producer, g *generator, lane, n int) error {
 	var kept promises
 	promise := kept.promise

@@ -17,11 +17,14 @@ type syncWork struct {
 	gen *generator
 }
 
-// produceSync is P4. A call is so short that reading the clock would be a good part of it: the clock is read for single calls in a second part.
+// produceSync is P4. A call is so short that reading the clock would be a good part of it: the clock is read for single
+// calls in a second part.
 func produceSync(_ context.Context, e *env, w *workload) (*job, error) {
 	p := &syncWork{e: e, w: w, gen: newGenerator(w.valueSize)}
 	return &job{
-		sides: []side{{runnelLabel, p.runnel}, {"encode + clock + CRC32C + store + publish of a batch of one record", p.limitWritten}},
+		sides: []side{
+			{runnelLabel, p.runnel}, {"encode + clock + CRC32C + store + publish of a batch of one record", p.limitWritten},
+		},
 		close: noClose,
 	}, nil
 }
@@ -29,10 +32,14 @@ func produceSync(_ context.Context, e *env, w *workload) (*job, error) {
 // produceSynced is P5.
 func produceSynced(_ context.Context, e *env, w *workload) (*job, error) {
 	p := &syncWork{e: e, w: w, gen: newGenerator(w.valueSize)}
-	return &job{sides: []side{{runnelLabel, p.runnel}, {"group commit: one write of what waits + " + syncName, p.limitSynced}}, close: noClose}, nil
+	return &job{
+		sides: []side{{runnelLabel, p.runnel}, {"group commit: one write of what waits + " + syncName, p.limitSynced}},
+		close: noClose,
+	}, nil
 }
 
-// run has the callers send the records of the clock and those besides. Where single calls are measured apart, they are the ones besides.
+// run has the callers send the records of the clock and those besides. Where single calls are measured apart, they are
+// the ones besides.
 func (p *syncWork) run(c *callers) (sample, error) {
 	n, extra := p.w.perLane(p.e), p.w.extra(p.e)
 	taken, err := c.run(n, extra == 0)

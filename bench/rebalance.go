@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// REBALANCE: members of one group poll a topic without records. One more joins, and leaves; the time of one of both is taken, until every partition has its owner again.
+// REBALANCE: members of one group poll a topic without records. One more joins, and leaves; the time of one of both is
+// taken, until every partition has its owner again.
 
 // sharedPartitions is how many partitions the members share.
 const sharedPartitions = 100
@@ -61,7 +62,8 @@ func (r *rebalanceWork) close() error {
 	return errors.Join(append(errs, r.session.close())...)
 }
 
-// await takes the time from a change to when so many members share the partitions, and compares what everybody says of it.
+// await takes the time from a change to when so many members share the partitions, and compares what everybody says of
+// it.
 func (r *rebalanceWork) await(ctx context.Context, members int, change func() error) (sample, error) {
 	settled := r.owners.expect(members)
 	c := startClock()

@@ -70,18 +70,22 @@ func (r *rebalanceWork) stable(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if info := infos[0]; info.State == "Stable" && !slices.ContainsFunc(r.members, func(m *member) bool { return m.consumer.Group().Generation != info.Generation }) {
+		if info := infos[0]; info.State == "Stable" && !slices.ContainsFunc(r.members, func(m *member) bool {
+			return m.consumer.Group().Generation != info.Generation
+		}) {
 			return r.compare(info)
 		}
 		select {
 		case <-time.After(time.Millisecond):
 		case <-ctx.Done():
-			return fmt.Errorf("a group of %d members is %s in generation %d, and not all of them are: %w", len(r.members), infos[0].State, infos[0].Generation, ctx.Err())
+			return fmt.Errorf("a group of %d members is %s in generation %d, and not all of them are: %w",
+				len(r.members), infos[0].State, infos[0].Generation, ctx.Err())
 		}
 	}
 }
 
-// compare compares what the group says with what the members say and have been told. That is all partitions, evenly, each once.
+// compare compares what the group says with what the members say and have been told. That is all partitions, evenly,
+// each once.
 func (r *rebalanceWork) compare(info stream.GroupInfo) error {
 	if len(info.Members) != len(r.members) {
 		return fmt.Errorf("a group of %d members says that it has %d", len(r.members), len(info.Members))

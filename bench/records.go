@@ -11,8 +11,8 @@ const keySize = 16
 // valuesSize is about how many bytes of values a generator keeps: they fit into a second-level cache.
 const valuesSize = 384 << 10
 
-// A generator makes records that depend on nothing but their lane and number, so that whoever reads them back can compute what they have to be. A lane is
-// the row of records of one sender. A generator is read-only.
+// A generator makes records that depend on nothing but their lane and number, so that whoever reads them back can
+// compute what they have to be. A lane is the row of records of one sender. A generator is read-only.
 type generator struct {
 	size   int // of a value
 	values [][]byte
@@ -35,7 +35,10 @@ func newGenerator(size int) *generator {
 	return g
 }
 
-var fields = []string{`"customer":"`, `"article":"`, `"station":"`, `"status":"open","ref":"`, `"price":"`, `"received":"`, `"note":"as before","by":"`}
+var fields = []string{
+	`"customer":"`, `"article":"`, `"station":"`, `"status":"open","ref":"`, `"price":"`, `"received":"`,
+	`"note":"as before","by":"`,
+}
 
 // fillText fills v with fields of known names and random content: compressors halve it.
 func fillText(v []byte, r *rand.Rand) {

@@ -6,7 +6,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// figures are what was measured of one side of a workload. Times of single calls are medians of the rounds' percentiles.
+// figures are what was measured of one side of a workload. Times of single calls are medians of the rounds'
+// percentiles.
 type figures struct {
 	Label   string    `json:"label"`
 	Seconds []float64 `json:"seconds"` // of each round
@@ -24,13 +25,15 @@ type result struct {
 	Name        string `json:"name"`
 	Description string `json:"description"`
 	Acks        string `json:"acks,omitempty"`
-	Records     int    `json:"records"` // that the clock ran for; rebalances of REBALANCE, commits of COMMIT, transactions of TXN
-	Bytes       int    `json:"bytes"`   // of their keys and values
+	// that the clock ran for; rebalances of REBALANCE, commits of COMMIT, transactions of TXN
+	Records int `json:"records"`
+	Bytes   int `json:"bytes"` // of their keys and values
 	figures
-	Limits      []figures   `json:"limits"` // the first is the one that counts
-	LimitMedian float64     `json:"limit_median"`
-	RatioOf     string      `json:"ratio_of"`             // rate or p50
-	Ratio       float64     `json:"ratio"`                // Runnel's rate divided by the limit's, or the limit's p50 by Runnel's
+	Limits      []figures `json:"limits"` // the first is the one that counts
+	LimitMedian float64   `json:"limit_median"`
+	RatioOf     string    `json:"ratio_of"` // rate or p50
+	// Runnel's rate divided by the limit's, or the limit's p50 by Runnel's
+	Ratio       float64     `json:"ratio"`
 	RatioTo     string      `json:"ratio_to,omitempty"`   // another workload of this run
 	RateRatio   float64     `json:"rate_ratio,omitempty"` // Runnel's rate divided by its rate there
 	Verified    bool        `json:"verified"`

@@ -50,8 +50,10 @@ func parse(args []string, stderr io.Writer) (*config, error) {
 	fs.IntVar(&c.rounds, "rounds", 5, "`rounds` in which the sides take turns")
 	fs.Float64Var(&c.factor, "n", 1, "`factor` by which all numbers of records are multiplied")
 	fs.BoolVar(&c.json, "json", false, "print one JSON object a line")
-	fs.StringVar(&c.dir, "dir", "", "`directory` to work in, which decides the file system (default: that for temporary files); what is made there is removed")
-	fs.StringVar(&c.cpuprofile, "cpuprofile", "", "write a CPU profile to this `file`; its samples have the labels workload and side")
+	fs.StringVar(&c.dir, "dir", "",
+		"`directory` to work in, which decides the file system (default: that for temporary files); what is made there is removed")
+	fs.StringVar(&c.cpuprofile, "cpuprofile", "",
+		"write a CPU profile to this `file`; its samples have the labels workload and side")
 	fs.StringVar(&c.memprofile, "memprofile", "", "write a profile of allocations to this `file`")
 	if err := fs.Parse(args); err != nil {
 		return nil, err
@@ -90,7 +92,9 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer, open func
 }
 
 // bench runs the chosen workloads, and prints those that were verified, also if a later one fails.
-func (c *config) bench(ctx context.Context, stdout, stderr io.Writer, open func(dir string) (stream.Client, error)) (err error) {
+func (c *config) bench(
+	ctx context.Context, stdout, stderr io.Writer, open func(dir string) (stream.Client, error),
+) (err error) {
 	dir, err := os.MkdirTemp(c.dir, "runnel-bench-")
 	if err != nil {
 		return err

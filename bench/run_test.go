@@ -21,7 +21,9 @@ import (
 const tiny = "0.002"
 
 // bench runs the program in dir and returns its exit status and output.
-func bench(t *testing.T, dir string, open func(string) (stream.Client, error), args ...string) (status int, stdout, stderr string) {
+func bench(
+	t *testing.T, dir string, open func(string) (stream.Client, error), args ...string,
+) (status int, stdout, stderr string) {
 	t.Helper()
 	var out, errs bytes.Buffer
 	status = run(t.Context(), append([]string{"-dir", dir}, args...), &out, &errs, open)
@@ -43,7 +45,8 @@ func wantEmpty(t *testing.T, dir string) {
 // singleTimes are the workloads that take the times of single calls or records.
 var singleTimes = regexp.MustCompile("^(P[459]|REBALANCE|COMMIT|TXN)")
 
-// Every workload runs on the real engine, is verified, and tells in one line of JSON what a reader needs to compare it; nothing is left on the disk, not even until the next one.
+// Every workload runs on the real engine, is verified, and tells in one line of JSON what a reader needs to compare it;
+// nothing is left on the disk, not even until the next one.
 func TestEveryWorkload(t *testing.T) {
 	testkit.LongOnly(t, "workloads of groups give up after 10 s of real time")
 	dir := t.TempDir()
@@ -68,7 +71,8 @@ func TestEveryWorkload(t *testing.T) {
 		if r.Name != w.name || r.Description != w.description || !r.Verified {
 			t.Errorf("%s: name %q, description %q, verified %v", w.name, r.Name, r.Description, r.Verified)
 		}
-		if r.Records < w.lanes || r.ReadBack < r.Records || w.valueSize > 0 && r.Bytes != r.Records*(keySize+w.valueSize) || w.valueSize == 0 && r.Bytes != 0 {
+		if r.Records < w.lanes || r.ReadBack < r.Records || w.valueSize > 0 && r.Bytes != r.Records*(keySize+w.valueSize) ||
+			w.valueSize == 0 && r.Bytes != 0 {
 			t.Errorf("%s: %d records, %d read back, %d bytes", w.name, r.Records, r.ReadBack, r.Bytes)
 		}
 		if len(r.Limits) == 0 || r.Limits[0].Median != r.LimitMedian || r.Ratio <= 0 {
@@ -82,7 +86,8 @@ func TestEveryWorkload(t *testing.T) {
 			t.Errorf("%s: ratio %v of %s, want %v", w.name, r.Ratio, r.RatioOf, want)
 		}
 		for _, f := range append(slices.Clone(r.Limits), r.figures) {
-			if f.Label == "" || len(f.Seconds) != 2 || f.Spread < 1 || f.Median < slices.Min(f.Seconds) || f.Median > slices.Max(f.Seconds) {
+			if f.Label == "" || len(f.Seconds) != 2 || f.Spread < 1 || f.Median < slices.Min(f.Seconds) ||
+				f.Median > slices.Max(f.Seconds) {
 				t.Errorf("%s: %+v", w.name, f)
 			}
 			if single := singleTimes.MatchString(w.name); single != (f.P50 > 0) || f.P99 < f.P50 {
@@ -148,7 +153,8 @@ func TestFlagErrors(t *testing.T) {
 func TestProfiles(t *testing.T) {
 	dir := t.TempDir()
 	names := []string{filepath.Join(dir, "cpu"), filepath.Join(dir, "mem")}
-	status, _, _ := bench(t, t.TempDir(), openEngine, "-n", tiny, "-rounds", "1", "-run", "P4", "-cpuprofile", names[0], "-memprofile", names[1])
+	status, _, _ := bench(t, t.TempDir(), openEngine, "-n", tiny, "-rounds", "1", "-run", "P4", "-cpuprofile", names[0],
+		"-memprofile", names[1])
 	if status != exitOK {
 		t.Errorf("exit status %d", status)
 	}
@@ -185,9 +191,12 @@ func TestUnverifiedIsNoResult(t *testing.T) {
 			sides: []side{{"Runnel", func(context.Context) (sample, error) { return sample{seconds: 1, read: read}, nil }}},
 			close: noClose,
 		}
-		w := &workload{name: "X", lanes: 1, count: 10, prepare: func(context.Context, *env, *workload) (*job, error) { return fake, nil }}
+		w := &workload{
+			name: "X", lanes: 1, count: 10, prepare: func(context.Context, *env, *workload) (*job, error) { return fake, nil },
+		}
 		r, err := measure(t.Context(), &env{factor: 1}, w, 1)
-		if want := fmt.Sprintf("%d records read back of 10", read); r != nil || err == nil || !strings.Contains(err.Error(), want) {
+		if want := fmt.Sprintf("%d records read back of 10", read); r != nil || err == nil ||
+			!strings.Contains(err.Error(), want) {
 			t.Errorf("%d records of 10 verified: %v, %v", read, r, err)
 		}
 	}

@@ -58,7 +58,9 @@ func tpOf(topic string, partition int) stream.TopicPartition {
 }
 
 // consumerOf returns a consumer at the start of a partition.
-func (s *session) consumerOf(ctx context.Context, tp stream.TopicPartition, config stream.ConsumerConfig) (stream.Consumer, error) {
+func (s *session) consumerOf(
+	ctx context.Context, tp stream.TopicPartition, config stream.ConsumerConfig,
+) (stream.Consumer, error) {
 	config.Reset, config.MaxWait = stream.ResetEarliest, -1
 	c, err := s.client.NewConsumer(ctx, config)
 	if err != nil {
@@ -102,7 +104,8 @@ func ended(ctx context.Context, p poller, dst []stream.Record) error {
 	return err
 }
 
-// readBack gives all records of a partition to a checker and looks whether that is all, perLane records a lane. It returns how many they were.
+// readBack gives all records of a partition to a checker and looks whether that is all, perLane records a lane. It
+// returns how many they were.
 func (s *session) readBack(ctx context.Context, partition int, borrow bool, c *checker, perLane int) (n int, err error) {
 	return s.readBackOf(ctx, tpOf(topic, partition), stream.ConsumerConfig{Borrow: borrow}, c, perLane)
 }
@@ -112,7 +115,9 @@ func (s *session) readCommitted(ctx context.Context, tp stream.TopicPartition, c
 	return s.readBackOf(ctx, tp, stream.ConsumerConfig{Isolation: stream.ReadCommitted}, c, perLane)
 }
 
-func (s *session) readBackOf(ctx context.Context, tp stream.TopicPartition, config stream.ConsumerConfig, c *checker, perLane int) (n int, err error) {
+func (s *session) readBackOf(
+	ctx context.Context, tp stream.TopicPartition, config stream.ConsumerConfig, c *checker, perLane int,
+) (n int, err error) {
 	consumer, err := s.consumerOf(ctx, tp, config)
 	if err != nil {
 		return 0, err
@@ -135,7 +140,8 @@ func compare(rs []stream.Record, tp stream.TopicPartition, c *checker) error {
 	for i := range rs {
 		r := &rs[i]
 		if r.Topic != tp.Topic || r.Partition != tp.Partition || len(r.Headers) != 0 {
-			return fmt.Errorf("offset %d: a record of %s-%d with %d headers, in %s", r.Offset, r.Topic, r.Partition, len(r.Headers), tp)
+			return fmt.Errorf("offset %d: a record of %s-%d with %d headers, in %s",
+				r.Offset, r.Topic, r.Partition, len(r.Headers), tp)
 		}
 		if err := c.add(r.Key, r.Value, r.Offset); err != nil {
 			return err

@@ -12,8 +12,8 @@ const (
 	aheadStep   = 1 << 20
 )
 
-// A space is room for a limit's log: a mapped file whose blocks are reserved and whose pages a helper goroutine populates ahead of the writer,
-// or what comes closest on this system; how says which.
+// A space is room for a limit's log: a mapped file whose blocks are reserved and whose pages a helper goroutine
+// populates ahead of the writer, or what comes closest on this system; how says which.
 type space struct {
 	bytes []byte
 	how   string
@@ -72,7 +72,8 @@ func (s *space) close() error {
 	return s.unmap()
 }
 
-// openReserved makes a file with blocks for size bytes reserved, as the log does for its segments, and says how far that went.
+// openReserved makes a file with blocks for size bytes reserved, as the log does for its segments, and says how far
+// that went.
 func openReserved(name string, size int) (f *os.File, how string, err error) {
 	if f, err = os.Create(name); err != nil {
 		return nil, "", err

@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// Records are sent in bursts, on ticks that are due at fixed times: between them the sender sleeps, and a timer is good for no less than a millisecond.
+// Records are sent in bursts, on ticks that are due at fixed times: between them the sender sleeps, and a timer is good
+// for no less than a millisecond.
 const (
 	pace    = 50_000 // records a second
 	tick    = time.Millisecond
@@ -17,12 +18,14 @@ const (
 
 // A link is a way from one sender to one reader, who runs beside it.
 type link struct {
-	send    call
-	close   func()                                      // nothing more is sent
-	receive func(ctx context.Context, t *transit) error // tells t of all records that arrive; ends when they have, when ctx has ended or when t has an error
+	send  call
+	close func() // nothing more is sent
+	// tells t of all records that arrive; ends when they have, when ctx has ended or when t has an error
+	receive func(ctx context.Context, t *transit) error
 }
 
-// A transit is records of a lane on their way: the time of each is taken from when it is due to when its reader has it in hand, so that what holds up those before it counts.
+// A transit is records of a lane on their way: the time of each is taken from when it is due to when its reader has it
+// in hand, so that what holds up those before it counts.
 type transit struct {
 	gen    *generator
 	lane   int

@@ -16,7 +16,8 @@ type parcel struct {
 	sent       time.Time
 }
 
-// testLink is a link whose reader has every record in hand so long after it was sent. change may do something to what was sent.
+// testLink is a link whose reader has every record in hand so long after it was sent. change may do something to what
+// was sent.
 func testLink(delay time.Duration, change func(p parcel) []parcel) link {
 	ch := make(chan parcel, 1000)
 	next := int64(0)
@@ -68,7 +69,8 @@ func TestTransit(t *testing.T) {
 	})
 }
 
-// A sender that was kept for a while sends what has become due meanwhile, whose times have begun: the pace is that of the records, and not of what was managed.
+// A sender that was kept for a while sends what has become due meanwhile, whose times have begun: the pace is that of
+// the records, and not of what was managed.
 func TestTransitCatchesUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := newTransit(newGenerator(100), 0, 1, 1, 10*50)

@@ -8,14 +8,18 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// TXN: one producer commits one transaction after the other. Every lane is a partition, and the records go to them in turn.
+// TXN: one producer commits one transaction after the other. Every lane is a partition, and the records go to them in
+// turn.
 
 func transact(_ context.Context, e *env, w *workload) (*job, error) {
 	t := &txnWork{e: e, w: w, gen: newGenerator(100)}
 	return &job{
 		sides: []side{
 			{runnelLabel, t.runnel},
-			{"encode + CRC32C + write + " + syncName + " of a batch for each partition, all at once, then of a decision", t.limit},
+			{
+				"encode + CRC32C + write + " + syncName + " of a batch for each partition, all at once, then of a decision",
+				t.limit,
+			},
 			{"two appends of 4 KiB, each with " + syncName + ", one after the other", t.blocks},
 		},
 		close: noClose,
@@ -61,7 +65,9 @@ func (t *txnWork) runnel(ctx context.Context) (_ sample, err error) {
 		return sample{}, err
 	}
 	defer func() { err = errors.Join(err, s.close()) }()
-	producer, err := s.client.NewProducer(ctx, stream.ProducerConfig{TransactionalID: topic, Partitioner: stream.ManualPartitioner()})
+	producer, err := s.client.NewProducer(ctx, stream.ProducerConfig{
+		TransactionalID: topic, Partitioner: stream.ManualPartitioner(),
+	})
 	if err != nil {
 		return sample{}, err
 	}

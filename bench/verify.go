@@ -8,8 +8,9 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A checker is given the records of one partition in order, and compares every byte of them with what the generator makes. It knows
-// that offsets go up from 0, by one but for markers, that each lane's records come in order, and that there is nothing else.
+// A checker is given the records of one partition in order, and compares every byte of them with what the generator
+// makes. It knows that offsets go up from 0, by one but for markers, that each lane's records come in order, and that
+// there is nothing else.
 type checker struct {
 	gen      *generator
 	first    int       // the lowest lane
@@ -62,8 +63,8 @@ func (c *checker) done(perLane int) error {
 	return nil
 }
 
-// A tally is what the timed passes over records keep: it depends on every record's key, size, offset, place and one byte of its value. It costs
-// little, and the same on both sides.
+// A tally is what the timed passes over records keep: it depends on every record's key, size, offset, place and one
+// byte of its value. It costs little, and the same on both sides.
 type tally struct {
 	records int
 	sum     uint64

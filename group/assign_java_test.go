@@ -34,7 +34,9 @@ func javaCases(t *testing.T) (cases []javaCase) {
 			continue
 		}
 		if f[0] == "topics" {
-			cases = append(cases, javaCase{line: n, topology: topology{partitions: map[string]int32{}}, want: map[string]map[string][]kafka.TopicPartition{}})
+			cases = append(cases, javaCase{
+				line: n, topology: topology{partitions: map[string]int32{}}, want: map[string]map[string][]kafka.TopicPartition{},
+			})
 		}
 		c := &cases[len(cases)-1]
 		switch f[0] {
@@ -82,7 +84,8 @@ func list(s string) []string {
 	return strings.Split(s, ",")
 }
 
-// Range and round robin give everybody what Kafka's give, in groups of static and other members, with topics without partitions and topics that are not there.
+// Range and round robin give everybody what Kafka's give, in groups of static and other members, with topics without
+// partitions and topics that are not there.
 func TestAssignAsJavaDoes(t *testing.T) {
 	for _, c := range javaCases(t) {
 		for _, a := range []group.Assignor{group.Range(), group.RoundRobin()} {
@@ -112,7 +115,8 @@ func TestStickyIsNoWorseThanJava(t *testing.T) {
 	}
 }
 
-// What Kafka holds back in a cooperative group, since two say that they own it, is held back here too: both still have it, and whoever gets it would be the third.
+// What Kafka holds back in a cooperative group, since two say that they own it, is held back here too: both still have
+// it, and whoever gets it would be the third.
 func TestCooperativeHoldsBackWhatTwoOwn(t *testing.T) {
 	checked := 0
 	for _, c := range javaCases(t) {

@@ -30,7 +30,8 @@ func (it *item) cost(m int) int {
 	return 1
 }
 
-// items lists the partitions that can be assigned. The owner is who says so in the highest generation, if it is one member and it subscribes.
+// items lists the partitions that can be assigned. The owner is who says so in the highest generation, if it is one
+// member and it subscribes.
 func (top *topology) items() (items []item) {
 	for t, n := range top.partitions {
 		for p := range n {
@@ -62,7 +63,8 @@ func (top *topology) items() (items []item) {
 	return items
 }
 
-// score is what an assignment is measured by: the sum of the squared loads, then the number of partitions that were taken from their owners.
+// score is what an assignment is measured by: the sum of the squared loads, then the number of partitions that were
+// taken from their owners.
 type score struct{ squares, moves int }
 
 func scoreOf(items []item, holders []int, members int) (s score) {
@@ -77,8 +79,10 @@ func scoreOf(items []item, holders []int, members int) (s score) {
 	return s
 }
 
-// best is the best score there is. Partitions come one by one, each along the shortest chain: it goes to a member, which hands another one on, and so on to the member that ends up with one more.
-// What a chain adds to the squares weighs more than all moves. (Successive shortest paths; each prefix is the best for its partitions, so no cycle is negative.)
+// best is the best score there is. Partitions come one by one, each along the shortest chain: it goes to a member,
+// which hands another one on, and so on to the member that ends up with one more. What a chain adds to the squares
+// weighs more than all moves. (Successive shortest paths; each prefix is the best for its partitions, so no cycle is
+// negative.)
 func best(items []item, members int) score {
 	holders := make([]int, 0, len(items))
 	held := make([][]int, members) // items by member
@@ -161,7 +165,8 @@ func fewEnough(items []item) bool {
 	return true
 }
 
-// evenScore is the best score if all subscribe to the same: loads differ by one at most, each member keeps what it owned up to its share, and as many as there are greater shares one more.
+// evenScore is the best score if all subscribe to the same: loads differ by one at most, each member keeps what it
+// owned up to its share, and as many as there are greater shares one more.
 func evenScore(items []item, members int) (s score) {
 	each, more := len(items)/members, len(items)%members
 	s.squares = (members-more)*each*each + more*(each+1)*(each+1)
@@ -182,7 +187,8 @@ func evenScore(items []item, members int) (s score) {
 	return s
 }
 
-// The oracle itself is right: in small groups it agrees with trying out everything, and in uniform ones with the formula.
+// The oracle itself is right: in small groups it agrees with trying out everything, and in uniform ones with the
+// formula.
 func TestOracle(t *testing.T) {
 	tried, uniform := 0, 0
 	eachSeed(t, func(t *testing.T, rng *rand.Rand) {
@@ -213,7 +219,9 @@ func (top *topology) reached(items []item, out map[string][]kafka.TopicPartition
 	holders := make([]int, len(items))
 	for m, member := range top.members {
 		for _, tp := range out[member.ID] {
-			i, _ := slices.BinarySearchFunc(items, tp, func(it item, tp kafka.TopicPartition) int { return compareTPs(it.tp, tp) })
+			i, _ := slices.BinarySearchFunc(items, tp, func(it item, tp kafka.TopicPartition) int {
+				return compareTPs(it.tp, tp)
+			})
 			holders[i] = m
 		}
 	}

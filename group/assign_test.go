@@ -13,7 +13,8 @@ import (
 
 // E1: whoever joins, leaves, subscribes to something else or says whatever of what it owns, over a chain of rebalances:
 //
-//   - every partition that somebody subscribes to goes to one member, which subscribes to it, and nothing else goes to anybody;
+//   - every partition that somebody subscribes to goes to one member, which subscribes to it, and nothing else goes to
+//     anybody;
 //   - the order in which members, topics and partitions are given changes nothing, and none of them is changed;
 //   - sticky ones give the best assignment there is, cooperative ones when all have given up what they must;
 //   - in a cooperative group nothing goes to somebody else than its owner, and after one more round it is over.
@@ -54,7 +55,8 @@ func assign(t *testing.T, rng *rand.Rand, a group.Assignor, top *topology) map[s
 		t.Errorf("%s has changed what it was given:\n%v was\n%v", a.Name(), top, before)
 	}
 	again := top.shuffled(rng)
-	if other := group.Assign(a, again.members, again.partitions); !maps.EqualFunc(out, other, slices.Equal[[]kafka.TopicPartition]) {
+	if other := group.Assign(a, again.members, again.partitions); !maps.EqualFunc(out, other,
+		slices.Equal[[]kafka.TopicPartition]) {
 		t.Errorf("%s: %v, and in another order %v\n%v", a.Name(), out, other, top)
 	}
 	if a.Name() == "sticky" {
@@ -100,8 +102,11 @@ func (top *topology) assertProper(t *testing.T, a group.Assignor, out map[string
 	}
 }
 
-// settle goes on from a first round: in the second all are given what was held back and nobody gives up anything, in the third nothing changes.
-func settle(t *testing.T, rng *rand.Rand, a group.Assignor, top *topology, first map[string][]kafka.TopicPartition) map[string][]kafka.TopicPartition {
+// settle goes on from a first round: in the second all are given what was held back and nobody gives up anything, in
+// the third nothing changes.
+func settle(
+	t *testing.T, rng *rand.Rand, a group.Assignor, top *topology, first map[string][]kafka.TopicPartition,
+) map[string][]kafka.TopicPartition {
 	t.Helper()
 	next := top.clone()
 	next.take(first)
@@ -127,7 +132,8 @@ func settle(t *testing.T, rng *rand.Rand, a group.Assignor, top *topology, first
 	return second
 }
 
-// In small groups the sticky ones are compared with all assignments there are, and in uniform ones with the formula: the oracle has no say.
+// In small groups the sticky ones are compared with all assignments there are, and in uniform ones with the formula:
+// the oracle has no say.
 func TestStickyIsBestOfAll(t *testing.T) {
 	eachSeed(t, func(t *testing.T, rng *rand.Rand) {
 		top := randomTopology(rng)
@@ -183,7 +189,8 @@ func (shared) Assign(members []group.Member, partitions map[string]int32) map[st
 	return out
 }
 
-// An assignor may give a partition to several members. In a cooperative group they get it at once beside an owner that keeps it, and none of them gets it before its owner has given it up.
+// An assignor may give a partition to several members. In a cooperative group they get it at once beside an owner that
+// keeps it, and none of them gets it before its owner has given it up.
 func TestAssignShared(t *testing.T) {
 	members := func(owner string) []group.Member {
 		return []group.Member{

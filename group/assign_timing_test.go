@@ -45,7 +45,8 @@ var differences = []struct {
 	}},
 }
 
-// What a leader needs for one assignment: when nothing has changed, when a tenth of the members has left, when all are new, and when partitions are owned by anybody.
+// What a leader needs for one assignment: when nothing has changed, when a tenth of the members has left, when all are
+// new, and when partitions are owned by anybody.
 func BenchmarkAssign(b *testing.B) {
 	for _, members := range []int{100, 1000} {
 		for _, d := range differences {

@@ -48,7 +48,8 @@ type topology struct {
 	uniform    bool
 }
 
-// randomTopology is of any size up to 12 members and 8 topics of 12 partitions, or small enough to try out every assignment.
+// randomTopology is of any size up to 12 members and 8 topics of 12 partitions, or small enough to try out every
+// assignment.
 func randomTopology(rng *rand.Rand) *topology {
 	top := &topology{partitions: map[string]int32{}, uniform: rng.IntN(2) == 0}
 	members, topics, partitions := 1+rng.IntN(12), 1+rng.IntN(8), 13
@@ -118,7 +119,8 @@ func (top *topology) own(rng *rand.Rand) {
 	}
 }
 
-// change has members come and go, subscribe to something else, or own what they owned a generation before; topics grow, come and go.
+// change has members come and go, subscribe to something else, or own what they owned a generation before; topics grow,
+// come and go.
 func (top *topology) change(rng *rand.Rand) {
 	for range 1 + rng.IntN(3) {
 		switch rng.IntN(6) {
@@ -185,7 +187,8 @@ func (top *topology) shuffled(rng *rand.Rand) *topology {
 	return c
 }
 
-// inUserData is the same group of members of Kafka's sticky assignor, which say in their user data what they owned and give it up before they join.
+// inUserData is the same group of members of Kafka's sticky assignor, which say in their user data what they owned and
+// give it up before they join.
 func (top *topology) inUserData() *topology {
 	c := top.clone()
 	for i := range c.members {

@@ -20,15 +20,18 @@ type Member struct {
 	Generation int32
 }
 
-// Assignor distributes the partitions of topics among the members of a group (ConsumerPartitionAssignor). One of the members, the leader, calls Assign for all of them.
+// Assignor distributes the partitions of topics among the members of a group (ConsumerPartitionAssignor). One of the
+// members, the leader, calls Assign for all of them.
 type Assignor interface {
 	// Name is what members agree on: the same for all members that may use it together.
 	Name() string
-	// Cooperative says whether members keep what they own during a rebalance and give up only what goes to somebody else (KIP-429). If not, they give up everything before.
-	// What a member of a cooperative group still owns, and another is to get, is given to nobody at first: a second rebalance, when it has been given up, hands it over.
+	// Cooperative says whether members keep what they own during a rebalance and give up only what goes to somebody else
+	// (KIP-429). If not, they give up everything before. What a member of a cooperative group still owns, and another is
+	// to get, is given to nobody at first: a second rebalance, when it has been given up, hands it over.
 	Cooperative() bool
-	// Assign returns what each member, by id, is to own. partitions has the number of partitions of every topic that anybody subscribes to and that is there.
-	// It may give a partition to several members: order is then their affair, and so is what they commit. None of them is said to own it then.
+	// Assign returns what each member, by id, is to own. partitions has the number of partitions of every topic that
+	// anybody subscribes to and that is there. It may give a partition to several members: order is then their affair,
+	// and so is what they commit. None of them is said to own it then.
 	Assign(members []Member, partitions map[string]int32) map[string][]kafka.TopicPartition
 }
 
@@ -78,8 +81,9 @@ func sortMembers(members []Member) {
 	})
 }
 
-// dropConflicts leaves each partition with one owner: the one of the highest generation. Of several of the same generation none has a claim, nor has anybody on what is
-// not there or not subscribed to. It returns who has what at this moment, several or not.
+// dropConflicts leaves each partition with one owner: the one of the highest generation. Of several of the same
+// generation none has a claim, nor has anybody on what is not there or not subscribed to. It returns who has what at
+// this moment, several or not.
 func dropConflicts(members []Member, partitions map[string]int32) (owners map[kafka.TopicPartition][]string) {
 	claims := map[kafka.TopicPartition][]string{} // of the highest generation
 	since := map[kafka.TopicPartition]int32{}
@@ -144,7 +148,8 @@ func empty(members []Member) map[string][]kafka.TopicPartition {
 	return out
 }
 
-// Range returns Kafka's RangeAssignor: the partitions of each topic are cut into runs, one for each subscriber, and the first members get one more where they do not come out even.
+// Range returns Kafka's RangeAssignor: the partitions of each topic are cut into runs, one for each subscriber, and the
+// first members get one more where they do not come out even.
 func Range() Assignor { return ranges{} }
 
 type ranges struct{}
@@ -174,7 +179,8 @@ func (ranges) Assign(members []Member, partitions map[string]int32) map[string][
 	return out
 }
 
-// RoundRobin returns Kafka's RoundRobinAssignor: all partitions, by topic and number, are dealt to the members in turn; who does not subscribe to a topic is passed over.
+// RoundRobin returns Kafka's RoundRobinAssignor: all partitions, by topic and number, are dealt to the members in turn;
+// who does not subscribe to a topic is passed over.
 func RoundRobin() Assignor { return roundRobin{} }
 
 type roundRobin struct{}

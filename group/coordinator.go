@@ -16,7 +16,8 @@ import (
 
 // Limits of foreign members' requests, as Kafka has them by default.
 const (
-	// MinSessionTimeout and MaxSessionTimeout bound what a foreign member may ask for (group.min.session.timeout.ms, group.max.session.timeout.ms).
+	// MinSessionTimeout and MaxSessionTimeout bound what a foreign member may ask for (group.min.session.timeout.ms,
+	// group.max.session.timeout.ms).
 	MinSessionTimeout = 6 * time.Second
 	MaxSessionTimeout = 30 * time.Minute
 	// newMemberTimeout is how long a foreign member that has never been in a generation is believed to wait in its Join.
@@ -32,13 +33,15 @@ type Options struct {
 	Now func() int64
 	// Since is what the clock of JoinRequest.Since shows now.
 	Since int64
-	// InitialDelay is how long the first rebalance of a group waits for more members, if the first one is foreign (group.initial.rebalance.delay.ms).
+	// InitialDelay is how long the first rebalance of a group waits for more members, if the first one is foreign
+	// (group.initial.rebalance.delay.ms).
 	InitialDelay time.Duration
 	// MaxSize is how many members a group may have; 0: any number (group.max.size).
 	MaxSize int
 }
 
-// Coordinator keeps the groups. Its methods are safe for concurrent use. Callbacks run on the goroutine of the call or timer that leads to them, without locks.
+// Coordinator keeps the groups. Its methods are safe for concurrent use. Callbacks run on the goroutine of the call or
+// timer that leads to them, without locks.
 type Coordinator struct {
 	o       Options
 	opening atomic.Bool
@@ -49,8 +52,8 @@ type Coordinator struct {
 	}
 }
 
-// New returns a coordinator. Of the members that groups had when the store was last open, native ones that are not static are gone with their process; the
-// others have their session timeout to come back.
+// New returns a coordinator. Of the members that groups had when the store was last open, native ones that are not
+// static are gone with their process; the others have their session timeout to come back.
 func New(o Options) (*Coordinator, error) {
 	c := &Coordinator{o: o}
 	c.mu.groups = map[string]*group{}
@@ -85,7 +88,8 @@ func (c *Coordinator) Close() {
 	}
 }
 
-// enter returns a group with its lock held; the caller ends with unlock. One that is not there is made if make is set, else it is nil without an error.
+// enter returns a group with its lock held; the caller ends with unlock. One that is not there is made if make is set,
+// else it is nil without an error.
 func (c *Coordinator) enter(name string, make bool) (*group, error) {
 	if name == "" {
 		return nil, fmt.Errorf("%w: the name is empty", kafka.ErrInvalidGroup)

@@ -187,7 +187,8 @@ func protocols(names ...string) (ps []Protocol) {
 
 // foreign returns a member that reaches the coordinator by a protocol.
 func (b *bed) foreign(name string) *actor {
-	return &actor{b: b, r: JoinRequest{Group: groupName, ClientID: name, Host: "host of " + name, ProtocolType: ConsumerProtocol,
+	return &actor{b: b, r: JoinRequest{Group: groupName, ClientID: name, Host: "host of " + name,
+		ProtocolType:   ConsumerProtocol,
 		SessionTimeout: session, RebalanceTimeout: rebalance, Protocols: protocols("range")}}
 }
 

@@ -11,7 +11,8 @@ import (
 	"github.com/runnelmq/runnel/internal/testkit"
 )
 
-// No callback runs with a lock held: each may call the coordinator, and does so before the call that has led to it has returned.
+// No callback runs with a lock held: each may call the coordinator, and does so before the call that has led to it has
+// returned.
 func TestCallbacksMayCallBack(t *testing.T) {
 	bubble(t, Options{}, func(b *bed) {
 		rounds := 0
@@ -76,7 +77,10 @@ func TestClose(t *testing.T) {
 			s.wants(s.fence(id), kafka.ErrClosed)
 			s.wants(s.fence(Identity{Group: groupName, Generation: -1}), kafka.ErrClosed)
 			s.wants(s.c.Leave(groupName, id.MemberID, ""), kafka.ErrClosed)
-			s.wants(s.c.Hold(groupName, func(Description) (bool, error) { s.Fatal("called"); return false, nil }), kafka.ErrClosed)
+			s.wants(s.c.Hold(groupName, func(Description) (bool, error) {
+				s.Fatal("called")
+				return false, nil
+			}), kafka.ErrClosed)
 			s.c.Detach(groupName, s.static.r.MemberID)
 			_, err := s.c.Describe(groupName)
 			s.wants(err, kafka.ErrClosed)

@@ -2,7 +2,8 @@ package group
 
 import "testing"
 
-// Describe says what members say of themselves also before there is a generation, when no protocol is chosen: what they say for the one that they like best.
+// Describe says what members say of themselves also before there is a generation, when no protocol is chosen: what they
+// say for the one that they like best.
 func TestDescriptionBeforeTheFirstGeneration(t *testing.T) {
 	bubble(t, Options{InitialDelay: rebalance}, func(b *bed) {
 		f, n := b.foreign("f"), b.foreign("n")

@@ -37,8 +37,8 @@ func (b *bed) heal() {
 	testkit.Check(b, b.store.Recover(b.store.Err()))
 }
 
-// E2, F4: an assignment that cannot be written is nobody's: every Sync is answered with the reason, and the group rebalances, as often as it takes; when the store works again, so does the
-// group, in the same process and the next.
+// E2, F4: an assignment that cannot be written is nobody's: every Sync is answered with the reason, and the group
+// rebalances, as often as it takes; when the store works again, so does the group, in the same process and the next.
 func TestAssignmentCannotBeWritten(t *testing.T) {
 	bubble(t, Options{}, func(b *bed) {
 		leader, f, n, s := b.native("leader"), b.foreign("f"), b.native("n"), b.foreign("s").as("i")
@@ -97,7 +97,8 @@ func TestAssignmentCannotBeWritten(t *testing.T) {
 	})
 }
 
-// E6: after an assignment that could not be written, who does not join again is out when the rebalance timeout or its session is over.
+// E6: after an assignment that could not be written, who does not join again is out when the rebalance timeout or its
+// session is over.
 func TestAssignmentCannotBeWrittenAndNobodyCares(t *testing.T) {
 	bubble(t, Options{}, func(b *bed) {
 		leader, f := b.native("leader"), b.foreign("f")
@@ -117,7 +118,8 @@ func TestAssignmentCannotBeWrittenAndNobodyCares(t *testing.T) {
 	})
 }
 
-// A static member that comes back while the new id cannot be written is told so. It keeps its place, if it tries again within its session timeout, and not for ever.
+// A static member that comes back while the new id cannot be written is told so. It keeps its place, if it tries again
+// within its session timeout, and not for ever.
 func TestStaticMemberCannotBeWritten(t *testing.T) {
 	comesBack := func(b *bed, member func(string) *actor) (leader, next *actor) {
 		leader, s := b.native("leader"), member("s").as("i")
@@ -147,7 +149,8 @@ func TestStaticMemberCannotBeWritten(t *testing.T) {
 	})
 	t.Run("returns no id", func(t *testing.T) {
 		bubble(t, Options{}, func(b *bed) {
-			if _, next := comesBack(b, b.native); next.r.MemberID != "" { // who joins with it is taken for a member, and the id is never written
+			if _, next := comesBack(b, b.native); next.r.MemberID != "" {
+				// who joins with it is taken for a member, and the id is never written
 				b.Fatal(next.r.MemberID)
 			}
 		})
@@ -162,7 +165,8 @@ func TestStaticMemberCannotBeWritten(t *testing.T) {
 	})
 }
 
-// E2: a group whose end could not be written has ended all the same: whatever else fails after that, none of its members is there again when the store works.
+// E2: a group whose end could not be written has ended all the same: whatever else fails after that, none of its
+// members is there again when the store works.
 func TestEmptinessCannotBeWritten(t *testing.T) {
 	for name, then := range map[string]func(b *bed){
 		"nothing": func(b *bed) {},

@@ -56,7 +56,8 @@ func TestVote(t *testing.T) {
 	}
 }
 
-// A member may change what it knows, as long as there is one that all know; and what is known is asked of those who are there.
+// A member may change what it knows, as long as there is one that all know; and what is known is asked of those who are
+// there.
 func TestProtocolsChange(t *testing.T) {
 	bubble(t, Options{}, func(b *bed) {
 		a, f := b.native("a"), b.native("f")
@@ -85,7 +86,8 @@ func TestProtocolsChange(t *testing.T) {
 	})
 }
 
-// Who joins when nobody is there but an id that was given out decides about the kind of the group, whatever state the last one has left it in.
+// Who joins when nobody is there but an id that was given out decides about the kind of the group, whatever state the
+// last one has left it in.
 func TestProtocolTypeOfAGroupThatSomebodyIsAboutToJoin(t *testing.T) {
 	bubble(t, Options{}, func(b *bed) {
 		a, slow, p := b.native("a"), b.native("slow"), b.foreign("p")
@@ -130,8 +132,9 @@ func TestGroupSize(t *testing.T) {
 	})
 }
 
-// Exactly one member leads a generation: the one that has led before, as long as it joins, else the one that has been there longest; but a native one that was the last to join, which is surely not at
-// work, leads at once. It alone is told who is in, in a fixed order.
+// Exactly one member leads a generation: the one that has led before, as long as it joins, else the one that has been
+// there longest; but a native one that was the last to join, which is surely not at work, leads at once. It alone is
+// told who is in, in a fixed order.
 func TestLeader(t *testing.T) {
 	bubble(t, Options{}, func(b *bed) {
 		as := []*actor{b.foreign("0"), b.foreign("1"), b.foreign("2").as("i"), b.foreign("3")}
@@ -143,7 +146,8 @@ func TestLeader(t *testing.T) {
 			generation := b.describe().Generation
 			for _, a := range as {
 				j := a.joined()
-				if j.Generation != generation || j.Leader != want.r.MemberID || j.SkipAssignment || (len(j.Members) > 0) != (a == want) {
+				if j.Generation != generation || j.Leader != want.r.MemberID || j.SkipAssignment ||
+					(len(j.Members) > 0) != (a == want) {
 					b.Fatalf("%s: %+v", a.r.ClientID, j)
 				}
 			}
@@ -193,14 +197,16 @@ func TestLeader(t *testing.T) {
 	})
 }
 
-// A follower that joins again and says what it has said gets the generation that there is; one that says something else, and the leader in any case, begin another one.
+// A follower that joins again and says what it has said gets the generation that there is; one that says something
+// else, and the leader in any case, begin another one.
 func TestRejoinOfAStableGroup(t *testing.T) {
 	bubble(t, Options{}, func(b *bed) {
 		leader, f := b.native("leader"), b.foreign("f")
 		b.stable(leader, f)
 		leader.tells(1)
 		before := f.joined()
-		if j := f.join().answer(); j.Err != nil || j.Generation != before.Generation || j.Leader != leader.r.MemberID || len(j.Members) > 0 {
+		if j := f.join().answer(); j.Err != nil || j.Generation != before.Generation || j.Leader != leader.r.MemberID ||
+			len(j.Members) > 0 {
 			b.Fatalf("%+v", j)
 		}
 		if s := f.sync().answer(); s.Err != nil || string(s.Assignment) != string(share(before.Generation, f.r.MemberID)) {
@@ -235,7 +241,8 @@ func TestRejoinOfAStableGroup(t *testing.T) {
 	})
 }
 
-// While the assignment is made, whoever joins again and says the same gets the same answer, the leader with all that it needs; something else begins another generation.
+// While the assignment is made, whoever joins again and says the same gets the same answer, the leader with all that it
+// needs; something else begins another generation.
 func TestRejoinWhileTheAssignmentIsMade(t *testing.T) {
 	bubble(t, Options{}, func(b *bed) {
 		leader, f := b.native("leader"), b.foreign("f")
@@ -292,7 +299,8 @@ func TestDuplicates(t *testing.T) {
 	})
 }
 
-// Every member gets of the assignment what the leader has sent for it, as often as it asks; a follower's word about it counts nothing, nor does the leader's second.
+// Every member gets of the assignment what the leader has sent for it, as often as it asks; a follower's word about it
+// counts nothing, nor does the leader's second.
 func TestAssignmentIsTheLeaders(t *testing.T) {
 	bubble(t, Options{}, func(b *bed) {
 		leader, f, n := b.native("leader"), b.foreign("f"), b.native("n")
@@ -310,7 +318,8 @@ func TestAssignmentIsTheLeaders(t *testing.T) {
 		early.waits()
 		gets := func(c *call[Synced], want string) {
 			b.Helper()
-			if s := c.answer(); s.Err != nil || string(s.Assignment) != want || s.Protocol != "range" || s.ProtocolType != ConsumerProtocol {
+			if s := c.answer(); s.Err != nil || string(s.Assignment) != want || s.Protocol != "range" ||
+				s.ProtocolType != ConsumerProtocol {
 				b.Fatalf("%+v, want %s", s, want)
 			}
 		}
@@ -322,7 +331,8 @@ func TestAssignmentIsTheLeaders(t *testing.T) {
 	})
 }
 
-// Since when topics are wanted, and by whom it was first, is told with every generation, until the group has been empty.
+// Since when topics are wanted, and by whom it was first, is told with every generation, until the group has been
+// empty.
 func TestSince(t *testing.T) {
 	bubble(t, Options{}, func(b *bed) {
 		a, f := b.native("a"), b.native("f")

@@ -21,7 +21,8 @@ type lockInput struct {
 	player     string
 }
 
-// ownership is what commits in a partition may look like: each generation has one owner, and when the next one's has committed, the last one's never does again.
+// ownership is what commits in a partition may look like: each generation has one owner, and when the next one's has
+// committed, the last one's never does again.
 var ownership = porcupine.Model{
 	Partition: func(ops []porcupine.Operation) [][]porcupine.Operation {
 		parts := make([][]porcupine.Operation, modelPartitions)
@@ -42,7 +43,8 @@ var ownership = porcupine.Model{
 	DescribeOperation: func(input, output any) string { return fmt.Sprintf("%+v: %v", input, output) },
 }
 
-// E1: whatever members do at the same moment, the commits that are accepted in a partition come from one member for each generation, and their times do not overlap.
+// E1: whatever members do at the same moment, the commits that are accepted in a partition come from one member for
+// each generation, and their times do not overlap.
 func TestPartitionsHaveOneOwner(t *testing.T) {
 	start := testkit.Seed(t)
 	ops, accepted := 0, 0

@@ -6,7 +6,8 @@ import (
 	"github.com/runnelmq/runnel/internal/testkit"
 )
 
-// The Sync that comes with a Join is answered once: with the assignment of the generation that the Join has led to. A static member that misses the next generation, and keeps its place, hears nothing of that one.
+// The Sync that comes with a Join is answered once: with the assignment of the generation that the Join has led to. A
+// static member that misses the next generation, and keeps its place, hears nothing of that one.
 func TestSyncThatCameWithAJoinIsAnsweredOnce(t *testing.T) {
 	bubble(t, Options{}, func(b *bed) {
 		leader, s, n := b.foreign("leader"), b.native("s").as("i"), b.foreign("n")

@@ -31,8 +31,9 @@ type history struct {
 	counts map[string]int
 }
 
-// E1, E2, E6: random histories of native, foreign and static members that join, commit, pause, crash, leave and come back, over restarts of the coordinator, are what a model of the
-// protocol says, at every step; and when all behave, the group is stable, or empty, in the end.
+// E1, E2, E6: random histories of native, foreign and static members that join, commit, pause, crash, leave and come
+// back, over restarts of the coordinator, are what a model of the protocol says, at every step; and when all behave,
+// the group is stable, or empty, in the end.
 func TestHistories(t *testing.T) {
 	start := testkit.Seed(t)
 	counts := map[string]int{}
@@ -48,7 +49,9 @@ func TestHistories(t *testing.T) {
 		})
 	}
 	t.Log(counts)
-	for what, least := range map[string]int{"generation": 3, "restart": 1, "accepted": 10, "accepted of the generation before": 0, "refused": 10} {
+	for what, least := range map[string]int{
+		"generation": 3, "restart": 1, "accepted": 10, "accepted of the generation before": 0, "refused": 10,
+	} {
 		if n := counts[what]; n <= least**histories/2 && !t.Failed() {
 			t.Errorf("%s: only %d", what, n)
 		}
@@ -56,7 +59,10 @@ func TestHistories(t *testing.T) {
 }
 
 func newHistory(b *bed, seed uint64, counts map[string]int) *history {
-	h := &history{bed: b, r: rand.New(rand.NewPCG(seed, 7)), paused: map[*player]time.Time{}, since: time.Now(), counts: counts, settled: -1}
+	h := &history{
+		bed: b, r: rand.New(rand.NewPCG(seed, 7)), paused: map[*player]time.Time{}, since: time.Now(), counts: counts,
+		settled: -1,
+	}
 	h.l = newLedger(func() *Coordinator { return b.c })
 	h.l.commits = h.committed
 	for i := range 2 + h.r.IntN(4) {
@@ -241,13 +247,15 @@ func (h *history) verdict(x *past) (why string, err error) {
 	return "it is of the generation", nil
 }
 
-// committed is told of every commit that is accepted: a partition has one owner in each generation, and none of an earlier one later.
+// committed is told of every commit that is accepted: a partition has one owner in each generation, and none of an
+// earlier one later.
 func (h *history) committed(partition int, x *past) {
 	last := h.owner[partition]
 	if x.Generation < last.Generation || x.Generation == last.Generation && last.player != "" && x.player != last.player {
 		h.l.mu.Lock()
 		defer h.l.mu.Unlock()
-		h.l.violated("E1: partition %d: %s commits for generation %d after %s for %d", partition, x.player, x.Generation, last.player, last.Generation)
+		h.l.violated("E1: partition %d: %s commits for generation %d after %s for %d",
+			partition, x.player, x.Generation, last.player, last.Generation)
 	}
 	h.owner[partition] = *x
 }
@@ -266,7 +274,8 @@ func (h *history) behave() error {
 		d := h.describe()
 		in := 0
 		for _, p := range h.players {
-			if p.phase == playerIn && p.number == d.Generation && slices.ContainsFunc(d.Members, func(m MemberDescription) bool { return m.ID == p.req.MemberID }) {
+			if p.phase == playerIn && p.number == d.Generation &&
+				slices.ContainsFunc(d.Members, func(m MemberDescription) bool { return m.ID == p.req.MemberID }) {
 				in++
 			}
 		}

@@ -8,7 +8,8 @@ import (
 	"github.com/runnelmq/runnel/internal/testkit"
 )
 
-// A foreign member that is new gets an id to join with, which is good for its session timeout. A rebalance waits for it as for a member; a group that is stable does not care.
+// A foreign member that is new gets an id to join with, which is good for its session timeout. A rebalance waits for it
+// as for a member; a group that is stable does not care.
 func TestPendingMember(t *testing.T) {
 	pend := func(b *bed) *actor {
 		b.Helper()

@@ -320,7 +320,8 @@ func (p *player) refused(err error) {
 		p.out(false)
 	case errors.Is(err, kafka.ErrClosed): // the coordinator has been restarted, and natives with it
 		p.out(p.native)
-	case errors.Is(err, kafka.ErrUnknownMember), errors.Is(err, kafka.ErrIllegalGeneration), errors.Is(err, kafka.ErrFencedInstance):
+	case errors.Is(err, kafka.ErrUnknownMember), errors.Is(err, kafka.ErrIllegalGeneration),
+		errors.Is(err, kafka.ErrFencedInstance):
 		p.out(true)
 	default:
 		p.l.mu.Lock()

@@ -16,7 +16,8 @@ func eachStop(t *testing.T, fn func(t *testing.T, how stop)) {
 	}
 }
 
-// E2: foreign members of a stable group go on as if nothing had happened: with their heartbeats, commits and assignments. Each has its session timeout from the start on.
+// E2: foreign members of a stable group go on as if nothing had happened: with their heartbeats, commits and
+// assignments. Each has its session timeout from the start on.
 func TestRestartOfForeignMembers(t *testing.T) {
 	eachStop(t, func(t *testing.T, how stop) {
 		bubble(t, Options{}, func(b *bed) {
@@ -32,7 +33,8 @@ func TestRestartOfForeignMembers(t *testing.T) {
 			for _, a := range []*actor{leader, f, s} {
 				testkit.Check(b, a.beat())
 				testkit.Check(b, a.fence())
-				if y := a.sync().answer(); string(y.Assignment) != string(share(before.Generation, a.r.MemberID)) || y.Protocol != "range" || y.ProtocolType != ConsumerProtocol {
+				if y := a.sync().answer(); string(y.Assignment) != string(share(before.Generation, a.r.MemberID)) ||
+					y.Protocol != "range" || y.ProtocolType != ConsumerProtocol {
 					b.Fatalf("%+v", y)
 				}
 			}
@@ -52,7 +54,8 @@ func TestRestartOfForeignMembers(t *testing.T) {
 	})
 }
 
-// Dynamic native members have gone with their process. If they were all, the group is empty; else the others are to share what they had.
+// Dynamic native members have gone with their process. If they were all, the group is empty; else the others are to
+// share what they had.
 func TestRestartWithoutNativeMembers(t *testing.T) {
 	eachStop(t, func(t *testing.T, how stop) {
 		bubble(t, Options{InitialDelay: time.Hour}, func(b *bed) {
@@ -106,7 +109,8 @@ func TestRestartBeginsARebalanceThatEnds(t *testing.T) {
 	})
 }
 
-// Static members, native ones too, have their session timeout to come back, and then go on with the assignment that they had.
+// Static members, native ones too, have their session timeout to come back, and then go on with the assignment that
+// they had.
 func TestRestartOfStaticMembers(t *testing.T) {
 	eachStop(t, func(t *testing.T, how stop) {
 		eachKind(t, func(b *bed, member func(string) *actor) {
@@ -139,7 +143,8 @@ func TestRestartOfStaticMembers(t *testing.T) {
 	})
 }
 
-// The assignment that was not written is not believed: of a rebalance that was under way there is nothing but the generation before it, whose members have to join again.
+// The assignment that was not written is not believed: of a rebalance that was under way there is nothing but the
+// generation before it, whose members have to join again.
 func TestRestartInTheMiddleOfARebalance(t *testing.T) {
 	eachStop(t, func(t *testing.T, how stop) {
 		bubble(t, Options{}, func(b *bed) {
@@ -201,7 +206,8 @@ func TestRestartBeforeTheFirstAssignment(t *testing.T) {
 	})
 }
 
-// An empty group stays one, with its generation; if that was not written yet when the process ended, it is found out again.
+// An empty group stays one, with its generation; if that was not written yet when the process ended, it is found out
+// again.
 func TestRestartOfAnEmptyGroup(t *testing.T) {
 	eachStop(t, func(t *testing.T, how stop) {
 		bubble(t, Options{}, func(b *bed) {
@@ -248,16 +254,20 @@ func TestNamesAndDescriptions(t *testing.T) {
 			testkit.Check(b, err)
 			got[n] = d.State
 		}
-		if want := map[string]State{groupName: Stable, "new": CompletingRebalance, "past": Empty}; fmt.Sprint(got) != fmt.Sprint(want) || len(names) != 3 {
+		if want := map[string]State{
+			groupName: Stable, "new": CompletingRebalance, "past": Empty,
+		}; fmt.Sprint(got) != fmt.Sprint(want) || len(names) != 3 {
 			b.Fatalf("%v %v, want %v", names, got, want)
 		}
 		d := b.describe()
-		if d.Leader != a.r.MemberID || d.Protocol != "range" || d.ProtocolType != ConsumerProtocol || d.Generation != 2 || d.EmptySince != 0 {
+		if d.Leader != a.r.MemberID || d.Protocol != "range" || d.ProtocolType != ConsumerProtocol || d.Generation != 2 ||
+			d.EmptySince != 0 {
 			b.Fatalf("%+v", d)
 		}
 		for i, x := range []*actor{a, s} {
 			m := d.Members[i]
-			if m.InstanceID != x.r.InstanceID || m.ClientID != x.r.ClientID || m.Host != x.r.Host || m.Local != (x == a) || m.Waiting ||
+			if m.InstanceID != x.r.InstanceID || m.ClientID != x.r.ClientID || m.Host != x.r.Host || m.Local != (x == a) ||
+				m.Waiting ||
 				string(m.Metadata) != "says to range" || string(m.Assignment) != string(share(2, x.r.MemberID)) {
 				b.Fatalf("%+v", m)
 			}

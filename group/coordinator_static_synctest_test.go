@@ -15,7 +15,8 @@ func eachKind(t *testing.T, fn func(b *bed, member func(string) *actor)) {
 	t.Run("native", func(t *testing.T) { bubble(t, Options{}, func(b *bed) { fn(b, b.native) }) })
 }
 
-// E2: a static member that comes back has its assignment again, and nobody else notices; its life before is fenced everywhere, and told if it lives here.
+// E2: a static member that comes back has its assignment again, and nobody else notices; its life before is fenced
+// everywhere, and told if it lives here.
 func TestStaticMemberComesBack(t *testing.T) {
 	eachKind(t, func(b *bed, member func(string) *actor) {
 		leader, s := b.native("leader"), member("s").as("i")
@@ -25,7 +26,8 @@ func TestStaticMemberComesBack(t *testing.T) {
 		s.told.Store(0)
 		next := s.again()
 		j := next.join().answer()
-		if j.Err != nil || j.Generation != before.Generation || j.Leader != leader.r.MemberID || j.MemberID == s.r.MemberID || j.SkipAssignment || len(j.Members) > 0 {
+		if j.Err != nil || j.Generation != before.Generation || j.Leader != leader.r.MemberID ||
+			j.MemberID == s.r.MemberID || j.SkipAssignment || len(j.Members) > 0 {
 			b.Fatalf("%+v", j)
 		}
 		if y := next.sync().answer(); y.Err != nil || string(y.Assignment) != string(share(before.Generation, s.r.MemberID)) {
@@ -82,7 +84,8 @@ func TestStaticLeaderComesBack(t *testing.T) {
 		f.tells(0)
 		next := s.again()
 		j := next.join().answer()
-		if j.Err != nil || j.Generation != generation || j.Leader != next.r.MemberID || !j.SkipAssignment || len(j.Members) != 2 {
+		if j.Err != nil || j.Generation != generation || j.Leader != next.r.MemberID || !j.SkipAssignment ||
+			len(j.Members) != 2 {
 			b.Fatalf("%+v", j)
 		}
 		if y := next.sync().answer(); string(y.Assignment) != string(share(generation, s.r.MemberID)) {
@@ -99,7 +102,8 @@ func TestStaticLeaderComesBack(t *testing.T) {
 	})
 }
 
-// A static member that comes back and subscribes to something else, or brings other protocols so that another one is chosen, begins a rebalance.
+// A static member that comes back and subscribes to something else, or brings other protocols so that another one is
+// chosen, begins a rebalance.
 func TestStaticMemberComesBackChanged(t *testing.T) {
 	subscription := func(user string, topics ...string) []Protocol {
 		s := Subscription{Topics: topics, UserData: []byte(user)}
@@ -144,7 +148,8 @@ func TestStaticMemberComesBackChanged(t *testing.T) {
 	}
 }
 
-// A static member that has gone without a word, or a native one that has been detached, keeps its place for its session timeout; then the others share what it had.
+// A static member that has gone without a word, or a native one that has been detached, keeps its place for its session
+// timeout; then the others share what it had.
 func TestStaticMemberIsAwaited(t *testing.T) {
 	gone := func(t *testing.T, fn func(b *bed, leader, s *actor)) {
 		t.Helper()
@@ -207,8 +212,8 @@ func TestStaticMemberIsAwaited(t *testing.T) {
 	})
 }
 
-// A static member that does not join in time stays in the next generation, which its leader may give something, and may ask for it when it comes back. If all are like that, the group waits
-// for them, as long as their sessions last.
+// A static member that does not join in time stays in the next generation, which its leader may give something, and may
+// ask for it when it comes back. If all are like that, the group waits for them, as long as their sessions last.
 func TestStaticMembersMissAGeneration(t *testing.T) {
 	bubble(t, Options{}, func(b *bed) {
 		leader, s := b.native("leader"), b.foreign("s").as("i")
@@ -249,8 +254,8 @@ func TestStaticMembersMissAGeneration(t *testing.T) {
 	})
 }
 
-// Native members are told of every rebalance that they have to join, once, and when they are out; not when they know already. Of a static one that somebody else removes by its instance
-// id, the member itself does not know.
+// Native members are told of every rebalance that they have to join, once, and when they are out; not when they know
+// already. Of a static one that somebody else removes by its instance id, the member itself does not know.
 func TestNativeMembersAreTold(t *testing.T) {
 	bubble(t, Options{}, func(b *bed) {
 		a, f, n := b.native("a"), b.native("f"), b.native("n")

@@ -98,9 +98,12 @@ var (
 // answers holds, for a state, what each of who gets.
 type answers map[State][]*kafka.Error
 
-var nobody = []*kafka.Error{unknown, unknown, unknown, unknown, unknown, unknown, unknown, unknown, unknown, unknown, unknown, unknown, unknown}
+var nobody = []*kafka.Error{
+	unknown, unknown, unknown, unknown, unknown, unknown, unknown, unknown, unknown, unknown, unknown, unknown, unknown,
+}
 
-// E2: a stale generation or member, or a fenced instance, can neither heartbeat, nor get an assignment, nor commit, in any state; and what is refused changes nothing.
+// E2: a stale generation or member, or a fenced instance, can neither heartbeat, nor get an assignment, nor commit, in
+// any state; and what is refused changes nothing.
 func TestWhoIsAnswered(t *testing.T) {
 	for _, verb := range []struct {
 		name string
@@ -109,9 +112,15 @@ func TestWhoIsAnswered(t *testing.T) {
 	}{
 		{"Heartbeat", func(s *scene, id Identity) error { return s.c.Heartbeat(id) }, answers{
 			Dead: nobody, Empty: nobody,
-			PreparingRebalance:  {again, again, again, again, unknown, unknown, illegal, illegal, illegal, fenced, unknown, fenced, illegal},
-			CompletingRebalance: {fine, fine, fine, fine, unknown, unknown, illegal, illegal, illegal, fenced, unknown, fenced, illegal},
-			Stable:              {fine, fine, fine, fine, unknown, unknown, illegal, illegal, illegal, fenced, unknown, fenced, illegal},
+			PreparingRebalance: {
+				again, again, again, again, unknown, unknown, illegal, illegal, illegal, fenced, unknown, fenced, illegal,
+			},
+			CompletingRebalance: {
+				fine, fine, fine, fine, unknown, unknown, illegal, illegal, illegal, fenced, unknown, fenced, illegal,
+			},
+			Stable: {
+				fine, fine, fine, fine, unknown, unknown, illegal, illegal, illegal, fenced, unknown, fenced, illegal,
+			},
 		}},
 		{"Sync", func(s *scene, id Identity) error {
 			c := newCall[Synced](s.bed, nil)
@@ -122,17 +131,29 @@ func TestWhoIsAnswered(t *testing.T) {
 			return c.answer().Err
 		}, answers{
 			Dead: nobody, Empty: nobody,
-			PreparingRebalance:  {again, again, again, again, unknown, unknown, illegal, illegal, illegal, fenced, unknown, fenced, illegal},
-			CompletingRebalance: {waiting, waiting, fine, waiting, unknown, unknown, illegal, illegal, illegal, fenced, unknown, fenced, illegal},
-			Stable:              {fine, fine, fine, fine, unknown, unknown, illegal, illegal, illegal, fenced, unknown, fenced, illegal},
+			PreparingRebalance: {
+				again, again, again, again, unknown, unknown, illegal, illegal, illegal, fenced, unknown, fenced, illegal,
+			},
+			CompletingRebalance: {
+				waiting, waiting, fine, waiting, unknown, unknown, illegal, illegal, illegal, fenced, unknown, fenced, illegal,
+			},
+			Stable: {
+				fine, fine, fine, fine, unknown, unknown, illegal, illegal, illegal, fenced, unknown, fenced, illegal,
+			},
 		}},
 		{"Fence", func(s *scene, id Identity) error { return s.fence(id) }, answers{
 			Dead: nobody, Empty: nobody,
 			// The rebalance may not have been heard of.
-			PreparingRebalance: {fine, fine, fine, fine, unknown, unknown, illegal, illegal, illegal, fenced, unknown, fenced, illegal},
+			PreparingRebalance: {
+				fine, fine, fine, fine, unknown, unknown, illegal, illegal, illegal, fenced, unknown, fenced, illegal,
+			},
 			// Nobody in the scene has had an assignment yet.
-			CompletingRebalance: {again, again, again, again, unknown, unknown, illegal, illegal, illegal, fenced, unknown, fenced, illegal},
-			Stable:              {fine, fine, fine, fine, unknown, unknown, illegal, illegal, illegal, fenced, unknown, fenced, illegal},
+			CompletingRebalance: {
+				again, again, again, again, unknown, unknown, illegal, illegal, illegal, fenced, unknown, fenced, illegal,
+			},
+			Stable: {
+				fine, fine, fine, fine, unknown, unknown, illegal, illegal, illegal, fenced, unknown, fenced, illegal,
+			},
 		}},
 		{"Leave", func(s *scene, id Identity) error { return s.c.Leave(id.Group, id.MemberID, id.InstanceID) }, answers{
 			Dead: nobody, Empty: nobody,
@@ -170,22 +191,46 @@ func TestWhoMayJoin(t *testing.T) {
 		want   *kafka.Error
 		in     []State
 	}{
-		"unknown":          {func(s *scene, r *JoinRequest) { r.MemberID = "nobody" }, unknown, []State{Dead, Empty, PreparingRebalance, CompletingRebalance, Stable}},
-		"unknown static":   {func(s *scene, r *JoinRequest) { r.MemberID, r.InstanceID = "nobody", "j" }, unknown, []State{Dead, Empty, PreparingRebalance, CompletingRebalance, Stable}},
-		"fenced":           {func(s *scene, r *JoinRequest) { r.MemberID, r.InstanceID = "its last life", "i" }, fenced, []State{PreparingRebalance, CompletingRebalance, Stable}},
-		"another instance": {func(s *scene, r *JoinRequest) { r.InstanceID = "j" }, unknown, []State{PreparingRebalance, CompletingRebalance, Stable}},
-		"another's":        {func(s *scene, r *JoinRequest) { r.InstanceID = "i" }, fenced, []State{PreparingRebalance, CompletingRebalance, Stable}},
-		"protocol type":    {func(s *scene, r *JoinRequest) { r.ProtocolType = "connect" }, kafka.ErrInconsistentProtocol, []State{PreparingRebalance, CompletingRebalance, Stable}},
-		"protocol":         {func(s *scene, r *JoinRequest) { r.Protocols = protocols("x", "y") }, kafka.ErrInconsistentProtocol, []State{PreparingRebalance, CompletingRebalance, Stable}},
-		"new protocol": {func(s *scene, r *JoinRequest) { r.MemberID, r.Protocols = "", protocols("x", "y") }, kafka.ErrInconsistentProtocol,
+		"unknown": {
+			func(s *scene, r *JoinRequest) { r.MemberID = "nobody" }, unknown,
+			[]State{Dead, Empty, PreparingRebalance, CompletingRebalance, Stable},
+		},
+		"unknown static": {func(s *scene, r *JoinRequest) {
+			r.MemberID, r.InstanceID = "nobody", "j"
+		}, unknown, []State{Dead, Empty, PreparingRebalance, CompletingRebalance, Stable}},
+		"fenced": {func(s *scene, r *JoinRequest) {
+			r.MemberID, r.InstanceID = "its last life", "i"
+		}, fenced, []State{PreparingRebalance, CompletingRebalance, Stable}},
+		"another instance": {
+			func(s *scene, r *JoinRequest) { r.InstanceID = "j" }, unknown,
+			[]State{PreparingRebalance, CompletingRebalance, Stable},
+		},
+		"another's": {
+			func(s *scene, r *JoinRequest) { r.InstanceID = "i" }, fenced,
+			[]State{PreparingRebalance, CompletingRebalance, Stable},
+		},
+		"protocol type": {
+			func(s *scene, r *JoinRequest) { r.ProtocolType = "connect" }, kafka.ErrInconsistentProtocol,
+			[]State{PreparingRebalance, CompletingRebalance, Stable},
+		},
+		"protocol": {func(s *scene, r *JoinRequest) {
+			r.Protocols = protocols("x", "y")
+		}, kafka.ErrInconsistentProtocol, []State{PreparingRebalance, CompletingRebalance, Stable}},
+		"new protocol": {func(s *scene, r *JoinRequest) { r.MemberID, r.Protocols = "", protocols("x", "y") },
+			kafka.ErrInconsistentProtocol,
 			[]State{PreparingRebalance, CompletingRebalance, Stable}},
-		"no protocol type": {func(s *scene, r *JoinRequest) { r.MemberID, r.ProtocolType = "", "" }, kafka.ErrInconsistentProtocol,
+		"no protocol type": {func(s *scene, r *JoinRequest) { r.MemberID, r.ProtocolType = "", "" },
+			kafka.ErrInconsistentProtocol,
 			[]State{Dead, Empty, PreparingRebalance, CompletingRebalance, Stable}},
 		"no protocols": {func(s *scene, r *JoinRequest) { r.MemberID, r.Protocols = "", nil }, kafka.ErrInconsistentProtocol,
 			[]State{Dead, Empty, PreparingRebalance, CompletingRebalance, Stable}},
-		"short session": {func(s *scene, r *JoinRequest) { r.SessionTimeout = MinSessionTimeout - 1 }, kafka.ErrSessionTimeout, []State{Dead, Empty, Stable}},
-		"long session":  {func(s *scene, r *JoinRequest) { r.SessionTimeout = MaxSessionTimeout + 1 }, kafka.ErrSessionTimeout, []State{Dead, Empty, Stable}},
-		"no group":      {func(s *scene, r *JoinRequest) { r.Group = "" }, kafka.ErrInvalidGroup, []State{Dead, Stable}},
+		"short session": {func(s *scene, r *JoinRequest) {
+			r.SessionTimeout = MinSessionTimeout - 1
+		}, kafka.ErrSessionTimeout, []State{Dead, Empty, Stable}},
+		"long session": {func(s *scene, r *JoinRequest) {
+			r.SessionTimeout = MaxSessionTimeout + 1
+		}, kafka.ErrSessionTimeout, []State{Dead, Empty, Stable}},
+		"no group": {func(s *scene, r *JoinRequest) { r.Group = "" }, kafka.ErrInvalidGroup, []State{Dead, Stable}},
 	} {
 		for _, state := range tc.in {
 			t.Run(name+"/"+state.String(), func(t *testing.T) {
@@ -225,7 +270,9 @@ func TestSessionTimeoutBounds(t *testing.T) {
 
 // E2: without a member, offsets are committed only while the group has no members.
 func TestFenceWithoutMember(t *testing.T) {
-	for state, want := range map[State]*kafka.Error{Dead: fine, Empty: fine, PreparingRebalance: unknown, CompletingRebalance: unknown, Stable: unknown} {
+	for state, want := range map[State]*kafka.Error{
+		Dead: fine, Empty: fine, PreparingRebalance: unknown, CompletingRebalance: unknown, Stable: unknown,
+	} {
 		t.Run(state.String(), func(t *testing.T) {
 			onScene(t, state, func(s *scene) {
 				err := s.fence(Identity{Group: groupName, Generation: -1})
@@ -238,7 +285,8 @@ func TestFenceWithoutMember(t *testing.T) {
 	}
 }
 
-// Foreign transactions: clients of older protocols do not say who the member is, and a generation counts from its beginning. Whoever says who it is, is fenced.
+// Foreign transactions: clients of older protocols do not say who the member is, and a generation counts from its
+// beginning. Whoever says who it is, is fenced.
 func TestFenceOfForeignTransactions(t *testing.T) {
 	for _, state := range []State{Dead, Empty, PreparingRebalance, CompletingRebalance, Stable} {
 		t.Run(state.String(), func(t *testing.T) {
@@ -280,17 +328,22 @@ func TestSyncSaysTheProtocol(t *testing.T) {
 			for _, tc := range []struct {
 				kind, protocol string
 				want           error
-			}{{"connect", "range", kafka.ErrInconsistentProtocol}, {ConsumerProtocol, "x", kafka.ErrInconsistentProtocol}, {"", "x", kafka.ErrInconsistentProtocol}, {ConsumerProtocol, "range", nil}} {
+			}{
+				{"connect", "range", kafka.ErrInconsistentProtocol}, {ConsumerProtocol, "x", kafka.ErrInconsistentProtocol},
+				{"", "x", kafka.ErrInconsistentProtocol}, {ConsumerProtocol, "range", nil},
+			} {
 				c := newCall[Synced](s.bed, nil)
-				s.c.Sync(SyncRequest{Identity: s.of(s.leader), ProtocolType: tc.kind, Protocol: tc.protocol, Assignments: map[string][]byte{}}, c.done)
+				s.c.Sync(SyncRequest{
+					Identity: s.of(s.leader), ProtocolType: tc.kind, Protocol: tc.protocol, Assignments: map[string][]byte{},
+				}, c.done)
 				s.wants(c.answer().Err, tc.want)
 			}
 		})
 	}
 }
 
-// E2: a native member may commit what it owns until the next generation has its assignment, whatever becomes of generations between that never have one; a foreign one until the next
-// generation begins.
+// E2: a native member may commit what it owns until the next generation has its assignment, whatever becomes of
+// generations between that never have one; a foreign one until the next generation begins.
 func TestHowLongAGenerationLasts(t *testing.T) {
 	bubble(t, Options{}, func(b *bed) {
 		a, f, n, m := b.native("a"), b.foreign("f"), b.native("n"), b.native("m")
@@ -328,7 +381,8 @@ func TestHowLongAGenerationLasts(t *testing.T) {
 	})
 }
 
-// E1, E2: a member that has slept through a whole generation cannot commit what it owned before: that is somebody else's by now.
+// E1, E2: a member that has slept through a whole generation cannot commit what it owned before: that is somebody
+// else's by now.
 func TestNoCommitPastAGenerationThatWasMissed(t *testing.T) {
 	bubble(t, Options{}, func(b *bed) {
 		lead, slow, n := b.native("lead"), b.native("slow"), b.native("n")

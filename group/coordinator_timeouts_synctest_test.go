@@ -8,8 +8,8 @@ import (
 	"github.com/runnelmq/runnel/internal/testkit"
 )
 
-// E2, E6: a foreign member that gives no sign of life for its session timeout is out, at that very tick, and the others hear of it. Every heartbeat, join, sync and commit begins
-// the session anew.
+// E2, E6: a foreign member that gives no sign of life for its session timeout is out, at that very tick, and the others
+// hear of it. Every heartbeat, join, sync and commit begins the session anew.
 func TestSessionTimeout(t *testing.T) {
 	signs := map[string]func(b *bed, a *actor){
 		"heartbeat": func(b *bed, a *actor) { b.wants(a.beat(), nil) },
@@ -39,7 +39,8 @@ func TestSessionTimeout(t *testing.T) {
 	}
 }
 
-// E6: a foreign member that is told of its first generation, and does not ask for its assignment, is out after its session timeout, if that is over before the rebalance timeout.
+// E6: a foreign member that is told of its first generation, and does not ask for its assignment, is out after its
+// session timeout, if that is over before the rebalance timeout.
 func TestSessionBeginsWithTheGeneration(t *testing.T) {
 	bubble(t, Options{}, func(b *bed) {
 		slow, f := b.native("slow"), b.foreign("f")
@@ -114,7 +115,8 @@ func TestWaitingMembersDoNotExpire(t *testing.T) {
 	})
 }
 
-// E6: the first phase of a rebalance takes as long as the most patient member allows and not a tick longer. Dynamic members that have not joined are out; a static one stays.
+// E6: the first phase of a rebalance takes as long as the most patient member allows and not a tick longer. Dynamic
+// members that have not joined are out; a static one stays.
 func TestJoinPhaseEnds(t *testing.T) {
 	bubble(t, Options{}, func(b *bed) {
 		patient := b.foreign("patient")
@@ -154,7 +156,8 @@ func TestJoinPhaseWaitsForTheMostPatient(t *testing.T) {
 	})
 }
 
-// E6: members that have joined and do not ask for their assignment within the rebalance timeout are out, and the others begin anew; whether it is the leader or another one.
+// E6: members that have joined and do not ask for their assignment within the rebalance timeout are out, and the others
+// begin anew; whether it is the leader or another one.
 func TestSyncPhaseEnds(t *testing.T) {
 	t.Run("leader", func(t *testing.T) {
 		bubble(t, Options{}, func(b *bed) {
@@ -203,7 +206,8 @@ func TestSyncPhaseEnds(t *testing.T) {
 	})
 }
 
-// The first rebalance of a group waits for more members, if the first one is foreign: once, or as long as there are arrivals, up to the first one's rebalance timeout.
+// The first rebalance of a group waits for more members, if the first one is foreign: once, or as long as there are
+// arrivals, up to the first one's rebalance timeout.
 func TestInitialDelay(t *testing.T) {
 	const delay = 3 * time.Second
 	o := Options{InitialDelay: delay}
@@ -287,7 +291,8 @@ func TestInitialDelay(t *testing.T) {
 	})
 }
 
-// A foreign member that has never been in a generation is believed to wait in its Join for five minutes; also when it has asked twice.
+// A foreign member that has never been in a generation is believed to wait in its Join for five minutes; also when it
+// has asked twice.
 func TestNewMemberExpiresInJoin(t *testing.T) {
 	for name, twice := range map[string]bool{"once": false, "twice": true} {
 		t.Run(name, func(t *testing.T) {

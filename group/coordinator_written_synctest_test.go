@@ -58,7 +58,8 @@ func TestEmptinessIsDurable(t *testing.T) {
 	})
 }
 
-// E2: if the store fails before it is durable, and loses it, the group that lives on is empty all the same: what the store has found again of its members does not count, and nobody waits for them.
+// E2: if the store fails before it is durable, and loses it, the group that lives on is empty all the same: what the
+// store has found again of its members does not count, and nobody waits for them.
 func TestEmptinessThatTheStoreLoses(t *testing.T) {
 	eachEnding(t, func(b *bed, end func()) {
 		b.disk.Inject(func(op vfs.Op) error { // nothing has told the store yet
@@ -81,14 +82,18 @@ func TestEmptinessThatTheStoreLoses(t *testing.T) {
 	})
 }
 
-// Groups whose members have gone with their process are not synced one by one when the next one starts. If what was written is lost, the start after that finds the same: no generation is used twice for members.
+// Groups whose members have gone with their process are not synced one by one when the next one starts. If what was
+// written is lost, the start after that finds the same: no generation is used twice for members.
 func TestStartDoesNotSyncEachGroup(t *testing.T) {
 	syncs := func(groups int) (n int32) {
 		bubble(t, Options{}, func(b *bed) {
 			batch := b.store.NewBatch()
 			for i := range groups {
-				testkit.Check(b, batch.SetGroup(fmt.Sprint("g", i), meta.Group{Type: ConsumerProtocol, Protocol: "range", Generation: 7, Leader: "m",
-					Members: []meta.GroupMember{{ID: "m", Local: true, RebalanceTimeout: rebalance.Milliseconds(), SessionTimeout: session.Milliseconds()}}}))
+				testkit.Check(b, batch.SetGroup(fmt.Sprint("g", i), meta.Group{Type: ConsumerProtocol, Protocol: "range",
+					Generation: 7, Leader: "m",
+					Members: []meta.GroupMember{
+						{ID: "m", Local: true, RebalanceTimeout: rebalance.Milliseconds(), SessionTimeout: session.Milliseconds()},
+					}}))
 			}
 			testkit.Check(b, batch.Commit(true))
 			b.end()

@@ -43,9 +43,15 @@ func (c *Coordinator) Describe(name string) (Description, error) {
 }
 
 func (g *group) describe() Description {
-	d := Description{Group: g.name, State: g.state, ProtocolType: g.kind, Protocol: g.proto, Generation: g.number, Leader: g.leader, EmptySince: g.empty}
+	d := Description{
+		Group: g.name, State: g.state, ProtocolType: g.kind, Protocol: g.proto, Generation: g.number, Leader: g.leader,
+		EmptySince: g.empty,
+	}
 	for _, m := range g.members {
-		md := MemberDescription{ID: m.id, InstanceID: m.instance, ClientID: m.client, Host: m.host, Local: m.native, Assignment: m.assignment, Waiting: m.joining != nil}
+		md := MemberDescription{
+			ID: m.id, InstanceID: m.instance, ClientID: m.client, Host: m.host, Local: m.native, Assignment: m.assignment,
+			Waiting: m.joining != nil,
+		}
 		if p := m.protocol(g.proto); p != nil {
 			md.Metadata = p.Metadata
 		} else if len(m.protocols) > 0 { // before the first generation
@@ -79,8 +85,8 @@ func (c *Coordinator) Names() ([]string, error) {
 	return names, nil
 }
 
-// Hold calls fn with what a group is; until it has returned nothing else happens in the group, and no commit begins. removed says that fn has removed what is kept of the group, which must have no members.
-// Errors: fn's, ErrClosed.
+// Hold calls fn with what a group is; until it has returned nothing else happens in the group, and no commit begins.
+// removed says that fn has removed what is kept of the group, which must have no members. Errors: fn's, ErrClosed.
 func (c *Coordinator) Hold(name string, fn func(d Description) (removed bool, err error)) error {
 	g, err := c.enter(name, true)
 	if err != nil {

@@ -2,14 +2,17 @@ package group
 
 import "slices"
 
-// improve makes an assignment the best one: the loads are as even as the subscriptions allow, that is the sum of their squares is least, and of those assignments it is one that moves the
-// fewest partitions from their owners.
+// improve makes an assignment the best one: the loads are as even as the subscriptions allow, that is the sum of their
+// squares is least, and of those assignments it is one that moves the fewest partitions from their owners.
 //
-// It is a flow of least cost. Members are nodes. A partition that can go from a to b, since b subscribes to its topic, is an edge that costs what it does to the number of
-// moves: 1 from its owner, -1 to its owner, else 0. One more node stands for the outside: leaving it to a takes a partition off a's load, coming to it from b puts one on b's. As long as there is
-// a cycle of negative cost the assignment can be improved, by moving one partition along each edge of it; without one it is the best.
+// It is a flow of least cost. Members are nodes. A partition that can go from a to b, since b subscribes to its topic,
+// is an edge that costs what it does to the number of moves: 1 from its owner, -1 to its owner, else 0. One more node
+// stands for the outside: leaving it to a takes a partition off a's load, coming to it from b puts one on b's. As long
+// as there is a cycle of negative cost the assignment can be improved, by moving one partition along each edge of it;
+// without one it is the best.
 //
-// Each search takes time that grows with the cube of the number of members; there are few of them, as level has done most.
+// Each search takes time that grows with the cube of the number of members; there are few of them, as level has done
+// most.
 func (b *balance) improve() {
 	for {
 		g := b.graph()
@@ -79,7 +82,8 @@ func (b *balance) graph() *graph {
 	return g
 }
 
-// negativeCycle returns the nodes of a cycle of negative cost, in order, or nil (Bellman and Ford). The ways back are looked through after each round: as soon as one of them closes, it is such a cycle.
+// negativeCycle returns the nodes of a cycle of negative cost, in order, or nil (Bellman and Ford). The ways back are
+// looked through after each round: as soon as one of them closes, it is such a cycle.
 func (g *graph) negativeCycle() []int {
 	n := len(g.edges)
 	dist, before := make([]int64, n), make([]int, n)

@@ -26,12 +26,14 @@ type JoinRequest struct {
 	RebalanceTimeout time.Duration // for each phase of a rebalance
 	ProtocolType     string
 	Protocols        []Protocol // in the order of preference
-	// RequireMemberID: a new member that is not static gets kafka.ErrMemberIDRequired and the id to join with (version 4 and above).
+	// RequireMemberID: a new member that is not static gets kafka.ErrMemberIDRequired and the id to join with (version 4
+	// and above).
 	RequireMemberID bool
-	// Synced, if it is set, is the member's Sync as well, unless it becomes the leader: it is called once with the assignment, or with an error, after done and if that had none.
+	// Synced, if it is set, is the member's Sync as well, unless it becomes the leader: it is called once with the
+	// assignment, or with an error, after done and if that had none.
 	Synced func(Synced)
-	// Notify makes the member a native one: it is called when the member has to join again, and when it is out of the group. It must not block, nor call back; Heartbeat says what
-	// is the matter.
+	// Notify makes the member a native one: it is called when the member has to join again, and when it is out of the
+	// group. It must not block, nor call back; Heartbeat says what is the matter.
 	Notify func()
 	// Since says of topics since when a native member wants them, by a clock that all have in common.
 	Since map[string]int64
@@ -59,10 +61,11 @@ type JoinedMember struct {
 	Assignment     []byte // that stands, if SkipAssignment is set
 }
 
-// Join joins a group, or joins it again, and returns the member's id, "" with an error. done is called once, when the generation begins or with an error, possibly before Join returns; the
-// member need not be there any more by then.
+// Join joins a group, or joins it again, and returns the member's id, "" with an error. done is called once, when the
+// generation begins or with an error, possibly before Join returns; the member need not be there any more by then.
 //
-// Errors: kafka.ErrInvalidGroup, ErrSessionTimeout, ErrInconsistentProtocol, ErrMemberIDRequired, ErrUnknownMember, ErrFencedInstance (with ErrFenced), ErrGroupFull, ErrMetaFailed, ErrClosed.
+// Errors: kafka.ErrInvalidGroup, ErrSessionTimeout, ErrInconsistentProtocol, ErrMemberIDRequired, ErrUnknownMember,
+// ErrFencedInstance (with ErrFenced), ErrGroupFull, ErrMetaFailed, ErrClosed.
 func (c *Coordinator) Join(r JoinRequest, done func(Joined)) (memberID string) {
 	g, err := c.enter(r.Group, true)
 	if err != nil {
@@ -85,7 +88,8 @@ func (g *group) release() {
 		return
 	}
 	if g.unwritten {
-		// Were this lost in the same process, the members would be back. At the start it may be: they are found to be gone once more.
+		// Were this lost in the same process, the members would be back. At the start it may be: they are found to be gone
+		// once more.
 		if err := g.save(!g.c.opening.Load()); err != nil {
 			g.c.o.Logger.Warn("group", "group", g.name, "error", err) // it stays in memory, so that no generation comes twice
 			return
@@ -96,7 +100,8 @@ func (g *group) release() {
 
 func (g *group) join(r *JoinRequest, done func(Joined)) (memberID string, err error) {
 	if r.Notify == nil && (r.SessionTimeout < MinSessionTimeout || r.SessionTimeout > MaxSessionTimeout) {
-		return "", fmt.Errorf("%w: %v is not between %v and %v", kafka.ErrSessionTimeout, r.SessionTimeout, MinSessionTimeout, MaxSessionTimeout)
+		return "", fmt.Errorf("%w: %v is not between %v and %v",
+			kafka.ErrSessionTimeout, r.SessionTimeout, MinSessionTimeout, MaxSessionTimeout)
 	}
 	m := g.byID(r.MemberID)
 	static := g.byInstance(r.InstanceID)
@@ -214,7 +219,8 @@ func (g *group) rejoin(m *member, r *JoinRequest, done func(Joined)) {
 	changed := !sameProtocols(m.protocols, r.Protocols)
 	// Only what a leader that joins again may have seen is for it alone to say: new partitions, for one.
 	settled := !changed && (g.state == CompletingRebalance || g.state == Stable && m.id != g.leader)
-	g.answerJoin(m, Joined{Err: kafka.ErrRebalance, MemberID: m.id, Generation: -1}) // an earlier one, which nobody waits for any more
+	// an earlier one, which nobody waits for any more
+	g.answerJoin(m, Joined{Err: kafka.ErrRebalance, MemberID: m.id, Generation: -1})
 	g.take(m, r)
 	if settled {
 		g.answerSync(m, Synced{Err: kafka.ErrRebalance})
@@ -256,7 +262,8 @@ func sameProtocols(a, b []Protocol) bool {
 	return slices.EqualFunc(a, b, func(x, y Protocol) bool { return x.Name == y.Name && bytes.Equal(x.Metadata, y.Metadata) })
 }
 
-// comeBack is a Join of a static member's next life: the one before is fenced. In a stable group it keeps its assignment, and nobody else notices, unless it subscribes to something else.
+// comeBack is a Join of a static member's next life: the one before is fenced. In a stable group it keeps its
+// assignment, and nobody else notices, unless it subscribes to something else.
 func (g *group) comeBack(m *member, r *JoinRequest, done func(Joined)) (memberID string) {
 	old, subscribed := m.id, m.subscribed(g.proto)
 	g.answerJoin(m, Joined{Err: fencedInstance(m.instance), MemberID: old, Generation: -1})
@@ -322,7 +329,9 @@ func (m *member) subscribed(protocol string) []string {
 
 // joined is the answer to a Join in this generation.
 func (g *group) joined(m *member) Joined {
-	j := Joined{MemberID: m.id, Generation: g.number, ProtocolType: g.kind, Protocol: g.proto, Leader: g.leader, Since: g.since}
+	j := Joined{
+		MemberID: m.id, Generation: g.number, ProtocolType: g.kind, Protocol: g.proto, Leader: g.leader, Since: g.since,
+	}
 	if m.id == g.leader {
 		for _, x := range g.members {
 			jm := JoinedMember{ID: x.id, InstanceID: x.instance}
@@ -427,14 +436,16 @@ func (g *group) complete() {
 	g.state = CompletingRebalance
 	g.timer.set(g.maxRebalanceTimeout())
 	// The leader hears of it last, so that nobody has an assignment of a generation before all know that it has begun.
-	for _, m := range append(slices.DeleteFunc(slices.Clone(g.members), func(m *member) bool { return m == leader }), leader) {
+	for _, m := range append(slices.DeleteFunc(slices.Clone(g.members), func(m *member) bool { return m == leader }),
+		leader) {
 		m.fresh, m.synced = false, m.joining == nil // a static one that is away is waited for by its session
 		g.begin(m, g.joined(m))
 	}
 }
 
-// nextLeader chooses who leads the next generation: the leader of the last one, as in Kafka, or whoever has joined; nil: nobody has. Of native members it is the one that joined last, since that
-// polls at this moment: others may be at work for long before they make the assignment.
+// nextLeader chooses who leads the next generation: the leader of the last one, as in Kafka, or whoever has joined;
+// nil: nobody has. Of native members it is the one that joined last, since that polls at this moment: others may be at
+// work for long before they make the assignment.
 func (g *group) nextLeader() *member {
 	if r := g.recent; r != nil && r.notify != nil && r.joining != nil && slices.Contains(g.members, r) {
 		return r

@@ -6,7 +6,8 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// Leave takes a member out of its group at once (LeaveGroup); with an instance id and no member id, the static member of that name. What it has is shared by the others in the next generation.
+// Leave takes a member out of its group at once (LeaveGroup); with an instance id and no member id, the static member
+// of that name. What it has is shared by the others in the next generation.
 //
 // Errors: kafka.ErrUnknownMember, ErrFencedInstance, ErrClosed.
 func (c *Coordinator) Leave(group, memberID, instanceID string) error {
@@ -42,7 +43,8 @@ func (c *Coordinator) Leave(group, memberID, instanceID string) error {
 	return nil
 }
 
-// Detach is for a native static member that closes: it keeps its place for its session timeout, within which its next life may take it.
+// Detach is for a native static member that closes: it keeps its place for its session timeout, within which its next
+// life may take it.
 func (c *Coordinator) Detach(group, memberID string) {
 	g, err := c.enter(group, false)
 	if g == nil || err != nil {

@@ -29,7 +29,8 @@ func (s State) String() string {
 	return [...]string{"Empty", "PreparingRebalance", "CompletingRebalance", "Stable", "Dead"}[s]
 }
 
-// A gate is a lock that is held while the disk syncs: who waits for it waits as for the disk itself, in virtual time too.
+// A gate is a lock that is held while the disk syncs: who waits for it waits as for the disk itself, in virtual time
+// too.
 type gate chan struct{}
 
 func (g gate) Lock()   { g <- struct{}{} }
@@ -186,7 +187,8 @@ func (g *group) goOn() {
 	}
 }
 
-// vote chooses the protocol: of those that all members know, the one that most of them like best. Of two with as many votes it is the one that the member that has been there longest likes better.
+// vote chooses the protocol: of those that all members know, the one that most of them like best. Of two with as many
+// votes it is the one that the member that has been there longest likes better.
 func (g *group) vote() string {
 	votes := map[string]int{}
 	for _, m := range g.members {
@@ -218,7 +220,8 @@ func (g *group) allKnow(name string, but *member) bool {
 	return true
 }
 
-// agrees reports whether a member with these protocols, which is but's word from now on, would have one that all others know.
+// agrees reports whether a member with these protocols, which is but's word from now on, would have one that all others
+// know.
 func (g *group) agrees(kind string, ps []Protocol, but *member) bool {
 	if len(g.members) > 0 && g.kind != kind {
 		return false
@@ -303,7 +306,8 @@ func (g *group) save(sync bool) error {
 	r := meta.Group{Type: g.kind, Protocol: g.proto, Generation: g.number, Leader: g.leader, EmptySince: g.empty}
 	for _, m := range g.members {
 		w := meta.GroupMember{ID: m.id, InstanceID: m.instance, ClientID: m.client, Host: m.host, Local: m.native,
-			RebalanceTimeout: m.rebalanceTimeout.Milliseconds(), SessionTimeout: m.sessionTimeout.Milliseconds(), Assignment: m.assignment}
+			RebalanceTimeout: m.rebalanceTimeout.Milliseconds(), SessionTimeout: m.sessionTimeout.Milliseconds(),
+			Assignment: m.assignment}
 		if p := m.protocol(g.proto); p != nil {
 			w.Metadata = p.Metadata
 		}

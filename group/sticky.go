@@ -8,7 +8,8 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// Sticky returns an assignor that gives each member as many partitions as every other, as far as subscriptions allow, and moves as few as that takes (StickyAssignor).
+// Sticky returns an assignor that gives each member as many partitions as every other, as far as subscriptions allow,
+// and moves as few as that takes (StickyAssignor).
 func Sticky() Assignor { return sticky{} }
 
 // CooperativeSticky returns Sticky for a cooperative group (CooperativeStickyAssignor).
@@ -148,7 +149,8 @@ func (b *balance) keep() {
 	}
 }
 
-// trim takes from everybody what is above an equal share, where all subscribe to the same. Of those who may have one more, the ones that have most keep it.
+// trim takes from everybody what is above an equal share, where all subscribe to the same. Of those who may have one
+// more, the ones that have most keep it.
 func (b *balance) trim() {
 	each, more := b.total()/len(b.held), b.total()%len(b.held)
 	for i := range b.held {
@@ -206,7 +208,9 @@ func (b *balance) assignment(members []Member) map[string][]kafka.TopicPartition
 	for i, ps := range b.held {
 		slices.SortFunc(ps, comparePlaces)
 		for _, p := range ps {
-			out[members[i].ID] = append(out[members[i].ID], kafka.TopicPartition{Topic: b.topics[p.topic], Partition: int32(p.partition)})
+			out[members[i].ID] = append(out[members[i].ID], kafka.TopicPartition{
+				Topic: b.topics[p.topic], Partition: int32(p.partition),
+			})
 		}
 	}
 	return out

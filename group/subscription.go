@@ -11,7 +11,8 @@ import (
 // ConsumerProtocol is the protocol type of groups of consumers.
 const ConsumerProtocol = "consumer"
 
-// Subscription is what a consumer says of itself when it joins, in Kafka's form (ConsumerProtocolSubscription), so that consumers of other kinds understand it.
+// Subscription is what a consumer says of itself when it joins, in Kafka's form (ConsumerProtocolSubscription), so that
+// consumers of other kinds understand it.
 type Subscription struct {
 	Topics     []string
 	UserData   []byte
@@ -79,7 +80,8 @@ func AppendAssignment(dst []byte, tps []kafka.TopicPartition) []byte {
 	return appendBytes(dst, nil)
 }
 
-// ParseAssignment reads an assignment of any version; no bytes are an empty one. The error matches kafka.ErrInconsistentProtocol.
+// ParseAssignment reads an assignment of any version; no bytes are an empty one. The error matches
+// kafka.ErrInconsistentProtocol.
 func ParseAssignment(b []byte) ([]kafka.TopicPartition, error) {
 	if len(b) == 0 {
 		return nil, nil

@@ -63,7 +63,8 @@ func data(t *testing.T, s string) []byte {
 	return b
 }
 
-// What Kafka's client says in any version is understood, and what is written is, to the byte, what the client writes in version 3. Kafka puts topics in order; here they are written as they are given.
+// What Kafka's client says in any version is understood, and what is written is, to the byte, what the client writes in
+// version 3. Kafka puts topics in order; here they are written as they are given.
 func TestSubscriptionAsJava(t *testing.T) {
 	for _, j := range readJavaBytes(t, "subscription") {
 		want := group.Subscription{Topics: list(j.meaning[0]), UserData: data(t, j.meaning[1]), Generation: -1}
@@ -90,7 +91,8 @@ func TestSubscriptionAsJava(t *testing.T) {
 	}
 }
 
-// What Kafka's client is told in any version is understood. What is written is what the client writes in version 0, which has no other fields than the newest.
+// What Kafka's client is told in any version is understood. What is written is what the client writes in version 0,
+// which has no other fields than the newest.
 func TestAssignmentAsJava(t *testing.T) {
 	for _, j := range readJavaBytes(t, "assignment") {
 		want := tps(j.meaning[1])
@@ -106,8 +108,9 @@ func TestAssignmentAsJava(t *testing.T) {
 	}
 }
 
-// The user data of the sticky assignor is, to the byte, what Kafka's client writes (which has topics in the order of their hashes: here that is the order of their names), and is read back as what
-// the member owns: who has it alone keeps it.
+// The user data of the sticky assignor is, to the byte, what Kafka's client writes (which has topics in the order of
+// their hashes: here that is the order of their names), and is read back as what the member owns: who has it alone
+// keeps it.
 func TestStickyUserDataAsJava(t *testing.T) {
 	for _, j := range readJavaBytes(t, "sticky") {
 		owned, generation := tps(j.meaning[0]), int32(number(t, j.meaning[1]))
@@ -131,7 +134,8 @@ func contains(all, some []kafka.TopicPartition) bool {
 	return !slices.ContainsFunc(some, func(tp kafka.TopicPartition) bool { return !slices.Contains(all, tp) })
 }
 
-// User data without a generation is of a client before there were any: it counts less than all others. What does not parse is no claim.
+// User data without a generation is of a client before there were any: it counts less than all others. What does not
+// parse is no claim.
 func TestStickyUserDataOfOldAndBroken(t *testing.T) {
 	full := group.NewSubscription(group.Sticky(), nil, tps("a-0"), 7).UserData
 	more := group.NewSubscription(group.Sticky(), nil, tps("a-0 b-0"), 7).UserData
@@ -182,7 +186,9 @@ func TestParseNewerAndNothing(t *testing.T) {
 
 // Every cut of a text is an error, and none is a panic.
 func TestParseCut(t *testing.T) {
-	s := group.Subscription{Topics: []string{"a", "b"}, UserData: []byte("x"), Owned: tps("a-0 b-1"), Generation: 3, Rack: "r"}
+	s := group.Subscription{
+		Topics: []string{"a", "b"}, UserData: []byte("x"), Owned: tps("a-0 b-1"), Generation: 3, Rack: "r",
+	}
 	b := s.Append(nil)
 	for n := range b {
 		if _, err := group.ParseSubscription(b[:n]); !errors.Is(err, kafka.ErrInconsistentProtocol) {
@@ -197,7 +203,8 @@ func TestParseCut(t *testing.T) {
 	}
 }
 
-// Of what does not parse nothing is believed: a member whose subscription is cut gets nothing, since no topic of it is known.
+// Of what does not parse nothing is believed: a member whose subscription is cut gets nothing, since no topic of it is
+// known.
 func TestNothingOfWhatIsCut(t *testing.T) {
 	s := group.Subscription{Topics: []string{"a", "b"}, Owned: tps("a-0 b-1"), Generation: 3}
 	b := s.Append(nil)
@@ -287,7 +294,8 @@ func FuzzAssignment(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		m := group.Member{ID: "m", Topics: []string{"a"}, UserData: b}
-		if out := group.Assign(group.Sticky(), []group.Member{m}, map[string]int32{"a": 3}); !slices.Equal(out["m"], tps("a-0 a-1 a-2")) {
+		if out := group.Assign(group.Sticky(), []group.Member{m}, map[string]int32{"a": 3}); !slices.Equal(out["m"],
+			tps("a-0 a-1 a-2")) {
 			t.Fatal(out)
 		}
 		list, err := group.ParseAssignment(b)

@@ -30,9 +30,11 @@ type Synced struct {
 	Assignment             []byte
 }
 
-// Sync hands over the leader's assignment and gets the member's own. done is called once, when the leader has sent it or with an error.
+// Sync hands over the leader's assignment and gets the member's own. done is called once, when the leader has sent it
+// or with an error.
 //
-// Errors: kafka.ErrUnknownMember, ErrIllegalGeneration, ErrFencedInstance, ErrInconsistentProtocol, ErrRebalance (join again), ErrMetaFailed (join again), ErrClosed.
+// Errors: kafka.ErrUnknownMember, ErrIllegalGeneration, ErrFencedInstance, ErrInconsistentProtocol, ErrRebalance (join
+// again), ErrMetaFailed (join again), ErrClosed.
 func (c *Coordinator) Sync(r SyncRequest, done func(Synced)) {
 	g, m, err := c.member(r.Identity)
 	if err != nil {
@@ -67,7 +69,8 @@ func (c *Coordinator) Sync(r SyncRequest, done func(Synced)) {
 
 func (g *group) sameProtocol(r *SyncRequest) error {
 	if r.ProtocolType != "" && r.ProtocolType != g.kind || r.Protocol != "" && r.Protocol != g.proto {
-		return fmt.Errorf("%w: %s %s, the group has %s %s", kafka.ErrInconsistentProtocol, r.ProtocolType, r.Protocol, g.kind, g.proto)
+		return fmt.Errorf("%w: %s %s, the group has %s %s",
+			kafka.ErrInconsistentProtocol, r.ProtocolType, r.Protocol, g.kind, g.proto)
 	}
 	return nil
 }
@@ -107,7 +110,8 @@ func (g *group) stopTimer() {
 	}
 }
 
-// dropUnsynced takes out the members that have joined the generation and not asked for their assignment, and begins another one if there are any or the leader is missing.
+// dropUnsynced takes out the members that have joined the generation and not asked for their assignment, and begins
+// another one if there are any or the leader is missing.
 func (g *group) dropUnsynced() {
 	n := len(g.members)
 	for _, m := range slices.Clone(g.members) {
@@ -121,7 +125,8 @@ func (g *group) dropUnsynced() {
 	}
 }
 
-// Heartbeat says that a foreign member is alive, and asks for any member whether the generation goes on: kafka.ErrRebalance means that it has to join again.
+// Heartbeat says that a foreign member is alive, and asks for any member whether the generation goes on:
+// kafka.ErrRebalance means that it has to join again.
 //
 // Errors: kafka.ErrRebalance, ErrUnknownMember, ErrIllegalGeneration, ErrFencedInstance, ErrClosed.
 func (c *Coordinator) Heartbeat(id Identity) error {
@@ -169,15 +174,19 @@ func (g *group) known(id Identity) (*member, error) {
 	return m, nil
 }
 
-// Fence calls fn if the member may commit at this moment; until fn has returned nothing else happens in the group. Without a member id and with generation -1 it is for a group without members.
+// Fence calls fn if the member may commit at this moment; until fn has returned nothing else happens in the group.
+// Without a member id and with generation -1 it is for a group without members.
 //
-// A generation is over for commits when the next one has its assignment for native members, who may still be at work on what they own, and when the next one begins for foreign ones, as in Kafka.
+// A generation is over for commits when the next one has its assignment for native members, who may still be at work on
+// what they own, and when the next one begins for foreign ones, as in Kafka.
 //
-// Errors: fn's; kafka.ErrUnknownMember, ErrIllegalGeneration, ErrFencedInstance, ErrRebalance (the next generation has begun, and its assignment is not there), ErrClosed.
+// Errors: fn's; kafka.ErrUnknownMember, ErrIllegalGeneration, ErrFencedInstance, ErrRebalance (the next generation has
+// begun, and its assignment is not there), ErrClosed.
 func (c *Coordinator) Fence(id Identity, fn func() error) error { return c.fence(id, false, fn) }
 
-// FenceRemoteTxn is Fence for offsets in the transaction of a producer outside this process, which Kafka checks less: a generation may have begun without its assignment, and who does not say which member it is may commit
-// beside members, since clients of older protocols cannot say it (KIP-447).
+// FenceRemoteTxn is Fence for offsets in the transaction of a producer outside this process, which Kafka checks less: a
+// generation may have begun without its assignment, and who does not say which member it is may commit beside members,
+// since clients of older protocols cannot say it (KIP-447).
 func (c *Coordinator) FenceRemoteTxn(id Identity, fn func() error) error {
 	return c.fence(id, true, fn)
 }

@@ -29,7 +29,8 @@ func NewAborted(base int64) *Aborted { return &Aborted{base: base} }
 // size is not a whole number of entries, if an entry has a version that is not 0, and if it is one that Append refuses.
 func LoadAborted(base int64, data []byte) (*Aborted, error) {
 	if len(data)%AbortedEntrySize != 0 {
-		return nil, fmt.Errorf("%w: transaction index of %d bytes, which %d does not divide", ErrBroken, len(data), AbortedEntrySize)
+		return nil, fmt.Errorf("%w: transaction index of %d bytes, which %d does not divide",
+			ErrBroken, len(data), AbortedEntrySize)
 	}
 	txns := make([]AbortedTxn, len(data)/AbortedEntrySize)
 	x := NewAborted(base)
@@ -51,8 +52,8 @@ func LoadAborted(base int64, data []byte) (*Aborted, error) {
 }
 
 // Append adds a transaction and reports whether it was kept. It is not kept, and nothing changes, if its last offset
-// does not rise or is below the base, if its first offset is negative or above the last one, if its last stable offset is
-// negative or more than one above the last one, and if the producer id is negative.
+// does not rise or is below the base, if its first offset is negative or above the last one, if its last stable offset
+// is negative or more than one above the last one, and if the producer id is negative.
 func (x *Aborted) Append(t AbortedTxn) bool {
 	last := int64(math.MinInt64)
 	if v := x.entries.view(); len(v) > 0 {

@@ -165,7 +165,8 @@ func TestAbortedTakesOnlyWhatCanBe(t *testing.T) {
 		// Loading is as strict.
 		unchecked := NewAborted(base)
 		unchecked.entries.set([]AbortedTxn{first, c.txn})
-		if _, err := LoadAborted(base, unchecked.AppendTo(nil, 0)); (err == nil) != c.kept || err != nil && !errors.Is(err, ErrBroken) {
+		if _, err := LoadAborted(base, unchecked.AppendTo(nil, 0)); (err == nil) != c.kept ||
+			err != nil && !errors.Is(err, ErrBroken) {
 			t.Errorf("%s: loading gives %v", c.name, err)
 		}
 	}

@@ -64,7 +64,8 @@ func FuzzLoadTimes(f *testing.F) {
 		again := NewTimes(base)
 		for i := range x.Len() {
 			e := x.At(i)
-			if e.Offset < base || e.Timestamp < 0 || i > 0 && (e.Offset <= x.At(i-1).Offset || e.Timestamp <= x.At(i-1).Timestamp) {
+			if e.Offset < base || e.Timestamp < 0 ||
+				i > 0 && (e.Offset <= x.At(i-1).Offset || e.Timestamp <= x.At(i-1).Timestamp) {
 				t.Fatalf("entry %d is %v", i, e)
 			}
 			if j, ok := x.Lookup(e.Timestamp); !ok || j != i {

@@ -120,7 +120,9 @@ func checkOffsets(t *testing.T, x *Offsets, want []OffsetEntry) {
 }
 
 // wantLookup compares lookup(key) with a scan from the first entry on, which stops where below is no longer true.
-func wantLookup[K int32 | int64](t *testing.T, name string, key K, lookup func(K) (int, bool), n int, below func(int) bool) {
+func wantLookup[K int32 | int64](
+	t *testing.T, name string, key K, lookup func(K) (int, bool), n int, below func(int) bool,
+) {
 	t.Helper()
 	want := -1
 	for i := 0; i < n && below(i); i++ {
@@ -278,10 +280,12 @@ func TestAppendKeepsOnlyWhatRises(t *testing.T) {
 	}
 
 	// As a first entry.
-	if NewOffsets(base).Append(base, 0) || NewTimes(base).Append(0, base) || NewTimes(base).Append(-1, base+5) || NewOffsets(base).Append(base+1, -1) {
+	if NewOffsets(base).Append(base, 0) || NewTimes(base).Append(0, base) || NewTimes(base).Append(-1, base+5) ||
+		NewOffsets(base).Append(base+1, -1) {
 		t.Error("an entry is kept that a file could not hold")
 	}
-	if !NewOffsets(base).Append(base+1, 0) || !NewOffsets(base).Append(base, 1) || !NewTimes(base).Append(0, base+1) || !NewTimes(base).Append(1, base) {
+	if !NewOffsets(base).Append(base+1, 0) || !NewOffsets(base).Append(base, 1) || !NewTimes(base).Append(0, base+1) ||
+		!NewTimes(base).Append(1, base) {
 		t.Error("a good first entry is refused")
 	}
 	if x := NewOffsets(math.MaxInt64 - 1); x.Append(math.MinInt64, 9) || x.Append(0, 9) || !x.Append(math.MaxInt64, 9) {
@@ -295,7 +299,9 @@ func TestGolden(t *testing.T) {
 	for _, e := range []OffsetEntry{{1000, 0}, {1041, 4201}, {1082, 8402}, {base + math.MaxInt32, math.MaxInt32}} {
 		offsets.Append(e.Offset, e.Pos)
 	}
-	for _, e := range []TimeEntry{{1_700_000_000_000, 1041}, {1_699_999_999_999, 1050}, {1_700_000_000_001, 1082}, {math.MaxInt64, base + math.MaxInt32}} {
+	for _, e := range []TimeEntry{
+		{1_700_000_000_000, 1041}, {1_699_999_999_999, 1050}, {1_700_000_000_001, 1082}, {math.MaxInt64, base + math.MaxInt32},
+	} {
 		times.Append(e.Timestamp, e.Offset)
 	}
 	for _, c := range []struct {
@@ -336,7 +342,10 @@ func TestLoadRefuses(t *testing.T) {
 		{"one byte", "00", "8 does not divide", 0},
 		{"zeros in the middle", "0000002900001069 0000000000000000 0000005200001069", "entry 1", 0},
 		{"zeros at the start", "0000000000000000 0000005200001069", "entry 0", 0},
-		{"offset does not rise", "0000002900001069 0000002900001070", "entry 1: relative offset 41 at position 4208 does not rise", 0},
+		{
+			"offset does not rise", "0000002900001069 0000002900001070",
+			"entry 1: relative offset 41 at position 4208 does not rise", 0,
+		},
 		{"position does not rise", "0000002900001069 0000003000001069", "does not rise", 0},
 		{"offset falls", "0000002900001069 0000002800001070", "does not rise", 0},
 		{"below the base", "ffffffff00001069", "relative offset -1", 0},

@@ -29,8 +29,9 @@ func (s offsetSlot) pos() int32      { return int32(uint32(s)) }
 // NewOffsets returns an empty index of the segment whose first offset is base.
 func NewOffsets(base int64) *Offsets { return &Offsets{base: base} }
 
-// LoadOffsets makes an index from the content of its file, of which nothing is kept. Zeros at the end are cut. The error
-// matches ErrBroken if the size is not a whole number of entries or the entries do not strictly rise from the base on.
+// LoadOffsets makes an index from the content of its file, of which nothing is kept. Zeros at the end are cut. The
+// error matches ErrBroken if the size is not a whole number of entries or the entries do not strictly rise from the
+// base on.
 func LoadOffsets(base int64, data []byte) (*Offsets, error) {
 	if len(data)%OffsetEntrySize != 0 {
 		return nil, fmt.Errorf("%w: offset index of %d bytes, which %d does not divide", ErrBroken, len(data), OffsetEntrySize)
@@ -42,10 +43,12 @@ func LoadOffsets(base int64, data []byte) (*Offsets, error) {
 		s := offsetSlot(binary.BigEndian.Uint64(data[i*OffsetEntrySize:]))
 		slots[i] = s
 		if s.relative() > math.MaxInt32 || s.pos() < 0 || base > math.MaxInt64-s.relative() {
-			return nil, fmt.Errorf("%w: offset index entry %d: relative offset %d at position %d", ErrBroken, i, int32(s.relative()), s.pos())
+			return nil, fmt.Errorf("%w: offset index entry %d: relative offset %d at position %d",
+				ErrBroken, i, int32(s.relative()), s.pos())
 		}
 		if s == 0 || i > 0 && (s.relative() <= slots[i-1].relative() || s.pos() <= slots[i-1].pos()) {
-			return nil, fmt.Errorf("%w: offset index entry %d: relative offset %d at position %d does not rise", ErrBroken, i, s.relative(), s.pos())
+			return nil, fmt.Errorf("%w: offset index entry %d: relative offset %d at position %d does not rise",
+				ErrBroken, i, s.relative(), s.pos())
 		}
 	}
 	x.entries.set(slots)
@@ -91,8 +94,8 @@ func (x *Offsets) Last() (OffsetEntry, bool) {
 	return x.entry(v[len(v)-1]), true
 }
 
-// Lookup returns the greatest entry whose offset is at most offset. Without one, start at the segment's begin. The batch
-// that holds offset does not lie before the entry's position.
+// Lookup returns the greatest entry whose offset is at most offset. Without one, start at the segment's begin. The
+// batch that holds offset does not lie before the entry's position.
 func (x *Offsets) Lookup(offset int64) (i int, ok bool) {
 	v := x.entries.view()
 	if offset < x.base {

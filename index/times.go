@@ -43,10 +43,12 @@ func LoadTimes(base int64, data []byte) (*Times, error) {
 		s := timeSlot{int64(binary.BigEndian.Uint64(p)), int32(binary.BigEndian.Uint32(p[8:]))}
 		slots[i] = s
 		if s.timestamp < 0 || s.relative < 0 || base > math.MaxInt64-int64(s.relative) {
-			return nil, fmt.Errorf("%w: time index entry %d: timestamp %d at relative offset %d", ErrBroken, i, s.timestamp, s.relative)
+			return nil, fmt.Errorf("%w: time index entry %d: timestamp %d at relative offset %d",
+				ErrBroken, i, s.timestamp, s.relative)
 		}
 		if s == (timeSlot{}) || i > 0 && (s.timestamp <= slots[i-1].timestamp || s.relative <= slots[i-1].relative) {
-			return nil, fmt.Errorf("%w: time index entry %d: timestamp %d at relative offset %d does not rise", ErrBroken, i, s.timestamp, s.relative)
+			return nil, fmt.Errorf("%w: time index entry %d: timestamp %d at relative offset %d does not rise",
+				ErrBroken, i, s.timestamp, s.relative)
 		}
 	}
 	x.entries.set(slots)
@@ -54,8 +56,8 @@ func LoadTimes(base int64, data []byte) (*Times, error) {
 }
 
 // Append adds an entry and reports whether it was kept. It is not kept, and nothing changes, if timestamp or offset do
-// not rise, if the timestamp is negative, if the offset is below the base or 2^31 or more above it, and if it is the time
-// 0 at the base, as that is no news.
+// not rise, if the timestamp is negative, if the offset is below the base or 2^31 or more above it, and if it is the
+// time 0 at the base, as that is no news.
 func (x *Times) Append(timestamp, offset int64) bool {
 	relative := offset - x.base
 	if timestamp < 0 || offset < x.base || relative < 0 || relative > math.MaxInt32 || timestamp == 0 && relative == 0 {
@@ -94,8 +96,8 @@ func (x *Times) Last() (TimeEntry, bool) {
 	return x.entry(v[len(v)-1]), true
 }
 
-// Lookup returns the greatest entry whose timestamp is at most timestamp. Without one, start at the segment's begin. The
-// first record of that timestamp or a greater one does not lie before the batch that the entry names.
+// Lookup returns the greatest entry whose timestamp is at most timestamp. Without one, start at the segment's begin.
+// The first record of that timestamp or a greater one does not lie before the batch that the entry names.
 func (x *Times) Lookup(timestamp int64) (i int, ok bool) {
 	v := x.entries.view()
 	i = lastTrue(len(v), func(i int) bool { return v[i].timestamp <= timestamp })

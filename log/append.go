@@ -23,11 +23,13 @@ type Appended struct {
 	Duplicate   bool  // it was there already; nothing was written
 }
 
-// Append gives b the next offsets and the log's leader epoch (in place: the bytes are the caller's again afterwards), copies it into
-// the active segment and publishes it. b is a valid batch; batches of strangers are checked by the caller.
+// Append gives b the next offsets and the log's leader epoch (in place: the bytes are the caller's again afterwards),
+// copies it into the active segment and publishes it. b is a valid batch; batches of strangers are checked by the
+// caller.
 //
 // An error had no effect, except one that also matches kafka.ErrOutcomeUnknown. kafka.ErrOutOfOrderSequence and
-// kafka.ErrFenced are the producer's, and so is what Options.MayBegin says; kafka.ErrDiskFull passes by itself when there is space.
+// kafka.ErrFenced are the producer's, and so is what Options.MayBegin says; kafka.ErrDiskFull passes by itself when
+// there is space.
 func (l *Log) Append(b batch.Batch) (Appended, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -210,8 +212,8 @@ func (l *Log) storage(err error) error {
 	return l.fail(err)
 }
 
-// makeDir makes the partition's directory with partition.metadata in it, durably. A directory that a crash left without that file
-// has no acknowledged record in it and is completed.
+// makeDir makes the partition's directory with partition.metadata in it, durably. A directory that a crash left without
+// that file has no acknowledged record in it and is completed.
 func (l *Log) makeDir() error {
 	fsys, dir := l.o.FS, l.o.Dir
 	if err := fsys.Mkdir(dir); err != nil && !errors.Is(err, fs.ErrExist) {
@@ -257,7 +259,8 @@ const (
 	reserveMax = 64 << 20
 )
 
-// reserve makes sure that the segment's file has blocks for size bytes, and leaves so many bytes of the file system free.
+// reserve makes sure that the segment's file has blocks for size bytes, and leaves so many bytes of the file system
+// free.
 func (l *Log) reserve(s *segment, size, keep int64) error {
 	if size <= s.reserved {
 		return nil

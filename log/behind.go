@@ -8,9 +8,11 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// Backlog says what lies from offset from up to offset to: how many records, and the timestamp in ms of the first of them, kafka.NoTimestamp if there is none. Offsets that hold no record do not count; nor do, if
-// committed is set, records of aborted transactions, and to is not above the last stable offset. It goes through the batches as far as compaction has come, where there may be holes, and through all of them if there are
-// markers; else it looks at one of those behind.
+// Backlog says what lies from offset from up to offset to: how many records, and the timestamp in ms of the first of
+// them, kafka.NoTimestamp if there is none. Offsets that hold no record do not count; nor do, if committed is set,
+// records of aborted transactions, and to is not above the last stable offset. It goes through the batches as far as
+// compaction has come, where there may be holes, and through all of them if there are markers; else it looks at one of
+// those behind.
 func (l *Log) Backlog(from, to int64, committed bool) (records, oldest int64, err error) {
 	c := l.NewCursor(from)
 	defer c.Close()
@@ -44,7 +46,8 @@ func (l *Log) Backlog(from, to int64, committed bool) (records, oldest int64, er
 	}
 }
 
-// recordsIn counts a batch's records from offset from up to offset to, and returns the timestamp of the first of them if read is set.
+// recordsIn counts a batch's records from offset from up to offset to, and returns the timestamp of the first of them
+// if read is set.
 func (l *Log) recordsIn(f vfs.File, b batch.Batch, from, to int64, read bool) (n, first int64, err error) {
 	defer vfs.Catch(vfs.Arm(), f, &err)
 	if b.Control() {
@@ -72,7 +75,8 @@ func (l *Log) recordsIn(f vfs.File, b batch.Batch, from, to int64, read bool) (n
 	return n, first, it.Err()
 }
 
-// BytesFrom is how many bytes the log has from the batch that holds an offset on, if that is in its last segment; before, it is more than anybody waits for.
+// BytesFrom is how many bytes the log has from the batch that holds an offset on, if that is in its last segment;
+// before, it is more than anybody waits for.
 func (l *Log) BytesFrom(offset int64) (int64, error) {
 	c := l.NewCursor(offset)
 	defer c.Close()

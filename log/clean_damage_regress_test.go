@@ -8,7 +8,8 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// F7: Verify of a log that is read only and cannot look again reports the damage that it has found, and does not say that it has read everything.
+// F7: Verify of a log that is read only and cannot look again reports the damage that it has found, and does not say
+// that it has read everything.
 func TestVerifyThatCannotLookAgain(t *testing.T) {
 	e := cleanEnv(t)
 	l := e.open()
@@ -27,7 +28,8 @@ func TestVerifyThatCannotLookAgain(t *testing.T) {
 	}
 }
 
-// A12: a segment that cannot be opened is reported, and does not keep the others from being compacted, in whichever pass; when it can, it is compacted too.
+// A12: a segment that cannot be opened is reported, and does not keep the others from being compacted, in whichever
+// pass; when it can, it is compacted too.
 func TestCompactPassesOverWhatCannotBeOpened(t *testing.T) {
 	e, fsys := pickyEnv(t)
 	each(e)
@@ -63,7 +65,8 @@ func TestCompactPassesOverWhatCannotBeOpened(t *testing.T) {
 	wantLeft(t, l, "b=2", "a=3", "c=2", "x=1", "x=2")
 }
 
-// A12: a key that was deleted stays so when a segment with an older value of it, that was damaged while the tombstone had its time, is whole again.
+// A12: a key that was deleted stays so when a segment with an older value of it, that was damaged while the tombstone
+// had its time, is whole again.
 func TestDeletedKeyStaysDeletedWhenDamageHeals(t *testing.T) {
 	e := cleanEnv(t)
 	l := e.open()

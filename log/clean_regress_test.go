@@ -75,7 +75,8 @@ func (e *env) readOnly(change ...func(*Options)) *Log {
 	return l
 }
 
-// F2: on a full disk, on which the active segment cannot be rolled though it is due, retention removes what is sealed; with space again it removes the rest.
+// F2: on a full disk, on which the active segment cannot be rolled though it is due, retention removes what is sealed;
+// with space again it removes the rest.
 func TestRetainOnAFullDisk(t *testing.T) {
 	e, sim := simEnv(t)
 	each(e)
@@ -112,7 +113,8 @@ func (s slowStart) SetLogStart(offset int64) error {
 	return s.checkpoints.SetLogStart(offset)
 }
 
-// A11: a log that fails while retention is at work is settled when that has ended: the next life begins where the log does, and all its files are there.
+// A11: a log that fails while retention is at work is settled when that has ended: the next life begins where the log
+// does, and all its files are there.
 func TestSettleWaitsForRetain(t *testing.T) {
 	e := memEnv(t)
 	slow := slowStart{e.cp, make(chan struct{}), make(chan struct{})}
@@ -176,7 +178,8 @@ func TestCompactWithAMapOfAnySize(t *testing.T) {
 	}
 }
 
-// B1: the file of a segment that is removed, or replaced, stays open for the reader that stands in it, however many files others need.
+// B1: the file of a segment that is removed, or replaced, stays open for the reader that stands in it, however many
+// files others need.
 func TestReaderKeepsTheFileOfARemovedSegment(t *testing.T) {
 	for how, remove := range map[string]func(t *testing.T, l *Log){
 		"trimmed": func(t *testing.T, l *Log) {
@@ -223,7 +226,8 @@ func TestReaderKeepsTheFileOfARemovedSegment(t *testing.T) {
 	}
 }
 
-// F11: compaction of a log with many more segments than the budget has files stays within the budget, calls nothing damaged, and comes to its end.
+// F11: compaction of a log with many more segments than the budget has files stays within the budget, calls nothing
+// damaged, and comes to its end.
 func TestCompactManySegmentsWithFewFiles(t *testing.T) {
 	const segments, budget = 400, 16
 	e, sim := simEnv(t)
@@ -258,7 +262,8 @@ func TestCompactManySegmentsWithFewFiles(t *testing.T) {
 	}
 }
 
-// F4: a swap that fails half way ends its log: readers of what it replaces, lookups, Verify and later passes say so, and the next life has all of it.
+// F4: a swap that fails half way ends its log: readers of what it replaces, lookups, Verify and later passes say so,
+// and the next life has all of it.
 func TestSwapFailsHalfWay(t *testing.T) {
 	for at := 1; at <= 3; at++ { // the syncs of the directory in a swap
 		t.Run(fmt.Sprint(at), func(t *testing.T) {
@@ -295,7 +300,8 @@ func TestSwapFailsHalfWay(t *testing.T) {
 			if syncs < at {
 				t.Fatalf("%d syncs", syncs)
 			}
-			if recs, err := readAll(l, 4); len(recs) != 3 && !errors.Is(err, kafka.ErrPartitionFailed) { // others' files need room
+			if recs, err := readAll(l, 4); len(recs) != 3 && !errors.Is(err, kafka.ErrPartitionFailed) {
+				// others' files need room
 				t.Fatalf("%d records, %v", len(recs), err)
 			}
 			failed("a reader", func() error { _, err := readAll(l, 0); return err })
@@ -315,7 +321,8 @@ func TestSwapFailsHalfWay(t *testing.T) {
 	}
 }
 
-// A13: the offset for a time, of a log that is read only, is the writer's, also when that has compacted or deleted what was to be looked at.
+// A13: the offset for a time, of a log that is read only, is the writer's, also when that has compacted or deleted what
+// was to be looked at.
 func TestOffsetForTimeBesideAWriter(t *testing.T) {
 	for how, change := range map[string]func(t *testing.T, l *Log){
 		"deletes":  func(t *testing.T, l *Log) { _ = l.TrimTo(t.Context(), 4) },

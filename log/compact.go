@@ -16,10 +16,12 @@ type Compaction struct {
 	Now             int64         // wall clock in ms
 	DeleteRetention time.Duration // how long a tombstone is kept after the first pass that met it (delete.retention.ms)
 	MinLag          time.Duration // segments with a record that is younger are left alone (min.compaction.lag.ms)
-	MapBytes        int64         // memory for the last offset of each key, 24 bytes a key; and a quarter more for a bit of each offset
+	// memory for the last offset of each key, 24 bytes a key; and a quarter more for a bit of each offset
+	MapBytes int64
 	// Pace is called for every n bytes that have been read or written. It may wait; its error ends the pass.
 	Pace func(n int) error
-	// Ready is called before records are taken away, with the log locked against other changes of its segments; its error ends the pass.
+	// Ready is called before records are taken away, with the log locked against other changes of its segments; its error
+	// ends the pass.
 	Ready func() error
 }
 
@@ -76,13 +78,15 @@ func timestampOf(f vfs.File, b batch.Batch) (t int64, err error) {
 	return b.MaxTimestamp(), nil
 }
 
-// plan is the work of one pass: the segments that may be rewritten, oldest first, and the offset from which on keys have not been looked at.
+// plan is the work of one pass: the segments that may be rewritten, oldest first, and the offset from which on keys
+// have not been looked at.
 type plan struct {
 	segments []*segment
 	from, to int64
 }
 
-// plan leaves out the active segment, and everything from the first segment on that is too young, or in which a transaction is undecided.
+// plan leaves out the active segment, and everything from the first segment on that is too young, or in which a
+// transaction is undecided.
 func (l *Log) plan(now int64, minLag time.Duration) plan {
 	p := plan{from: max(l.cleaned.Load(), l.start.Load())}
 	p.to = p.from
@@ -105,13 +109,15 @@ func (l *Log) plan(now int64, minLag time.Duration) plan {
 // mostMapBytes is more than anybody needs, and can be reckoned with.
 const mostMapBytes = 1 << 36
 
-// Compact makes one pass: it remembers the last offset of each key in the segments that were not compacted before, as far as the map has room, and rewrites all segments
-// up to there without the records that have a successor. Records keep their offsets and their order. Where whole batches go, an empty one without a producer takes
-// their offsets, so that each batch in a segment follows the one before it exactly. Tombstones stay for DeleteRetention. Batches that a producer may repeat stay, if need be empty,
-// for ProducerExpiry.
+// Compact makes one pass: it remembers the last offset of each key in the segments that were not compacted before, as
+// far as the map has room, and rewrites all segments up to there without the records that have a successor. Records
+// keep their offsets and their order. Where whole batches go, an empty one without a producer takes their offsets, so
+// that each batch in a segment follows the one before it exactly. Tombstones stay for DeleteRetention. Batches that a
+// producer may repeat stay, if need be empty, for ProducerExpiry.
 //
-// The active segment is never touched. A segment that is damaged is left as it is, and reported the first time. Readers, appends and retention go on beside it.
-// Passes of one log take turns. An error leaves everything as it was, or as a shorter pass would have.
+// The active segment is never touched. A segment that is damaged is left as it is, and reported the first time.
+// Readers, appends and retention go on beside it. Passes of one log take turns. An error leaves everything as it was,
+// or as a shorter pass would have.
 func (l *Log) Compact(ctx context.Context, c Compaction) (done Compacted, err error) {
 	l.cleaning.Lock()
 	defer l.cleaning.Unlock()
@@ -126,7 +132,10 @@ func (l *Log) Compact(ctx context.Context, c Compaction) (done Compacted, err er
 			return done, err
 		}
 	}
-	pass := &pass{l: l, ctx: ctx, c: c, plan: p, done: &done, start: l.start.Load(), unread: math.MaxInt64, left: math.MaxInt64, filter: batch.Filter{Limit: MaxDecompressed}}
+	pass := &pass{
+		l: l, ctx: ctx, c: c, plan: p, done: &done, start: l.start.Load(), unread: math.MaxInt64, left: math.MaxInt64,
+		filter: batch.Filter{Limit: MaxDecompressed},
+	}
 	err = pass.run()
 	if errors.Is(err, errMoved) {
 		err = l.closedErr()

@@ -128,7 +128,8 @@ func (c *cleanRun) absent(at *int64, to int64) error {
 func (c *cleanRun) same(r *batch.Record) error {
 	want := c.recs[r.Offset]
 	h, _ := r.Header("h")
-	if !bytes.Equal(r.Key, want.key) || (r.Key == nil) != (want.key == nil) || !bytes.Equal(r.Value, want.value) || (r.Value == nil) != (want.value == nil) ||
+	if !bytes.Equal(r.Key, want.key) || (r.Key == nil) != (want.key == nil) || !bytes.Equal(r.Value, want.value) ||
+		(r.Value == nil) != (want.value == nil) ||
 		r.Timestamp != want.ts || string(h) != want.header {
 		return fmt.Errorf("A12: record %d is %q %q at %d with header %q, want %q %q at %d with %q",
 			r.Offset, r.Key, r.Value, r.Timestamp, h, want.key, want.value, want.ts, want.header)

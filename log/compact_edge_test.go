@@ -186,7 +186,8 @@ func TestCompactMinLag(t *testing.T) {
 	wantLeft(t, l, "a=4", "a=5")
 }
 
-// A pass that is told to end, at whatever moment, leaves what was there, or a part of it compacted, and no file of its own.
+// A pass that is told to end, at whatever moment, leaves what was there, or a part of it compacted, and no file of its
+// own.
 func TestCompactIsEnded(t *testing.T) {
 	stop := errors.New("stop")
 	for _, how := range []string{"pace", "ready", "context", "abandon"} {
@@ -219,7 +220,9 @@ func TestCompactIsEnded(t *testing.T) {
 			if err == nil {
 				break // at is behind the last moment
 			}
-			if want := map[string]error{"pace": stop, "ready": stop, "context": context.Canceled, "abandon": kafka.ErrClosed}[how]; !errors.Is(err, want) {
+			if want := map[string]error{
+				"pace": stop, "ready": stop, "context": context.Canceled, "abandon": kafka.ErrClosed,
+			}[how]; !errors.Is(err, want) {
 				t.Fatalf("%s %d: %v", how, at, err)
 			}
 			if how != "abandon" {
@@ -259,7 +262,8 @@ func TestCompactMakesFewSegments(t *testing.T) {
 		t.Fatalf("the pass had nothing to do: %+v", done)
 	}
 	if after := e.fileIDs(full); !slices.Equal(after, before) {
-		t.Fatalf("segments %v were written anew though nothing went from them: their files were %v, now %v", full, before, after)
+		t.Fatalf("segments %v were written anew though nothing went from them: their files were %v, now %v",
+			full, before, after)
 	}
 }
 

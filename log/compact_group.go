@@ -90,7 +90,8 @@ func (p *pass) rewriteGroup(group []*segment) (err error) {
 	return nil
 }
 
-// mergeAborted gives t, which stands for a group, the transaction indexes of the group, and records that, durably: if t is there after a crash, so is what its index has to be.
+// mergeAborted gives t, which stands for a group, the transaction indexes of the group, and records that, durably: if t
+// is there after a crash, so is what its index has to be.
 func (l *Log) mergeAborted(group []*segment, t *segment) error {
 	if !l.controls.Load() {
 		t.txns.Store(&TxnIndex{})
@@ -140,7 +141,8 @@ func (c *cleaner) begin() (err error) {
 	return c.p.pace(int(c.pos))
 }
 
-// createCleaned makes the file that compaction writes to. A log that is closed has no directory any more that is its own.
+// createCleaned makes the file that compaction writes to. A log that is closed has no directory any more that is its
+// own.
 func (l *Log) createCleaned(name string) (vfs.File, error) {
 	l.shape.Lock()
 	defer l.shape.Unlock()
@@ -167,8 +169,8 @@ func (l *Log) pressed(err error) error {
 	return err
 }
 
-// room refuses to write so many bytes if they would leave too little of the file system free. Compaction may take most of what appends leave: a disk that they have filled gets space
-// again in no other way.
+// room refuses to write so many bytes if they would leave too little of the file system free. Compaction may take most
+// of what appends leave: a disk that they have filled gets space again in no other way.
 func (l *Log) room(size int64) error {
 	if l.o.MinFree <= 0 {
 		return nil
@@ -246,7 +248,8 @@ func (c *cleaner) fill() error {
 func (c *cleaner) append(b batch.Batch) error {
 	pos := c.pos + int64(len(c.buf))
 	if pos+int64(len(b)) > math.MaxInt32 {
-		return fmt.Errorf("%s: segment %d would be larger after compaction than a segment can be", c.p.l.o.TopicPartition, c.t.base)
+		return fmt.Errorf("%s: segment %d would be larger after compaction than a segment can be",
+			c.p.l.o.TopicPartition, c.t.base)
 	}
 	c.t.note(b, pos, c.p.l.settings.Load().IndexInterval)
 	if c.f == nil {
@@ -276,8 +279,8 @@ func (c *cleaner) write() error {
 	return c.p.pace(n)
 }
 
-// swap puts t, which is complete and durable as .cleaned, in the place of the group. From the moment that its name is .swap, and that is durable, the next Open would finish
-// what this begins.
+// swap puts t, which is complete and durable as .cleaned, in the place of the group. From the moment that its name is
+// .swap, and that is durable, the next Open would finish what this begins.
 func (l *Log) swap(group []*segment, t *segment, ready func() error) error {
 	l.shape.Lock()
 	defer l.shape.Unlock()
@@ -352,7 +355,8 @@ func finishSwap(fsys vfs.FS, dir string, bases []int64) error {
 	if err := fsys.SyncDir(dir); err != nil {
 		return err
 	}
-	if err := fsys.Rename(fileName(dir, first, suffixSwap), fileName(dir, first, suffixLog)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := fsys.Rename(fileName(dir, first, suffixSwap), fileName(dir, first, suffixLog)); err != nil &&
+		!errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	return fsys.SyncDir(dir)

@@ -16,7 +16,8 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// A cleanRun is a log that is compacted, with what it has to hold. Offsets begin at 0, so a record's place in recs is its offset.
+// A cleanRun is a log that is compacted, with what it has to hold. Offsets begin at 0, so a record's place in recs is
+// its offset.
 type cleanRun struct {
 	r       *rand.Rand
 	e       *env
@@ -209,7 +210,8 @@ func (c *cleanRun) compact() error {
 	return errors.Join(c.checkDirt(!done.More), c.check())
 }
 
-// predict is the rule of compaction: of each key below to the last record stays, and if that is a tombstone, until the time that its batch has been given.
+// predict is the rule of compaction: of each key below to the last record stays, and if that is a tombstone, until the
+// time that its batch has been given.
 func (c *cleanRun) predict(to int64) {
 	last := map[string]int64{}
 	for o, rec := range c.recs[:to] {

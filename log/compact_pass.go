@@ -22,12 +22,14 @@ type pass struct {
 	end   int64 // keys below are in the map
 	// succeeded are the offsets from plan.from on whose keys have a later one below end.
 	succeeded offsetSet
-	// unread is where the next pass begins again since a segment could not be read, though nothing says that it is damaged: records before it that this pass has not missed have
-	// had their turn, and its own tombstones must not go before what they delete.
+	// unread is where the next pass begins again since a segment could not be read, though nothing says that it is
+	// damaged: records before it that this pass has not missed have had their turn, and its own tombstones must not go
+	// before what they delete.
 	unread int64
 	failed map[*segment]bool // could not be read in this pass
-	// left is the base of the first segment of which something has been left as it is, that had to go perhaps. What a tombstone deletes may be there, so from there on tombstones stay; and
-	// should it be readable when the log is opened again, its turn comes again, with the keys of all that follows.
+	// left is the base of the first segment of which something has been left as it is, that had to go perhaps. What a
+	// tombstone deletes may be there, so from there on tombstones stay; and should it be readable when the log is opened
+	// again, its turn comes again, with the keys of all that follows.
 	left int64
 	// repeatable are the last offsets of batches that producers may repeat.
 	repeatable map[int64]struct{}
@@ -76,7 +78,8 @@ func (d *damage) Unwrap() error { return d.err }
 // lasts reports whether reading the source again would find the same, as far as anybody can tell.
 func (d *damage) lasts() bool { return errors.Is(d.err, kafka.ErrCorrupt) }
 
-// each calls fn with the batches of a segment in order. Anything but whole batches from its first offset to its last is *damage.
+// each calls fn with the batches of a segment in order. Anything but whole batches from its first offset to its last is
+// *damage.
 func (p *pass) each(s *segment, fn func(b batch.Batch) error) error {
 	if !s.acquire() {
 		return errMoved
@@ -140,7 +143,8 @@ func (p *pass) pace(n int) error {
 
 var errFull = errors.New("key map is full")
 
-// mapKeys remembers the last offset of every key from p.from on, as far as there is room. What damage hides has no keys.
+// mapKeys remembers the last offset of every key from p.from on, as far as there is room. What damage hides has no
+// keys.
 func (p *pass) mapKeys() error {
 	p.end = min(p.to, p.from+max(p.c.MapBytes, keySlotsMin*keySlotSize)/4*8)
 	p.keys = newKeyMap(p.end-p.from, p.c.MapBytes)
@@ -250,7 +254,8 @@ func (p *pass) remember() {
 	}
 }
 
-// rewrite replaces the segments that have keys below p.end, in groups that fit one segment. Damaged ones stand alone and stay.
+// rewrite replaces the segments that have keys below p.end, in groups that fit one segment. Damaged ones stand alone
+// and stay.
 func (p *pass) rewrite() error {
 	for i := 0; i < len(p.segments) && p.segments[i].base < p.end; {
 		if s := p.segments[i]; p.leave(s) || p.deleted(s) {
@@ -287,7 +292,8 @@ func (p *pass) group(i int) []*segment {
 	for most := p.l.o.Files.share(); n < len(p.segments) && n-i < most; n++ {
 		s := p.segments[n]
 		size += s.sealedSize.Load()
-		if p.leave(s) || p.deleted(s) || s.base >= p.end || size > set.SegmentBytes || s.next-first.base > math.MaxInt32 || s.base != p.segments[n-1].next {
+		if p.leave(s) || p.deleted(s) || s.base >= p.end || size > set.SegmentBytes || s.next-first.base > math.MaxInt32 ||
+			s.base != p.segments[n-1].next {
 			break
 		}
 	}

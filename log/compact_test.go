@@ -12,8 +12,9 @@ import (
 
 var cleanLogs = testkit.SizeFlag("cleanlogs", 100, 10_000, "random logs that TestCompactAsAModel compacts")
 
-// A12, C1, C3, A13: random logs are compacted, opened again and read as a map of their keys says. Nothing goes but what has a successor, has no key, or is a
-// tombstone whose time is over; all else is at its offset as it was written, and a producer's last batches are known again.
+// A12, C1, C3, A13: random logs are compacted, opened again and read as a map of their keys says. Nothing goes but what
+// has a successor, has no key, or is a tombstone whose time is over; all else is at its offset as it was written, and a
+// producer's last batches are known again.
 func TestCompactAsAModel(t *testing.T) {
 	n := *cleanLogs
 	s := testkit.Seed(t)
@@ -121,7 +122,9 @@ func (c *cleanRun) beside(moment int) error {
 		}
 		return c.l.TrimTo(context.Background(), at)
 	}
-	done, err := c.l.Compact(context.Background(), Compaction{Now: c.now, DeleteRetention: time.Hour, MapBytes: 1 << 20, Pace: trim})
+	done, err := c.l.Compact(context.Background(), Compaction{
+		Now: c.now, DeleteRetention: time.Hour, MapBytes: 1 << 20, Pace: trim,
+	})
 	if err != nil || len(done.Damaged) > 0 {
 		return fmt.Errorf("%+v, %v", done, err)
 	}

@@ -22,7 +22,8 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// What BenchmarkCompact compacts: full segments of records with random keys of 16 bytes and values of 100, in batches of 16 KiB.
+// What BenchmarkCompact compacts: full segments of records with random keys of 16 bytes and values of 100, in batches
+// of 16 KiB.
 const (
 	compactSegment  = 64 << 20
 	compactSegments = 4
@@ -30,9 +31,10 @@ const (
 	compactMap      = 256 << 20 // one pass
 )
 
-// BenchmarkCompact compacts a log without a limit to its rate, and beside that, in the same rounds, does the least that this takes: it reads the bytes of the sources once and
-// writes as many as compaction has left, with one sync. Compaction reads them twice. Sources are in the page cache, or (cold) are not, for both. What is left is
-// read and compared. Reported are the medians: bytes of sources and results a second of both, and their ratio in percent.
+// BenchmarkCompact compacts a log without a limit to its rate, and beside that, in the same rounds, does the least that
+// this takes: it reads the bytes of the sources once and writes as many as compaction has left, with one sync.
+// Compaction reads them twice. Sources are in the page cache, or (cold) are not, for both. What is left is read and
+// compared. Reported are the medians: bytes of sources and results a second of both, and their ratio in percent.
 func BenchmarkCompact(b *testing.B) {
 	for _, c := range []struct {
 		name    string

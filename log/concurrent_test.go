@@ -14,8 +14,8 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// A4: readers that spin on the log's end while batches are appended, segments rolled and waited for see whole batches in order, and nothing
-// behind the end.
+// A4: readers that spin on the log's end while batches are appended, segments rolled and waited for see whole batches
+// in order, and nothing behind the end.
 func TestReadersFollowTheEnd(t *testing.T) {
 	onAll(t, func(t *testing.T, e *env) {
 		e.opts = func(o *Options) { o.SegmentBytes = 32 << 10; o.IndexInterval = 500 }
@@ -158,7 +158,8 @@ func TestGroupCommit(t *testing.T) {
 	})
 }
 
-// F4: a sync that fails finishes the log: no acknowledgement, no second try, no roll behind it, and the durable end stays.
+// F4: a sync that fails finishes the log: no acknowledgement, no second try, no roll behind it, and the durable end
+// stays.
 func TestFailedSync(t *testing.T) {
 	for _, forever := range []bool{false, true} {
 		t.Run(fmt.Sprint("forever=", forever), func(t *testing.T) {
@@ -188,7 +189,8 @@ func TestFailedSync(t *testing.T) {
 				t.Fatalf("durable end %d", l.DurableEnd())
 			}
 			for range 2 {
-				if _, err := l.Append(plain(val(2, 10))); !errors.Is(err, kafka.ErrPartitionFailed) || errors.Is(err, kafka.ErrOutcomeUnknown) {
+				if _, err := l.Append(plain(val(2, 10))); !errors.Is(err, kafka.ErrPartitionFailed) ||
+					errors.Is(err, kafka.ErrOutcomeUnknown) {
 					t.Fatalf("append: %v", err)
 				}
 				if err := l.WaitDurable(context.Background(), 2); !errors.Is(err, kafka.ErrPartitionFailed) {
@@ -273,7 +275,8 @@ func TestBatchLargerThanASegment(t *testing.T) {
 	})
 }
 
-// F4: sealing a segment does not sync beside a leader. The kernel tells one of two such syncs of an error; the other would make durable what is not.
+// F4: sealing a segment does not sync beside a leader. The kernel tells one of two such syncs of an error; the other
+// would make durable what is not.
 func TestSealWaitsForTheSyncThatRuns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mem := vfs.NewMemory()

@@ -69,9 +69,9 @@ func (c *Cursor) leave() {
 // File is the file that the bytes of the last batch lie in, for vfs.Catch.
 func (c *Cursor) File() vfs.File { return c.w.f }
 
-// Next returns the next batch below the offset limit, with its checksum verified (see Check), and moves behind it: the batch that holds the wanted
-// offset (its first records may lie before), or the first behind it. At limit, or at the log end if that is lower, it returns
-// nil and no error.
+// Next returns the next batch below the offset limit, with its checksum verified (see Check), and moves behind it: the
+// batch that holds the wanted offset (its first records may lie before), or the first behind it. At limit, or at the
+// log end if that is lower, it returns nil and no error.
 //
 // The bytes alias the file or the cursor's buffer, are valid until the next call and must not be changed; touching
 // them can fault, so their user defers vfs.Catch(vfs.Arm(), c.File(), &err).
@@ -123,7 +123,8 @@ func (c *Cursor) Next(limit int64) (batch.Batch, error) {
 	return b, err
 }
 
-// goesOn reports whether the cursor, after this error of a step, tries again: in the row as it is now, or behind damage that has been given up.
+// goesOn reports whether the cursor, after this error of a step, tries again: in the row as it is now, or behind damage
+// that has been given up.
 func (c *Cursor) goesOn(err error) bool {
 	if errors.Is(err, errMoved) {
 		return !c.l.closing.Load()
@@ -139,7 +140,8 @@ func (c *Cursor) goesOn(err error) bool {
 	return true
 }
 
-// Unreadable says that the records of the batch that Next has returned last cannot be read, though its checksum is right; nil if that has been given up (Skip).
+// Unreadable says that the records of the batch that Next has returned last cannot be read, though its checksum is
+// right; nil if that has been given up (Skip).
 func (c *Cursor) Unreadable(b batch.Batch, reason error) error {
 	if c.l.Skipped(b.BaseOffset(), b.LastOffset()+1) {
 		return nil
@@ -148,7 +150,8 @@ func (c *Cursor) Unreadable(b batch.Batch, reason error) error {
 }
 
 func (c *Cursor) outOfRange(end int64) error {
-	return fmt.Errorf("%s: %w: offset %d, the log holds %d to %d", c.l.o.TopicPartition, kafka.ErrOffsetOutOfRange, c.next, c.l.start.Load(), end)
+	return fmt.Errorf("%s: %w: offset %d, the log holds %d to %d",
+		c.l.o.TopicPartition, kafka.ErrOffsetOutOfRange, c.next, c.l.start.Load(), end)
 }
 
 // missing says that the segments before the first one that is there are lost.
@@ -171,7 +174,8 @@ func (c *Cursor) step(limit int64) (b batch.Batch, err error) {
 	return c.read(limit)
 }
 
-// leap goes from the end of a segment to the one that holds the wanted offset. Since the cursor entered it, the row may have got segments that begin elsewhere.
+// leap goes from the end of a segment to the one that holds the wanted offset. Since the cursor entered it, the row may
+// have got segments that begin elsewhere.
 func (c *Cursor) leap(limit int64) error {
 	r := c.l.segments.Load()
 	s := r.find(c.next)
@@ -275,7 +279,8 @@ func (c *Cursor) check() (batch.Batch, error) {
 	return b, err
 }
 
-// passOver goes to the first whole batch behind the damage at the cursor, if the wanted offset is not hidden by it; else it says what is.
+// passOver goes to the first whole batch behind the damage at the cursor, if the wanted offset is not hidden by it;
+// else it says what is.
 func (c *Cursor) passOver(reason error) error {
 	from := c.next
 	if c.due >= 0 {

@@ -37,7 +37,8 @@ func (u undone) has(b batch.Batch) bool {
 	return i < len(ts) && ts[i].FirstOffset <= b.BaseOffset()
 }
 
-// AbortFilter tells a reader of committed records which batches hold others. The zero value is ready; it is for one reader that goes forward, and may be used again anywhere in the same log.
+// AbortFilter tells a reader of committed records which batches hold others. The zero value is ready; it is for one
+// reader that goes forward, and may be used again anywhere in the same log.
 type AbortFilter struct {
 	undone   undone
 	from, to int64 // offsets that undone is of
@@ -47,7 +48,8 @@ type AbortFilter struct {
 // decidedAtOnce is of how many offsets it is remembered what was aborted: a transaction takes 32 bytes.
 const decidedAtOnce = 1 << 20
 
-// Aborted reports whether a batch that c has just returned is of an aborted transaction; limit, which is behind the batch, is not above the last stable offset.
+// Aborted reports whether a batch that c has just returned is of an aborted transaction; limit, which is behind the
+// batch, is not above the last stable offset.
 func (d *AbortFilter) Aborted(c *Cursor, b batch.Batch, limit int64) (aborted bool, err error) {
 	defer vfs.Catch(vfs.Arm(), c.File(), &err)
 	if !b.Transactional() || b.Control() {
@@ -60,7 +62,8 @@ func (d *AbortFilter) Aborted(c *Cursor, b batch.Batch, limit int64) (aborted bo
 			d.from, d.to = 0, 0
 			return false, err
 		}
-		if b.LastOffset() < c.l.start.Load() { // the segment has been taken away meanwhile, and nobody knows any more what it says
+		if b.LastOffset() < c.l.start.Load() {
+			// the segment has been taken away meanwhile, and nobody knows any more what it says
 			d.from, d.to = 0, 0
 			return false, c.outOfRange(c.l.end.Load())
 		}

@@ -88,8 +88,8 @@ func (e *env) reopenFailed(old *Log) (*Log, error) {
 	return Open(e.options())
 }
 
-// A6: an append that is under way when a sync fails has ended before the log is opened again, so that it cannot write behind the end of the next one, and come
-// up in the one after that.
+// A6: an append that is under way when a sync fails has ended before the log is opened again, so that it cannot write
+// behind the end of the next one, and come up in the one after that.
 func TestAppendUnderWayWhenASyncFails(t *testing.T) {
 	e, h := hooked(t)
 	l := e.open()
@@ -147,7 +147,8 @@ func TestAppendUnderWayWhenASyncFails(t *testing.T) {
 	third.Abandon()
 }
 
-// A8: what this process knows to be durable and the checkpoints do not is below the recovery point of a log that failed: damage there is reported.
+// A8: what this process knows to be durable and the checkpoints do not is below the recovery point of a log that
+// failed: damage there is reported.
 func TestDamageBelowTheDurableEndOfAFailedLog(t *testing.T) {
 	e, h := hooked(t)
 	l := e.open()
@@ -187,7 +188,8 @@ func TestDamageBelowTheDurableEndOfAFailedLog(t *testing.T) {
 	}
 }
 
-// A2: a sync that fails behind one that was good takes nothing from what that one has covered, though nobody has heard of it yet.
+// A2: a sync that fails behind one that was good takes nothing from what that one has covered, though nobody has heard
+// of it yet.
 func TestBelievedIncludesEverySync(t *testing.T) {
 	e, h := hooked(t)
 	l := e.open()
@@ -233,7 +235,8 @@ func (m *moody) SetRecoveryPoint(offset int64, sync bool) error {
 	return m.checkpoints.SetRecoveryPoint(offset, sync)
 }
 
-// F4: a segment does not roll while the metadata store is down, and is sealed once however often that is tried; it rolls when the store works.
+// F4: a segment does not roll while the metadata store is down, and is sealed once however often that is tried; it
+// rolls when the store works.
 func TestRollWithoutCheckpoints(t *testing.T) {
 	e, h := hooked(t)
 	down := true

@@ -25,7 +25,8 @@ func fileName(dir string, offset int64, suffix string) string {
 	return path.Join(dir, fmt.Sprintf("%0*d%s", digits, offset, suffix))
 }
 
-// isOwnName reports whether a file of a partition's directory has a name that this package gives. Others are not touched.
+// isOwnName reports whether a file of a partition's directory has a name that this package gives. Others are not
+// touched.
 func isOwnName(name string) bool {
 	if name == fileMetadata {
 		return true

@@ -7,8 +7,9 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// FileBudget bounds the segment files that the logs of an engine have open together. Those that nobody has used for a while are closed, the unsynced ones after a sync, and opened again when
-// somebody needs them. A file that is being read or written is never closed, so there may be more for a moment.
+// FileBudget bounds the segment files that the logs of an engine have open together. Those that nobody has used for a
+// while are closed, the unsynced ones after a sync, and opened again when somebody needs them. A file that is being
+// read or written is never closed, so there may be more for a moment.
 type FileBudget struct {
 	most int64
 	n    atomic.Int64 // in mu.open
@@ -85,7 +86,8 @@ func (f *FileBudget) evict(n int) {
 	}
 }
 
-// victims returns up to n segments that have not been used since victims last came by. Maps are walked in random order, which is as good as any among those.
+// victims returns up to n segments that have not been used since victims last came by. Maps are walked in random order,
+// which is as good as any among those.
 func (f *FileBudget) victims(n int) (vs []victim) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

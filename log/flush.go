@@ -12,10 +12,12 @@ import (
 	"github.com/runnelmq/runnel/internal/sabotage"
 )
 
-// flush is the group commit of one log. At most one sync of its file runs; who needs a later one joins the next round, which
-// the first of them leads when the running one has ended. So each sync covers everybody who came while the last one ran.
+// flush is the group commit of one log. At most one sync of its file runs; who needs a later one joins the next round,
+// which the first of them leads when the running one has ended. So each sync covers everybody who came while the last
+// one ran.
 type flush struct {
-	// running has room for whoever syncs the file: the leader of a round, or a seal (syncAlone). A channel and no lock: it is held across a wait.
+	// running has room for whoever syncs the file: the leader of a round, or a seal (syncAlone). A channel and no lock:
+	// it is held across a wait.
 	running chan struct{}
 	// leaders are those whose round has not ended; Close waits for them.
 	leaders sync.WaitGroup
@@ -34,8 +36,8 @@ type round struct {
 }
 
 // WaitDurable returns nil once a sync has covered every offset below upto, leading the group commit if nobody else
-// does. An upto behind the log end is kafka.ErrOffsetOutOfRange. A ctx that ends first gives its error; the records may still become durable then. A caller whose ctx can end
-// does not sync by itself, since a sync cannot be left.
+// does. An upto behind the log end is kafka.ErrOffsetOutOfRange. A ctx that ends first gives its error; the records may
+// still become durable then. A caller whose ctx can end does not sync by itself, since a sync cannot be left.
 func (l *Log) WaitDurable(ctx context.Context, upto int64) error {
 	if l.durable.Load() >= upto {
 		return nil
@@ -71,7 +73,8 @@ func (l *Log) WaitDurable(ctx context.Context, upto int64) error {
 		return kafka.ContextError(ctx)
 	}
 	if r.err == nil && upto > r.target {
-		return fmt.Errorf("%s: %w: offset %d, the log ended at %d", l.o.TopicPartition, kafka.ErrOffsetOutOfRange, upto, r.target)
+		return fmt.Errorf("%s: %w: offset %d, the log ended at %d",
+			l.o.TopicPartition, kafka.ErrOffsetOutOfRange, upto, r.target)
 	}
 	return r.err
 }
@@ -115,8 +118,9 @@ func (l *Log) lead(r *round) {
 	runtime.Gosched()
 }
 
-// gather lets goroutines that are about to append do so before the sync: after the last one it has woken, the callers of a whole round are runnable,
-// and a leader who did not wait for them would sync for himself alone, and they would wait for two syncs.
+// gather lets goroutines that are about to append do so before the sync: after the last one it has woken, the callers
+// of a whole round are runnable, and a leader who did not wait for them would sync for himself alone, and they would
+// wait for two syncs.
 func (l *Log) gather() {
 	for range 4 {
 		end := l.end.Load()
@@ -127,8 +131,8 @@ func (l *Log) gather() {
 	}
 }
 
-// sync makes everything below target durable. target was published before the call, so it lies in the segment that is active now, or
-// in sealed ones, which roll has synced.
+// sync makes everything below target durable. target was published before the call, so it lies in the segment that is
+// active now, or in sealed ones, which roll has synced.
 func (l *Log) sync(target int64) error {
 	if err := l.Err(); err != nil {
 		return err
@@ -181,7 +185,8 @@ func (l *Log) advance(end int64) {
 	}
 }
 
-// checkpoint moves the recovery point to end, never back: a background flush may come here after a roll that began later.
+// checkpoint moves the recovery point to end, never back: a background flush may come here after a roll that began
+// later.
 func (l *Log) checkpoint(end int64, sync bool) error {
 	l.point.Lock()
 	defer l.point.Unlock()
@@ -233,7 +238,8 @@ func (l *Log) dueSnapshot() snapshot {
 	return snap
 }
 
-// saveHints writes what makes the next recovery short: index entries, and now and then the producer state. The log is durable up to the snapshot.
+// saveHints writes what makes the next recovery short: index entries, and now and then the producer state. The log is
+// durable up to the snapshot.
 func (l *Log) saveHints(snap snapshot) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -50,7 +50,8 @@ func severalSegments(t *testing.T) (*env, []string) {
 	return e, logs
 }
 
-// A segment that somebody has renamed to what compaction writes is not taken for half of a compaction: it is moved to the quarantine and reported, each time.
+// A segment that somebody has renamed to what compaction writes is not taken for half of a compaction: it is moved to
+// the quarantine and reported, each time.
 func TestCleanedWithoutItsSources(t *testing.T) {
 	e, logs := severalSegments(t)
 	dir := path.Join(e.dir, "topics", "t-0")
@@ -85,7 +86,8 @@ func TestCleanedWithoutItsSources(t *testing.T) {
 	}
 }
 
-// What compaction was writing when it was stopped is removed, also if retention has taken the segment that it began with.
+// What compaction was writing when it was stopped is removed, also if retention has taken the segment that it began
+// with.
 func TestCleanedWhoseSourceHasExpired(t *testing.T) {
 	e, logs := severalSegments(t)
 	e.put(logs[0]+".cleaned", "half")
@@ -128,7 +130,9 @@ func TestRetentionLeavesForeignFiles(t *testing.T) {
 func TestQuarantineOfPartitionsOfALongName(t *testing.T) {
 	names := map[string]bool{}
 	for n := range int32(12) {
-		l := &Log{o: Options{TopicPartition: kafka.TopicPartition{Topic: strings.Repeat("x", kafka.MaxTopicName), Partition: n}}}
+		l := &Log{
+			o: Options{TopicPartition: kafka.TopicPartition{Topic: strings.Repeat("x", kafka.MaxTopicName), Partition: n}},
+		}
 		names[l.quarantineName(5, suffixLog)] = true
 	}
 	if len(names) != 12 {
@@ -136,7 +140,8 @@ func TestQuarantineOfPartitionsOfALongName(t *testing.T) {
 	}
 }
 
-// Remove takes the files of the topic's log, says what else is there, and can be repeated wherever it was stopped. Of another topic, or of nobody knows which, it takes nothing.
+// Remove takes the files of the topic's log, says what else is there, and can be repeated wherever it was stopped. Of
+// another topic, or of nobody knows which, it takes nothing.
 func TestRemove(t *testing.T) {
 	e, logs := severalSegments(t)
 	dir, own := path.Join(e.dir, "topics", "t-0"), e.options().TopicID

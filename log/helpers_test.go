@@ -114,7 +114,8 @@ func (e *env) options() Options {
 		FS: e.fs, Dir: path.Join(e.dir, "topics", "t-0"), Quarantine: path.Join(e.dir, "quarantine"),
 		TopicPartition: testTP, TopicID: "AAAAAAAAAAAAAAAAAAAAAA", Checkpoints: e.cp,
 		Dirty: e.cp.dirty, RecoveryPoint: e.cp.recoveryPoint, Epoch: e.epoch,
-		Settings: Settings{SegmentBytes: 64 << 10}, LogStart: e.cp.logStart, Cleaned: e.cp.cleaned, TxnIndexes: maps.Clone(e.cp.txns),
+		Settings: Settings{SegmentBytes: 64 << 10}, LogStart: e.cp.logStart, Cleaned: e.cp.cleaned,
+		TxnIndexes: maps.Clone(e.cp.txns),
 		Events: Events{
 			TailCut: func(_ kafka.TopicPartition, c Cut) {
 				e.cuts = append(e.cuts, fmt.Sprintf("end %d pos %d bytes %d", c.End, c.Pos, c.Bytes))
@@ -220,7 +221,8 @@ func wantRecords(t testing.TB, l *Log, want []record) {
 	}
 	for i := range want {
 		if !got[i].equal(want[i]) {
-			t.Fatalf("offset %d: %q %q %d, want %q %q %d", i, got[i].key, got[i].value, got[i].ts, want[i].key, want[i].value, want[i].ts)
+			t.Fatalf("offset %d: %q %q %d, want %q %q %d",
+				i, got[i].key, got[i].value, got[i].ts, want[i].key, want[i].value, want[i].ts)
 		}
 	}
 }

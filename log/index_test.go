@@ -9,7 +9,8 @@ import (
 	"github.com/runnelmq/runnel/internal/testkit"
 )
 
-// randomTimes makes timestamps as clients send them: mostly rising, some backwards, some equal, some from the far future.
+// randomTimes makes timestamps as clients send them: mostly rising, some backwards, some equal, some from the far
+// future.
 func randomTime(rng *rand.Rand, last int64) int64 {
 	switch rng.IntN(10) {
 	case 0:
@@ -233,8 +234,8 @@ func TestIndexesAreHintsInRecovery(t *testing.T) {
 	}
 }
 
-// The producers of a log are the same whether they come from snapshots or from the records (C3), and repeated batches are answered
-// as they were the first time (C1), gaps and old epochs refused (C2).
+// The producers of a log are the same whether they come from snapshots or from the records (C3), and repeated batches
+// are answered as they were the first time (C1), gaps and old epochs refused (C2).
 func TestProducerState(t *testing.T) {
 	rng := testkit.Rand(t)
 	for range 30 {

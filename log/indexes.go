@@ -12,8 +12,8 @@ import (
 // errRefuted is the reason when the log contradicts an index.
 var errRefuted = errors.New("the log does not confirm the index")
 
-// loaded returns the segment's indexes. Those of a sealed segment are read from their files when they are first needed; files that are
-// missing, broken or refuted by the log are made anew from it. The caller holds a reference.
+// loaded returns the segment's indexes. Those of a sealed segment are read from their files when they are first needed;
+// files that are missing, broken or refuted by the log are made anew from it. The caller holds a reference.
 func (l *Log) loaded(s *segment, f vfs.File) (*indexes, error) {
 	if x := s.indexes.Load(); x != nil {
 		return x, nil
@@ -127,7 +127,8 @@ func readTimes(fsys vfs.FS, s *segment) (*index.Times, error) {
 	return index.LoadTimes(s.base, b)
 }
 
-// confirm returns the position behind the batch that an offset index entry names, if that batch is whole and ends at the entry's offset.
+// confirm returns the position behind the batch that an offset index entry names, if that batch is whole and ends at
+// the entry's offset.
 func confirm(w *walker, e index.OffsetEntry) (end int64, err error) {
 	b, err := w.whole(int64(e.Pos))
 	if err != nil {
@@ -137,13 +138,14 @@ func confirm(w *walker, e index.OffsetEntry) (end int64, err error) {
 		return 0, err
 	}
 	if !index.Confirms(b, e) {
-		return 0, fmt.Errorf("%w: the batch at %d ends at offset %d, the index says %d", errRefuted, e.Pos, b.LastOffset(), e.Offset)
+		return 0, fmt.Errorf("%w: the batch at %d ends at offset %d, the index says %d",
+			errRefuted, e.Pos, b.LastOffset(), e.Offset)
 	}
 	return int64(e.Pos) + int64(len(b)), nil
 }
 
-// completeTimes checks that the time index knows the greatest timestamp below limit: that its last entry is right, and that no batch
-// behind it is later. Timestamps mostly rise, so that is a short walk.
+// completeTimes checks that the time index knows the greatest timestamp below limit: that its last entry is right, and
+// that no batch behind it is later. Timestamps mostly rise, so that is a short walk.
 func completeTimes(f vfs.File, x *indexes, limit int64) (end int64, err error) {
 	last := greatest(x)
 	pos, due := int64(0), x.offsets.Base()
@@ -182,7 +184,8 @@ func guardedConfirm(f vfs.File, e index.OffsetEntry, limit int64) (err error) {
 	return err
 }
 
-// named returns the batch that entry i names, if that is the one that holds offset: the commonest of all, where batches are as large as the interval between entries. Its reader checks it.
+// named returns the batch that entry i names, if that is the one that holds offset: the commonest of all, where batches
+// are as large as the interval between entries. Its reader checks it.
 func named(x *indexes, w *walker, i int, offset int64) (pos, due int64, ok bool) {
 	if i >= x.offsets.Len() {
 		return 0, 0, false
@@ -198,8 +201,8 @@ func named(x *indexes, w *walker, i int, offset int64) (pos, due int64, ok bool)
 	return int64(e.Pos), h.BaseOffset(), true
 }
 
-// position returns where reading has to begin for offset: the start of a batch at or before the one that holds it, and the
-// offset that is due there (-1: not known). The caller holds a reference and has armed the goroutine.
+// position returns where reading has to begin for offset: the start of a batch at or before the one that holds it, and
+// the offset that is due there (-1: not known). The caller holds a reference and has armed the goroutine.
 func (l *Log) position(s *segment, w *walker, offset int64) (pos, due int64, err error) {
 	x, err := l.loaded(s, w.f)
 	if err != nil {

@@ -5,8 +5,8 @@ import (
 	"math/bits"
 )
 
-// keyMap remembers the last offset of each key, in bounded memory: the keys themselves are not kept, but 128 bits of hash, so that two keys are never taken for one
-// (with a billion of them, the odds are 1 to 10^20).
+// keyMap remembers the last offset of each key, in bounded memory: the keys themselves are not kept, but 128 bits of
+// hash, so that two keys are never taken for one (with a billion of them, the odds are 1 to 10^20).
 type keyMap struct {
 	slots []keySlot // a power of two
 	n     int
@@ -64,7 +64,8 @@ func (m *keyMap) slot(h keyHash) *keySlot {
 // get returns the last offset of a key, -1 if it is not there.
 func (m *keyMap) get(h keyHash) int64 { return m.slot(h).behind - 1 }
 
-// put enters a key's offset, which is above all that were entered before, and returns the one before it, -1 if there is none. It reports whether there was room.
+// put enters a key's offset, which is above all that were entered before, and returns the one before it, -1 if there is
+// none. It reports whether there was room.
 func (m *keyMap) put(h keyHash, offset int64) (before int64, ok bool) {
 	s := m.slot(h)
 	if s.behind == 0 {

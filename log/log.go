@@ -22,7 +22,8 @@ const (
 	DefaultSegmentAge   = 7 * 24 * time.Hour // segment.ms
 	snapshotEvery       = 64 << 20           // bytes of log between producer snapshots inside a segment
 
-	// MaxDecompressed is the greatest size to which the records of a compressed batch may be decompressed: larger ones cannot be read.
+	// MaxDecompressed is the greatest size to which the records of a compressed batch may be decompressed: larger ones
+	// cannot be read.
 	MaxDecompressed = 256 << 20
 )
 
@@ -36,14 +37,15 @@ type Checkpoints interface {
 	SetLogStart(offset int64) error
 	// SetCleaned records that the log is compacted up to offset. It need not be durable.
 	SetCleaned(offset int64) error
-	// SetTxnIndex records what the segment with this base offset, which has markers, holds of transactions; with sync, durably, else it is durable with whatever is recorded durably later.
+	// SetTxnIndex records what the segment with this base offset, which has markers, holds of transactions; with sync,
+	// durably, else it is durable with whatever is recorded durably later.
 	SetTxnIndex(base int64, t TxnIndex, sync bool) error
 	// DropTxnIndexes forgets that of segments below base. It need not be durable.
 	DropTxnIndexes(base int64) error
 }
 
-// Events reports what a log did that its owner should know. A nil func is skipped. They are called with locks held: they must
-// not call back.
+// Events reports what a log did that its owner should know. A nil func is skipped. They are called with locks held:
+// they must not call back.
 type Events struct {
 	// TailCut: recovery has taken bytes behind the log's end out of the way.
 	TailCut func(tp kafka.TopicPartition, c Cut)
@@ -77,8 +79,8 @@ type Options struct {
 	Epoch         int32              // leader epoch of new batches
 	Skips         []Range            // where damage is passed over
 	ReadOnly      bool               // nothing is written; see Refresh
-	// Believe, if it is set, is the offset at which the log ends at the latest: recovery takes what lies there and behind out of the way, whole or not. It is Believed
-	// of the log that was open before in this process, and failed.
+	// Believe, if it is set, is the offset at which the log ends at the latest: recovery takes what lies there and behind
+	// out of the way, whole or not. It is Believed of the log that was open before in this process, and failed.
 	TrustedEnd *int64
 	// DurableEndKnown says that no sync has covered anything behind RecoveryPoint (see Log.DurableEndKnown). Bytes there
 	// that cannot be read end the log then. Otherwise they may be acknowledged records, and Open fails.
@@ -92,7 +94,8 @@ type Options struct {
 
 	// Now is the wall clock in ms, for Settings.AppendTime.
 	Now func() int64
-	// MayBegin is asked before a batch begins a transaction, and its error is that of the append (KIP-890). It is called with locks held, and must not call back. nil: every transaction may begin.
+	// MayBegin is asked before a batch begins a transaction, and its error is that of the append (KIP-890). It is called
+	// with locks held, and must not call back. nil: every transaction may begin.
 	MayBegin func(producerID int64, epoch int16) error
 	// Counts is where the log counts; nil: nobody wants to know.
 	Counts *Counts
@@ -106,11 +109,12 @@ type Options struct {
 
 // Settings are what may change while the log is open: see Configure.
 type Settings struct {
-	SegmentBytes  int64         // size at which a segment is full
-	SegmentAge    time.Duration // between the first record of a segment and the first of the next
-	IndexBytes    int           // size at which an index, and with it its segment, is full
-	IndexInterval int64         // bytes of log between index entries (index.interval.bytes); negative: 0, an entry for every batch
-	AppendTime    bool          // records get the time at which they are appended (message.timestamp.type)
+	SegmentBytes int64         // size at which a segment is full
+	SegmentAge   time.Duration // between the first record of a segment and the first of the next
+	IndexBytes   int           // size at which an index, and with it its segment, is full
+	// bytes of log between index entries (index.interval.bytes); negative: 0, an entry for every batch
+	IndexInterval int64
+	AppendTime    bool // records get the time at which they are appended (message.timestamp.type)
 }
 
 func (s Settings) orDefaults() *Settings {
@@ -148,7 +152,8 @@ type Log struct {
 	undecided atomic.Int64
 	controls  atomic.Bool // there are markers, or were
 	named     atomic.Bool // the directory of a log that is read only has said which topic it is of
-	// unheard are segments that had abort markers, by what the metadata knows: if one is not there, and not merged into another, nobody can tell what they said. Set by Open.
+	// unheard are segments that had abort markers, by what the metadata knows: if one is not there, and not merged into
+	// another, nobody can tell what they said. Set by Open.
 	unheard []int64
 	// segments is the immutable row of segments; the last one is the active one. Replaced under mu, before end moves
 	// into a new segment.
@@ -182,8 +187,9 @@ type Log struct {
 		appended  int64                  // the last time that was given to records
 		recent    *producer              // of the last append: most follow one of their own
 		snapshot  int64                  // position in the active segment at which a producer snapshot was last taken
-		extra     int64                  // offset of the newest snapshot that is not at a segment's base, -1 if none: replaced by the next
-		unswept   bool                   // there may be files of segments that were taken out of the row
+		// offset of the newest snapshot that is not at a segment's base, -1 if none: replaced by the next
+		extra   int64
+		unswept bool // there may be files of segments that were taken out of the row
 	}
 	flush flush
 }
@@ -222,7 +228,8 @@ func (l *Log) failSync(err error) error {
 	return l.fail(err)
 }
 
-// Quiesce waits for the append, the sync and the change of segments that may be under way in a log that has failed: none begins behind them.
+// Quiesce waits for the append, the sync and the change of segments that may be under way in a log that has failed:
+// none begins behind them.
 func (l *Log) Quiesce() {
 	l.shape.Lock()
 	defer l.shape.Unlock()
@@ -232,8 +239,9 @@ func (l *Log) Quiesce() {
 	<-l.flush.running
 }
 
-// TrustedEnd is the end of what a log that has failed may be opened with in the same process, nil for all of it. After a failed sync it is the durable end, unless the log is Unproven: pages behind it
-// that somebody has mapped stay in memory, look clean and are not what the disk has, also after they have been written and synced again.
+// TrustedEnd is the end of what a log that has failed may be opened with in the same process, nil for all of it. After
+// a failed sync it is the durable end, unless the log is Unproven: pages behind it that somebody has mapped stay in
+// memory, look clean and are not what the disk has, also after they have been written and synced again.
 func (l *Log) TrustedEnd() *int64 {
 	if l.syncFailed.Load() && !l.NeedsReread() {
 		end := l.durable.Load()
@@ -242,8 +250,9 @@ func (l *Log) TrustedEnd() *int64 {
 	return nil
 }
 
-// NeedsReread reports whether a sync has failed before any has covered what the log was opened with: recovery has found it behind the recovery point, and it may have been durable for long. Only the disk
-// knows, and it is asked when nobody has the file mapped any more: see Released.
+// NeedsReread reports whether a sync has failed before any has covered what the log was opened with: recovery has found
+// it behind the recovery point, and it may have been durable for long. Only the disk knows, and it is asked when nobody
+// has the file mapped any more: see Released.
 func (l *Log) NeedsReread() bool { return l.syncFailed.Load() && !l.DurableEndKnown() }
 
 // DurableEndKnown reports whether DurableEnd is exact. After recovery it is only a lower bound until the first sync.
@@ -261,11 +270,14 @@ func (l *Log) Released() bool {
 
 // corrupt describes damage in a segment.
 func (l *Log) corrupt(s *segment, from, to, pos int64, reason error) *kafka.CorruptError {
-	return &kafka.CorruptError{TopicPartition: l.o.TopicPartition, From: from, To: to, File: s.name(suffixLog), Pos: pos, Reason: reason}
+	return &kafka.CorruptError{
+		TopicPartition: l.o.TopicPartition, From: from, To: to, File: s.name(suffixLog), Pos: pos, Reason: reason,
+	}
 }
 
-// Close flushes, seals the indexes and producer state and closes the files; the log must not be used afterwards. When it returns nil
-// the log needs no recovery: everything up to the returned offset is durable, and the caller may record that. Cursors must be closed before.
+// Close flushes, seals the indexes and producer state and closes the files; the log must not be used afterwards. When
+// it returns nil the log needs no recovery: everything up to the returned offset is durable, and the caller may record
+// that. Cursors must be closed before.
 func (l *Log) Close() (end int64, err error) {
 	defer l.flush.stop()
 	l.shape.Lock()
@@ -297,8 +309,8 @@ func (l *Log) closeActive(s *segment) error {
 	return nil
 }
 
-// Abandon closes the files without flushing anything, as a crash of the process would. For logs that failed, that are being deleted,
-// and for tests.
+// Abandon closes the files without flushing anything, as a crash of the process would. For logs that failed, that are
+// being deleted, and for tests.
 func (l *Log) Abandon() {
 	defer l.flush.stop()
 	l.shape.Lock()

@@ -24,7 +24,8 @@ type producer struct {
 	coordinator int32 // epoch of the transaction coordinator that wrote its last marker, -1: there is none
 	first       int64 // offset of its open transaction, -1: none is open
 	at, time    int64 // of its last batch or marker: offset, -1 if it is not known, and timestamp
-	// How far it was when Forget last saw it further than before, and when that was; zero of a producer that has not appended since the log was opened.
+	// How far it was when Forget last saw it further than before, and when that was; zero of a producer that has not
+	// appended since the log was opened.
 	seen  int64
 	since time.Time
 }
@@ -73,16 +74,20 @@ func (p *producer) check(b batch.Batch) (dup *sequenced, err error) {
 	case epoch < p.epoch:
 		return nil, fmt.Errorf("%w: producer %d has epoch %d, the batch %d", kafka.ErrFenced, id, p.epoch, epoch)
 	case p.first >= 0 && !b.Transactional():
-		return nil, fmt.Errorf("%w: producer %d has a transaction open, the batch is not part of it", kafka.ErrInvalidTxnState, id)
+		return nil, fmt.Errorf("%w: producer %d has a transaction open, the batch is not part of it",
+			kafka.ErrInvalidTxnState, id)
 	case epoch > p.epoch && p.first >= 0:
-		return nil, fmt.Errorf("%w: producer %d has epoch %d, its transaction of epoch %d has no marker yet", kafka.ErrConcurrentTxns, id, epoch, p.epoch)
+		return nil, fmt.Errorf("%w: producer %d has epoch %d, its transaction of epoch %d has no marker yet",
+			kafka.ErrConcurrentTxns, id, epoch, p.epoch)
 	case epoch > p.epoch:
 		if first != 0 {
-			return nil, fmt.Errorf("%w: producer %d begins epoch %d with sequence %d", kafka.ErrOutOfOrderSequence, id, epoch, first)
+			return nil, fmt.Errorf("%w: producer %d begins epoch %d with sequence %d",
+				kafka.ErrOutOfOrderSequence, id, epoch, first)
 		}
 		return nil, nil
 	case p.n == 0 && p.coordinator >= 0 && first != 0: // its marker has begun the epoch
-		return nil, fmt.Errorf("%w: producer %d begins epoch %d with sequence %d", kafka.ErrOutOfOrderSequence, id, epoch, first)
+		return nil, fmt.Errorf("%w: producer %d begins epoch %d with sequence %d",
+			kafka.ErrOutOfOrderSequence, id, epoch, first)
 	case p.n == 0:
 		return nil, nil
 	}
@@ -98,8 +103,9 @@ func (p *producer) check(b batch.Batch) (dup *sequenced, err error) {
 	return nil, nil
 }
 
-// noteOf enters a batch that is in the log, of a producer that has been looked up; nil: it is not known. It is also the replay of recovery, which checks no sequences. It returns the producer, nil for a batch
-// that has none, and what the batch means for its transaction.
+// noteOf enters a batch that is in the log, of a producer that has been looked up; nil: it is not known. It is also the
+// replay of recovery, which checks no sequences. It returns the producer, nil for a batch that has none, and what the
+// batch means for its transaction.
 func (ps producers) noteOf(p *producer, b batch.Batch) (*producer, turn) {
 	id := b.ProducerID()
 	if id == kafka.NoProducer {
@@ -122,7 +128,8 @@ func (ps producers) noteOf(p *producer, b batch.Batch) (*producer, turn) {
 	return p, p.take(b)
 }
 
-// LastOffset is the offset of a producer's last record, as far as the log remembers; -1 if it knows nothing of the producer.
+// LastOffset is the offset of a producer's last record, as far as the log remembers; -1 if it knows nothing of the
+// producer.
 func (l *Log) LastOffset(producerID int64) int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -145,8 +152,9 @@ func (l *Log) NextSequence(producerID int64, epoch int16) int32 {
 // ProducerExpiry is the time after its last batch in which a producer may repeat it (producer.id.expiration.ms).
 const ProducerExpiry = 24 * time.Hour
 
-// ExpireProducers drops what is known of producers that have not appended for ProducerExpiry, now being the wall clock in ms; it is called now and then. Of those that have not appended since
-// the log was opened the timestamp of the last batch tells. If there are any, settle is called before: what only their state tells has to be known elsewhere then.
+// ExpireProducers drops what is known of producers that have not appended for ProducerExpiry, now being the wall clock
+// in ms; it is called now and then. Of those that have not appended since the log was opened the timestamp of the last
+// batch tells. If there are any, settle is called before: what only their state tells has to be known elsewhere then.
 func (l *Log) ExpireProducers(now int64, settle func() error) error {
 	old := l.forgettable(now)
 	if len(old) == 0 {

@@ -147,6 +147,7 @@ func decodeAgain(t *testing.T, b []byte) {
 	}
 	again, msAgain, _, err := decodeProducers(got.encode(ms, owner))
 	if err != nil || len(again) != len(got) || lenOf(msAgain.aborted) != lenOf(ms.aborted) || msAgain.any != ms.any {
-		t.Fatalf("%d producers, then %d; %d aborted transactions, then %d, %v", len(got), len(again), lenOf(ms.aborted), lenOf(msAgain.aborted), err)
+		t.Fatalf("%d producers, then %d; %d aborted transactions, then %d, %v",
+			len(got), len(again), lenOf(ms.aborted), lenOf(msAgain.aborted), err)
 	}
 }

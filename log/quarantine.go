@@ -142,8 +142,8 @@ func (l *Log) makeQuarantine() error {
 
 const copyChunk = 256 << 10
 
-// copyReadable copies src from pos on. Pages that cannot be read count as zeros. Zeros at the end are reserved space and
-// are left out, but for those before position keep: a batch may end in zeros.
+// copyReadable copies src from pos on. Pages that cannot be read count as zeros. Zeros at the end are reserved space
+// and are left out, but for those before position keep: a batch may end in zeros.
 func copyReadable(dst, src vfs.File, pos, keep int64) error {
 	const page = 4 << 10
 	buf := make([]byte, copyChunk)
@@ -198,7 +198,8 @@ func (l *Log) moveAway(base, end int64) error {
 	return nil
 }
 
-// setAside moves a file of the partition to the quarantine and returns its name there. The partition's directory is not synced.
+// setAside moves a file of the partition to the quarantine and returns its name there. The partition's directory is not
+// synced.
 func (l *Log) setAside(name string, offset int64) (to string, err error) {
 	if err := l.makeQuarantine(); err != nil {
 		return "", err

@@ -23,7 +23,9 @@ func (c *cleanRun) track() {
 	if c.r.IntN(2) == 0 {
 		from = start
 	}
-	t := &tracked{c: c.l.NewCursor(from), at: from, from: from, base: from, gone: make([]bool, end-from), seen: make([]bool, end-from)}
+	t := &tracked{
+		c: c.l.NewCursor(from), at: from, from: from, base: from, gone: make([]bool, end-from), seen: make([]bool, end-from),
+	}
 	for o := from; o < end; o++ {
 		t.gone[o-from] = c.recs[o].gone
 	}

@@ -14,8 +14,9 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// A log that is read only writes nothing: it takes what recovery would clear away for not there, and what compaction had begun to swap for done. Somebody else may append to it, roll, delete
-// and compact meanwhile: Refresh looks. Where the log's metadata is not known, it begins with its first segment and ends with the last whole batch.
+// A log that is read only writes nothing: it takes what recovery would clear away for not there, and what compaction
+// had begun to swap for done. Somebody else may append to it, roll, delete and compact meanwhile: Refresh looks. Where
+// the log's metadata is not known, it begins with its first segment and ends with the last whole batch.
 
 // UnknownStart is Options.LogStart of a log that is read only, if nobody knows it.
 const UnknownStart = -1
@@ -23,8 +24,9 @@ const UnknownStart = -1
 // refreshTries is how often a directory is looked at that changes meanwhile.
 const refreshTries = 10
 
-// Refresh takes what somebody else has done to the log since it was opened, or last refreshed. Records that are gone are kafka.ErrOffsetOutOfRange from now on; if all of the log is
-// gone, Refresh is kafka.ErrUnknownTopic. For a log that is read only.
+// Refresh takes what somebody else has done to the log since it was opened, or last refreshed. Records that are gone
+// are kafka.ErrOffsetOutOfRange from now on; if all of the log is gone, Refresh is kafka.ErrUnknownTopic. For a log
+// that is read only.
 func (l *Log) Refresh() error {
 	l.shape.Lock()
 	defer l.shape.Unlock()
@@ -40,10 +42,12 @@ func (l *Log) Refresh() error {
 	return err
 }
 
-// overtaken reports whether err may be due to somebody else, who has taken segments away, s or others of the row r, of a log that is read only.
+// overtaken reports whether err may be due to somebody else, who has taken segments away, s or others of the row r, of
+// a log that is read only.
 func (l *Log) overtaken(err error, r *row, s *segment) bool {
 	var d *kafka.CorruptError
-	if !l.o.ReadOnly || !errors.As(err, &d) && !errors.Is(err, io.ErrUnexpectedEOF) && !errors.Is(err, fs.ErrNotExist) || l.Refresh() != nil {
+	if !l.o.ReadOnly || !errors.As(err, &d) && !errors.Is(err, io.ErrUnexpectedEOF) && !errors.Is(err, fs.ErrNotExist) ||
+		l.Refresh() != nil {
 		return false
 	}
 	now := l.segments.Load()
@@ -158,7 +162,8 @@ func (l *Log) readOnlySegment(old *row, base, next int64, swapped bool) (*segmen
 	return s, nil
 }
 
-// stillThere reports whether the file that has just been opened is that of s, and no other that has taken its name: after a compaction, or of another topic. The error is fs.ErrNotExist.
+// stillThere reports whether the file that has just been opened is that of s, and no other that has taken its name:
+// after a compaction, or of another topic. The error is fs.ErrNotExist.
 func (l *Log) stillThere(s *segment) error {
 	info, err := l.o.FS.Stat(s.name(suffixLog))
 	if err != nil {
@@ -217,8 +222,8 @@ func (l *Log) swaps(c *contents, infos []vfs.Info) error {
 	return nil
 }
 
-// ReadProducers is Producers for a log that is read only: it reads the newest producer snapshot and the batches behind it, each time anew. Batches that are damaged are
-// passed over, as recovery does.
+// ReadProducers is Producers for a log that is read only: it reads the newest producer snapshot and the batches behind
+// it, each time anew. Batches that are damaged are passed over, as recovery does.
 func (l *Log) ReadProducers() ([]ProducerState, error) {
 	end := l.end.Load()
 	ps, from, err := l.newestSnapshot(end)
@@ -233,7 +238,8 @@ func (l *Log) ReadProducers() ([]ProducerState, error) {
 		switch {
 		case errors.As(err, &damage) && damage.To > c.Offset():
 			c.MoveTo(damage.To)
-		case errors.Is(err, kafka.ErrOffsetOutOfRange) && l.start.Load() > c.Offset(): // retention has removed what was to be read
+		case errors.Is(err, kafka.ErrOffsetOutOfRange) && l.start.Load() > c.Offset():
+			// retention has removed what was to be read
 			c.MoveTo(l.start.Load())
 		case err != nil:
 			return nil, err
@@ -254,7 +260,8 @@ func noteRead(ps producers, f vfs.File, b batch.Batch) (err error) {
 	return nil
 }
 
-// newestSnapshot reads the newest producer snapshot at or below end that is whole and this log's, and returns the offset that it is of; without one, no producers and the log start.
+// newestSnapshot reads the newest producer snapshot at or below end that is whole and this log's, and returns the
+// offset that it is of; without one, no producers and the log start.
 func (l *Log) newestSnapshot(end int64) (producers, int64, error) {
 	infos, err := l.o.FS.List(l.o.Dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {

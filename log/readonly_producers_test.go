@@ -7,7 +7,8 @@ import (
 	"github.com/runnelmq/runnel/internal/batch"
 )
 
-// A log that is read only finds the producers that its writer knows, from the newest snapshot that is whole and the batches behind it, and passes over a batch that is damaged.
+// A log that is read only finds the producers that its writer knows, from the newest snapshot that is whole and the
+// batches behind it, and passes over a batch that is damaged.
 func TestReadProducers(t *testing.T) {
 	e := memEnv(t)
 	e.opts = func(o *Options) { o.SegmentBytes = 1000 }

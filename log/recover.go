@@ -213,8 +213,8 @@ func (l *Log) load(c contents) error {
 		break
 	}
 	if l.o.Dirty {
-		// What was found behind the recovery point may be in the page cache only, and waits for a sync like what is appended. Sealed segments were synced before the one behind
-		// them was made.
+		// What was found behind the recovery point may be in the page cache only, and waits for a sync like what is
+		// appended. Sealed segments were synced before the one behind them was made.
 		storeMax(&l.durable, max(min(rp, l.end.Load()), l.segments.Load().active.base))
 	} else {
 		l.durable.Store(l.end.Load())
@@ -268,7 +268,8 @@ func (l *Log) reportDamage(damage []*kafka.CorruptError) {
 	}
 }
 
-// lost says that the log ends at offset in s, below its recovery point. If that has been given up (Skip), the log goes on behind, in a new segment: no offset is given to two records.
+// lost says that the log ends at offset in s, below its recovery point. If that has been given up (Skip), the log goes
+// on behind, in a new segment: no offset is given to two records.
 func (l *Log) lost(s *segment, offset, pos int64) error {
 	rp := l.o.RecoveryPoint
 	if l.o.ReadOnly || !l.Skipped(offset, rp) {
@@ -300,7 +301,8 @@ func (l *Log) resume(s *segment, f vfs.File, size int64) (pos, next int64, err e
 	return 0, s.base, nil
 }
 
-// trusted cuts x back to what lies below the recovery point and checks it against the log. Only if all of it holds, the segment takes it over.
+// trusted cuts x back to what lies below the recovery point and checks it against the log. Only if all of it holds, the
+// segment takes it over.
 func (l *Log) trusted(s *segment, x *indexes, f vfs.File, size int64) (pos, next int64, err error) {
 	n := x.offsets.Len()
 	for n > 0 && x.offsets.At(n-1).Offset >= l.o.RecoveryPoint {
@@ -374,7 +376,8 @@ func (l *Log) loadProducers(snapshots []int64) error {
 		if from, err = l.replay(s, from); err != nil {
 			return err
 		}
-		if active := l.segments.Load().active; active != s && active.base == from { // the snapshot of this place is lost, and what lies before may go at any time
+		if active := l.segments.Load().active; active != s && active.base == from {
+			// the snapshot of this place is lost, and what lies before may go at any time
 			_ = l.writeSnapshot(snapshot{from, l.mu.producers.encode(markers{any: l.controls.Load()}, l.owner(from))}, true)
 		}
 	}
@@ -382,7 +385,8 @@ func (l *Log) loadProducers(snapshots []int64) error {
 	return l.knowTxns()
 }
 
-// knowTxns finds out what sealed segments hold of transactions that nobody has recorded. It has to be recorded before a recovery point is that lies behind them.
+// knowTxns finds out what sealed segments hold of transactions that nobody has recorded. It has to be recorded before a
+// recovery point is that lies behind them.
 func (l *Log) knowTxns() error {
 	if !l.controls.Load() {
 		return nil

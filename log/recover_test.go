@@ -184,7 +184,9 @@ func TestDamageBelowTheRecoveryPoint(t *testing.T) {
 		if at >= 12 && at < 16 {
 			continue // the leader epoch has no checksum
 		}
-		changes = append(changes, change{fmt.Sprintf("flip byte %d of the header", at), func(b []byte, pos, _ int) { b[pos+at] ^= 1 << rng.IntN(8) }})
+		changes = append(changes, change{
+			fmt.Sprintf("flip byte %d of the header", at), func(b []byte, pos, _ int) { b[pos+at] ^= 1 << rng.IntN(8) },
+		})
 	}
 	for _, ch := range changes {
 		t.Run(ch.name, func(t *testing.T) {

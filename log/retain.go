@@ -15,7 +15,8 @@ type Retention struct {
 	Now   int64         // wall clock in ms
 	Age   time.Duration // segments whose greatest timestamp is older go (retention.ms); negative: none does
 	Bytes int64         // the oldest segments go while the others hold so many bytes (retention.bytes); negative: none does
-	// Doubt is by how much Now may be too late. What would not have to go at Now-Doubt yet goes slowly: Most segments at a time, and never the active one.
+	// Doubt is by how much Now may be too late. What would not have to go at Now-Doubt yet goes slowly: Most segments at
+	// a time, and never the active one.
 	Doubt time.Duration
 	Most  int
 }
@@ -26,13 +27,16 @@ type Removed struct {
 	Bytes    int64
 	LogStart int64 // log start offset now
 	Held     int   // segments that stay because the clock is in doubt
-	// Next is the time in ms before which Retain would remove nothing for its age and roll nothing, unless records are appended that are older than now.
+	// Next is the time in ms before which Retain would remove nothing for its age and roll nothing, unless records are
+	// appended that are older than now.
 	Next int64
 }
 
-// Retain removes the segments that may go, from the oldest on: those before the log start offset, those that the others leave no room for, and those that are too
-// old. The last segment goes too, if it is full of records that are too old. A timestamp from the far future does not count: then the time of the file's last change does. The log
-// start offset is durable before anything is removed; who reads a segment keeps it. Run again at the same moment it removes nothing more, except what Doubt has held.
+// Retain removes the segments that may go, from the oldest on: those before the log start offset, those that the others
+// leave no room for, and those that are too old. The last segment goes too, if it is full of records that are too old.
+// A timestamp from the far future does not count: then the time of the file's last change does. The log start offset is
+// durable before anything is removed; who reads a segment keeps it. Run again at the same moment it removes nothing
+// more, except what Doubt has held.
 //
 // It also rolls a segment of the age that Settings say, so that one that nobody appends to can go, or be compacted.
 func (l *Log) Retain(r Retention) (Removed, error) {
@@ -90,8 +94,9 @@ func after(t int64, d time.Duration) int64 {
 // Segments is how many segments the log has.
 func (l *Log) Segments() int { return l.segments.Load().len() }
 
-// TrimTo makes offset the log start offset, and removes the segments before it: Kafka's DeleteRecords. Records that are not durable yet are made durable
-// first, so that the log start never leads the log's end. An offset before the log start changes nothing; one behind the log end is kafka.ErrOffsetOutOfRange.
+// TrimTo makes offset the log start offset, and removes the segments before it: Kafka's DeleteRecords. Records that are
+// not durable yet are made durable first, so that the log start never leads the log's end. An offset before the log
+// start changes nothing; one behind the log end is kafka.ErrOffsetOutOfRange.
 func (l *Log) TrimTo(ctx context.Context, offset int64) error {
 	if offset <= l.start.Load() {
 		return nil
@@ -194,7 +199,8 @@ func (l *Log) rollIdle(r Retention) error {
 	if s.seen == 0 {
 		s.seen = r.Now
 	}
-	if due := r.Now-s.began(r.Now)-r.Doubt.Milliseconds() > l.settings.Load().SegmentAge.Milliseconds(); !due && !l.allGone(s, r) {
+	if due := r.Now-s.began(r.Now)-r.Doubt.Milliseconds() > l.settings.Load().SegmentAge.Milliseconds(); !due &&
+		!l.allGone(s, r) {
 		return nil
 	}
 	return l.rollNow(s)
@@ -208,7 +214,8 @@ func (s *segment) began(now int64) int64 {
 	return s.firstTime
 }
 
-// lastTime is the greatest timestamp of the active segment; if that is not credible, the time of its last change, which stores into a mapped file do not show at once.
+// lastTime is the greatest timestamp of the active segment; if that is not credible, the time of its last change, which
+// stores into a mapped file do not show at once.
 func (l *Log) lastTime(s *segment, now int64) int64 {
 	if t := s.maxTime.Timestamp; credible(t, now) {
 		return t
@@ -307,7 +314,8 @@ func (l *Log) sweep() error {
 	for _, i := range infos {
 		base, suffix, ok := parseName(i.Name)
 		// From the active segment on, the writer makes files before anybody knows of them.
-		if !ok || i.Dir || !isOwnName(i.Name) || base >= r.active.base || l.isBase(base) || suffix == suffixSnapshot && base == extra {
+		if !ok || i.Dir || !isOwnName(i.Name) || base >= r.active.base || l.isBase(base) ||
+			suffix == suffixSnapshot && base == extra {
 			continue
 		}
 		if err := removeFile(l.o.FS, fileName(l.o.Dir, base, suffix)); err != nil {

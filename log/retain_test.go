@@ -91,7 +91,8 @@ func mustRetain(t testing.TB, l *Log, r Retention) Removed {
 	return gone
 }
 
-// What Retain removes: the oldest segments, by age, by size and by the log start, each stopping at the first that stays.
+// What Retain removes: the oldest segments, by age, by size and by the log start, each stopping at the first that
+// stays.
 func TestRetain(t *testing.T) {
 	one := int64(len(plain(record{key: []byte("k"), value: make([]byte, 100)})))
 	with := func(fn func(r *Retention)) Retention {
@@ -121,17 +122,44 @@ func TestRetain(t *testing.T) {
 		{name: "one byte more is kept than asked", hours: []int64{9, 8, 7, 6}, r: bytesOf(2*one + 1), start: 1, last: 3},
 		{name: "one byte less", hours: []int64{9, 8, 7, 6}, r: bytesOf(2*one - 1), start: 2, last: 3},
 		{name: "no bytes: the active one stays", hours: []int64{9, 8, 7, 6}, r: bytesOf(0), start: 3, last: 3},
-		{name: "bytes and age: the larger of both", hours: []int64{9, 8, 7, 6}, r: with(func(r *Retention) { r.Bytes, r.Age = 3*one, 6*time.Hour+30*time.Minute }), start: 3, last: 3},
-		{name: "age and bytes: the larger of both", hours: []int64{9, 8, 7, 6}, r: with(func(r *Retention) { r.Bytes, r.Age = one, 8*time.Hour+30*time.Minute }), start: 3, last: 3},
-		{name: "a timestamp in the future: the file's time counts", hours: []int64{-9000, 8, 7}, touch: 10, r: ageOf(7), start: 2, last: 2},
-		{name: "a timestamp in the future, and a young file", hours: []int64{-9000, 9, 6}, touch: 1, r: ageOf(7), start: 0, last: 2},
+		{
+			name: "bytes and age: the larger of both", hours: []int64{9, 8, 7, 6},
+			r: with(func(r *Retention) { r.Bytes, r.Age = 3*one, 6*time.Hour+30*time.Minute }), start: 3, last: 3,
+		},
+		{
+			name: "age and bytes: the larger of both", hours: []int64{9, 8, 7, 6},
+			r: with(func(r *Retention) { r.Bytes, r.Age = one, 8*time.Hour+30*time.Minute }), start: 3, last: 3,
+		},
+		{
+			name: "a timestamp in the future: the file's time counts", hours: []int64{-9000, 8, 7}, touch: 10, r: ageOf(7),
+			start: 2, last: 2,
+		},
+		{
+			name: "a timestamp in the future, and a young file", hours: []int64{-9000, 9, 6}, touch: 1, r: ageOf(7), start: 0,
+			last: 2,
+		},
 		{name: "the active one's is in the future", hours: []int64{9, -9000}, touch: 10, r: ageOf(7), start: 2, last: 2},
 		{name: "no timestamp: the file's time counts", hours: []int64{noTime, 6}, touch: 1, r: ageOf(7), start: 0, last: 1},
 		{name: "no timestamp and an old file", hours: []int64{noTime, 6}, touch: 10, r: ageOf(7), start: 1, last: 1},
-		{name: "a clock in doubt removes so many", hours: []int64{9, 9, 9, 9, 9}, r: with(func(r *Retention) { r.Age, r.Doubt, r.Most = 7*time.Hour, 5*time.Hour, 2 }), start: 2, last: 4, held: 2},
-		{name: "what is sure does not count", hours: []int64{20, 20, 9, 9, 9}, r: with(func(r *Retention) { r.Age, r.Doubt, r.Most = 7*time.Hour, 5*time.Hour, 1 }), start: 3, last: 4, held: 1},
-		{name: "a clock in doubt and none may go", hours: []int64{9, 9, 9}, r: with(func(r *Retention) { r.Age, r.Doubt, r.Most = 7*time.Hour, 5*time.Hour, 0 }), start: 0, last: 2, held: 2},
-		{name: "a clock in doubt does not touch the active segment", hours: []int64{2000}, r: with(func(r *Retention) { r.Age, r.Doubt, r.Most = 7*time.Hour, 3000*time.Hour, 1 })},
+		{
+			name: "a clock in doubt removes so many", hours: []int64{9, 9, 9, 9, 9}, r: with(func(r *Retention) {
+				r.Age, r.Doubt, r.Most = 7*time.Hour, 5*time.Hour, 2
+			}), start: 2, last: 4, held: 2,
+		},
+		{
+			name: "what is sure does not count", hours: []int64{20, 20, 9, 9, 9}, r: with(func(r *Retention) {
+				r.Age, r.Doubt, r.Most = 7*time.Hour, 5*time.Hour, 1
+			}), start: 3, last: 4, held: 1,
+		},
+		{
+			name: "a clock in doubt and none may go", hours: []int64{9, 9, 9}, r: with(func(r *Retention) {
+				r.Age, r.Doubt, r.Most = 7*time.Hour, 5*time.Hour, 0
+			}), start: 0, last: 2, held: 2,
+		},
+		{
+			name: "a clock in doubt does not touch the active segment", hours: []int64{2000},
+			r: with(func(r *Retention) { r.Age, r.Doubt, r.Most = 7*time.Hour, 3000*time.Hour, 1 }),
+		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			onAll(t, func(t *testing.T, e *env) {
@@ -207,7 +235,8 @@ func TestRetainRollsByAge(t *testing.T) {
 	}
 }
 
-// A11: the log start moves to any offset up to the end and never back, is kept before files go, and hides what is below it.
+// A11: the log start moves to any offset up to the end and never back, is kept before files go, and hides what is below
+// it.
 func TestTrimTo(t *testing.T) {
 	onAll(t, func(t *testing.T, e *env) {
 		e.opts = func(o *Options) { o.SegmentBytes = 1000 }
@@ -245,7 +274,8 @@ func TestTrimTo(t *testing.T) {
 			if _, err := l.NewCursor(start - 1).Next(n); !errors.Is(err, kafka.ErrOffsetOutOfRange) {
 				t.Fatalf("reading below the start: %v", err)
 			}
-			if recs, err := readAll(l, start); err != nil || len(recs) != n-int(start) || len(recs) > 0 && !recs[0].equal(val(int(start), 100)) {
+			if recs, err := readAll(l, start); err != nil || len(recs) != n-int(start) ||
+				len(recs) > 0 && !recs[0].equal(val(int(start), 100)) {
 				t.Fatalf("from %d there are %d records, %v", start, len(recs), err)
 			}
 			if found, ok, err := l.OffsetForTime(0, n); err != nil || ok != (start < n) || ok && found.Offset != start {
@@ -387,8 +417,8 @@ func (m *retainModel) retain(r Retention) (held int) {
 	return held
 }
 
-// A11: random logs are retained and trimmed as a list of segments is. The start never goes back, what is left is what was appended, whatever way the log is
-// opened again, and a second run at the same moment removes nothing.
+// A11: random logs are retained and trimmed as a list of segments is. The start never goes back, what is left is what
+// was appended, whatever way the log is opened again, and a second run at the same moment removes nothing.
 func TestRetainAsAModel(t *testing.T) {
 	n := testkit.Size(100, 400)
 	s := testkit.Seed(t)
@@ -460,7 +490,8 @@ func retainRun(t *testing.T, r *rand.Rand) (err error) {
 			}
 			for i := range m.segs {
 				m.segs[i].mtime = now - r.Int64N(3000*hour)
-				if err := fsys.SetModTime(fileName(e.options().Dir, m.segs[i].base, suffixLog), time.UnixMilli(m.segs[i].mtime)); err != nil {
+				if err := fsys.SetModTime(fileName(e.options().Dir, m.segs[i].base, suffixLog),
+					time.UnixMilli(m.segs[i].mtime)); err != nil {
 					return err
 				}
 			}
@@ -481,7 +512,8 @@ func retainRun(t *testing.T, r *rand.Rand) (err error) {
 				return err
 			}
 			if gone.LogStart != m.start || gone.Held != held {
-				return fmt.Errorf("%+v of %+v at the start %d: %+v, want the start at %d and %d held", ret, before, l.StartOffset(), gone, m.start, held)
+				return fmt.Errorf("%+v of %+v at the start %d: %+v, want the start at %d and %d held",
+					ret, before, l.StartOffset(), gone, m.start, held)
 			}
 			if later := ret; later.Doubt == 0 && held == 0 {
 				// Bytes and the log start may be due at any time.
@@ -522,8 +554,8 @@ func retainRun(t *testing.T, r *rand.Rand) (err error) {
 	return nil
 }
 
-// A8: of a damaged segment nobody knows the greatest timestamp, since the damage may hide it. It goes by the time of its
-// file's last change, and not by the older records that can still be read.
+// A8: of a damaged segment nobody knows the greatest timestamp, since the damage may hide it. It goes by the time of
+// its file's last change, and not by the older records that can still be read.
 func TestRetainKeepsADamagedSegment(t *testing.T) {
 	e := memEnv(t)
 	size := int64(len(plain(record{key: []byte("k"), value: make([]byte, 100)})))

@@ -81,7 +81,8 @@ func (l *Log) seal(s *segment) error {
 	return nil
 }
 
-// trim gives back what is reserved behind a segment's end. The file's time of last change stays that of its records, as well as may be: retention may go by it.
+// trim gives back what is reserved behind a segment's end. The file's time of last change stays that of its records, as
+// well as may be: retention may go by it.
 func (l *Log) trim(s *segment, f vfs.File, end int64) error {
 	info, serr := l.o.FS.Stat(s.name(suffixLog))
 	if err := f.Truncate(end); err != nil {
@@ -101,8 +102,9 @@ func (s *segment) closeTimes() {
 	}
 }
 
-// syncAlone makes everything published durable, of an active segment whose file leaders may be syncing too, one after the other: of two syncs that run beside each other the
-// kernel tells only one of an error, and a sync after one that failed says nothing.
+// syncAlone makes everything published durable, of an active segment whose file leaders may be syncing too, one after
+// the other: of two syncs that run beside each other the kernel tells only one of an error, and a sync after one that
+// failed says nothing.
 func (l *Log) syncAlone(f vfs.File) error {
 	l.flush.running <- struct{}{}
 	defer func() { <-l.flush.running }()
@@ -138,15 +140,18 @@ func (s *segment) writeIndexes(fsys vfs.FS, sync bool) error {
 	x := s.indexes.Load()
 	n, m := x.offsets.Len(), x.times.Len()
 	if a := s.aborted.Load(); a != nil {
-		if err := writeTail(fsys, s.name(suffixTxnIndex), a.AppendTo, s.saved.aborted, index.AbortedEntrySize, sync); err != nil {
+		if err := writeTail(fsys, s.name(suffixTxnIndex), a.AppendTo, s.saved.aborted, index.AbortedEntrySize,
+			sync); err != nil {
 			return err
 		}
 		s.saved.aborted = a.Len()
 	}
-	if err := writeTail(fsys, s.name(suffixIndex), x.offsets.AppendTo, s.saved.offsets, index.OffsetEntrySize, sync); err != nil {
+	if err := writeTail(fsys, s.name(suffixIndex), x.offsets.AppendTo, s.saved.offsets, index.OffsetEntrySize,
+		sync); err != nil {
 		return err
 	}
-	if err := writeTail(fsys, s.name(suffixTimeIndex), x.times.AppendTo, s.saved.times, index.TimeEntrySize, sync); err != nil {
+	if err := writeTail(fsys, s.name(suffixTimeIndex), x.times.AppendTo, s.saved.times, index.TimeEntrySize,
+		sync); err != nil {
 		return err
 	}
 	s.saved.offsets, s.saved.times = n, m

@@ -75,7 +75,8 @@ func unreadable(t testing.TB, l *Log) (damage []Range) {
 	return damage
 }
 
-// With an intact page cache, any flipped bit of a batch costs that batch and no other, also after the next loss of power.
+// With an intact page cache, any flipped bit of a batch costs that batch and no other, also after the next loss of
+// power.
 func TestFlippedBitBehindTheRecoveryPoint(t *testing.T) {
 	want := []Range{{1, 2}}
 	for bit := range 8 * len(placed(1, 0)) {

@@ -12,17 +12,19 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// segment is one file of batches with its indexes. A sealed segment's file is opened and its indexes are loaded when somebody first needs
-// them.
+// segment is one file of batches with its indexes. A sealed segment's file is opened and its indexes are loaded when
+// somebody first needs them.
 type segment struct {
 	l    *Log
 	dir  string
 	base int64
 
-	// sealedSize is the number of bytes of a sealed segment, -1 while it is active. It is set before the log end moves into the next
-	// segment: a reader that loads the log end first and then sees -1 knows that everything below that end lies in this file.
+	// sealedSize is the number of bytes of a sealed segment, -1 while it is active. It is set before the log end moves
+	// into the next segment: a reader that loads the log end first and then sees -1 knows that everything below that end
+	// lies in this file.
 	sealedSize atomic.Int64
-	// next is the base offset of the segment behind a sealed one; set before sealedSize. The row may say otherwise of a segment that is not in it any more.
+	// next is the base offset of the segment behind a sealed one; set before sealedSize. The row may say otherwise of a
+	// segment that is not in it any more.
 	next int64
 	// written is the position behind the last published batch; stored before the log end.
 	written atomic.Int64
@@ -31,8 +33,8 @@ type segment struct {
 	txns    atomic.Pointer[TxnIndex]      // of a sealed segment, what aborted is; nil: nobody knows
 	checked checked
 
-	// refs counts the log's own reference and one for every reader; the last release closes the file. It is closing while the file is closed though the log has its reference:
-	// see closeCold.
+	// refs counts the log's own reference and one for every reader; the last release closes the file. It is closing while
+	// the file is closed though the log has its reference: see closeCold.
 	refs atomic.Int64
 	used atomic.Bool // since Files last came by
 	mu   struct {
@@ -48,20 +50,22 @@ type segment struct {
 	unindexed int64 // bytes since the last index entry
 	firstTime int64 // max timestamp of the first batch, for the segment's age
 	maxTime   index.TimeEntry
-	swapped   bool                                  // its file is still called .swap: of a log that is read only
-	id        uint64                                // of its file, of a log that is read only: another one may take its name
-	at        int64                                 // offset that is due at written, as far as the last segment of a log that is read only has been read
-	damaged   bool                                  // compaction has found it so; guarded by Log.cleaning
-	reported  bool                                  // compaction has said that it cannot read it; guarded by Log.cleaning
-	seen      int64                                 // when Retain first saw it active, in ms; 0: never
-	saved     struct{ offsets, times, aborted int } // entries in the index files
-	controls  bool                                  // it has markers, or may have
+	swapped   bool   // its file is still called .swap: of a log that is read only
+	id        uint64 // of its file, of a log that is read only: another one may take its name
+	// offset that is due at written, as far as the last segment of a log that is read only has been read
+	at       int64
+	damaged  bool                                  // compaction has found it so; guarded by Log.cleaning
+	reported bool                                  // compaction has said that it cannot read it; guarded by Log.cleaning
+	seen     int64                                 // when Retain first saw it active, in ms; 0: never
+	saved    struct{ offsets, times, aborted int } // entries in the index files
+	controls bool                                  // it has markers, or may have
 }
 
 type indexes struct {
 	offsets *index.Offsets
 	times   *index.Times
-	// holes: they were made anew from a log that does not hold all offsets of the segment, so they do not know its greatest timestamp.
+	// holes: they were made anew from a log that does not hold all offsets of the segment, so they do not know its
+	// greatest timestamp.
 	holes bool
 }
 
@@ -160,7 +164,8 @@ func (s *segment) release() {
 	}
 }
 
-// closeCold closes the file if only the log has a reference, and forgets the indexes that can be read again. What is in the file is durable, and nobody is writing.
+// closeCold closes the file if only the log has a reference, and forgets the indexes that can be read again. What is in
+// the file is durable, and nobody is writing.
 func (s *segment) closeCold() bool {
 	if !s.mu.TryLock() { // somebody opens it, or reads its indexes: perhaps he who needs another file for that
 		return false
@@ -183,7 +188,8 @@ func (s *segment) closeCold() bool {
 	return true
 }
 
-// open returns the segment's file, opening it if it is not: a sealed one for reading, the active one for writing too. The caller holds a reference, or is the writer.
+// open returns the segment's file, opening it if it is not: a sealed one for reading, the active one for writing too.
+// The caller holds a reference, or is the writer.
 func (s *segment) open() (vfs.File, error) {
 	if f := s.file.Load(); f != nil {
 		if !s.used.Load() {

@@ -9,8 +9,9 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// settleSwaps brings to an end what compaction had begun when the log was closed: what was being written is removed if its sources are there, and else moved to the quarantine; what was complete takes
-// the place of its sources. It returns what is in the directory then.
+// settleSwaps brings to an end what compaction had begun when the log was closed: what was being written is removed if
+// its sources are there, and else moved to the quarantine; what was complete takes the place of its sources. It returns
+// what is in the directory then.
 func (l *Log) settleSwaps(infos []vfs.Info) ([]vfs.Info, error) {
 	changed := false
 	for _, i := range infos {
@@ -35,7 +36,8 @@ func (l *Log) settleSwaps(infos []vfs.Info) ([]vfs.Info, error) {
 	return l.o.FS.List(l.o.Dir)
 }
 
-// settleCleaned removes what compaction was writing. Its sources stay until it has another name, but for segments before the log start. If they are not there, somebody has given a segment this name.
+// settleCleaned removes what compaction was writing. Its sources stay until it has another name, but for segments
+// before the log start. If they are not there, somebody has given a segment this name.
 func (l *Log) settleCleaned(infos []vfs.Info, base int64) error {
 	name := fileName(l.o.Dir, base, suffixCleaned)
 	if slices.ContainsFunc(infos, func(i vfs.Info) bool {
@@ -78,7 +80,8 @@ func (l *Log) settleSwap(infos []vfs.Info, base int64) error {
 	return finishSwap(l.o.FS, l.o.Dir, bases)
 }
 
-// sourcesAreThere reports whether no source of a swap has been removed yet: they go in order, but for the first, which is replaced at last.
+// sourcesAreThere reports whether no source of a swap has been removed yet: they go in order, but for the first, which
+// is replaced at last.
 func (l *Log) sourcesAreThere(infos []vfs.Info, base int64) bool {
 	end, err := l.wholeUpTo(fileName(l.o.Dir, base, suffixLog), base)
 	return err == nil && followed(infos, base, end)
@@ -92,7 +95,8 @@ func followed(infos []vfs.Info, base, end int64) bool {
 	})
 }
 
-// wholeUpTo reads a file of batches and returns the offset behind its last; with an error that isDamage knows, behind the last one before the damage.
+// wholeUpTo reads a file of batches and returns the offset behind its last; with an error that isDamage knows, behind
+// the last one before the damage.
 func (l *Log) wholeUpTo(name string, base int64) (end int64, err error) {
 	f, err := l.o.FS.OpenRead(name)
 	if err != nil {

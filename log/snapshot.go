@@ -13,7 +13,8 @@ import (
 )
 
 // A producer snapshot holds the state of all producers before the offset in its name. It is Kafka's file, version 1,
-// with the older remembered batches behind the entries and under the same checksum; Kafka's tools stop reading at count.
+// with the older remembered batches behind the entries and under the same checksum; Kafka's tools stop reading at
+// count.
 //
 //	+-------------+-----------+-----------+----------------------------------+
 //	| version i16 | crc u32   | count i32 | count entries of 46 bytes        |
@@ -30,10 +31,12 @@ import (
 //	       coordinator epoch i32 (-1: no marker), first offset of the open transaction i64 (-1: none)
 //	older: last sequence i32, last offset i64, offset delta i32, timestamp i64
 //
-// The aborted transactions are those whose markers lie in the segment that is active, as in its .txnindex: that has no checksum.
+// The aborted transactions are those whose markers lie in the segment that is active, as in its .txnindex: that has no
+// checksum.
 //
-// The checksum covers everything behind it. A snapshot that does not check, or is not the one that its place and name say, is deleted: it
-// only saves time. Kafka's own have no owner and are not used: they say nothing of aborted transactions.
+// The checksum covers everything behind it. A snapshot that does not check, or is not the one that its place and name
+// say, is deleted: it only saves time. Kafka's own have no owner and are not used: they say nothing of aborted
+// transactions.
 const (
 	snapshotVersion = 1
 	snapshotHeader  = 10
@@ -58,8 +61,8 @@ func readSequenced(b []byte) sequenced {
 	return sequenced{int32(be.Uint32(b)), int64(be.Uint64(b[4:])), int32(be.Uint32(b[12:])), int64(be.Uint64(b[16:]))}
 }
 
-// owner says whose state a snapshot holds, and up to where: a file that was copied, or that has changed places with another, is not believed.
-// It stands behind the older batches, under the checksum.
+// owner says whose state a snapshot holds, and up to where: a file that was copied, or that has changed places with
+// another, is not believed. It stands behind the older batches, under the checksum.
 func (l *Log) owner(offset int64) []byte {
 	b := append(make([]byte, 0, snapshotOwner), l.o.TopicID...)
 	b = binary.BigEndian.AppendUint32(b, uint32(l.o.TopicPartition.Partition))
@@ -167,8 +170,8 @@ type snapshot struct {
 	state []byte // encoded; nil: not taken
 }
 
-// writeSnapshot writes producer state. The log is durable up to there: a snapshot must not hold what a power cut could take. Of snapshots at the bases of segments the newest few
-// stay (dropSnapshot); of the others the newest does.
+// writeSnapshot writes producer state. The log is durable up to there: a snapshot must not hold what a power cut could
+// take. Of snapshots at the bases of segments the newest few stay (dropSnapshot); of the others the newest does.
 func (l *Log) writeSnapshot(snap snapshot, sync bool) error {
 	end := snap.end
 	if err := writeFile(l.o.FS, fileName(l.o.Dir, end, suffixSnapshot), snap.state, sync); err != nil {
@@ -183,8 +186,8 @@ func (l *Log) writeSnapshot(snap snapshot, sync bool) error {
 	return nil
 }
 
-// keptSnapshots is how many snapshots at the bases of segments are kept: the newest is read, and the others if it is damaged. All of them would take more space than the records where
-// there are many producers.
+// keptSnapshots is how many snapshots at the bases of segments are kept: the newest is read, and the others if it is
+// damaged. All of them would take more space than the records where there are many producers.
 const keptSnapshots = 3
 
 // dropSnapshot removes the snapshot that has become one too many, now that there is one behind s.
@@ -198,8 +201,9 @@ func (l *Log) dropSnapshot(s *segment) error {
 
 func (l *Log) isBase(offset int64) bool { return l.segments.Load().at(offset) != nil }
 
-// loadSnapshot takes the newest readable snapshot at or below end. It deletes those above it, those that cannot be read, and of the older ones those that are
-// not at a segment's base, and those that are too many. offsets are those of the snapshots that are there, rising. It returns the offset from which batches have to be replayed.
+// loadSnapshot takes the newest readable snapshot at or below end. It deletes those above it, those that cannot be
+// read, and of the older ones those that are not at a segment's base, and those that are too many. offsets are those of
+// the snapshots that are there, rising. It returns the offset from which batches have to be replayed.
 func (l *Log) loadSnapshot(offsets []int64, end int64) (from int64, err error) {
 	from = -1
 	kept := 0

@@ -16,8 +16,9 @@ type TimeOffset struct {
 	LeaderEpoch int32
 }
 
-// OffsetForTime finds the first record whose timestamp is at or after t (in ms) and whose offset is below limit, as Kafka's ListOffsets does;
-// ok is false if there is none. Timestamps need not rise: the record is the first in offset order.
+// OffsetForTime finds the first record whose timestamp is at or after t (in ms) and whose offset is below limit, as
+// Kafka's ListOffsets does; ok is false if there is none. Timestamps need not rise: the record is the first in offset
+// order.
 func (l *Log) OffsetForTime(t, limit int64) (found TimeOffset, ok bool, err error) {
 	for {
 		r := l.segments.Load()
@@ -82,8 +83,8 @@ func (l *Log) timeInSegment(s *segment, t, limit int64) (found TimeOffset, ok bo
 	}
 }
 
-// greatest is the last entry of a sealed segment's time index: its greatest timestamp. An index without entries says 0 at the base: an entry of
-// zeros only cannot be told from reserved space, and is never written.
+// greatest is the last entry of a sealed segment's time index: its greatest timestamp. An index without entries says 0
+// at the base: an entry of zeros only cannot be told from reserved space, and is never written.
 func greatest(x *indexes) index.TimeEntry {
 	if last, ok := x.times.Last(); ok {
 		return last

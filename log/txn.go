@@ -58,7 +58,8 @@ func (l *Log) open(p *producer) {
 	l.undecided.Store(l.firstOpen())
 }
 
-// turned takes note of what a batch means for transactions, before it is published. s is the segment whose index has to know; nil: it does. mu is held.
+// turned takes note of what a batch means for transactions, before it is published. s is the segment whose index has to
+// know; nil: it does. mu is held.
 func (l *Log) turned(s *segment, p *producer, b batch.Batch, t turn) {
 	switch {
 	case t.began:
@@ -82,7 +83,10 @@ func (l *Log) turned(s *segment, p *producer, b batch.Batch, t turn) {
 		x = index.NewAborted(s.base)
 		s.aborted.Store(x)
 	}
-	x.Append(index.AbortedTxn{ProducerID: p.id, FirstOffset: t.first, LastOffset: b.LastOffset(), LastStableOffset: min(l.firstOpen(), b.LastOffset()+1)})
+	x.Append(index.AbortedTxn{
+		ProducerID: p.id, FirstOffset: t.first, LastOffset: b.LastOffset(),
+		LastStableOffset: min(l.firstOpen(), b.LastOffset()+1),
+	})
 }
 
 // noneOpen is the first offset of the open transactions if there is none.
@@ -103,9 +107,11 @@ func firstOf(open *btree.BTreeG[openTxn]) int64 {
 	return noneOpen
 }
 
-// LastStableOffset is the offset up to which every transaction is decided: that of the oldest open one, or the log end offset. It never goes back.
+// LastStableOffset is the offset up to which every transaction is decided: that of the oldest open one, or the log end
+// offset. It never goes back.
 func (l *Log) LastStableOffset() int64 {
-	// In this order: a transaction that begins is counted before its first batch is published, one that ends after its marker is.
+	// In this order: a transaction that begins is counted before its first batch is published, one that ends after its
+	// marker is.
 	end := l.end.Load()
 	return min(end, l.undecided.Load())
 }
@@ -114,13 +120,16 @@ func (l *Log) LastStableOffset() int64 {
 type TxnEnd struct {
 	ProducerID int64
 	Epoch      int16 // of the transaction's batches
-	// MarkerEpoch is the producer's epoch from now on. If it is greater (KIP-890), a batch of the transaction that comes late is refused, and the same Ending a second time has no effect.
+	// MarkerEpoch is the producer's epoch from now on. If it is greater (KIP-890), a batch of the transaction that comes
+	// late is refused, and the same Ending a second time has no effect.
 	MarkerEpoch int16
 	batch.Marker
 }
 
-// AppendMarker ends a transaction: it appends the marker, also if the producer has written nothing here, for what may still come. It is Appended.Duplicate if that was done before: Last is not before the
-// marker then. Errors: kafka.ErrFenced if the producer, or the coordinator, has gone on to a later epoch; ErrConcurrentTxns if it has an earlier transaction open, whose marker has to come first; those of Append.
+// AppendMarker ends a transaction: it appends the marker, also if the producer has written nothing here, for what may
+// still come. It is Appended.Duplicate if that was done before: Last is not before the marker then. Errors:
+// kafka.ErrFenced if the producer, or the coordinator, has gone on to a later epoch; ErrConcurrentTxns if it has an
+// earlier transaction open, whose marker has to come first; those of Append.
 func (l *Log) AppendMarker(e TxnEnd) (Appended, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -137,11 +146,14 @@ func (l *Log) AppendMarker(e TxnEnd) (Appended, error) {
 			}
 			return Appended{Base: at, Last: at, LeaderEpoch: l.o.Epoch, Duplicate: true}, nil
 		case p.epoch > e.MarkerEpoch:
-			return Appended{}, fmt.Errorf("%w: producer %d has epoch %d, the marker %d", kafka.ErrFenced, p.id, p.epoch, e.MarkerEpoch)
+			return Appended{}, fmt.Errorf("%w: producer %d has epoch %d, the marker %d",
+				kafka.ErrFenced, p.id, p.epoch, e.MarkerEpoch)
 		case p.coordinator > e.CoordinatorEpoch:
-			return Appended{}, fmt.Errorf("%w: coordinator epoch %d, the marker has %d", kafka.ErrFenced, p.coordinator, e.CoordinatorEpoch)
+			return Appended{}, fmt.Errorf("%w: coordinator epoch %d, the marker has %d",
+				kafka.ErrFenced, p.coordinator, e.CoordinatorEpoch)
 		case p.first >= 0 && p.epoch != e.Epoch:
-			return Appended{}, fmt.Errorf("%w: producer %d has a transaction of epoch %d open, the marker is for epoch %d", kafka.ErrConcurrentTxns, p.id, p.epoch, e.Epoch)
+			return Appended{}, fmt.Errorf("%w: producer %d has a transaction of epoch %d open, the marker is for epoch %d",
+				kafka.ErrConcurrentTxns, p.id, p.epoch, e.Epoch)
 		}
 	}
 	return l.write(p, e.Seal(nil, e.ProducerID, e.MarkerEpoch, l.o.now()))

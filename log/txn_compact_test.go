@@ -12,8 +12,10 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// A12, B2, D1: logs with interleaved transactions, many of them over several segments, are compacted, and stopped at every operation of the disk and of the metadata. Of each key the last committed record
-// stays, whatever was aborted or is undecided behind it; what was aborted goes; markers and open transactions stay; committed records are read as before.
+// A12, B2, D1: logs with interleaved transactions, many of them over several segments, are compacted, and stopped at
+// every operation of the disk and of the metadata. Of each key the last committed record stays, whatever was aborted or
+// is undecided behind it; what was aborted goes; markers and open transactions stay; committed records are read as
+// before.
 func TestCompactTransactionsAsAModel(t *testing.T) {
 	n := max(*txnHistories/25, 8)
 	s := testkit.Seed(t)
@@ -67,7 +69,8 @@ func (h *txnRun) compactions() error {
 	return nil
 }
 
-// compact makes a pass, and if watch is set images of every moment of it: what the end of the process would leave, or a loss of power.
+// compact makes a pass, and if watch is set images of every moment of it: what the end of the process would leave, or a
+// loss of power.
 func (h *txnRun) compact(watch bool) (images []*txnImage, done Compacted, err error) {
 	h.step = "compact"
 	take := func() {
@@ -132,7 +135,8 @@ func (h *txnRun) checkCompacted(to int64, all bool) error {
 	var want []committed
 	for i := range h.m.all {
 		w := &h.m.all[i]
-		if w.control && w.base >= start && markers[w.base] != (TxnEnd{ProducerID: w.id, MarkerEpoch: w.epoch, Marker: markerOf(w)}) {
+		if w.control && w.base >= start &&
+			markers[w.base] != (TxnEnd{ProducerID: w.id, MarkerEpoch: w.epoch, Marker: markerOf(w)}) {
 			return fmt.Errorf("A12: instead of marker %+v there is %+v", *w, markers[w.base])
 		}
 		for j, rec := range w.recs {

@@ -14,7 +14,8 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// B2: a segment that is taken away between the moment that a batch of it is read and the question whether that is of an aborted transaction, which only it could tell: the record is not taken for a committed one.
+// B2: a segment that is taken away between the moment that a batch of it is read and the question whether that is of an
+// aborted transaction, which only it could tell: the record is not taken for a committed one.
 func TestAbortedBesideTrim(t *testing.T) {
 	for _, known := range []bool{false, true} {
 		e := memEnv(t)
@@ -54,7 +55,8 @@ func TestAbortedBesideTrim(t *testing.T) {
 	}
 }
 
-// B2, A8: what a segment tells of transactions is known for good if the end of the log has been lost, and given up, so that the log goes on in the next one.
+// B2, A8: what a segment tells of transactions is known for good if the end of the log has been lost, and given up, so
+// that the log goes on in the next one.
 func TestAbortedBeforeWhatIsGivenUp(t *testing.T) {
 	for _, stop := range []func(e *env, l *Log){(*env).close, func(_ *env, l *Log) { l.Abandon() }} {
 		e := memEnv(t)
@@ -77,7 +79,8 @@ func TestAbortedBeforeWhatIsGivenUp(t *testing.T) {
 	}
 }
 
-// C3, C1: a snapshot that is lost costs time and nothing else, also if the segments that tell the same are deleted then.
+// C3, C1: a snapshot that is lost costs time and nothing else, also if the segments that tell the same are deleted
+// then.
 func TestProducersOutliveALostSnapshot(t *testing.T) {
 	e := memEnv(t)
 	e.opts = func(o *Options) { o.SegmentBytes = 1000 }
@@ -107,7 +110,8 @@ func TestProducersOutliveALostSnapshot(t *testing.T) {
 	l.Abandon()
 }
 
-// A12, A2: what compaction takes away because a marker says so is not taken before that marker is durable: a loss of power would bring back the question, and not the records.
+// A12, A2: what compaction takes away because a marker says so is not taken before that marker is durable: a loss of
+// power would bring back the question, and not the records.
 func TestCompactWaitsForMarkers(t *testing.T) {
 	e, sim := simEnv(t)
 	e.opts = func(o *Options) { o.SegmentBytes = 1000 }
@@ -133,11 +137,13 @@ func TestCompactWaitsForMarkers(t *testing.T) {
 	if has := func(v string) bool {
 		return slices.ContainsFunc(recs, func(r record) bool { return string(r.value) == v })
 	}; !has("old") && l.LastStableOffset() < l.EndOffset() {
-		t.Fatalf("the transaction is undecided at %d of %d, and what it would replace is gone", l.LastStableOffset(), l.EndOffset())
+		t.Fatalf("the transaction is undecided at %d of %d, and what it would replace is gone",
+			l.LastStableOffset(), l.EndOffset())
 	}
 }
 
-// A12, B2: a transaction over many segments, of which compaction has rewritten some when it is aborted, and some when it was: nothing of it is left in the end, and nothing of it is ever seen.
+// A12, B2: a transaction over many segments, of which compaction has rewritten some when it is aborted, and some when
+// it was: nothing of it is left in the end, and nothing of it is ever seen.
 func TestCompactTransactionOverManySegments(t *testing.T) {
 	e := memEnv(t)
 	e.opts = func(o *Options) { o.SegmentBytes = 1000 }
@@ -215,7 +221,8 @@ func TestCompactTransactionOverManySegments(t *testing.T) {
 	}
 }
 
-// A12: a tombstone of a transaction that was aborted deletes nothing; one of a transaction that is committed does, when its time is over.
+// A12: a tombstone of a transaction that was aborted deletes nothing; one of a transaction that is committed does, when
+// its time is over.
 func TestCompactTombstonesOfTransactions(t *testing.T) {
 	e := memEnv(t)
 	e.opts = func(o *Options) { o.SegmentBytes = 1000 }
@@ -234,7 +241,9 @@ func TestCompactTombstonesOfTransactions(t *testing.T) {
 	mustMark(t, l, ending(2, 1, true))
 	fill(t, l)
 	for _, now := range []time.Duration{0, 2 * time.Hour} {
-		done, err := l.Compact(context.Background(), Compaction{Now: now.Milliseconds() + 1, DeleteRetention: time.Hour, MapBytes: 1 << 20})
+		done, err := l.Compact(context.Background(), Compaction{
+			Now: now.Milliseconds() + 1, DeleteRetention: time.Hour, MapBytes: 1 << 20,
+		})
 		if err != nil {
 			t.Fatal(done, err)
 		}
@@ -256,7 +265,8 @@ func TestCompactTombstonesOfTransactions(t *testing.T) {
 	}
 }
 
-// A12, B2, D1: a pass whose map is full in the middle of a segment leaves aborted records behind, and what tells of them goes over to the segment that stands for several.
+// A12, B2, D1: a pass whose map is full in the middle of a segment leaves aborted records behind, and what tells of
+// them goes over to the segment that stands for several.
 func TestCompactKeepsWhatTellsOfAbortedRecords(t *testing.T) {
 	e := memEnv(t)
 	e.opts = func(o *Options) { o.SegmentBytes = 1000 }
@@ -299,7 +309,9 @@ func TestCompactKeepsWhatTellsOfAbortedRecords(t *testing.T) {
 			}
 			l = e.open()
 		}
-		if recs, err := readAll(l, 0); err != nil || !slices.ContainsFunc(recs, func(r record) bool { return string(r.value) == "aborted" }) {
+		if recs, err := readAll(l, 0); err != nil || !slices.ContainsFunc(recs, func(r record) bool {
+			return string(r.value) == "aborted"
+		}) {
 			t.Fatalf("%s: the record that it is about is gone, %v", when, err)
 		}
 		if slices.Contains(values(t, l), "aborted") {
@@ -312,7 +324,8 @@ func TestCompactKeepsWhatTellsOfAbortedRecords(t *testing.T) {
 	l.Abandon()
 }
 
-// A reader of committed records that asks what was aborted in a segment, while that is taken away, gets the answer of what is left.
+// A reader of committed records that asks what was aborted in a segment, while that is taken away, gets the answer of
+// what is left.
 func TestAbortedWhileItsIndexIsTakenAway(t *testing.T) {
 	e := diskEnv(t)
 	e.opts = func(o *Options) { o.SegmentBytes = 512 }

@@ -21,7 +21,8 @@ func forgotten(t *testing.T, l *Log) (ids []int64) {
 	return ids
 }
 
-// D1, C1: a producer with an open transaction is known until that has been ended, however long it takes; of the others, also of those that have left a marker and nothing else, nothing is known a day after.
+// D1, C1: a producer with an open transaction is known until that has been ended, however long it takes; of the others,
+// also of those that have left a marker and nothing else, nothing is known a day after.
 func TestForgetProducersWithoutTransaction(t *testing.T) {
 	const open, ended, marked, plain, recent = 1, 2, 3, 4, 5
 	for what, reopen := range map[string]func(e *env, l *Log) *Log{

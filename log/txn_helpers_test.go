@@ -15,7 +15,9 @@ import (
 
 // txnBatch makes a batch of a transaction.
 func txnBatch(id int64, epoch int16, seq int32, recs ...record) batch.Batch {
-	return makeBatch(recs, batch.Stamp{ProducerID: id, ProducerEpoch: epoch, BaseSequence: seq, Attributes: batch.AttrTransactional})
+	return makeBatch(recs, batch.Stamp{
+		ProducerID: id, ProducerEpoch: epoch, BaseSequence: seq, Attributes: batch.AttrTransactional,
+	})
 }
 
 func kv(key, value string) record { return record{[]byte(key), []byte(value), 1000} }
@@ -101,7 +103,8 @@ func wantValues(t testing.TB, l *Log, want ...string) {
 	}
 }
 
-// txnMarks are Checkpoints as a store keeps them that is synced now and then: of what was not, any stop leaves a prefix.
+// txnMarks are Checkpoints as a store keeps them that is synced now and then: of what was not, any stop leaves a
+// prefix.
 type txnMarks struct {
 	durable checkpoints
 	pending []checkpoints

@@ -15,8 +15,10 @@ import (
 var txnHistories = testkit.SizeFlag("txnhistories", 100, 10_000,
 	"random histories of transactions that TestTransactionsAsAModel plays")
 
-// B2, C3, A2: up to eight producers with transactions and others without interleave batches, commits and aborts, while the log rolls, is flushed, trimmed, closed, killed, cut off from power and opened again. At
-// every moment the last stable offset, the aborted and the open transactions, the producers, and what a reader of committed records gets, are what a list of all that was appended says.
+// B2, C3, A2: up to eight producers with transactions and others without interleave batches, commits and aborts, while
+// the log rolls, is flushed, trimmed, closed, killed, cut off from power and opened again. At every moment the last
+// stable offset, the aborted and the open transactions, the producers, and what a reader of committed records gets, are
+// what a list of all that was appended says.
 func TestTransactionsAsAModel(t *testing.T) {
 	n := *txnHistories
 	s := testkit.Seed(t)
@@ -147,7 +149,9 @@ func (h *txnRun) append(c *txnClient, txn bool) error {
 	h.step = fmt.Sprintf("append of producer %d", c.id)
 	w := txnWritten{base: h.m.end(), id: c.id, epoch: c.epoch, seq: c.seq, txn: txn}
 	for i := range 1 + h.r.IntN(3) {
-		r := record{[]byte(txnKeys[h.r.IntN(len(txnKeys))]), []byte(fmt.Sprint(c.id, "/", w.base+int64(i))), h.now - h.r.Int64N(100)}
+		r := record{
+			[]byte(txnKeys[h.r.IntN(len(txnKeys))]), []byte(fmt.Sprint(c.id, "/", w.base+int64(i))), h.now - h.r.Int64N(100),
+		}
 		w.recs = append(w.recs, r)
 		w.time = max(w.time, r.ts)
 	}
@@ -168,12 +172,18 @@ func (h *txnRun) append(c *txnClient, txn bool) error {
 }
 
 func (h *txnRun) mark(c *txnClient) error {
-	e := TxnEnd{ProducerID: c.id, Epoch: c.epoch, MarkerEpoch: c.epoch, Marker: batch.Marker{Commit: h.r.IntN(2) == 0, CoordinatorEpoch: int32(len(h.m.all) / 10)}}
+	e := TxnEnd{
+		ProducerID: c.id, Epoch: c.epoch, MarkerEpoch: c.epoch,
+		Marker: batch.Marker{Commit: h.r.IntN(2) == 0, CoordinatorEpoch: int32(len(h.m.all) / 10)},
+	}
 	if c.bumps {
 		e.MarkerEpoch++
 	}
 	h.step = fmt.Sprintf("mark %+v", e)
-	w := txnWritten{base: h.m.end(), last: h.m.end(), id: c.id, epoch: e.MarkerEpoch, seq: kafka.NoSequence, time: h.now, txn: true, control: true, commit: e.Commit, coordinator: e.CoordinatorEpoch}
+	w := txnWritten{
+		base: h.m.end(), last: h.m.end(), id: c.id, epoch: e.MarkerEpoch, seq: kafka.NoSequence, time: h.now, txn: true,
+		control: true, commit: e.Commit, coordinator: e.CoordinatorEpoch,
+	}
 	a, err := h.l.AppendMarker(e)
 	if err != nil || a.Duplicate || a.Base != w.base || a.Last != w.base {
 		return fmt.Errorf("%+v, %w", a, err)
@@ -241,7 +251,10 @@ func (h *txnRun) reopen() error {
 		if err != nil {
 			return err
 		}
-		if err := h.marks.write(h.r.IntN(2) == 0, func(c *checkpoints) error { c.dirty, c.recoveryPoint = false, end; return nil }); err != nil {
+		if err := h.marks.write(h.r.IntN(2) == 0, func(c *checkpoints) error {
+			c.dirty, c.recoveryPoint = false, end
+			return nil
+		}); err != nil {
 			return err
 		}
 	case 1:

@@ -15,8 +15,9 @@ import (
 	"github.com/runnelmq/runnel/internal/testkit"
 )
 
-// A14, C3: whatever happens to transaction indexes and producer snapshots while the log is closed, and to what its metadata had not made durable, the answers are the same. An index that is
-// not what it was is made anew, once, and said to be.
+// A14, C3: whatever happens to transaction indexes and producer snapshots while the log is closed, and to what its
+// metadata had not made durable, the answers are the same. An index that is not what it was is made anew, once, and
+// said to be.
 func TestTxnIndexesAreHints(t *testing.T) {
 	n := testkit.Size(20, 400)
 	s := testkit.Seed(t)
@@ -82,7 +83,8 @@ func (h *txnRun) restart() error {
 	return h.marks.write(true, func(c *checkpoints) error { c.dirty, c.recoveryPoint = false, end; return nil })
 }
 
-// damage does something to files, and returns the bases of the sealed segments whose transaction index is not what it was.
+// damage does something to files, and returns the bases of the sealed segments whose transaction index is not what it
+// was.
 func (h *txnRun) damage() (what string, hit map[int64]bool, err error) {
 	e, hit := h.e, map[int64]bool{}
 	indexes := e.list(suffixTxnIndex)
@@ -168,7 +170,8 @@ func (h *txnRun) sameAnswers(hit map[int64]bool) error {
 	return nil
 }
 
-// B2, F7: metadata that has lost what it knew of transaction indexes, because it was damaged itself, does not make aborted records committed.
+// B2, F7: metadata that has lost what it knew of transaction indexes, because it was damaged itself, does not make
+// aborted records committed.
 func TestAbortedThoughTheMetadataForgets(t *testing.T) {
 	for _, snapshots := range []bool{true, false} {
 		e := memEnv(t)

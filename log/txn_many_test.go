@@ -9,7 +9,8 @@ import (
 
 const manyTxns = 10_000
 
-// manyAborted is a log in which so many transactions are open at once, each of another producer, and are aborted then, the first first; every tenth is committed.
+// manyAborted is a log in which so many transactions are open at once, each of another producer, and are aborted then,
+// the first first; every tenth is committed.
 func manyAborted(t *testing.T) (*env, *Log) {
 	e := memEnv(t)
 	l := e.open()
@@ -28,7 +29,8 @@ func manyAborted(t *testing.T) (*env, *Log) {
 	return e, l
 }
 
-// B2: a reader of a partition with very many interleaved aborted transactions asks for them once, and gets each once; he reads each batch once.
+// B2: a reader of a partition with very many interleaved aborted transactions asks for them once, and gets each once;
+// he reads each batch once.
 func TestManyAbortedTransactionsAreReadOnce(t *testing.T) {
 	_, l := manyAborted(t)
 	defer l.Abandon()
@@ -70,7 +72,8 @@ func TestManyAbortedTransactionsAreReadOnce(t *testing.T) {
 	}
 }
 
-// B2: a range before most markers needs the entries of the transactions that begin in it, and no others; the segments behind the first that says so are not looked at.
+// B2: a range before most markers needs the entries of the transactions that begin in it, and no others; the segments
+// behind the first that says so are not looked at.
 func TestAbortedStopsWhereNoMoreCanCome(t *testing.T) {
 	e, l := manyAborted(t)
 	e.close(l)

@@ -24,7 +24,8 @@ type txnWritten struct {
 	recs        []record // by offset
 }
 
-// txnModel is all that a log has taken, from offset 0 on. What there is to know of transactions it finds by going through it.
+// txnModel is all that a log has taken, from offset 0 on. What there is to know of transactions it finds by going
+// through it.
 type txnModel struct{ all []txnWritten }
 
 func (m *txnModel) end() int64 {
@@ -91,7 +92,11 @@ func (k *txnKnown) take(w *txnWritten) {
 		p.TxnStart = -1
 		k.producers[w.id] = p
 		if began >= 0 {
-			e := txnEnded{index.AbortedTxn{ProducerID: w.id, FirstOffset: began, LastOffset: w.last, LastStableOffset: k.firstOpen(w.last + 1)}, w.commit}
+			e := txnEnded{
+				index.AbortedTxn{
+					ProducerID: w.id, FirstOffset: began, LastOffset: w.last, LastStableOffset: k.firstOpen(w.last + 1),
+				}, w.commit,
+			}
 			k.ended = append(k.ended, e)
 			if !w.commit {
 				k.aborted = append(k.aborted, e.AbortedTxn)

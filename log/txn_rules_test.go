@@ -22,7 +22,8 @@ func refused(t testing.TB, l *Log, want error, try func() (Appended, error)) {
 	}
 }
 
-// lives runs fn with a log that is as set up, and again when it has been closed and opened, and when it has been killed and opened.
+// lives runs fn with a log that is as set up, and again when it has been closed and opened, and when it has been killed
+// and opened.
 func lives(t *testing.T, setup, fn func(t *testing.T, l *Log)) {
 	for what, stop := range map[string]func(e *env, l *Log) *Log{
 		"at once": func(_ *env, l *Log) *Log { return l },
@@ -59,7 +60,8 @@ func TestBatchBesideAnOpenTransaction(t *testing.T) {
 	})
 }
 
-// D4, C2: what a producer sent within a transaction that has ended, and comes late, is refused; so is the last batch of it sent again.
+// D4, C2: what a producer sent within a transaction that has ended, and comes late, is refused; so is the last batch of
+// it sent again.
 func TestLateBatchOfAnEndedTransaction(t *testing.T) {
 	for _, commit := range []bool{true, false} {
 		lives(t, func(t *testing.T, l *Log) {
@@ -80,7 +82,8 @@ func TestLateBatchOfAnEndedTransaction(t *testing.T) {
 	}
 }
 
-// D3: a transaction that is ended a second time stays as it is, also while the next one of the producer is open; the second answer is not before the marker.
+// D3: a transaction that is ended a second time stays as it is, also while the next one of the producer is open; the
+// second answer is not before the marker.
 func TestMarkTwice(t *testing.T) {
 	lives(t, func(t *testing.T, l *Log) {
 		mustAppend(t, l, txnBatch(1, 0, 0, kv("k", "a")))
@@ -90,7 +93,8 @@ func TestMarkTwice(t *testing.T) {
 			t.Helper()
 			for _, commit := range []bool{true, false} {
 				end, open := l.EndOffset(), fmt.Sprint(l.OpenTxns())
-				if a := mustMark(t, l, ending(1, 0, commit)); !a.Duplicate || a.Last < 1 || a.Last >= end || l.EndOffset() != end || fmt.Sprint(l.OpenTxns()) != open {
+				if a := mustMark(t, l, ending(1, 0, commit)); !a.Duplicate || a.Last < 1 || a.Last >= end ||
+					l.EndOffset() != end || fmt.Sprint(l.OpenTxns()) != open {
 					t.Errorf("%+v, the log ends at %d, then %d, open are %s, then %v", a, end, l.EndOffset(), open, l.OpenTxns())
 				}
 			}
@@ -124,8 +128,9 @@ func TestMarkOfAnOldEpoch(t *testing.T) {
 	})
 }
 
-// C2: in a partition that has seen nothing of several transactions of a producer, its next one begins with sequence 0 too; and so does the one that follows a marker that has raised the epoch: else the batches that
-// come before would be missing, and nobody would know.
+// C2: in a partition that has seen nothing of several transactions of a producer, its next one begins with sequence 0
+// too; and so does the one that follows a marker that has raised the epoch: else the batches that come before would be
+// missing, and nobody would know.
 func TestSequenceOfANewEpoch(t *testing.T) {
 	for what, last := range map[string]int16{"next": 1, "idle": 4} {
 		t.Run(what, func(t *testing.T) {
@@ -134,7 +139,9 @@ func TestSequenceOfANewEpoch(t *testing.T) {
 				mustMark(t, l, ending(1, 0, true))
 			}, func(t *testing.T, l *Log) {
 				for _, seq := range []int32{1, 2, 3} {
-					refused(t, l, kafka.ErrOutOfOrderSequence, func() (Appended, error) { return l.Append(txnBatch(1, last, seq, kv("k", "gap"))) })
+					refused(t, l, kafka.ErrOutOfOrderSequence, func() (Appended, error) {
+						return l.Append(txnBatch(1, last, seq, kv("k", "gap")))
+					})
 				}
 				mustAppend(t, l, txnBatch(1, last, 0, kv("k", "c")))
 				mustAppend(t, l, txnBatch(1, last, 1, kv("k", "d")))
@@ -145,12 +152,15 @@ func TestSequenceOfANewEpoch(t *testing.T) {
 	}
 }
 
-// D4: a batch of the producer's next epoch has to wait for the marker of the transaction that is open: it would become part of it, and the marker would be taken for one that came twice.
+// D4: a batch of the producer's next epoch has to wait for the marker of the transaction that is open: it would become
+// part of it, and the marker would be taken for one that came twice.
 func TestNextEpochBeforeTheMarker(t *testing.T) {
 	lives(t, func(t *testing.T, l *Log) {
 		mustAppend(t, l, txnBatch(1, 0, 0, kv("k", "aborted")))
 	}, func(t *testing.T, l *Log) {
-		refused(t, l, kafka.ErrConcurrentTxns, func() (Appended, error) { return l.Append(txnBatch(1, 1, 0, kv("k", "early"))) })
+		refused(t, l, kafka.ErrConcurrentTxns, func() (Appended, error) {
+			return l.Append(txnBatch(1, 1, 0, kv("k", "early")))
+		})
 		if a := mustMark(t, l, ending(1, 0, false)); a.Duplicate {
 			t.Fatalf("%+v", a)
 		}
@@ -160,7 +170,8 @@ func TestNextEpochBeforeTheMarker(t *testing.T) {
 	})
 }
 
-// D3, D4: a marker is appended also where the producer has written nothing: it ends nothing, and what comes late is refused.
+// D3, D4: a marker is appended also where the producer has written nothing: it ends nothing, and what comes late is
+// refused.
 func TestMarkOfAnUnknownProducer(t *testing.T) {
 	for _, bump := range []int16{0, 1} {
 		lives(t, func(t *testing.T, l *Log) {
@@ -170,7 +181,10 @@ func TestMarkOfAnUnknownProducer(t *testing.T) {
 				t.Fatalf("%+v", a)
 			}
 		}, func(t *testing.T, l *Log) {
-			want := ProducerState{ProducerID: 9, Epoch: 2 + bump, LastSequence: kafka.NoSequence, LastTimestamp: 7000, CoordinatorEpoch: 6, TxnStart: -1}
+			want := ProducerState{
+				ProducerID: 9, Epoch: 2 + bump, LastSequence: kafka.NoSequence, LastTimestamp: 7000, CoordinatorEpoch: 6,
+				TxnStart: -1,
+			}
 			if ps := l.Producers(); len(ps) != 1 || ps[0] != want {
 				t.Fatalf("%+v, want %+v", ps, want)
 			}
@@ -181,7 +195,9 @@ func TestMarkOfAnUnknownProducer(t *testing.T) {
 				refused(t, l, kafka.ErrFenced, func() (Appended, error) { return l.Append(txnBatch(9, 2, 0, kv("k", "late"))) })
 			}
 			mustAppend(t, l, txnBatch(9, 2+bump, 0, kv("k", "y")))
-			mustMark(t, l, TxnEnd{ProducerID: 9, Epoch: 2 + bump, MarkerEpoch: 3 + bump, Marker: batch.Marker{Commit: true, CoordinatorEpoch: 6}})
+			mustMark(t, l, TxnEnd{
+				ProducerID: 9, Epoch: 2 + bump, MarkerEpoch: 3 + bump, Marker: batch.Marker{Commit: true, CoordinatorEpoch: 6},
+			})
 			wantValues(t, l, "x", "y")
 		})
 	}
@@ -204,7 +220,8 @@ func TestProducersAfterReopen(t *testing.T) {
 	})
 }
 
-// F2: on a disk that appends have filled, transactions can be ended, so that readers go on; below a quarter of what is left free, no more.
+// F2: on a disk that appends have filled, transactions can be ended, so that readers go on; below a quarter of what is
+// left free, no more.
 func TestMarkOnAFullDisk(t *testing.T) {
 	e, sim := simEnv(t)
 	e.opts = func(o *Options) { o.SegmentBytes, o.MinFree = 4<<10, 1<<20 }

@@ -12,7 +12,8 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// txnState is producers, some of which have transactions open or have ended some, and what a snapshot says of a segment that has n aborted ones.
+// txnState is producers, some of which have transactions open or have ended some, and what a snapshot says of a segment
+// that has n aborted ones.
 func txnState(n int64) (producers, markers) {
 	ps, at := producers{}, int64(0)
 	note := func(b batch.Batch) {
@@ -24,9 +25,10 @@ func txnState(n int64) (producers, markers) {
 		id := int64(i % 4)
 		note(txnBatch(id, int16(id), i/4, kv("k", "v")))
 	}
-	note(batch.Marker{Commit: true, CoordinatorEpoch: 7}.Seal(nil, 0, 1, 5000))                   // the epoch has risen
-	note(batch.Marker{CoordinatorEpoch: 8}.Seal(nil, 1, 1, 5000))                                 // it has not
-	note(batch.Marker{CoordinatorEpoch: 9}.Seal(nil, 9, 3, 5000))                                 // of a producer that wrote nothing
+	note(batch.Marker{Commit: true, CoordinatorEpoch: 7}.Seal(nil, 0, 1, 5000)) // the epoch has risen
+	note(batch.Marker{CoordinatorEpoch: 8}.Seal(nil, 1, 1, 5000))               // it has not
+	// of a producer that wrote nothing
+	note(batch.Marker{CoordinatorEpoch: 9}.Seal(nil, 9, 3, 5000))
 	note(makeBatch([]record{kv("k", "v")}, batch.Stamp{ProducerID: 10, BaseSequence: 1<<31 - 1})) // without a transaction
 	ms := markers{any: true}
 	if n > 0 {
@@ -51,7 +53,8 @@ func known(ps producers, ms markers) (all []string) {
 	return append(all, fmt.Sprint(ms.any, ms.appendTo(nil)))
 }
 
-// C3: open transactions, coordinators and aborted transactions come back from a snapshot as they were; of one that has been cut or changed nothing is believed.
+// C3: open transactions, coordinators and aborted transactions come back from a snapshot as they were; of one that has
+// been cut or changed nothing is believed.
 func TestSnapshotOfTransactions(t *testing.T) {
 	for _, n := range []int64{0, 1, 40} {
 		ps, ms := txnState(n)
@@ -63,7 +66,8 @@ func TestSnapshotOfTransactions(t *testing.T) {
 		if a, b := fmt.Sprint(known(got, gotMarkers)), fmt.Sprint(known(ps, ms)); a != b {
 			t.Fatalf("%d: %s, want %s", n, a, b)
 		}
-		if got[2].first != 2 || got[3].first != 3 || got[0].first != -1 || got[0].epoch != 1 || got[0].coordinator != 7 || got[9].epoch != 3 || got[10].coordinator != -1 {
+		if got[2].first != 2 || got[3].first != 3 || got[0].first != -1 || got[0].epoch != 1 || got[0].coordinator != 7 ||
+			got[9].epoch != 3 || got[10].coordinator != -1 {
 			t.Fatalf("%d: %v", n, known(got, gotMarkers))
 		}
 		if !bytes.Equal(got.encode(gotMarkers, owner), enc) {
@@ -83,7 +87,8 @@ func resealed(b []byte) []byte {
 	return b
 }
 
-// C3: what stands behind the producers of a snapshot is whole, or nothing of it is believed, also if the checksum is right.
+// C3: what stands behind the producers of a snapshot is whole, or nothing of it is believed, also if the checksum is
+// right.
 func TestSnapshotWithATrailerThatDoesNotFit(t *testing.T) {
 	ps, ms := txnState(3)
 	whole := ps.encode(ms, testOwner)
@@ -131,7 +136,8 @@ func TestSnapshotOfEarlierVersions(t *testing.T) {
 		return be.AppendUint64(b, 1<<64-1)
 	}
 	kafkas := append([]byte{0, snapshotVersion, 0, 0, 0, 0, 0, 0, 0, 2}, append(entry(1, 0, 1, 1), entry(2, 5, 0, 2)...)...)
-	older := append(bytes.Clone(kafkas), 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0x03, 0xe8, 0) // producer 1 had a batch before, producer 2 none
+	// producer 1 had a batch before, producer 2 none
+	older := append(bytes.Clone(kafkas), 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0x03, 0xe8, 0)
 	older = append(older, l.owner(end)...)
 	name := fmt.Sprintf("%0*d%s", digits, end, suffixSnapshot)
 	for i, b := range [][]byte{older, kafkas} {

@@ -21,8 +21,8 @@ func sumOf(x *index.Aborted) TxnIndex {
 	return TxnIndex{int32(x.Len()), crc32.Checksum(x.AppendTo(nil, 0), castagnoli)}
 }
 
-// sealTxns says what a segment, which is about to be sealed, or has been read from its first batch on, holds of transactions; if it has markers, the checkpoints are told. A recovery point behind it is
-// recorded later.
+// sealTxns says what a segment, which is about to be sealed, or has been read from its first batch on, holds of
+// transactions; if it has markers, the checkpoints are told. A recovery point behind it is recorded later.
 func (l *Log) sealTxns(s *segment) error {
 	t := sumOf(s.aborted.Load())
 	if s.controls {
@@ -34,7 +34,8 @@ func (l *Log) sealTxns(s *segment) error {
 	return nil
 }
 
-// Aborted appends the aborted transactions that have records from offset from up to upTo, which is not above the last stable offset, and returns dst.
+// Aborted appends the aborted transactions that have records from offset from up to upTo, which is not above the last
+// stable offset, and returns dst.
 func (l *Log) Aborted(dst []index.AbortedTxn, from, upTo int64) ([]index.AbortedTxn, error) {
 	if !l.controls.Load() {
 		return dst, nil
@@ -79,7 +80,8 @@ func (l *Log) abortedIn(r *row, dst []index.AbortedTxn, from, upTo int64) ([]ind
 	return dst, nil
 }
 
-// abortedOfMissing returns the transaction index of a segment that is not there though it follows s. It is nil if s has taken its place.
+// abortedOfMissing returns the transaction index of a segment that is not there though it follows s. It is nil if s has
+// taken its place.
 func (l *Log) abortedOfMissing(s *segment, base int64) (*index.Aborted, error) {
 	if !s.acquire() {
 		return nil, nil
@@ -149,7 +151,8 @@ func (l *Log) readAborted(s *segment) (*index.Aborted, error) {
 	return x, err
 }
 
-// rebuildAborted makes a segment's transaction index from the log: what is open at its start says the newest producer snapshot before it, and what lies between.
+// rebuildAborted makes a segment's transaction index from the log: what is open at its start says the newest producer
+// snapshot before it, and what lies between.
 func (l *Log) rebuildAborted(s *segment, reason error) (*index.Aborted, error) {
 	ps, at, err := l.producersBefore(s)
 	if err != nil {
@@ -170,7 +173,10 @@ func (l *Log) rebuildAborted(s *segment, reason error) (*index.Aborted, error) {
 			case t.ended:
 				open.Delete(openTxn{first: t.first})
 				if at == s && !t.commit {
-					x.Append(index.AbortedTxn{ProducerID: p.id, FirstOffset: t.first, LastOffset: b.LastOffset(), LastStableOffset: min(firstOf(open), b.LastOffset()+1)})
+					x.Append(index.AbortedTxn{
+						ProducerID: p.id, FirstOffset: t.first, LastOffset: b.LastOffset(),
+						LastStableOffset: min(firstOf(open), b.LastOffset()+1),
+					})
 				}
 			}
 		}); err != nil {
@@ -197,7 +203,8 @@ func (l *Log) saveAborted(s *segment, x *index.Aborted) error {
 	return nil
 }
 
-// producersBefore returns the producer state before the first batch of a segment, not later than s, from which the state before s can be found.
+// producersBefore returns the producer state before the first batch of a segment, not later than s, from which the
+// state before s can be found.
 func (l *Log) producersBefore(s *segment) (producers, *segment, error) {
 	r := l.segments.Load()
 	at := s

@@ -11,9 +11,10 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// Verify reads every batch and every record from the log start to the log end, and the index files and producer snapshots beside them, and reports what is damaged, ranges of Skip
-// included. Damage of a file that is only a hint has no offsets: From and To are equal. The log is used as before meanwhile. An error means that it did not come to
-// the end.
+// Verify reads every batch and every record from the log start to the log end, and the index files and producer
+// snapshots beside them, and reports what is damaged, ranges of Skip included. Damage of a file that is only a hint has
+// no offsets: From and To are equal. The log is used as before meanwhile. An error means that it did not come to the
+// end.
 func (l *Log) Verify(ctx context.Context, report func(*kafka.CorruptError)) error {
 	v := &verifier{l: l, ctx: ctx, report: report, due: l.start.Load(), to: l.end.Load()}
 	for {
@@ -62,7 +63,8 @@ type verifier struct {
 	err     error                 // why there is no going on
 }
 
-// told reports what has been found in s, or in the row r, unless somebody has taken that away meanwhile: then it was none.
+// told reports what has been found in s, or in the row r, unless somebody has taken that away meanwhile: then it was
+// none.
 func (v *verifier) told(r *row, s *segment) bool {
 	pending := v.pending
 	v.pending = nil
@@ -87,7 +89,9 @@ func (v *verifier) found(s *segment, from, to, pos int64, reason error) {
 }
 
 func (v *verifier) hint(file string, from, to, pos int64, reason error) {
-	v.pending = append(v.pending, &kafka.CorruptError{TopicPartition: v.l.o.TopicPartition, From: from, To: to, File: file, Pos: pos, Reason: reason})
+	v.pending = append(v.pending, &kafka.CorruptError{
+		TopicPartition: v.l.o.TopicPartition, From: from, To: to, File: file, Pos: pos, Reason: reason,
+	})
 }
 
 func (v *verifier) segment(s *segment) error {

@@ -110,9 +110,9 @@ func isDamage(err error) bool {
 	return false
 }
 
-// walk calls fn with every whole batch from pos on, where offset due is expected (-1: any), until limit is reached or fn returns false. Damage is
-// passed over: missed reports that there was some. An offset that does not follow the last one is damage too: it is outside the checksum. fn's
-// batch is valid during the call.
+// walk calls fn with every whole batch from pos on, where offset due is expected (-1: any), until limit is reached or
+// fn returns false. Damage is passed over: missed reports that there was some. An offset that does not follow the last
+// one is damage too: it is outside the checksum. fn's batch is valid during the call.
 func walk(f vfs.File, pos, due, limit int64, fn func(b batch.Batch, pos int64) bool) (missed bool, err error) {
 	defer vfs.Catch(vfs.Arm(), f, &err)
 	w := walker{f: f, limit: limit}
@@ -165,8 +165,8 @@ func walkTxns(f vfs.File, pos, due, limit int64, fn func(b batch.Batch)) error {
 	return readErr
 }
 
-// resync finds the first whole batch behind the bad one at pos whose base offset is from least to most. It returns limit
-// and -1 if there is none.
+// resync finds the first whole batch behind the bad one at pos whose base offset is from least to most. It returns
+// limit and -1 if there is none.
 //
 // A record's value may itself be a batch. So where the bad batch has its header, a find inside it counts only if the
 // checksum shows that the bad batch ends there: then it is the length that is damaged.

@@ -10,8 +10,9 @@ import (
 	"github.com/runnelmq/runnel/internal/wheel"
 )
 
-// accumulator holds the batches of a lane on their way: one is open, and filled by callers; those before it are closed, and wait for their turn; those before them have been handed over, and
-// wait until they are durable. The lane's lock guards it, except where a batch is handed over: flushing keeps others away from that then.
+// accumulator holds the batches of a lane on their way: one is open, and filled by callers; those before it are closed,
+// and wait for their turn; those before them have been handed over, and wait until they are durable. The lane's lock
+// guards it, except where a batch is handed over: flushing keeps others away from that then.
 type accumulator struct {
 	open     *producerBatch
 	due      bool // the open batch goes as soon as it can
@@ -50,7 +51,8 @@ func (p *producer) accumulate(ln *partitionProducer) *accumulator {
 	return a
 }
 
-// buffer puts a record into the open batch of its lane, waiting for memory if there is none. An error means that it is not there and has no answer.
+// buffer puts a record into the open batch of its lane, waiting for memory if there is none. An error means that it is
+// not there and has no answer.
 func (p *producer) buffer(ctx context.Context, ln *partitionProducer, r *Record, e entry) error {
 	e.acks = p.acks(r)
 	ln.mu.Lock()
@@ -74,7 +76,9 @@ func (p *producer) buffer(ctx context.Context, ln *partitionProducer, r *Record,
 }
 
 // putOrMiss is put, and hands over what is full then.
-func (p *producer) putOrMiss(ctx context.Context, ln *partitionProducer, r *Record, e entry, held int64) (need int64, err error) {
+func (p *producer) putOrMiss(
+	ctx context.Context, ln *partitionProducer, r *Record, e entry, held int64,
+) (need int64, err error) {
 	if need, err = p.put(ctx, ln, r, e, held); err != nil {
 		p.miss(ln, r, err)
 	}
@@ -94,7 +98,8 @@ func (p *producer) miss(ln *partitionProducer, r *Record, err error) {
 	p.dropMissed(ln)
 }
 
-// fill is put of most records: of a producer without a name, with neither headers nor a time nor a context of their own, into a batch that has room. It reports whether it has done so.
+// fill is put of most records: of a producer without a name, with neither headers nor a time nor a context of their
+// own, into a batch that has room. It reports whether it has done so.
 func (p *producer) fill(ctx context.Context, ln *partitionProducer, r *Record, e *entry) bool {
 	a := ln.mu.acc
 	if a == nil || a.open == nil {
@@ -114,8 +119,8 @@ func (p *producer) fill(ctx context.Context, ln *partitionProducer, r *Record, e
 	return true
 }
 
-// put puts a record into the open batch, if there is memory: held bytes of it are the caller's and become the batch's, or are given back; need is how much has to be waited for otherwise. The
-// lane is locked.
+// put puts a record into the open batch, if there is memory: held bytes of it are the caller's and become the batch's,
+// or are given back; need is how much has to be waited for otherwise. The lane is locked.
 func (p *producer) put(ctx context.Context, ln *partitionProducer, r *Record, e entry, held int64) (need int64, err error) {
 	a := p.accumulate(ln)
 	headers, size, err := p.admit(ctx, ln, r, &e)
@@ -168,7 +173,9 @@ func (p *producer) put(ctx context.Context, ln *partitionProducer, r *Record, e 
 }
 
 // admit says whether a record can be sent: with which headers, and how many bytes it takes at most.
-func (p *producer) admit(ctx context.Context, ln *partitionProducer, r *Record, e *entry) (headers []Header, size int, err error) {
+func (p *producer) admit(
+	ctx context.Context, ln *partitionProducer, r *Record, e *entry,
+) (headers []Header, size int, err error) {
 	if p.closed.Load() {
 		return nil, 0, kafka.ErrClosed
 	}
@@ -199,7 +206,8 @@ func (p *producer) admit(ctx context.Context, ln *partitionProducer, r *Record, 
 	return headers, size, err
 }
 
-// leastRecord bounds the number of records in a batch, whose bookkeeping takes memory too: as if each took so many bytes.
+// leastRecord bounds the number of records in a batch, whose bookkeeping takes memory too: as if each took so many
+// bytes.
 const leastRecord = 8
 
 // full is the size at which a batch is full.
@@ -251,7 +259,8 @@ func (p *producer) arm(ln *partitionProducer) {
 	}
 }
 
-// busyDelay is how long the rest of a batch waits while batches become full without it: until then callers are faster than any goroutine that could be woken.
+// busyDelay is how long the rest of a batch waits while batches become full without it: until then callers are faster
+// than any goroutine that could be woken.
 const busyDelay = time.Millisecond
 
 // look hands over what has lingered.
@@ -298,7 +307,8 @@ func (p *producer) ask(ln *partitionProducer) {
 	}
 }
 
-// lasts are the last batches in flight, being handed over, and waiting for that; nil where there is none. When they have their answers, all before them have.
+// lasts are the last batches in flight, being handed over, and waiting for that; nil where there is none. When they
+// have their answers, all before them have.
 func (a *accumulator) lasts() (bs [3]*producerBatch) {
 	if n := a.inflight.len(); n > 0 {
 		bs[0] = a.inflight.all()[n-1]

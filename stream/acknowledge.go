@@ -11,7 +11,8 @@ import (
 // maxAckers is how many goroutines of a producer wait for syncs at once: no disk gains from more.
 const maxAckers = 4
 
-// acknowledge waits until the first batch in flight of a lane is durable, and answers all that are. It is an acker's work, who has the lane's acking.
+// acknowledge waits until the first batch in flight of a lane is durable, and answers all that are. It is an acker's
+// work, who has the lane's acking.
 func (p *producer) acknowledge(ln *partitionProducer) {
 	ln.mu.Lock()
 	defer ln.mu.Unlock()
@@ -30,7 +31,8 @@ func (p *producer) acknowledge(ln *partitionProducer) {
 	}
 }
 
-// answerUpTo answers the batches in flight that are durable in a life, or that were waited for in vain: those up to an offset, if err says why.
+// answerUpTo answers the batches in flight that are durable in a life, or that were waited for in vain: those up to an
+// offset, if err says why.
 func (p *producer) answerUpTo(ln *partitionProducer, life *broker.LogHandle, upto int64, err error) {
 	a := ln.mu.acc
 	for a.inflight.len() > 0 {

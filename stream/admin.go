@@ -60,13 +60,17 @@ func (a admin) Topics(ctx context.Context, names ...string) ([]TopicInfo, error)
 	}
 	out := make([]TopicInfo, 0, len(ts))
 	for _, t := range ts {
-		out = append(out, TopicInfo{Name: t.Name(), ID: t.ID(), Partitions: len(t.Partitions()), Config: maps.Clone(t.Config())})
+		out = append(out, TopicInfo{
+			Name: t.Name(), ID: t.ID(), Partitions: len(t.Partitions()), Config: maps.Clone(t.Config()),
+		})
 	}
 	return out, nil
 }
 
 // each asks partitions for an offset; a partition for which fn has none is left out.
-func (a admin) each(ctx context.Context, tps []TopicPartition, fn func(p *broker.Partition) (o OffsetMetadata, ok bool, err error)) (Offsets, error) {
+func (a admin) each(
+	ctx context.Context, tps []TopicPartition, fn func(p *broker.Partition) (o OffsetMetadata, ok bool, err error),
+) (Offsets, error) {
 	out := make(Offsets, len(tps))
 	for _, tp := range tps {
 		if err := ctx.Err(); err != nil {

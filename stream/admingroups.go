@@ -27,7 +27,10 @@ func (a admin) Groups(ctx context.Context, names ...string) ([]GroupInfo, error)
 }
 
 func (a admin) group(d broker.DescribedGroup) GroupInfo {
-	g := GroupInfo{Group: d.Group, State: d.State.String(), Assignor: d.Protocol, Generation: d.Generation, Leader: d.Leader, Offsets: Offsets{}, Lag: map[TopicPartition]Lag{}}
+	g := GroupInfo{
+		Group: d.Group, State: d.State.String(), Assignor: d.Protocol, Generation: d.Generation, Leader: d.Leader,
+		Offsets: Offsets{}, Lag: map[TopicPartition]Lag{},
+	}
 	at := map[TopicPartition]int64{}
 	for _, o := range d.Offsets {
 		tp := o.Partition.TopicPartition()
@@ -35,7 +38,10 @@ func (a admin) group(d broker.DescribedGroup) GroupInfo {
 		at[tp] = o.Offset.Offset
 	}
 	for _, m := range d.Members {
-		mi := MemberInfo{MemberID: m.ID, InstanceID: m.InstanceID, ClientID: m.ClientID, Host: m.Host, Assignment: assignment(d.Description, m)}
+		mi := MemberInfo{
+			MemberID: m.ID, InstanceID: m.InstanceID, ClientID: m.ClientID, Host: m.Host,
+			Assignment: assignment(d.Description, m),
+		}
 		for _, tp := range mi.Assignment {
 			if _, ok := at[tp]; !ok {
 				at[tp] = 0

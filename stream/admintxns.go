@@ -19,7 +19,10 @@ func (a admin) Transactions(ctx context.Context) ([]TxnInfo, error) {
 	}
 	out := make([]TxnInfo, 0, len(ds))
 	for _, d := range ds {
-		i := TxnInfo{TransactionalID: d.ID, State: string(d.State), ProducerID: d.Producer.ID, ProducerEpoch: d.Producer.Epoch, Timeout: d.Timeout}
+		i := TxnInfo{
+			TransactionalID: d.ID, State: string(d.State), ProducerID: d.Producer.ID, ProducerEpoch: d.Producer.Epoch,
+			Timeout: d.Timeout,
+		}
 		if d.Started > 0 {
 			i.Started = time.UnixMilli(d.Started)
 		}
@@ -55,7 +58,10 @@ func (a admin) Producers(ctx context.Context, tps ...TopicPartition) ([]Producer
 			return nil, err
 		}
 		for _, s := range known {
-			i := ProducerInfo{TopicPartition: tp, ProducerID: s.ProducerID, Epoch: s.Epoch, LastSequence: s.LastSequence, CoordinatorEpoch: s.CoordinatorEpoch, TxnStart: s.TxnStart}
+			i := ProducerInfo{
+				TopicPartition: tp, ProducerID: s.ProducerID, Epoch: s.Epoch, LastSequence: s.LastSequence,
+				CoordinatorEpoch: s.CoordinatorEpoch, TxnStart: s.TxnStart,
+			}
 			if s.LastTimestamp != kafka.NoTimestamp {
 				i.LastTimestamp = time.UnixMilli(s.LastTimestamp)
 			}

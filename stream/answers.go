@@ -6,7 +6,8 @@ import (
 	"github.com/runnelmq/runnel/group"
 )
 
-// answers is where the group's answers arrive. It has a lock of its own, which is held for nothing else: the goroutine that brings an answer may be another consumer's.
+// answers is where the group's answers arrive. It has a lock of its own, which is held for nothing else: the goroutine
+// that brings an answer may be another consumer's.
 type answers struct {
 	sync.Mutex
 	attempt int // answers to others come too late

@@ -10,14 +10,17 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// F8: with message.timestamp.type=LogAppendTime records have the time at which they were appended, whatever their own was; it does not go back with the clock, also not over a restart.
+// F8: with message.timestamp.type=LogAppendTime records have the time at which they were appended, whatever their own
+// was; it does not go back with the clock, also not over a restart.
 func TestRecordsGetTheTimeOfTheirAppend(t *testing.T) {
 	onGrounds(t, func(t *testing.T, g *ground) {
 		var now atomic.Int64
 		now.Store(1_700_000_000_000)
 		clock := func(o *stream.Options) { o.WallClock = func() time.Time { return time.UnixMilli(now.Load()) } }
 		eng := g.open(clock)
-		testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{Config: map[string]string{"message.timestamp.type": "LogAppendTime"}}))
+		testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{
+			Config: map[string]string{"message.timestamp.type": "LogAppendTime"},
+		}))
 		var want []int64
 		send := func(at int64, codec stream.Compression) {
 			t.Helper()
@@ -25,7 +28,9 @@ func TestRecordsGetTheTimeOfTheirAppend(t *testing.T) {
 			defer p.Close(context.Background())
 			for name, produce := range verbs {
 				own := time.UnixMilli(1_000_000_000_000) // long ago
-				rec := testkit.Must(produce(p, t.Context(), &stream.Record{Topic: "a", Key: []byte("k"), Value: make([]byte, 300), Timestamp: own}))(t)
+				rec := testkit.Must(produce(p, t.Context(), &stream.Record{
+					Topic: "a", Key: []byte("k"), Value: make([]byte, 300), Timestamp: own,
+				}))(t)
 				testkit.Eq(t, name, rec.Timestamp.UnixMilli(), at)
 				want = append(want, at)
 			}
@@ -51,6 +56,7 @@ func TestRecordsGetTheTimeOfTheirAppend(t *testing.T) {
 		p := newProducer(t, eng, stream.ProducerConfig{})
 		rec := testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Timestamp: time.UnixMilli(77)}))(t)
 		testkit.Eq(t, "its own time", rec.Timestamp.UnixMilli(), 77)
-		wantErr(t, eng.Admin().AlterTopic(t.Context(), "a", map[string]string{"message.timestamp.type": "now"}), stream.ErrInvalidConfig)
+		wantErr(t, eng.Admin().AlterTopic(t.Context(), "a", map[string]string{"message.timestamp.type": "now"}),
+			stream.ErrInvalidConfig)
 	})
 }

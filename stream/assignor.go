@@ -14,9 +14,10 @@ func RangeAssignor() Assignor { return group.Range() }
 // RoundRobinAssignor deals all partitions to the members in turn (Kafka's RoundRobinAssignor).
 func RoundRobinAssignor() Assignor { return group.RoundRobin() }
 
-// StickyAssignor gives each member as many partitions as every other, and moves as few as that takes (Kafka's StickyAssignor).
+// StickyAssignor gives each member as many partitions as every other, and moves as few as that takes (Kafka's
+// StickyAssignor).
 func StickyAssignor() Assignor { return group.Sticky() }
 
-// CooperativeStickyAssignor is StickyAssignor in groups whose members keep what they have during a rebalance, and give up only what goes to others (Kafka's CooperativeStickyAssignor). It is the
-// default.
+// CooperativeStickyAssignor is StickyAssignor in groups whose members keep what they have during a rebalance, and give
+// up only what goes to others (Kafka's CooperativeStickyAssignor). It is the default.
 func CooperativeStickyAssignor() Assignor { return group.CooperativeSticky() }

@@ -25,7 +25,8 @@ func (c *consumer) Batches(ctx context.Context, max int, wait time.Duration) ite
 	}
 }
 
-// gather fetches as many records as there is room for, and waits for more for so long after the first. What has been fetched when something goes wrong is returned with the error.
+// gather fetches as many records as there is room for, and waits for more for so long after the first. What has been
+// fetched when something goes wrong is returned with the error.
 func (c *consumer) gather(ctx context.Context, dst []Record, wait time.Duration) (runs []run, shown []Record, err error) {
 	if err := c.turnToPoll(ctx); err != nil {
 		return nil, nil, err
@@ -55,7 +56,8 @@ func (c *consumer) gather(ctx context.Context, dst []Record, wait time.Duration)
 	return runs, c.shown(dst[:n]), nil
 }
 
-// yieldTogether yields what has been fetched and is still what the partitions give next, and reports whether the loop goes on. Positions move behind it before, so that a commit in the loop body covers it.
+// yieldTogether yields what has been fetched and is still what the partitions give next, and reports whether the loop
+// goes on. Positions move behind it before, so that a commit in the loop body covers it.
 func (c *consumer) yieldTogether(rs, shown []Record, runs []run, yield func([]Record, error) bool) bool {
 	defer c.rewind(runs)
 	var out []Record

@@ -9,8 +9,9 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// B1: what a loop has yielded with Borrow is the caller's until the next poll, also when the loop is left in the middle of what it has fetched and the segment is deleted then. The next poll goes on with the record behind, or
-// where the log begins by now.
+// B1: what a loop has yielded with Borrow is the caller's until the next poll, also when the loop is left in the middle
+// of what it has fetched and the segment is deleted then. The next poll goes on with the record behind, or where the
+// log begins by now.
 func TestBorrowedRecordsOutliveTheLoop(t *testing.T) {
 	for _, deleted := range []bool{false, true} {
 		t.Run(map[bool]string{true: "segment deleted", false: "segment there"}[deleted], func(t *testing.T) {

@@ -9,7 +9,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// small makes topic "a" with so many small segments, which would all fit one by its settings at the end, and are to be compacted.
+// small makes topic "a" with so many small segments, which would all fit one by its settings at the end, and are to be
+// compacted.
 func (g *timed) small(segments int) {
 	g.t.Helper()
 	g.topic("a", stream.TopicConfig{})
@@ -19,7 +20,8 @@ func (g *timed) small(segments int) {
 	g.alter("a", map[string]string{"cleanup.policy": "compact", "segment.bytes": "1000000000"})
 }
 
-// F11, A12: a topic with more small segments than the process may have files is compacted, and none of them is called damaged.
+// F11, A12: a topic with more small segments than the process may have files is compacted, and none of them is called
+// damaged.
 func TestMoreSegmentsThanFilesAreCompacted(t *testing.T) {
 	inTime(t, func(t *testing.T, g *timed) {
 		g.sim().SetMaxOpen(256)
@@ -39,7 +41,8 @@ func TestMoreSegmentsThanFilesAreCompacted(t *testing.T) {
 	})
 }
 
-// F11: while a pass over as many small segments as the process may have files goes on slowly, appends to other partitions go on.
+// F11: while a pass over as many small segments as the process may have files goes on slowly, appends to other
+// partitions go on.
 func TestOthersAppendWhileManySegmentsAreCompacted(t *testing.T) {
 	inTime(t, func(t *testing.T, g *timed) {
 		const others = 20
@@ -62,7 +65,8 @@ func TestOthersAppendWhileManySegmentsAreCompacted(t *testing.T) {
 	})
 }
 
-// F11: polls that end within batches, one partition after the other, hold no file of each: every record comes, and appends go on.
+// F11: polls that end within batches, one partition after the other, hold no file of each: every record comes, and
+// appends go on.
 func TestPollsOfOneRecordOverManyPartitions(t *testing.T) {
 	for _, borrow := range []bool{false, true} {
 		t.Run(fmt.Sprintf("borrow=%v", borrow), func(t *testing.T) {
@@ -79,7 +83,9 @@ func TestPollsOfOneRecordOverManyPartitions(t *testing.T) {
 					}
 					testkit.Must(p.ProduceAll(t.Context(), rs, nil))(t)
 				}
-				c := newConsumer(t, g.eng, stream.ConsumerConfig{Reset: stream.ResetEarliest, Topics: []string{"a"}, Borrow: borrow})
+				c := newConsumer(t, g.eng, stream.ConsumerConfig{
+					Reset: stream.ResetEarliest, Topics: []string{"a"}, Borrow: borrow,
+				})
 				next := map[int32]int64{}
 				for range partitions * batch {
 					rs := testkit.Must(c.Poll(t.Context(), 1))(t)
@@ -97,7 +103,8 @@ func TestPollsOfOneRecordOverManyPartitions(t *testing.T) {
 	}
 }
 
-// F11, F4: an append that needs a new segment, for which no file is left, fails and takes no partition offline: with a file again the next one is written, and nothing is lost.
+// F11, F4: an append that needs a new segment, for which no file is left, fails and takes no partition offline: with a
+// file again the next one is written, and nothing is lost.
 func TestAppendWhileNoFileIsLeft(t *testing.T) {
 	inTime(t, func(t *testing.T, g *timed) {
 		a := tp("a", 0)

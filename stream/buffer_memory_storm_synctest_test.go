@@ -20,7 +20,9 @@ import (
 func TestManyGoroutinesShareASmallBuffer(t *testing.T) {
 	r := testkit.Rand(t)
 	for _, c := range []stream.ProducerConfig{
-		{BatchSize: 1}, {BatchSize: 512}, {BatchSize: smallBuffer}, {BatchSize: 300, Linger: time.Hour, DeliveryTimeout: 9 * time.Hour}, {BatchSize: 1000, MaxInFlight: 1, Compression: stream.CompressionLZ4},
+		{BatchSize: 1}, {BatchSize: 512}, {BatchSize: smallBuffer},
+		{BatchSize: 300, Linger: time.Hour, DeliveryTimeout: 9 * time.Hour},
+		{BatchSize: 1000, MaxInFlight: 1, Compression: stream.CompressionLZ4},
 		{BatchSize: 2000, Linger: time.Millisecond, Compression: stream.CompressionZstd, Acks: stream.AcksWritten},
 	} {
 		onSlowDisk(t, 5, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
@@ -71,7 +73,8 @@ func TestManyGoroutinesShareASmallBuffer(t *testing.T) {
 	}
 }
 
-// F14: whatever fails, all memory comes back: cancelled and refused records, a full disk, failing syncs, timeouts, a topic that is deleted, calls that give up waiting.
+// F14: whatever fails, all memory comes back: cancelled and refused records, a full disk, failing syncs, timeouts, a
+// topic that is deleted, calls that give up waiting.
 func TestBufferMemoryComesBackWhateverFails(t *testing.T) {
 	r := testkit.Rand(t)
 	for round := range 20 {
@@ -80,9 +83,12 @@ func TestBufferMemoryComesBackWhateverFails(t *testing.T) {
 			r := rand.New(rand.NewPCG(seed, 0))
 			create(t, eng, "gone", 2)
 			p := newProducer(t, eng, stream.ProducerConfig{
-				BufferMemory: smallBuffer, BatchSize: 1 + r.IntN(2000), MaxInFlight: 1 + r.IntN(5), MaxBlock: time.Duration(r.IntN(3)-1) * 20 * time.Millisecond,
-				Linger: time.Duration(r.IntN(3)) * 5 * time.Millisecond, DeliveryTimeout: time.Duration(20+r.IntN(1000)) * time.Millisecond, Retries: r.IntN(3) - 1,
-				Compression: stream.Compression(r.IntN(5)), Partitioner: stream.RoundRobinPartitioner(), MaxMessageBytes: smallBuffer,
+				BufferMemory: smallBuffer, BatchSize: 1 + r.IntN(2000), MaxInFlight: 1 + r.IntN(5),
+				MaxBlock:        time.Duration(r.IntN(3)-1) * 20 * time.Millisecond,
+				Linger:          time.Duration(r.IntN(3)) * 5 * time.Millisecond,
+				DeliveryTimeout: time.Duration(20+r.IntN(1000)) * time.Millisecond, Retries: r.IntN(3) - 1,
+				Compression: stream.Compression(r.IntN(5)), Partitioner: stream.RoundRobinPartitioner(),
+				MaxMessageBytes: smallBuffer,
 			})
 			slow := round%2 == 0 // a partition that is opened again holds a lock while it syncs: no bubble goes on then
 			var mode atomic.Int32
@@ -108,7 +114,10 @@ func TestBufferMemoryComesBackWhateverFails(t *testing.T) {
 					r := rand.New(rand.NewPCG(seed, 0))
 					for range 40 {
 						ctx, cancel := context.WithTimeout(t.Context(), time.Duration(r.IntN(200))*time.Millisecond)
-						rec := stream.Record{Topic: []string{"a", "a", "a", "gone", "none"}[r.IntN(5)], Value: make([]byte, r.IntN(600)), Acks: stream.Acks(r.IntN(4))}
+						rec := stream.Record{
+							Topic: []string{"a", "a", "a", "gone", "none"}[r.IntN(5)], Value: make([]byte, r.IntN(600)),
+							Acks: stream.Acks(r.IntN(4)),
+						}
 						if r.IntN(10) == 0 {
 							rec.Value = make([]byte, r.IntN(smallBuffer+100))
 						}
@@ -154,7 +163,8 @@ func TestBufferMemoryComesBackWhateverFails(t *testing.T) {
 	}
 }
 
-// F9, F14: a record that the buffer can never hold is refused at once, whatever MaxBlock says, and takes nothing from the others.
+// F9, F14: a record that the buffer can never hold is refused at once, whatever MaxBlock says, and takes nothing from
+// the others.
 func TestRecordLargerThanTheBuffer(t *testing.T) {
 	for name, produce := range verbs {
 		t.Run(name, func(t *testing.T) {

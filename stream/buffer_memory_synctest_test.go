@@ -37,7 +37,10 @@ func TestMaxBlockIsExact(t *testing.T) {
 		for _, block := range []time.Duration{-1, time.Millisecond, 250 * time.Millisecond, 5 * time.Second, 0} {
 			t.Run(fmt.Sprintf("%s %v", name, block), func(t *testing.T) {
 				onSlowDisk(t, 2, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
-					p := newProducer(t, eng, stream.ProducerConfig{BufferMemory: smallBuffer, BatchSize: 512, MaxInFlight: 1, MaxBlock: block, DeliveryTimeout: time.Hour, Partitioner: stream.ManualPartitioner()})
+					p := newProducer(t, eng, stream.ProducerConfig{
+						BufferMemory: smallBuffer, BatchSize: 512, MaxInFlight: 1, MaxBlock: block, DeliveryTimeout: time.Hour,
+						Partitioner: stream.ManualPartitioner(),
+					})
 					testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 					release := d.hang()
 					defer release()
@@ -89,7 +92,9 @@ func TestContextEndsTheWaitForMemory(t *testing.T) {
 	for name, produce := range verbs {
 		t.Run(name, func(t *testing.T) {
 			onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
-				p := newProducer(t, eng, stream.ProducerConfig{BufferMemory: smallBuffer, BatchSize: 512, MaxInFlight: 1, MaxBlock: time.Hour, DeliveryTimeout: 3 * time.Hour})
+				p := newProducer(t, eng, stream.ProducerConfig{
+					BufferMemory: smallBuffer, BatchSize: 512, MaxInFlight: 1, MaxBlock: time.Hour, DeliveryTimeout: 3 * time.Hour,
+				})
 				testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 				release := d.hang()
 				defer release()
@@ -136,12 +141,15 @@ func TestContextEndsTheWaitForMemory(t *testing.T) {
 	}
 }
 
-// F14: memory is given in the order in which it was asked for: a record that needs much is not overtaken by those that need little, by whatever verb.
+// F14: memory is given in the order in which it was asked for: a record that needs much is not overtaken by those that
+// need little, by whatever verb.
 func TestLargeRecordIsNotStarvedBySmallOnes(t *testing.T) {
 	for name, produce := range verbs {
 		t.Run(name, func(t *testing.T) {
 			onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
-				p := newProducer(t, eng, stream.ProducerConfig{BufferMemory: smallBuffer, BatchSize: 256, MaxInFlight: 1, MaxBlock: time.Hour, DeliveryTimeout: 3 * time.Hour})
+				p := newProducer(t, eng, stream.ProducerConfig{
+					BufferMemory: smallBuffer, BatchSize: 256, MaxInFlight: 1, MaxBlock: time.Hour, DeliveryTimeout: 3 * time.Hour,
+				})
 				testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 				release := d.hang()
 				defer release()
@@ -168,7 +176,8 @@ func TestLargeRecordIsNotStarvedBySmallOnes(t *testing.T) {
 				release()
 				wg.Wait()
 				for key, offset := range offsets {
-					if before := strings.HasPrefix(key, "before"); before && offset > offsets["large"] || !before && key != "large" && offset < offsets["large"] {
+					if before := strings.HasPrefix(key, "before"); before && offset > offsets["large"] ||
+						!before && key != "large" && offset < offsets["large"] {
 						t.Errorf("%s has offset %d, the large record %d", key, offset, offsets["large"])
 					}
 				}
@@ -181,7 +190,10 @@ func TestLargeRecordIsNotStarvedBySmallOnes(t *testing.T) {
 // F14: batches that linger do not keep memory from those who wait for it: they go at once, also from other partitions.
 func TestFullBufferEndsLingering(t *testing.T) {
 	onSlowDisk(t, 20, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
-		p := newProducer(t, eng, stream.ProducerConfig{BufferMemory: smallBuffer, BatchSize: 1024, Linger: time.Hour, DeliveryTimeout: 2 * time.Hour, Partitioner: stream.RoundRobinPartitioner()})
+		p := newProducer(t, eng, stream.ProducerConfig{
+			BufferMemory: smallBuffer, BatchSize: 1024, Linger: time.Hour, DeliveryTimeout: 2 * time.Hour,
+			Partitioner: stream.RoundRobinPartitioner(),
+		})
 		a := newAnswers(t)
 		for i := range 200 {
 			p.Produce(t.Context(), &stream.Record{Topic: "a", Value: make([]byte, 100)}, a.promise(i))
@@ -205,7 +217,10 @@ func TestFullBufferEndsLingering(t *testing.T) {
 // A promise that produces with a full buffer gets ErrBufferFull and does not wait, whatever MaxBlock says.
 func TestPromiseThatProducesDoesNotWaitForMemory(t *testing.T) {
 	onSlowDisk(t, 2, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
-		p := newProducer(t, eng, stream.ProducerConfig{BufferMemory: smallBuffer, BatchSize: 512, MaxInFlight: 1, MaxBlock: time.Hour, DeliveryTimeout: 2 * time.Hour, Partitioner: stream.ManualPartitioner()})
+		p := newProducer(t, eng, stream.ProducerConfig{
+			BufferMemory: smallBuffer, BatchSize: 512, MaxInFlight: 1, MaxBlock: time.Hour, DeliveryTimeout: 2 * time.Hour,
+			Partitioner: stream.ManualPartitioner(),
+		})
 		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 		release := d.hang()
 		defer release()
@@ -218,7 +233,8 @@ func TestPromiseThatProducesDoesNotWaitForMemory(t *testing.T) {
 		p.Produce(ctx, &stream.Record{Topic: "a"}, func(rec stream.Receipt, err error) {
 			begin := time.Now()
 			for i := range 3 {
-				p.Produce(context.Background(), &stream.Record{Topic: "a", Partition: 1, Value: make([]byte, wholeValue)}, inner.promise(i))
+				p.Produce(context.Background(), &stream.Record{Topic: "a", Partition: 1, Value: make([]byte, wholeValue)},
+					inner.promise(i))
 			}
 			if took := time.Since(begin); took != 0 {
 				t.Errorf("Produce in a promise took %v", took)

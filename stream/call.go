@@ -83,7 +83,8 @@ func (c *call) wait(ctx context.Context) error {
 	}
 }
 
-// abandon gives those that are left up: their outcome is unknown. Nobody looks at the results afterwards, which are the caller's.
+// abandon gives those that are left up: their outcome is unknown. Nobody looks at the results afterwards, which are the
+// caller's.
 func (c *call) abandon(err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -12,7 +12,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// F8, A11: an engine that is never open for long, nor closed for long, doubts no clock: what is too old goes in lives of minutes too.
+// F8, A11: an engine that is never open for long, nor closed for long, doubts no clock: what is too old goes in lives
+// of minutes too.
 func TestRetentionInShortLives(t *testing.T) {
 	inTime(t, func(t *testing.T, g *timed) {
 		a := g.hundred(48 * time.Hour)
@@ -52,8 +53,8 @@ func TestRetentionInOfficeHours(t *testing.T) {
 	})
 }
 
-// F8, A11: when a clock that was a year ahead for some minutes is right again, in the same life of the engine or in the next one, it is believed: what is written then goes in its time, and no
-// sooner.
+// F8, A11: when a clock that was a year ahead for some minutes is right again, in the same life of the engine or in the
+// next one, it is believed: what is written then goes in its time, and no sooner.
 func TestRetentionAfterTheClockIsRightAgain(t *testing.T) {
 	for name, right := range map[string]func(g *timed){
 		"while open": func(g *timed) { g.off.Store(0) },
@@ -81,7 +82,8 @@ func TestRetentionAfterTheClockIsRightAgain(t *testing.T) {
 	}
 }
 
-// holes reads a partition from its start and returns the damage that its reader is told of, and how many records there are.
+// holes reads a partition from its start and returns the damage that its reader is told of, and how many records there
+// are.
 func (g *timed) holes(p stream.TopicPartition) (n int, damage []*stream.CorruptError) {
 	g.t.Helper()
 	c := newConsumer(g.t, g.eng, stream.ConsumerConfig{Reset: stream.ResetEarliest})
@@ -104,7 +106,8 @@ func (g *timed) holes(p stream.TopicPartition) (n int, damage []*stream.CorruptE
 	return
 }
 
-// A8, F7: damage that has been given up stays so: Verify reports it, and nobody calls the partition damaged again, nor tells of it once more.
+// A8, F7: damage that has been given up stays so: Verify reports it, and nobody calls the partition damaged again, nor
+// tells of it once more.
 func TestSkippedDamageLeavesThePartitionHealthy(t *testing.T) {
 	inTime(t, func(t *testing.T, g *timed) {
 		a := tp("a", 0)
@@ -132,7 +135,8 @@ func TestSkippedDamageLeavesThePartitionHealthy(t *testing.T) {
 	})
 }
 
-// A8: a range that is given up stays given up when a smaller one with the same beginning is, at once and in later lives.
+// A8: a range that is given up stays given up when a smaller one with the same beginning is, at once and in later
+// lives.
 func TestSkipDoesNotShrink(t *testing.T) {
 	inTime(t, func(t *testing.T, g *timed) {
 		a := tp("a", 0)
@@ -184,7 +188,8 @@ func TestReadOnlyPollSeesWhatAnotherEngineAppends(t *testing.T) {
 	})
 }
 
-// F5: the cleaner of an engine that is read only does nothing: no byte, no warning and no event of the clock, whatever is too old or deleted.
+// F5: the cleaner of an engine that is read only does nothing: no byte, no warning and no event of the clock, whatever
+// is too old or deleted.
 func TestReadOnlyEngineCleansNothing(t *testing.T) {
 	inTime(t, func(t *testing.T, g *timed) {
 		a := tp("a", 0)
@@ -208,7 +213,8 @@ func TestReadOnlyEngineCleansNothing(t *testing.T) {
 	})
 }
 
-// A11, F7: damage between where a named producer is known to stand and its last record keeps neither retention nor DeleteRecords from their work, and is told.
+// A11, F7: damage between where a named producer is known to stand and its last record keeps neither retention nor
+// DeleteRecords from their work, and is told.
 func TestDamageOfANamedProducersRecordsStopsNothing(t *testing.T) {
 	for name, remove := range map[string]func(g *timed, a stream.TopicPartition) error{
 		"retention": func(g *timed, a stream.TopicPartition) error {

@@ -19,14 +19,17 @@ import (
 )
 
 var (
-	cleanBytes  = flag.Int64("cleanbytes", 256<<20, "bytes of the log that the cleaner compacts in BenchmarkProduceWhileCleaning")
-	cleanFor    = flag.Duration("cleanfor", 2*time.Second, "how long it measures, with the cleaner and without, in each round")
+	cleanBytes = flag.Int64("cleanbytes", 256<<20,
+		"bytes of the log that the cleaner compacts in BenchmarkProduceWhileCleaning")
+	cleanFor = flag.Duration("cleanfor", 2*time.Second,
+		"how long it measures, with the cleaner and without, in each round")
 	cleanRounds = flag.Int("cleanrounds", 5, "rounds of BenchmarkProduceWhileCleaning")
 )
 
-// BenchmarkProduceWhileCleaning measures ProduceSync with the cleaner in the middle of a long compaction at its default rate (busy), beside the same without it
-// (quiet): in turn, each in an engine of its own with the same log in it, reported are medians over the rounds. AcksWritten has a record every 10 µs, AcksSynced one after
-// the other. Everything is read back.
+// BenchmarkProduceWhileCleaning measures ProduceSync with the cleaner in the middle of a long compaction at its default
+// rate (busy), beside the same without it (quiet): in turn, each in an engine of its own with the same log in it,
+// reported are medians over the rounds. AcksWritten has a record every 10 µs, AcksSynced one after the other.
+// Everything is read back.
 func BenchmarkProduceWhileCleaning(b *testing.B) {
 	for _, acks := range []stream.Acks{stream.AcksWritten, stream.AcksSynced} {
 		b.Run(strings.ToLower(fmt.Sprint(acks)), func(b *testing.B) {
@@ -82,7 +85,8 @@ func produceWhileCleaning(b *testing.B, acks stream.Acks, clean bool) []time.Dur
 	return took
 }
 
-// fillToClean makes a log with a record of 126 bytes for each of 400 000 keys, and several more for most. It is closed, so all of it is on the disk.
+// fillToClean makes a log with a record of 126 bytes for each of 400 000 keys, and several more for most. It is closed,
+// so all of it is on the disk.
 func fillToClean(b *testing.B, dir string) {
 	eng, err := stream.Open(dir, nil)
 	testkit.Check(b, err)
@@ -145,7 +149,9 @@ func produceTimed(b *testing.B, p stream.Producer, acks stream.Acks) (took []tim
 
 // wantProduced reads what was sent.
 func wantProduced(b *testing.B, eng *stream.Engine, n int) {
-	c, err := eng.NewConsumer(b.Context(), stream.ConsumerConfig{Topics: []string{"p"}, Reset: stream.ResetEarliest, MaxWait: -1})
+	c, err := eng.NewConsumer(b.Context(), stream.ConsumerConfig{
+		Topics: []string{"p"}, Reset: stream.ResetEarliest, MaxWait: -1,
+	})
 	testkit.Check(b, err)
 	rs := make([]stream.Record, 1000)
 	var key, value []byte

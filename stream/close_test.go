@@ -42,7 +42,9 @@ func consumerCalls(c stream.Consumer) []call {
 			return last
 		}},
 		{"Commit", c.Commit},
-		{"CommitRecords", func(ctx context.Context) error { return c.CommitRecords(ctx, stream.Record{Topic: "a", Offset: 0}) }},
+		{"CommitRecords", func(ctx context.Context) error {
+			return c.CommitRecords(ctx, stream.Record{Topic: "a", Offset: 0})
+		}},
 		{"CommitOffsets", func(ctx context.Context) error { return c.CommitOffsets(ctx, o) }},
 		{"Subscribe", func(context.Context) error { return c.Subscribe("a") }},
 		{"SubscribeRegexp", func(context.Context) error { return c.SubscribeRegexp(regexp.MustCompile("a")) }},
@@ -58,7 +60,10 @@ func consumerCalls(c stream.Consumer) []call {
 }
 
 func producerCalls(p stream.Producer) []call {
-	calls := []call{{"LastSequence", func(ctx context.Context) error { _, err := p.LastSequence(ctx, tp("a", 0)); return err }}}
+	calls := []call{{"LastSequence", func(ctx context.Context) error {
+		_, err := p.LastSequence(ctx, tp("a", 0))
+		return err
+	}}}
 	for name, produce := range verbs {
 		calls = append(calls, call{name, func(ctx context.Context) error {
 			_, err := produce(p, ctx, &stream.Record{Topic: "a"})
@@ -178,7 +183,9 @@ func TestCloseEndsAPollThatWaits(t *testing.T) {
 					if visibility == stream.Published {
 						create(t, eng, "a", 2)
 					}
-					c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, MaxWait: forever, Visibility: visibility})
+					c := newConsumer(t, eng, stream.ConsumerConfig{
+						Group: "g", Topics: []string{"a"}, MaxWait: forever, Visibility: visibility,
+					})
 					ended := make(chan error, 1)
 					go func() { _, err := c.Poll(context.Background(), 1); ended <- err }()
 					var wg sync.WaitGroup
@@ -235,7 +242,8 @@ func TestSecondCloseWaitsForTheFirst(t *testing.T) {
 	}
 }
 
-// releaseSoon closes a channel when everybody who can run has had many turns. A test that is right never depends on how many.
+// releaseSoon closes a channel when everybody who can run has had many turns. A test that is right never depends on how
+// many.
 func releaseSoon(release chan struct{}) {
 	for range 10_000 {
 		runtime.Gosched()
@@ -276,14 +284,17 @@ func TestEngineCloseWaitsForAConsumersClose(t *testing.T) {
 	})
 }
 
-// F1: Close, a hundred times over, races with every call: nothing panics, hangs, leaks or fails otherwise than with ErrClosed.
+// F1: Close, a hundred times over, races with every call: nothing panics, hangs, leaks or fails otherwise than with
+// ErrClosed.
 func TestCloseRacesWithAllCalls(t *testing.T) {
 	rounds := testkit.Size(4, 100)
 	for range rounds {
 		eng := testkit.Must(stream.OpenMemory(nil))(t)
 		create(t, eng, "a", 1)
 		p := newProducer(t, eng, stream.ProducerConfig{Name: "own", Acks: stream.AcksWritten})
-		c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, MaxWait: forever, CommitInterval: 1})
+		c := newConsumer(t, eng, stream.ConsumerConfig{
+			Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, MaxWait: forever, CommitInterval: 1,
+		})
 		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 		var wg sync.WaitGroup
 		begin := make(chan struct{})
@@ -298,8 +309,11 @@ func TestCloseRacesWithAllCalls(t *testing.T) {
 					switch {
 					case errors.Is(err, stream.ErrClosed):
 						return
-					case err == nil, errors.Is(err, stream.ErrNoSubscription), errors.Is(err, stream.ErrNotAssigned), errors.Is(err, stream.ErrUnsupported):
-					case errors.Is(err, stream.ErrUnknownMember), errors.Is(err, stream.ErrRebalance), errors.Is(err, stream.ErrIllegalGeneration): // a commit beside Subscribe and Unsubscribe
+					case err == nil, errors.Is(err, stream.ErrNoSubscription), errors.Is(err, stream.ErrNotAssigned),
+						errors.Is(err, stream.ErrUnsupported):
+					case errors.Is(err, stream.ErrUnknownMember), errors.Is(err, stream.ErrRebalance),
+						errors.Is(err, stream.ErrIllegalGeneration):
+					// a commit beside Subscribe and Unsubscribe
 					default:
 						t.Errorf("%s: %v", f.name, err)
 						return

@@ -42,7 +42,8 @@ func (jsonCodec[T]) Decode(src []byte) (v T, err error) {
 	return v, err
 }
 
-// BinaryCodec encodes values of a type that does so itself, such as time.Time: BinaryCodec[time.Time](). An encoding.BinaryAppender appends, any other encoding.BinaryMarshaler is copied.
+// BinaryCodec encodes values of a type that does so itself, such as time.Time: BinaryCodec[time.Time](). An
+// encoding.BinaryAppender appends, any other encoding.BinaryMarshaler is copied.
 func BinaryCodec[T any, P interface {
 	*T
 	encoding.BinaryMarshaler
@@ -70,7 +71,8 @@ func (binaryCodec[T, P]) Decode(src []byte) (v T, err error) {
 	return v, err
 }
 
-// IntegerCodec encodes numbers in 2, 4 or 8 bytes, the highest first (ShortSerializer, IntegerSerializer, LongSerializer).
+// IntegerCodec encodes numbers in 2, 4 or 8 bytes, the highest first (ShortSerializer, IntegerSerializer,
+// LongSerializer).
 func IntegerCodec[T ~int16 | ~int32 | ~int64 | ~uint16 | ~uint32 | ~uint64]() Codec[T] {
 	return integerCodec[T]{int(reflect.TypeFor[T]().Size())}
 }

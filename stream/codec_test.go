@@ -17,14 +17,17 @@ type point struct {
 
 type millis int64
 
-// roundTrip sends values through a topic, and compares what comes back and the bytes of the first one, as they are in the record.
+// roundTrip sends values through a topic, and compares what comes back and the bytes of the first one, as they are in
+// the record.
 func roundTrip[T any](t *testing.T, c stream.Codec[T], bytes string, vs ...T) {
 	t.Helper()
 	eng := streamtest.New(t)
 	create(t, eng, "a", 1)
 	p := stream.NewTypedProducer(newProducer(t, eng, stream.ProducerConfig{}), stream.StringCodec(), c)
 	raw := newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}, Reset: stream.ResetEarliest})
-	typed := stream.NewTypedConsumer(newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}, Reset: stream.ResetEarliest, Borrow: true}), stream.StringCodec(), c)
+	typed := stream.NewTypedConsumer(newConsumer(t, eng, stream.ConsumerConfig{
+		Topics: []string{"a"}, Reset: stream.ResetEarliest, Borrow: true,
+	}), stream.StringCodec(), c)
 	for _, v := range vs {
 		testkit.Must(p.ProduceSync(t.Context(), &stream.TypedRecord[string, T]{Topic: "a", Key: "k", Value: v}))(t)
 	}
@@ -49,7 +52,8 @@ func TestCodecsBringValuesBack(t *testing.T) {
 		roundTrip(t, stream.JSONCodec[point](), `{"X":1,"Y":-2}`, point{X: 1, Y: -2}, point{}, point{Name: "n"})
 	})
 	t.Run("binary", func(t *testing.T) {
-		roundTrip(t, stream.BinaryCodec[time.Time](), "\x01\x00\x00\x00\x0e\x77\x91\xf7\x00\x00\x00\x00\x00\xff\xff", time.Unix(0, 0).UTC(), time.Unix(1, 2).UTC())
+		roundTrip(t, stream.BinaryCodec[time.Time](), "\x01\x00\x00\x00\x0e\x77\x91\xf7\x00\x00\x00\x00\x00\xff\xff",
+			time.Unix(0, 0).UTC(), time.Unix(1, 2).UTC())
 	})
 	t.Run("int16", func(t *testing.T) {
 		roundTrip(t, stream.IntegerCodec[int16](), "\xff\xfe", int16(-2), 0, math.MaxInt16, math.MinInt16)
@@ -61,7 +65,8 @@ func TestCodecsBringValuesBack(t *testing.T) {
 		roundTrip(t, stream.IntegerCodec[int32](), "\x80\x00\x00\x00", int32(math.MinInt32), math.MaxInt32)
 	})
 	t.Run("int64", func(t *testing.T) {
-		roundTrip(t, stream.IntegerCodec[millis](), "\x7f\xff\xff\xff\xff\xff\xff\xff", millis(math.MaxInt64), -1, 0, math.MinInt64)
+		roundTrip(t, stream.IntegerCodec[millis](), "\x7f\xff\xff\xff\xff\xff\xff\xff", millis(math.MaxInt64), -1, 0,
+			math.MinInt64)
 	})
 }
 

@@ -11,7 +11,8 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// commitDue makes the automatic commit if its interval has passed: of what earlier polls have handed over. One that failed with the storage is made by a later poll.
+// commitDue makes the automatic commit if its interval has passed: of what earlier polls have handed over. One that
+// failed with the storage is made by a later poll.
 func (c *consumer) commitDue(ctx context.Context) error {
 	if !c.commitsItself() { // nor looks at the clock
 		return nil
@@ -24,27 +25,31 @@ func (c *consumer) commitDue(ctx context.Context) error {
 	}
 	err := c.autoCommit(ctx)
 	if errors.Is(err, kafka.ErrMetaFailed) || errors.Is(err, kafka.ErrPartitionFailed) || fenced(err) {
-		// It passes by itself, the engine has reported it, and the next commit covers what this one should have: reading goes on.
+		// It passes by itself, the engine has reported it, and the next commit covers what this one should have: reading
+		// goes on.
 		c.e.o.Logger.Warn("automatic commit", "group", c.c.Group, "error", err)
 		return nil
 	}
 	return err
 }
 
-// commitPlaces commits where the reset policy has put the consumer, before it hands over anything of there: whoever has the partition next, if this member fails, would begin at the end of then, and pass over what it had in hand.
+// commitPlaces commits where the reset policy has put the consumer, before it hands over anything of there: whoever has
+// the partition next, if this member fails, would begin at the end of then, and pass over what it had in hand.
 func (c *consumer) commitPlaces(ctx context.Context) {
 	if !c.commitsItself() || !c.placed.Load() {
 		return
 	}
 	c.placed.Store(false)
 	if err := c.autoCommit(ctx); err != nil {
-		c.e.o.Logger.Warn("commit of where the group begins", "group", c.c.Group, "error", err) // the next automatic one covers it
+		// the next automatic one covers it
+		c.e.o.Logger.Warn("commit of where the group begins", "group", c.c.Group, "error", err)
 	}
 }
 
 func (c *consumer) commitsItself() bool { return c.c.Group != "" && !c.c.ManualCommit }
 
-// autoCommit commits positions that lie above what is committed, if commits are automatic: one never goes back, and they run one at a time.
+// autoCommit commits positions that lie above what is committed, if commits are automatic: one never goes back, and
+// they run one at a time.
 func (c *consumer) autoCommit(ctx context.Context) error {
 	if !c.commitsItself() {
 		return nil
@@ -195,7 +200,8 @@ func (c *consumer) commitNow(ctx context.Context, id committer, cs []broker.Comm
 	if fenced(err) && c.mu.closed {
 		return kafka.ErrClosed // it has left the group meanwhile
 	}
-	if errors.Is(err, kafka.ErrFenced) && c.mu.member.id != id.MemberID && c.mu.member.fatal == nil { // by itself, come back under another id
+	if errors.Is(err, kafka.ErrFenced) && c.mu.member.id != id.MemberID && c.mu.member.fatal == nil {
+		// by itself, come back under another id
 		return fmt.Errorf("%w: %s", kafka.ErrUnknownMember, id.MemberID)
 	}
 	if err != nil && !errors.Is(err, kafka.ErrOutcomeUnknown) {
@@ -244,7 +250,8 @@ func (c *consumer) CommitRecords(ctx context.Context, rs ...Record) error {
 		r := &rs[i]
 		tp := TopicPartition{Topic: r.Topic, Partition: r.Partition}
 		if c.isLost(r) {
-			return fmt.Errorf("%s: %w: the partition has failed since, and lost the record at offset %d", tp, kafka.ErrOffsetOutOfRange, r.Offset)
+			return fmt.Errorf("%s: %w: the partition has failed since, and lost the record at offset %d",
+				tp, kafka.ErrOffsetOutOfRange, r.Offset)
 		}
 		if at, ok := o[tp]; !ok || r.Offset+1 > at.Offset {
 			o[tp] = OffsetMetadata{Offset: r.Offset + 1, LeaderEpoch: r.LeaderEpoch}
@@ -272,7 +279,8 @@ func (c *consumer) CommitOffsets(ctx context.Context, o Offsets) error {
 	return c.commit(ctx, id, cs)
 }
 
-// commitsOf is what CommitOffsets covers, and who commits it. A member commits what it has: of what it has not any more, the next owner says where the group stands.
+// commitsOf is what CommitOffsets covers, and who commits it. A member commits what it has: of what it has not any
+// more, the next owner says where the group stands.
 func (c *consumer) commitsOf(o Offsets) (id committer, cs []broker.Commit, err error) {
 	if err := c.lock(); err != nil {
 		return id, nil, err
@@ -300,7 +308,8 @@ func (at OffsetMetadata) commit(p *broker.Partition) broker.Commit {
 	return broker.Commit{Partition: p, Offset: at.Offset, LeaderEpoch: at.LeaderEpoch, Metadata: at.Metadata}
 }
 
-// commitsAs finds the partitions of offsets that somebody commits; if that is a consumer of this engine, it has to have them.
+// commitsAs finds the partitions of offsets that somebody commits; if that is a consumer of this engine, it has to have
+// them.
 func (e *Engine) commitsAs(g GroupMetadata, o Offsets) ([]broker.Commit, error) {
 	if g.MemberID != "" {
 		for _, c := range e.consumers(g.Group) {

@@ -12,11 +12,14 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// onBusyDisk runs fn with a consumer that commits by hand, of a topic whose log of 1000 records cannot be made durable until release is called. synced says how often the store was synced since the last call.
+// onBusyDisk runs fn with a consumer that commits by hand, of a topic whose log of 1000 records cannot be made durable
+// until release is called. synced says how often the store was synced since the last call.
 func onBusyDisk(t *testing.T, fn func(t *testing.T, c stream.Consumer, release func(), synced func() int64)) {
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		fill(t, eng, tp("a", 0), 0, 1000)
-		c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, ManualCommit: true})
+		c := newConsumer(t, eng, stream.ConsumerConfig{
+			Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, ManualCommit: true,
+		})
 		var syncs atomic.Int64
 		d.OnOp(func(op vfs.Op) {
 			if op.Kind == vfs.OpSync && strings.Contains(op.Name, "/meta/") {
@@ -32,7 +35,8 @@ func onBusyDisk(t *testing.T, fn func(t *testing.T, c stream.Consumer, release f
 // at is where an offset of a-0 is committed.
 func at(offset int64) stream.Offsets { return stream.Offsets{tp("a", 0): {Offset: offset}} }
 
-// Asynchronous commits that come while the disk is busy are made together, so that no queue grows, however many there are; each is answered, once, in order, with its own offsets.
+// Asynchronous commits that come while the disk is busy are made together, so that no queue grows, however many there
+// are; each is answered, once, in order, with its own offsets.
 func TestAsynchronousCommitsAreMadeTogether(t *testing.T) {
 	onBusyDisk(t, func(t *testing.T, c stream.Consumer, release func(), synced func() int64) {
 		a := &answered{}

@@ -11,7 +11,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// E2, F4: a partition that fails just as an automatic commit looks at it is left out, and no other: they are committed, and read.
+// E2, F4: a partition that fails just as an automatic commit looks at it is left out, and no other: they are committed,
+// and read.
 func TestAutomaticCommitLeavesOutWhatFailsMeanwhile(t *testing.T) {
 	for _, then := range []string{"poll", "close"} {
 		t.Run(then, func(t *testing.T) {
@@ -41,7 +42,9 @@ func TestAutomaticCommitLeavesOutWhatFailsMeanwhile(t *testing.T) {
 				testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 				fill(t, eng, tp("a", 0), 1, 5)
 				fill(t, eng, tp("a", 1), 0, 5)
-				c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Reset: stream.ResetEarliest, CommitInterval: time.Second})
+				c := newConsumer(t, eng, stream.ConsumerConfig{
+					Group: "g", Reset: stream.ResetEarliest, CommitInterval: time.Second,
+				})
 				testkit.Check(t, c.Assign(tp("a", 0), tp("a", 1)))
 				testkit.Eq(t, "polled", len(poll(t, c, 99)), 10)
 				fail()

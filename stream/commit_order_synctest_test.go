@@ -11,7 +11,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A commit that somebody waits for keeps its place between asynchronous ones that were called before and after it, whatever is on its way already.
+// A commit that somebody waits for keeps its place between asynchronous ones that were called before and after it,
+// whatever is on its way already.
 func TestCommitKeepsItsPlaceBetweenAsynchronousOnes(t *testing.T) {
 	for before := range 3 {
 		t.Run(fmt.Sprint(before, " before"), func(t *testing.T) {
@@ -75,7 +76,8 @@ func TestAutomaticCommitOnItsWayDoesNotGoBack(t *testing.T) {
 	}
 }
 
-// E4: asynchronous commits that are made together, and whose outcome is unknown, say so: one that fails otherwise has had no effect.
+// E4: asynchronous commits that are made together, and whose outcome is unknown, say so: one that fails otherwise has
+// had no effect.
 func TestAsynchronousCommitsSayThatTheirOutcomeIsUnknown(t *testing.T) {
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		fill(t, eng, tp("a", 0), 0, 10)

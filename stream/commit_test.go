@@ -49,7 +49,9 @@ func TestCommitRecordsTakesTheGreatestOfEachPartition(t *testing.T) {
 		create(t, eng, "a", 2)
 		fill(t, eng, tp("a", 0), 0, 5)
 		fill(t, eng, tp("a", 1), 0, 5)
-		c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, ManualCommit: true})
+		c := newConsumer(t, eng, stream.ConsumerConfig{
+			Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, ManualCommit: true,
+		})
 		rs := testkit.Must(c.Poll(t.Context(), 10))(t)
 		want := map[stream.TopicPartition]int64{tp("a", 0): -1, tp("a", 1): -1}
 		// The order in which they are handed in does not matter.
@@ -69,7 +71,8 @@ func TestCommitRecordsTakesTheGreatestOfEachPartition(t *testing.T) {
 	})
 }
 
-// CommitOffsets is all or nothing, keeps metadata, and takes any place in the log, the end included, and none behind it (E3).
+// CommitOffsets is all or nothing, keeps metadata, and takes any place in the log, the end included, and none behind it
+// (E3).
 func TestCommitOffsetsAnywhereInTheLog(t *testing.T) {
 	onGrounds(t, func(t *testing.T, g *ground) {
 		eng := g.open()
@@ -78,7 +81,9 @@ func TestCommitOffsetsAnywhereInTheLog(t *testing.T) {
 		fill(t, eng, tp("a", 0), 0, 5)
 		c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g"})
 		longest := strings.Repeat("m", 4096)
-		for _, o := range []stream.OffsetMetadata{{Offset: 5, LeaderEpoch: 3, Metadata: longest}, {Offset: 0, LeaderEpoch: -1}, {Offset: 3, Metadata: "ä\x00"}} {
+		for _, o := range []stream.OffsetMetadata{
+			{Offset: 5, LeaderEpoch: 3, Metadata: longest}, {Offset: 0, LeaderEpoch: -1}, {Offset: 3, Metadata: "ä\x00"},
+		} {
 			testkit.Check(t, c.CommitOffsets(ctx, stream.Offsets{tp("a", 0): o}))
 			testkit.Eq(t, "committed", testkit.Must(c.Committed(ctx, tp("a", 0)))(t)[tp("a", 0)], o)
 		}
@@ -86,10 +91,12 @@ func TestCommitOffsetsAnywhereInTheLog(t *testing.T) {
 			o    stream.Offsets
 			want error
 		}{
-			"behind the end":    {stream.Offsets{tp("a", 0): {Offset: 6}, tp("a", 1): {}}, stream.ErrOffsetOutOfRange},
-			"negative":          {stream.Offsets{tp("a", 0): {Offset: -1}, tp("a", 1): {}}, stream.ErrOffsetOutOfRange},
-			"empty log":         {stream.Offsets{tp("a", 0): {}, tp("a", 1): {Offset: 1}}, stream.ErrOffsetOutOfRange},
-			"metadata too long": {stream.Offsets{tp("a", 0): {Metadata: longest + "m"}, tp("a", 1): {}}, stream.ErrMetadataTooLarge},
+			"behind the end": {stream.Offsets{tp("a", 0): {Offset: 6}, tp("a", 1): {}}, stream.ErrOffsetOutOfRange},
+			"negative":       {stream.Offsets{tp("a", 0): {Offset: -1}, tp("a", 1): {}}, stream.ErrOffsetOutOfRange},
+			"empty log":      {stream.Offsets{tp("a", 0): {}, tp("a", 1): {Offset: 1}}, stream.ErrOffsetOutOfRange},
+			"metadata too long": {
+				stream.Offsets{tp("a", 0): {Metadata: longest + "m"}, tp("a", 1): {}}, stream.ErrMetadataTooLarge,
+			},
 			"unknown partition": {stream.Offsets{tp("a", 0): {}, tp("a", 2): {}}, stream.ErrUnknownTopic},
 		} {
 			if err := c.CommitOffsets(ctx, tc.o); !errors.Is(err, tc.want) {
@@ -102,7 +109,8 @@ func TestCommitOffsetsAnywhereInTheLog(t *testing.T) {
 		testkit.Check(t, c.CommitOffsets(ctx, nil))
 		eng = g.reopen()
 		c = newConsumer(t, eng, stream.ConsumerConfig{Group: "g"})
-		testkit.Eq(t, "committed", testkit.Must(c.Committed(ctx, tp("a", 0), tp("a", 1)))(t), stream.Offsets{tp("a", 0): {Offset: 3, Metadata: "ä\x00"}})
+		testkit.Eq(t, "committed", testkit.Must(c.Committed(ctx, tp("a", 0), tp("a", 1)))(t),
+			stream.Offsets{tp("a", 0): {Offset: 3, Metadata: "ä\x00"}})
 		testkit.Eq(t, "another group", committed(t, newConsumer(t, eng, stream.ConsumerConfig{Group: "h"}), tp("a", 0)), -1)
 	})
 }
@@ -114,7 +122,9 @@ func TestCommitMakesTheLogDurableFirst(t *testing.T) {
 		create(t, eng, "a", 1)
 		fill(t, eng, tp("a", 0), 0, 5)
 		c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest})
-		durable := newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}, Reset: stream.ResetEarliest, Visibility: stream.Durable})
+		durable := newConsumer(t, eng, stream.ConsumerConfig{
+			Topics: []string{"a"}, Reset: stream.ResetEarliest, Visibility: stream.Durable,
+		})
 		testkit.Eq(t, "polled", poll(t, c, 5), numbers(0, 5))
 		testkit.Eq(t, "not durable yet", poll(t, durable, 5), []string{})
 		testkit.Check(t, c.Commit(t.Context()))
@@ -217,7 +227,8 @@ func TestSeekAndCommitGoesBack(t *testing.T) {
 	testkit.Eq(t, "committed", committed(t, c, tp("a", 0)), 1)
 }
 
-// A position behind the log end is the reset policy's to deal with at the next poll. It is no reason for Poll or Close to fail.
+// A position behind the log end is the reset policy's to deal with at the next poll. It is no reason for Poll or Close
+// to fail.
 func TestSeekBehindTheEndDoesNotBreakAutomaticCommits(t *testing.T) {
 	for _, then := range []string{"poll", "close"} {
 		t.Run(then, func(t *testing.T) {
@@ -225,7 +236,9 @@ func TestSeekBehindTheEndDoesNotBreakAutomaticCommits(t *testing.T) {
 			create(t, eng, "a", 2)
 			fill(t, eng, tp("a", 0), 0, 5)
 			fill(t, eng, tp("a", 1), 0, 5)
-			c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, CommitInterval: 1})
+			c := newConsumer(t, eng, stream.ConsumerConfig{
+				Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, CommitInterval: 1,
+			})
 			testkit.Eq(t, "polled", len(poll(t, c, 10)), 10)
 			testkit.Check(t, c.Seek(tp("a", 0), 100))
 			if then == "poll" {
@@ -238,7 +251,8 @@ func TestSeekBehindTheEndDoesNotBreakAutomaticCommits(t *testing.T) {
 	}
 }
 
-// A partition that has failed does not keep the offsets of the others from being committed, nor their records from being read.
+// A partition that has failed does not keep the offsets of the others from being committed, nor their records from
+// being read.
 func TestFailedPartitionDoesNotStopTheOthers(t *testing.T) {
 	onSim(t, func(t *testing.T, g *ground) {
 		eng := g.open(func(o *stream.Options) { o.SyncInterval = forever })
@@ -247,7 +261,9 @@ func TestFailedPartitionDoesNotStopTheOthers(t *testing.T) {
 		create(t, eng, "a", 2)
 		fill(t, eng, tp("a", 0), 0, 5)
 		fill(t, eng, tp("a", 1), 0, 5)
-		c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, CommitInterval: 1})
+		c := newConsumer(t, eng, stream.ConsumerConfig{
+			Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, CommitInterval: 1,
+		})
 		testkit.Eq(t, "polled", len(poll(t, c, 10)), 10)
 		g.sim.Inject(func(op vfs.Op) error {
 			if op.Kind == vfs.OpSync && strings.Contains(op.Name, "/a-0/") {

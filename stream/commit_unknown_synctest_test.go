@@ -10,7 +10,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// E4: a commit whose outcome is unknown, since the store failed under it, may have taken place: automatic commits do not go back behind it when the store works again.
+// E4: a commit whose outcome is unknown, since the store failed under it, may have taken place: automatic commits do
+// not go back behind it when the store works again.
 func TestAutomaticCommitDoesNotGoBackBehindAnUnknownOne(t *testing.T) {
 	for name, commit := range map[string]func(t *testing.T, m *member) error{
 		"Commit": func(t *testing.T, m *member) error { return m.Commit(t.Context()) },

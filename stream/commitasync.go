@@ -49,7 +49,8 @@ func (c *consumer) CommitAsync(o Offsets, done func(Offsets, error)) {
 	}
 }
 
-// makeAsync makes the commits that are queued: those that came while the disk was busy together, so that the queue is no longer than that.
+// makeAsync makes the commits that are queued: those that came while the disk was busy together, so that the queue is
+// no longer than that.
 func (c *consumer) makeAsync() {
 	self := goroutine()
 	c.async.runner.Store(self)
@@ -80,7 +81,8 @@ func (c *consumer) makeAsync() {
 	}
 }
 
-// next takes n commits out of the queue, and returns the first one that is left with those behind it that may be made together with it.
+// next takes n commits out of the queue, and returns the first one that is left with those behind it that may be made
+// together with it.
 func (q *asyncCommits) next(n int) []*asyncCommit {
 	q.Lock()
 	defer q.Unlock()
@@ -113,7 +115,8 @@ func (q *asyncCommits) waits() error {
 	return nil
 }
 
-// beginSync notes that there is a commit that somebody waits for, until end is called, and waits for those before it that it must not overtake: the asynchronous ones, and the automatic one or, if it is that itself, all others.
+// beginSync notes that there is a commit that somebody waits for, until end is called, and waits for those before it
+// that it must not overtake: the asynchronous ones, and the automatic one or, if it is that itself, all others.
 func (q *asyncCommits) beginSync(ctx context.Context, auto bool) (end func(), err error) {
 	if err := q.waits(); err != nil {
 		return nil, err

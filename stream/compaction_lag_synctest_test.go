@@ -14,14 +14,19 @@ import (
 // keyed appends n records with one of keys keys, at once.
 func (g *timed) keyed(to stream.TopicPartition, n, keys int) {
 	g.t.Helper()
-	g.writeWith(stream.ProducerConfig{Acks: stream.AcksWritten}, to, n, 0, func(i int, r *stream.Record) { r.Key = fmt.Append(nil, i%keys) })
+	g.writeWith(stream.ProducerConfig{Acks: stream.AcksWritten}, to, n, 0, func(i int, r *stream.Record) {
+		r.Key = fmt.Append(nil, i%keys)
+	})
 }
 
 // min.compaction.lag.ms: what is younger is all there for whoever reads along; what is older is compacted.
 func TestMinCompactionLag(t *testing.T) {
 	inTime(t, func(t *testing.T, g *timed) {
 		a := tp("a", 0)
-		g.topic("a", stream.TopicConfig{Cleanup: stream.CleanupCompact, Config: map[string]string{"min.cleanable.dirty.ratio": "0", "min.compaction.lag.ms": "3600000"}})
+		g.topic("a", stream.TopicConfig{
+			Cleanup: stream.CleanupCompact,
+			Config:  map[string]string{"min.cleanable.dirty.ratio": "0", "min.compaction.lag.ms": "3600000"},
+		})
 		for range 6 {
 			g.keyed(a, 50, 5)
 			g.wait(9 * time.Minute)
@@ -54,12 +59,16 @@ func TestMinCompactionLag(t *testing.T) {
 	})
 }
 
-// max.compaction.lag.ms: what is older is compacted, whatever the dirty ratio, and though nobody writes and the segment is not full.
+// max.compaction.lag.ms: what is older is compacted, whatever the dirty ratio, and though nobody writes and the segment
+// is not full.
 func TestMaxCompactionLag(t *testing.T) {
 	inTime(t, func(t *testing.T, g *timed) {
 		a, b := tp("a", 0), tp("b", 0)
 		for _, name := range []string{"a", "b"} {
-			g.topic(name, stream.TopicConfig{SegmentBytes: 1 << 20, Cleanup: stream.CleanupCompact, Config: map[string]string{"min.cleanable.dirty.ratio": "1", "max.compaction.lag.ms": "7200000"}})
+			g.topic(name, stream.TopicConfig{
+				SegmentBytes: 1 << 20, Cleanup: stream.CleanupCompact,
+				Config: map[string]string{"min.cleanable.dirty.ratio": "1", "max.compaction.lag.ms": "7200000"},
+			})
 		}
 		g.alter("b", nil, "max.compaction.lag.ms")
 		g.keyed(a, 100, 5)
@@ -102,11 +111,15 @@ func TestDirtyRatio(t *testing.T) {
 		t.Run(fmt.Sprint(ratio), func(t *testing.T) {
 			inTime(t, func(t *testing.T, g *timed) {
 				a := tp("a", 0)
-				g.topic("a", stream.TopicConfig{Cleanup: stream.CleanupCompact, Config: map[string]string{"min.cleanable.dirty.ratio": "0"}})
+				g.topic("a", stream.TopicConfig{
+					Cleanup: stream.CleanupCompact, Config: map[string]string{"min.cleanable.dirty.ratio": "0"},
+				})
 				p := newProducer(t, g.eng, stream.ProducerConfig{Acks: stream.AcksWritten})
 				write := func(n, keys int) {
 					for i := range n {
-						testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Key: fmt.Append(nil, i%keys), Value: []byte(strings.Repeat("v", 40))}))(t)
+						testkit.Must(p.ProduceSync(t.Context(), &stream.Record{
+							Topic: "a", Key: fmt.Append(nil, i%keys), Value: []byte(strings.Repeat("v", 40)),
+						}))(t)
 					}
 				}
 				write(200, 100)
@@ -192,7 +205,9 @@ func TestCleanRate(t *testing.T) {
 func TestCompactedEvents(t *testing.T) {
 	inTime(t, func(t *testing.T, g *timed) {
 		a := tp("a", 0)
-		g.topic("a", stream.TopicConfig{Cleanup: stream.CleanupCompact, Config: map[string]string{"min.cleanable.dirty.ratio": "0"}})
+		g.topic("a", stream.TopicConfig{
+			Cleanup: stream.CleanupCompact, Config: map[string]string{"min.cleanable.dirty.ratio": "0"},
+		})
 		next := int64(0)
 		seen := 0
 		for range 20 {

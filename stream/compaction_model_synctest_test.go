@@ -29,7 +29,8 @@ func last(rs []stream.Record) map[string]stream.Record {
 	return m
 }
 
-// holds checks what a reader sees of a compacted partition: every record is one that was sent, in order, and of each key the last one is there, or, if it was deleted, none.
+// holds checks what a reader sees of a compacted partition: every record is one that was sent, in order, and of each
+// key the last one is there, or, if it was deleted, none.
 func (h *history) holds(t testing.TB, where string, got []stream.Record) {
 	t.Helper()
 	next := int64(0)
@@ -38,8 +39,10 @@ func (h *history) holds(t testing.TB, where string, got []stream.Record) {
 			t.Fatalf("%s: offset %d where at least %d and less than %d is due", where, r.Offset, next, len(h.sent))
 		}
 		next = r.Offset + 1
-		if s := h.sent[r.Offset]; !bytes.Equal(r.Key, s.Key) || !bytes.Equal(r.Value, s.Value) || (r.Value == nil) != (s.Value == nil) {
-			t.Fatalf("%s: offset %d has key %q and value %q, sent were %q and %q", where, r.Offset, r.Key, r.Value, s.Key, s.Value)
+		if s := h.sent[r.Offset]; !bytes.Equal(r.Key, s.Key) || !bytes.Equal(r.Value, s.Value) ||
+			(r.Value == nil) != (s.Value == nil) {
+			t.Fatalf("%s: offset %d has key %q and value %q, sent were %q and %q",
+				where, r.Offset, r.Key, r.Value, s.Key, s.Value)
 		}
 	}
 	want, is := last(h.sent), last(got)
@@ -50,7 +53,8 @@ func (h *history) holds(t testing.TB, where string, got []stream.Record) {
 		case !there && s.Value != nil:
 			t.Fatalf("%s: the last record of key %q, offset %d, is gone", where, k, s.Offset)
 		case there && r.Offset != s.Offset:
-			t.Fatalf("%s: key %q is at offset %d, its last record was %d (deleted %t)", where, k, r.Offset, s.Offset, s.Value == nil)
+			t.Fatalf("%s: key %q is at offset %d, its last record was %d (deleted %t)",
+				where, k, r.Offset, s.Offset, s.Value == nil)
 		}
 	}
 }
@@ -68,7 +72,9 @@ type compactedTopic struct {
 func (c *compactedTopic) change(n, keys int) {
 	t := c.g.t
 	t.Helper()
-	config := stream.ProducerConfig{Partitioner: stream.ManualPartitioner(), Acks: []stream.Acks{stream.AcksWritten, stream.AcksSynced}[c.r.IntN(2)]}
+	config := stream.ProducerConfig{
+		Partitioner: stream.ManualPartitioner(), Acks: []stream.Acks{stream.AcksWritten, stream.AcksSynced}[c.r.IntN(2)],
+	}
 	if c.r.IntN(3) == 0 {
 		config.Name = "n"
 	}
@@ -169,8 +175,8 @@ func newCompactedTopic(g *timed, r *rand.Rand, name string, partitions int) *com
 	return c
 }
 
-// A12, C1: whatever is put and deleted, and however the engine stops in between, a compacted topic holds the last value of every key; readers cross its holes from everywhere; where
-// the named producer stands is kept. It gets small.
+// A12, C1: whatever is put and deleted, and however the engine stops in between, a compacted topic holds the last value
+// of every key; readers cross its holes from everywhere; where the named producer stands is kept. It gets small.
 func TestCompactedTopicAsAModel(t *testing.T) {
 	r := testkit.Rand(t)
 	rounds := testkit.Size(2, 6)
@@ -180,7 +186,10 @@ func TestCompactedTopicAsAModel(t *testing.T) {
 		inTime(t, func(t *testing.T, g *timed) {
 			options := func(o *stream.Options) { o.CleanInterval, o.CleanMemory = 10*time.Second, memory }
 			g.reopen(options)
-			config := stream.TopicConfig{Partitions: 3, Cleanup: policy, DeleteRetention: 10 * time.Minute, Config: map[string]string{"min.cleanable.dirty.ratio": "0.1"}}
+			config := stream.TopicConfig{
+				Partitions: 3, Cleanup: policy, DeleteRetention: 10 * time.Minute,
+				Config: map[string]string{"min.cleanable.dirty.ratio": "0.1"},
+			}
 			if policy == stream.CleanupCompactDelete {
 				config.Retention = 2 * time.Hour
 			}
@@ -228,7 +237,10 @@ func TestCompactedTopicAsAModel(t *testing.T) {
 func TestTombstonesGo(t *testing.T) {
 	inTime(t, func(t *testing.T, g *timed) {
 		ctx, a := t.Context(), tp("a", 0)
-		g.topic("a", stream.TopicConfig{Cleanup: stream.CleanupCompact, DeleteRetention: time.Hour, Config: map[string]string{"min.cleanable.dirty.ratio": "0"}})
+		g.topic("a", stream.TopicConfig{
+			Cleanup: stream.CleanupCompact, DeleteRetention: time.Hour,
+			Config: map[string]string{"min.cleanable.dirty.ratio": "0"},
+		})
 		p := newProducer(t, g.eng, stream.ProducerConfig{})
 		put := func(key string, value []byte) {
 			testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Key: []byte(key), Value: value}))(t)
@@ -271,7 +283,8 @@ func TestTombstonesGo(t *testing.T) {
 	})
 }
 
-// Records without a key are refused by a compacted topic, in time and alone: by every way to send, typed ones too; with a key of no length they are taken.
+// Records without a key are refused by a compacted topic, in time and alone: by every way to send, typed ones too; with
+// a key of no length they are taken.
 func TestCompactedTopicWantsKeys(t *testing.T) {
 	inTime(t, func(t *testing.T, g *timed) {
 		ctx := t.Context()
@@ -286,12 +299,15 @@ func TestCompactedTopicWantsKeys(t *testing.T) {
 			wantErr(t, <-got, stream.ErrInvalidRecord)
 			p.Produce(ctx, &stream.Record{Topic: name, Acks: stream.AcksNone}, func(_ stream.Receipt, err error) { got <- err })
 			wantErr(t, <-got, stream.ErrInvalidRecord)
-			out, err := p.ProduceAll(ctx, []stream.Record{{Topic: name, Key: []byte("k")}, {Topic: name}, {Topic: name, Key: []byte{}}}, nil)
+			out, err := p.ProduceAll(ctx, []stream.Record{
+				{Topic: name, Key: []byte("k")}, {Topic: name}, {Topic: name, Key: []byte{}},
+			}, nil)
 			wantErr(t, err, stream.ErrInvalidRecord)
 			testkit.Eq(t, "results", []error{out[0].Err, out[2].Err}, []error{nil, nil})
 			wantErr(t, out[1].Err, stream.ErrInvalidRecord)
 			typed := stream.NewTypedProducer(p, nullableCodec{}, nullableCodec{}) // its keys are never none
-			testkit.Must(typed.ProduceSync(ctx, &stream.TypedRecord[string, string]{Topic: name, Key: "no key", Value: "value"}))(t)
+			testkit.Must(typed.ProduceSync(ctx,
+				&stream.TypedRecord[string, string]{Topic: name, Key: "no key", Value: "value"}))(t)
 			testkit.Must(typed.Tombstone(ctx, name, "no key"))(t)
 			named := newProducer(t, g.eng, stream.ProducerConfig{Name: "n"})
 			_, err = named.ProduceSync(ctx, &stream.Record{Topic: name, Sequence: 1})
@@ -327,7 +343,9 @@ func (nullableCodec) Decode(src []byte) (string, error) { return string(src), ni
 func TestCommitsInHoles(t *testing.T) {
 	inTime(t, func(t *testing.T, g *timed) {
 		ctx, a := t.Context(), tp("a", 0)
-		g.topic("a", stream.TopicConfig{Cleanup: stream.CleanupCompact, Config: map[string]string{"min.cleanable.dirty.ratio": "0"}})
+		g.topic("a", stream.TopicConfig{
+			Cleanup: stream.CleanupCompact, Config: map[string]string{"min.cleanable.dirty.ratio": "0"},
+		})
 		g.writeWith(stream.ProducerConfig{}, a, 100, 0, func(i int, r *stream.Record) { r.Key = fmt.Append(nil, i%4) })
 		g.wait(time.Minute)
 		all := readAll(t, g.eng, a)
@@ -335,7 +353,9 @@ func TestCommitsInHoles(t *testing.T) {
 			t.Fatalf("%d records from %d on", len(all), all[0].Offset)
 		}
 		for from := int64(0); from <= 100; from++ {
-			c := newConsumer(t, g.eng, stream.ConsumerConfig{Group: "g", Reset: stream.ResetNone, ManualCommit: true, MaxWait: -1})
+			c := newConsumer(t, g.eng, stream.ConsumerConfig{
+				Group: "g", Reset: stream.ResetNone, ManualCommit: true, MaxWait: -1,
+			})
 			testkit.Check(t, c.Assign(a))
 			testkit.Check(t, c.CommitOffsets(ctx, stream.Offsets{a: {Offset: from, LeaderEpoch: -1}}))
 			testkit.Check(t, c.Close(ctx))
@@ -360,15 +380,19 @@ func TestCommitsInHoles(t *testing.T) {
 	})
 }
 
-// A12: the policy changes to and fro in the middle of passes; whatever it was, nothing is lost that the last value of a key is.
+// A12: the policy changes to and fro in the middle of passes; whatever it was, nothing is lost that the last value of a
+// key is.
 func TestPolicyChangesInTheMiddleOfAPass(t *testing.T) {
 	r := testkit.Rand(t)
 	inTime(t, func(t *testing.T, g *timed) {
 		g.reopen(func(o *stream.Options) { o.CleanRate, o.CleanInterval = 4<<10, time.Second })
-		g.topic("a", stream.TopicConfig{Partitions: 2, Cleanup: stream.CleanupCompact, Config: map[string]string{"min.cleanable.dirty.ratio": "0"}})
+		g.topic("a", stream.TopicConfig{
+			Partitions: 2, Cleanup: stream.CleanupCompact, Config: map[string]string{"min.cleanable.dirty.ratio": "0"},
+		})
 		c := newCompactedTopic(g, r, "a", 2)
 		policies := []map[string]string{
-			{"cleanup.policy": "delete"}, {"cleanup.policy": "compact"}, {"cleanup.policy": "compact,delete", "retention.ms": "100000000"}, {"cleanup.policy": "delete", "retention.ms": "-1"},
+			{"cleanup.policy": "delete"}, {"cleanup.policy": "compact"},
+			{"cleanup.policy": "compact,delete", "retention.ms": "100000000"}, {"cleanup.policy": "delete", "retention.ms": "-1"},
 		}
 		for i := range 60 {
 			c.change(60, 20)
@@ -401,7 +425,10 @@ func TestPassOfATopicThatIsNotCompactedAnyMore(t *testing.T) {
 	inTime(t, func(t *testing.T, g *timed) {
 		g.reopen(func(o *stream.Options) { o.CleanRate = 1000 })
 		a := tp("a", 0)
-		g.topic("a", stream.TopicConfig{Cleanup: stream.CleanupCompact, Config: map[string]string{"min.cleanable.dirty.ratio": "0", "min.compaction.lag.ms": "60000"}})
+		g.topic("a", stream.TopicConfig{
+			Cleanup: stream.CleanupCompact,
+			Config:  map[string]string{"min.cleanable.dirty.ratio": "0", "min.compaction.lag.ms": "60000"},
+		})
 		g.keyed(a, 300, 5)
 		g.wait(61 * time.Second)
 		for seconds := range 60 { // the pass takes about a minute

@@ -29,7 +29,9 @@ func TestReadersWhileTheTopicIsCompacted(t *testing.T) {
 			once.Do(func() { close(passed) })
 		}
 		eng := g.open(func(o *stream.Options) { o.CleanInterval, o.Events = time.Millisecond, events })
-		testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{SegmentBytes: 1 << 10, Cleanup: stream.CleanupCompact, Config: map[string]string{"min.cleanable.dirty.ratio": "0"}}))
+		testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{
+			SegmentBytes: 1 << 10, Cleanup: stream.CleanupCompact, Config: map[string]string{"min.cleanable.dirty.ratio": "0"},
+		}))
 		done := make(chan struct{})
 		ends := make(chan error, 5)
 		ctx, cancel := context.WithCancel(t.Context())
@@ -67,7 +69,9 @@ func readCompacted(ctx context.Context, eng *stream.Engine, borrow bool, done <-
 			last = true
 		default:
 		}
-		c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{Topics: []string{"a"}, Reset: stream.ResetEarliest, Borrow: borrow, MaxWait: -1})
+		c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{
+			Topics: []string{"a"}, Reset: stream.ResetEarliest, Borrow: borrow, MaxWait: -1,
+		})
 		if err != nil {
 			return err
 		}

@@ -13,9 +13,13 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// BenchmarkProduceCompressed sends text-like records by Produce with each codec, and in the same rounds compresses the same batches with the codec alone; it reports medians and their ratio.
+// BenchmarkProduceCompressed sends text-like records by Produce with each codec, and in the same rounds compresses the
+// same batches with the codec alone; it reports medians and their ratio.
 func BenchmarkProduceCompressed(b *testing.B) {
-	for name, codec := range map[string]stream.Compression{"lz4": stream.CompressionLZ4, "zstd": stream.CompressionZstd, "snappy": stream.CompressionSnappy, "gzip": stream.CompressionGzip} {
+	for name, codec := range map[string]stream.Compression{
+		"lz4": stream.CompressionLZ4, "zstd": stream.CompressionZstd, "snappy": stream.CompressionSnappy,
+		"gzip": stream.CompressionGzip,
+	} {
 		b.Run(name, func(b *testing.B) {
 			eng, err := stream.OpenMemory(nil)
 			testkit.Check(b, err)

@@ -79,12 +79,13 @@ func TestGroupOfOne(t *testing.T) {
 		testkit.Check(t, c.Close(ctx))
 		testkit.Check(t, second.Subscribe("a"))
 		testkit.Eq(t, "assignment after Close", len(second.Assignment()), 2)
-		testkit.Eq(t, "group without a group", newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}}).Group(), stream.GroupMetadata{Generation: -1})
+		testkit.Eq(t, "group without a group", newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}}).Group(),
+			stream.GroupMetadata{Generation: -1})
 	})
 }
 
-// Topics and partitions that are made after the subscription are read from their first record, whatever the reset policy: nothing falls
-// between their making and the poll that finds them.
+// Topics and partitions that are made after the subscription are read from their first record, whatever the reset
+// policy: nothing falls between their making and the poll that finds them.
 func TestSubscriptionTakesInWhatIsMadeLater(t *testing.T) {
 	onGrounds(t, func(t *testing.T, g *ground) {
 		eng := g.open()
@@ -98,7 +99,9 @@ func TestSubscriptionTakesInWhatIsMadeLater(t *testing.T) {
 				c := newConsumer(t, eng, stream.ConsumerConfig{Group: group})
 				testkit.Check(t, c.CommitOffsets(t.Context(), stream.Offsets{tp("there2", 0): {}, tp("grows2", 0): {}}))
 			}
-			named := newConsumer(t, eng, stream.ConsumerConfig{Group: group, Reset: reset, Topics: []string{"there" + suffix, "grows" + suffix, "later" + suffix}})
+			named := newConsumer(t, eng, stream.ConsumerConfig{
+				Group: group, Reset: reset, Topics: []string{"there" + suffix, "grows" + suffix, "later" + suffix},
+			})
 			pattern := newConsumer(t, eng, stream.ConsumerConfig{Reset: reset})
 			if reset == stream.ResetNone {
 				pattern = newConsumer(t, eng, stream.ConsumerConfig{Group: "g2", Reset: reset})
@@ -181,8 +184,9 @@ func TestPollIntoWritesWholeRecords(t *testing.T) {
 	create(t, eng, "a", 1)
 	fill(t, eng, tp("a", 0), 0, 1)
 	old := stream.Record{
-		Topic: "b", Partition: 1, Key: []byte("k"), Value: []byte("v"), Headers: []stream.Header{{Key: "h"}}, Timestamp: time.Unix(1, 0),
-		Acks: stream.AcksSynced, Sequence: 1, Offset: 1, LeaderEpoch: 1 << 20,
+		Topic: "b", Partition: 1, Key: []byte("k"), Value: []byte("v"), Headers: []stream.Header{{Key: "h"}},
+		Timestamp: time.Unix(1, 0),
+		Acks:      stream.AcksSynced, Sequence: 1, Offset: 1, LeaderEpoch: 1 << 20,
 	}
 	for i, v := 0, reflect.ValueOf(old); i < v.NumField(); i++ {
 		if v.Field(i).IsZero() {
@@ -204,7 +208,9 @@ func TestPollBoundsBytesButReturnsARecordOfAnySize(t *testing.T) {
 	create(t, eng, "a", 1)
 	p := newProducer(t, eng, stream.ProducerConfig{})
 	for range 6 {
-		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Key: make([]byte, 400), Value: make([]byte, 600)}))(t)
+		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{
+			Topic: "a", Key: make([]byte, 400), Value: make([]byte, 600),
+		}))(t)
 	}
 	for maxBytes, want := range map[int]int{1: 1, 1000: 1, 1001: 2, 2000: 2, 2001: 3} {
 		c := newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}, Reset: stream.ResetEarliest, MaxBytes: maxBytes})
@@ -284,7 +290,9 @@ func TestPauseKeepsRecordsBackAndResumeGivesThem(t *testing.T) {
 	testkit.Eq(t, "polled", poll(t, c, 10), []string{"2"})
 
 	// A poll that waits is woken by Resume.
-	blocked := newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}, Reset: stream.ResetEarliest, MaxWait: forever})
+	blocked := newConsumer(t, eng, stream.ConsumerConfig{
+		Topics: []string{"a"}, Reset: stream.ResetEarliest, MaxWait: forever,
+	})
 	blocked.Pause(blocked.Assignment()...)
 	got := make(chan []stream.Record)
 	go func() { rs, err := blocked.Poll(t.Context(), 1); report(t, err); got <- rs }()

@@ -96,7 +96,8 @@ func (e *Engine) NewConsumer(ctx context.Context, c ConsumerConfig) (Consumer, e
 	}
 	c.ManualCommit = c.ManualCommit || e.o.ReadOnly
 	co := &consumer{e: e, c: c, waiter: broker.NewWaiter(),
-		polling: make(chan struct{}, 1), commits: make(chan struct{}, 1), closing: make(chan struct{}), ended: make(chan struct{})}
+		polling: make(chan struct{}, 1), commits: make(chan struct{}, 1), closing: make(chan struct{}),
+		ended: make(chan struct{})}
 	co.timer.Init(co.waiter.Wake)
 	co.pollTimer.Init(co.pollTimeout)
 	co.retry.Init(co.waiter.Wake)
@@ -303,7 +304,8 @@ func (c *consumer) Close(ctx context.Context) error {
 	return err
 }
 
-// stopPolling waits for the poll that is running, whose records are handed over before; there will be no other one. From within a poll there is nobody to wait for.
+// stopPolling waits for the poll that is running, whose records are handed over before; there will be no other one.
+// From within a poll there is nobody to wait for.
 func (c *consumer) stopPolling(ctx context.Context) error {
 	if c.inCallback() {
 		return nil
@@ -316,7 +318,8 @@ func (c *consumer) stopPolling(ctx context.Context) error {
 	}
 }
 
-// lastCommit is the automatic commit before partitions are given up. If the group refuses it, somebody else reads again what it would have covered.
+// lastCommit is the automatic commit before partitions are given up. If the group refuses it, somebody else reads again
+// what it would have covered.
 func (c *consumer) lastCommit(ctx context.Context) error {
 	err := c.autoCommit(ctx)
 	if fenced(err) {
@@ -326,9 +329,12 @@ func (c *consumer) lastCommit(ctx context.Context) error {
 	return err
 }
 
-// fenced reports whether a commit was refused since the member is not, or not any more, of the group's generation, or has not got the partition.
+// fenced reports whether a commit was refused since the member is not, or not any more, of the group's generation, or
+// has not got the partition.
 func fenced(err error) bool {
-	for _, e := range []error{kafka.ErrRebalance, kafka.ErrUnknownMember, kafka.ErrIllegalGeneration, kafka.ErrFenced, kafka.ErrNotAssigned} {
+	for _, e := range []error{
+		kafka.ErrRebalance, kafka.ErrUnknownMember, kafka.ErrIllegalGeneration, kafka.ErrFenced, kafka.ErrNotAssigned,
+	} {
 		if errors.Is(err, e) {
 			return true
 		}

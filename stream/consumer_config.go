@@ -8,12 +8,13 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// Reset says where to begin in a partition without a committed offset, and where to go on when the position is not in the log
-// (auto.offset.reset).
+// Reset says where to begin in a partition without a committed offset, and where to go on when the position is not in
+// the log (auto.offset.reset).
 type Reset int8
 
 const (
-	// ResetLatest begins at the log end. Partitions that were made after the consumer, or another one of its group, had subscribed to them, are read from their first record.
+	// ResetLatest begins at the log end. Partitions that were made after the consumer, or another one of its group, had
+	// subscribed to them, are read from their first record.
 	ResetLatest Reset = iota
 	// ResetEarliest begins at the log start.
 	ResetEarliest
@@ -27,7 +28,8 @@ type Isolation = kafka.Isolation
 const (
 	// ReadUncommitted shows every published record.
 	ReadUncommitted = kafka.ReadUncommitted
-	// ReadCommitted shows no record of a transaction that is aborted, and none behind the first one that is open (the last stable offset). Not of an engine that is read only: ErrUnsupported.
+	// ReadCommitted shows no record of a transaction that is aborted, and none behind the first one that is open (the
+	// last stable offset). Not of an engine that is read only: ErrUnsupported.
 	ReadCommitted = kafka.ReadCommitted
 )
 
@@ -41,15 +43,19 @@ const (
 	Durable
 )
 
-// RebalanceListener hears of partitions that come and go with the group (ConsumerRebalanceListener). It is called by the goroutine that polls, from within the poll, or by the one that
-// calls Subscribe, Assign, Unsubscribe or Close. It may use the consumer, but for polling; other goroutines that change or close the consumer wait for it. What takes longer than MaxPollInterval puts the
-// member out of its group. A panic in it is contained and logged.
+// RebalanceListener hears of partitions that come and go with the group (ConsumerRebalanceListener). It is called by
+// the goroutine that polls, from within the poll, or by the one that calls Subscribe, Assign, Unsubscribe or Close. It
+// may use the consumer, but for polling; other goroutines that change or close the consumer wait for it. What takes
+// longer than MaxPollInterval puts the member out of its group. A panic in it is contained and logged.
 type RebalanceListener interface {
-	// Assigned: these partitions have been added to the assignment. Where a rebalance adds none it is not called, unlike Kafka's.
+	// Assigned: these partitions have been added to the assignment. Where a rebalance adds none it is not called, unlike
+	// Kafka's.
 	Assigned(tps []TopicPartition)
-	// Revoked: these partitions are about to be given up. They are the consumer's until Revoked returns, so that commits work.
+	// Revoked: these partitions are about to be given up. They are the consumer's until Revoked returns, so that commits
+	// work.
 	Revoked(tps []TopicPartition)
-	// Lost: these partitions are not the consumer's any more: it has not polled for too long, another instance has fenced it, or their topic is gone. What is not committed cannot be committed any more.
+	// Lost: these partitions are not the consumer's any more: it has not polled for too long, another instance has fenced
+	// it, or their topic is gone. What is not committed cannot be committed any more.
 	Lost(tps []TopicPartition)
 }
 
@@ -57,10 +63,12 @@ type RebalanceListener interface {
 type ConsumerConfig struct {
 	// Group is the consumer group, which keeps the offsets; "": none, nothing is committed (group.id).
 	Group string
-	// InstanceID makes the member static: a consumer with the same InstanceID that comes within SessionTimeout after this one has closed, also in the next life of the engine, gets its
-	// partitions, and nobody else notices. While this one is open, the other fences it: ErrFenced (group.instance.id, KIP-345).
+	// InstanceID makes the member static: a consumer with the same InstanceID that comes within SessionTimeout after this
+	// one has closed, also in the next life of the engine, gets its partitions, and nobody else notices. While this one
+	// is open, the other fences it: ErrFenced (group.instance.id, KIP-345).
 	InstanceID string
-	// Topics are subscribed to at once; a consumer with a Group, and without a Listener, joins it with that, and is expected to poll.
+	// Topics are subscribed to at once; a consumer with a Group, and without a Listener, joins it with that, and is
+	// expected to poll.
 	Topics []string
 	// Reset says where to begin without a committed offset.
 	Reset Reset
@@ -68,29 +76,38 @@ type ConsumerConfig struct {
 	Isolation Isolation
 	// Visibility says when a record is seen.
 	Visibility Visibility
-	// Borrow hands out bytes of the log itself, the slice of Poll included: valid until the next poll or Close, of the consumer or of the engine, or until the partition is given
-	// up or its position is set. A poll takes at most one batch of each partition then.
+	// Borrow hands out bytes of the log itself, the slice of Poll included: valid until the next poll or Close, of the
+	// consumer or of the engine, or until the partition is given up or its position is set. A poll takes at most one
+	// batch of each partition then.
 	Borrow bool
 	// ManualCommit turns automatic commits off (enable.auto.commit=false).
 	ManualCommit bool
 	// CommitInterval is the time between automatic commits, looked at by polls; 0: 5 s (auto.commit.interval.ms).
 	CommitInterval time.Duration
-	// MaxPollInterval is the time from one poll to the next after which a member is out of its group: the next poll is a PollTimeoutError, and the one after it joins again. A record that Records has
-	// yielded counts as a poll, of which the group may hear an eighth of the interval later. A listener, and OnConsume, have the interval too. It is also how long a rebalance waits for the member. A static member keeps its place for SessionTimeout then. 0: 5 minutes (max.poll.interval.ms).
+	// MaxPollInterval is the time from one poll to the next after which a member is out of its group: the next poll is a
+	// PollTimeoutError, and the one after it joins again. A record that Records has yielded counts as a poll, of which
+	// the group may hear an eighth of the interval later. A listener, and OnConsume, have the interval too. It is also
+	// how long a rebalance waits for the member. A static member keeps its place for SessionTimeout then. 0: 5 minutes
+	// (max.poll.interval.ms).
 	MaxPollInterval time.Duration
-	// SessionTimeout is how long a static member that has closed keeps its place; 0: 45 s (session.timeout.ms). Members need no heartbeats.
+	// SessionTimeout is how long a static member that has closed keeps its place; 0: 45 s (session.timeout.ms). Members
+	// need no heartbeats.
 	SessionTimeout time.Duration
-	// MaxWait is how long a poll waits for a record; 0: 500 ms (fetch.max.wait.ms); negative: not at all, which is for Poll and PollInto: loops wait as if it were 0.
+	// MaxWait is how long a poll waits for a record; 0: 500 ms (fetch.max.wait.ms); negative: not at all, which is for
+	// Poll and PollInto: loops wait as if it were 0.
 	MaxWait time.Duration
 	// MinBytes is how many bytes of the log a poll waits for, as long as MaxWait allows; 0: one record (fetch.min.bytes).
 	MinBytes int
-	// MaxBytes bounds the bytes of keys and values that a poll returns, but for its first record; 0: 50 MiB (fetch.max.bytes).
+	// MaxBytes bounds the bytes of keys and values that a poll returns, but for its first record; 0: 50 MiB
+	// (fetch.max.bytes).
 	MaxBytes int
-	// Assignors are the ways to share partitions that the consumer knows, in the order of preference; none: CooperativeStickyAssignor (partition.assignment.strategy). A group uses one that
-	// all members know. Unless all are cooperative, the consumer gives up everything before each rebalance. To bring a group from one to the other, close and open its members one by
-	// one with both, and then with the other alone.
+	// Assignors are the ways to share partitions that the consumer knows, in the order of preference; none:
+	// CooperativeStickyAssignor (partition.assignment.strategy). A group uses one that all members know. Unless all are
+	// cooperative, the consumer gives up everything before each rebalance. To bring a group from one to the other, close
+	// and open its members one by one with both, and then with the other alone.
 	Assignors []Assignor
-	// Listener hears of partitions that come and go; nil: nobody does. With it, the consumer joins its group at the first poll, else when it subscribes, if it need not wait for others.
+	// Listener hears of partitions that come and go; nil: nobody does. With it, the consumer joins its group at the first
+	// poll, else when it subscribes, if it need not wait for others.
 	Listener RebalanceListener
 	// Interceptors see records and commits on their way, in this order (interceptor.classes).
 	Interceptors []ConsumerInterceptor
@@ -121,6 +138,7 @@ func (c *ConsumerConfig) Validate() error {
 	}
 	errs = append(errs,
 		notNegative("CommitInterval", c.CommitInterval), notNegative("MaxPollInterval", c.MaxPollInterval),
-		notNegative("SessionTimeout", c.SessionTimeout), notNegative("MinBytes", c.MinBytes), notNegative("MaxBytes", c.MaxBytes))
+		notNegative("SessionTimeout", c.SessionTimeout), notNegative("MinBytes", c.MinBytes),
+		notNegative("MaxBytes", c.MaxBytes))
 	return errors.Join(errs...)
 }

@@ -6,16 +6,19 @@ import (
 	"github.com/runnelmq/runnel/internal/broker"
 )
 
-// ConsumerInterceptor sees a consumer's records and commits on their way (interceptor.classes). A panic in it is contained and logged.
+// ConsumerInterceptor sees a consumer's records and commits on their way (interceptor.classes). A panic in it is
+// contained and logged.
 type ConsumerInterceptor interface {
-	// OnConsume is called by the goroutine that polls with the records that a poll is about to return, or Records and Batches about to yield. They may be changed, but not the bytes that
-	// they point to; automatic commits cover what was read. What a loop was shown and did not come to yield is shown again when it is read again. It must not poll.
+	// OnConsume is called by the goroutine that polls with the records that a poll is about to return, or Records and
+	// Batches about to yield. They may be changed, but not the bytes that they point to; automatic commits cover what was
+	// read. What a loop was shown and did not come to yield is shown again when it is read again. It must not poll.
 	OnConsume(rs []Record)
 	// OnCommit is called with offsets that have been committed.
 	OnCommit(o Offsets)
 }
 
-// shown is what the interceptors make of records that a loop is about to yield: the position follows the records themselves.
+// shown is what the interceptors make of records that a loop is about to yield: the position follows the records
+// themselves.
 func (c *consumer) shown(rs []Record) []Record {
 	if len(rs) == 0 || len(c.c.Interceptors) == 0 {
 		return rs

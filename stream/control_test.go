@@ -9,7 +9,8 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// A consumer passes over control records without a word, also where nothing follows: its position, and what it commits, is the log end.
+// A consumer passes over control records without a word, also where nothing follows: its position, and what it commits,
+// is the log end.
 func TestControlRecordsAtTheEnd(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 1)
@@ -17,7 +18,9 @@ func TestControlRecordsAtTheEnd(t *testing.T) {
 		tx := begin(t, txnProducer(t, eng, "x"))
 		put(t, tx, tp("a", 0), "2")
 		testkit.Check(t, tx.Commit(t.Context()))
-		c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, MaxWait: time.Second})
+		c := newConsumer(t, eng, stream.ConsumerConfig{
+			Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, MaxWait: time.Second,
+		})
 		testkit.Eq(t, "values", poll(t, c, 10), numbers(0, 3))
 		testkit.Eq(t, "nothing more", len(poll(t, c, 10)), 0)
 		testkit.Eq(t, "position", testkit.Must(c.Position(tp("a", 0)))(t), 4)

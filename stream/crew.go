@@ -2,7 +2,8 @@ package stream
 
 import "sync"
 
-// crew are goroutines that are made when there is work, and end when there is none: nobody waits for a lane that has nothing to do.
+// crew are goroutines that are made when there is work, and end when there is none: nobody waits for a lane that has
+// nothing to do.
 type crew struct {
 	work func(ln *partitionProducer)
 	most int // goroutines

@@ -51,11 +51,15 @@ func (g *timed) keepTime(name string, i vfs.Info) {
 	testkit.Check(g.t, g.fs.SetModTime(name, i.ModTime))
 }
 
-// F7, A12: a damaged segment of a compacted topic is passed over and told once; the others are compacted as ever, in this life of the engine and in later ones, and its bytes stay.
+// F7, A12: a damaged segment of a compacted topic is passed over and told once; the others are compacted as ever, in
+// this life of the engine and in later ones, and its bytes stay.
 func TestCompactionPassesOverDamage(t *testing.T) {
 	inTime(t, func(t *testing.T, g *timed) {
 		a, b := tp("a", 0), tp("b", 0)
-		config := stream.TopicConfig{Cleanup: stream.CleanupCompact, Config: map[string]string{"min.cleanable.dirty.ratio": "0", "min.compaction.lag.ms": "3600000"}}
+		config := stream.TopicConfig{
+			Cleanup: stream.CleanupCompact,
+			Config:  map[string]string{"min.cleanable.dirty.ratio": "0", "min.compaction.lag.ms": "3600000"},
+		}
 		g.topic("a", config)
 		g.topic("b", config)
 		g.keyed(a, 200, 5)
@@ -130,19 +134,28 @@ func TestCompactionPassesOverDamage(t *testing.T) {
 	})
 }
 
-// F7: damage does not keep retention from its work: a damaged segment goes when those around it do, by time and by size, and by DeleteRecords.
+// F7: damage does not keep retention from its work: a damaged segment goes when those around it do, by time and by
+// size, and by DeleteRecords.
 func TestRetentionPassesOverDamage(t *testing.T) {
-	for name, c := range map[string]stream.TopicConfig{"time": {Retention: 4 * time.Hour}, "bytes": {RetentionBytes: 3000}, "deletion": {}, "both": {Retention: 4 * time.Hour, Cleanup: stream.CleanupCompactDelete}} {
+	for name, c := range map[string]stream.TopicConfig{
+		"time": {Retention: 4 * time.Hour}, "bytes": {RetentionBytes: 3000}, "deletion": {},
+		"both": {Retention: 4 * time.Hour, Cleanup: stream.CleanupCompactDelete},
+	} {
 		t.Run(name, func(t *testing.T) {
 			inTime(t, func(t *testing.T, g *timed) {
 				a := tp("a", 0)
 				g.topic("a", stream.TopicConfig{})
-				g.writeWith(stream.ProducerConfig{}, a, 100, time.Minute, func(i int, r *stream.Record) { r.Key = fmt.Append(nil, i) })
+				g.writeWith(stream.ProducerConfig{}, a, 100, time.Minute, func(i int, r *stream.Record) {
+					r.Key = fmt.Append(nil, i)
+				})
 				g.close()
 				g.damage(a, 33)
 				g.damage(a, 71)
 				g.open()
-				g.alter("a", map[string]string{"retention.ms": fmt.Sprint(max(c.Retention.Milliseconds(), 1) - 2*int64(boolTo(c.Retention == 0))), "retention.bytes": fmt.Sprint(c.RetentionBytes - int64(boolTo(c.RetentionBytes == 0)))})
+				g.alter("a", map[string]string{
+					"retention.ms":    fmt.Sprint(max(c.Retention.Milliseconds(), 1) - 2*int64(boolTo(c.Retention == 0))),
+					"retention.bytes": fmt.Sprint(c.RetentionBytes - int64(boolTo(c.RetentionBytes == 0))),
+				})
 				if c.Cleanup == stream.CleanupCompactDelete {
 					g.alter("a", map[string]string{"cleanup.policy": "compact,delete"})
 				}

@@ -64,7 +64,9 @@ func (w *wreck) write(p stream.TopicPartition, first, end int) {
 	w.t.Helper()
 	pr := newProducer(w.t, w.eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner(), Acks: stream.AcksWritten})
 	for i := first; i < end; i++ {
-		testkit.Must(pr.ProduceSync(w.t.Context(), &stream.Record{Topic: p.Topic, Partition: p.Partition, Key: fmt.Append(nil, i%5), Value: fmt.Appendf(nil, "%d", i)}))(w.t)
+		testkit.Must(pr.ProduceSync(w.t.Context(), &stream.Record{
+			Topic: p.Topic, Partition: p.Partition, Key: fmt.Append(nil, i%5), Value: fmt.Appendf(nil, "%d", i),
+		}))(w.t)
 	}
 	testkit.Check(w.t, pr.Close(w.t.Context()))
 }

@@ -11,17 +11,21 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// F7, A8: whatever is done to the bytes of some records, readers get a CorruptError with the partition, the offsets, the file and the position, once each, and all other
-// records; the other partition and appends do not notice. SkipCorrupt ends it, durably.
+// F7, A8: whatever is done to the bytes of some records, readers get a CorruptError with the partition, the offsets,
+// the file and the position, once each, and all other records; the other partition and appends do not notice.
+// SkipCorrupt ends it, durably.
 func TestDamagedRecords(t *testing.T) {
 	forms := map[string]struct {
 		from, to int64 // offsets
 		damage   func(w *wreck, a stream.TopicPartition)
 	}{
-		"a flipped byte": {37, 38, func(w *wreck, a stream.TopicPartition) { b := w.batch(a, 37); w.flip(b.file, b.pos+b.size-2) }},
-		"a header":       {37, 38, func(w *wreck, a stream.TopicPartition) { b := w.batch(a, 37); w.flip(b.file, b.pos+20) }},
-		"a length":       {37, 38, func(w *wreck, a stream.TopicPartition) { b := w.batch(a, 37); w.flip(b.file, b.pos+11) }},
-		"an offset":      {37, 38, func(w *wreck, a stream.TopicPartition) { b := w.batch(a, 37); w.flip(b.file, b.pos+7) }},
+		"a flipped byte": {37, 38, func(w *wreck, a stream.TopicPartition) {
+			b := w.batch(a, 37)
+			w.flip(b.file, b.pos+b.size-2)
+		}},
+		"a header":  {37, 38, func(w *wreck, a stream.TopicPartition) { b := w.batch(a, 37); w.flip(b.file, b.pos+20) }},
+		"a length":  {37, 38, func(w *wreck, a stream.TopicPartition) { b := w.batch(a, 37); w.flip(b.file, b.pos+11) }},
+		"an offset": {37, 38, func(w *wreck, a stream.TopicPartition) { b := w.batch(a, 37); w.flip(b.file, b.pos+7) }},
 		"the first of a segment": {-1, -1, func(w *wreck, a stream.TopicPartition) {
 			for _, b := range w.batches(a) {
 				if b.pos == 0 && b.base > 20 {
@@ -41,8 +45,12 @@ func TestDamagedRecords(t *testing.T) {
 		"a segment cut short": {-1, -1, func(w *wreck, a stream.TopicPartition) {
 			w.change(w.files(a, ".log")[2], func(b []byte) []byte { return b[:len(b)/2] })
 		}},
-		"an empty segment":       {-1, -1, func(w *wreck, a stream.TopicPartition) { testkit.Check(w.t, os.Truncate(w.files(a, ".log")[2], 0)) }},
-		"a segment that is gone": {-1, -1, func(w *wreck, a stream.TopicPartition) { testkit.Check(w.t, os.Remove(w.files(a, ".log")[2])) }},
+		"an empty segment": {-1, -1, func(w *wreck, a stream.TopicPartition) {
+			testkit.Check(w.t, os.Truncate(w.files(a, ".log")[2], 0))
+		}},
+		"a segment that is gone": {-1, -1, func(w *wreck, a stream.TopicPartition) {
+			testkit.Check(w.t, os.Remove(w.files(a, ".log")[2]))
+		}},
 	}
 	for name, form := range forms {
 		t.Run(name, func(t *testing.T) {
@@ -76,7 +84,8 @@ func TestDamagedRecords(t *testing.T) {
 			}
 			for _, p := range was {
 				if p.base == from && name != "a segment that is gone" {
-					testkit.Eq(t, "place", facts(got.errs[0]), facts(&stream.CorruptError{TopicPartition: a, From: from, To: got.errs[0].To, File: p.file, Pos: p.pos}))
+					testkit.Eq(t, "place", facts(got.errs[0]),
+						facts(&stream.CorruptError{TopicPartition: a, From: from, To: got.errs[0].To, File: p.file, Pos: p.pos}))
 				}
 			}
 			again := w.read(a)
@@ -84,7 +93,8 @@ func TestDamagedRecords(t *testing.T) {
 			testkit.Eq(t, "errors", len(again.errs), len(got.errs))
 			testkit.Eq(t, "events", len(w.seen.damages()), len(got.errs))
 			h := testkit.Must(eng.Admin().Health(t.Context(), a, b))(t)
-			testkit.Eq(t, "states", []stream.PartitionState{h[0].State, h[1].State}, []stream.PartitionState{stream.PartitionDamaged, stream.PartitionOK})
+			testkit.Eq(t, "states", []stream.PartitionState{h[0].State, h[1].State},
+				[]stream.PartitionState{stream.PartitionDamaged, stream.PartitionOK})
 			testkit.Eq(t, "the other partition", w.read(b).values, numbers(0, 30))
 			w.write(a, 100, 105)
 			w.write(b, 30, 35)
@@ -114,8 +124,8 @@ func TestDamagedRecords(t *testing.T) {
 	}
 }
 
-// A consumer that has paused a partition for its damage goes on by itself when that is given up: one that polls, one that ranges over Records, and one with a group; the
-// position has not moved meanwhile, and other partitions go on.
+// A consumer that has paused a partition for its damage goes on by itself when that is given up: one that polls, one
+// that ranges over Records, and one with a group; the position has not moved meanwhile, and other partitions go on.
 func TestSkipCorruptResumesConsumers(t *testing.T) {
 	for _, borrow := range []bool{false, true} {
 		t.Run(fmt.Sprint("borrow ", borrow), func(t *testing.T) {
@@ -131,7 +141,9 @@ func TestSkipCorruptResumesConsumers(t *testing.T) {
 			eng = w.open()
 			ctx := t.Context()
 
-			polls := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Reset: stream.ResetEarliest, Borrow: borrow, ManualCommit: true})
+			polls := newConsumer(t, eng, stream.ConsumerConfig{
+				Group: "g", Reset: stream.ResetEarliest, Borrow: borrow, ManualCommit: true,
+			})
 			testkit.Check(t, polls.Assign(a, b))
 			var mine []string
 			var failed error
@@ -153,7 +165,8 @@ func TestSkipCorruptResumesConsumers(t *testing.T) {
 			if !errors.As(failed, &pe) {
 				t.Fatalf("error %v", failed)
 			}
-			testkit.Eq(t, "error", facts(w.corrupt(failed)), facts(&stream.CorruptError{TopicPartition: a, From: 33, To: 34, File: at.file, Pos: at.pos}))
+			testkit.Eq(t, "error", facts(w.corrupt(failed)),
+				facts(&stream.CorruptError{TopicPartition: a, From: 33, To: 34, File: at.file, Pos: at.pos}))
 			testkit.Eq(t, "where", []any{pe.TopicPartition, pe.Offset}, []any{a, int64(33)})
 			testkit.Eq(t, "position", testkit.Must(polls.Position(a))(t), 33)
 			testkit.Eq(t, "paused", polls.Paused(), []stream.TopicPartition{a})
@@ -218,7 +231,8 @@ func TestSkipCorruptResumesConsumers(t *testing.T) {
 	}
 }
 
-// A8, A5: a log whose end is lost is not used: neither read nor written, and says which offsets are missing; given up, it is, from behind them, and no offset is given twice.
+// A8, A5: a log whose end is lost is not used: neither read nor written, and says which offsets are missing; given up,
+// it is, from behind them, and no offset is given twice.
 func TestLostEnd(t *testing.T) {
 	forms := map[string]func(w *wreck, a stream.TopicPartition){
 		"cut": func(w *wreck, a stream.TopicPartition) {

@@ -19,8 +19,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// Verify finds nothing in a directory that is whole: with moved log starts, compacted topics, several lives, named producers; also beside producers, retention and compaction; and
-// whether the engine was closed or killed.
+// Verify finds nothing in a directory that is whole: with moved log starts, compacted topics, several lives, named
+// producers; also beside producers, retention and compaction; and whether the engine was closed or killed.
 func TestVerifyOfAHealthyDirectory(t *testing.T) {
 	onGrounds(t, func(t *testing.T, g *ground) {
 		ctx := t.Context()
@@ -34,12 +34,17 @@ func TestVerifyOfAHealthyDirectory(t *testing.T) {
 		small(t, eng, "plain", 2)
 		small(t, eng, "empty", 2)
 		testkit.Check(t, eng.Admin().CreateTopic(ctx, "old", stream.TopicConfig{SegmentBytes: 1 << 10, RetentionBytes: 4000}))
-		testkit.Check(t, eng.Admin().CreateTopic(ctx, "keys", stream.TopicConfig{SegmentBytes: 1 << 10, Cleanup: stream.CleanupCompact, Config: map[string]string{"min.cleanable.dirty.ratio": "0"}}))
+		testkit.Check(t, eng.Admin().CreateTopic(ctx, "keys", stream.TopicConfig{
+			SegmentBytes: 1 << 10, Cleanup: stream.CleanupCompact, Config: map[string]string{"min.cleanable.dirty.ratio": "0"},
+		}))
 		write := func(n int) {
-			p := testkit.Must(eng.NewProducer(context.Background(), stream.ProducerConfig{Name: "n", Acks: stream.AcksWritten}))(t)
+			p := testkit.Must(eng.NewProducer(context.Background(),
+				stream.ProducerConfig{Name: "n", Acks: stream.AcksWritten}))(t)
 			for i := range n {
 				for _, topic := range []string{"plain", "old", "keys"} {
-					if _, err := p.ProduceSync(context.Background(), &stream.Record{Topic: topic, Key: fmt.Append(nil, i%9), Value: bytes.Repeat([]byte("v"), i%300)}); err != nil {
+					if _, err := p.ProduceSync(context.Background(), &stream.Record{
+						Topic: topic, Key: fmt.Append(nil, i%9), Value: bytes.Repeat([]byte("v"), i%300),
+					}); err != nil {
 						t.Error(err)
 						return
 					}
@@ -85,8 +90,8 @@ func TestVerifyOfAHealthyDirectory(t *testing.T) {
 	})
 }
 
-// F7: Verify reports every damage that was done, each once, with file, position and offsets, and nothing else: records, indexes, time indexes, producer snapshots; also what was
-// given up. Damage that it finds is the partition's state.
+// F7: Verify reports every damage that was done, each once, with file, position and offsets, and nothing else: records,
+// indexes, time indexes, producer snapshots; also what was given up. Damage that it finds is the partition's state.
 func TestVerifyReportsAllDamage(t *testing.T) {
 	w := newWreck(t)
 	eng := w.open()
@@ -102,7 +107,9 @@ func TestVerifyReportsAllDamage(t *testing.T) {
 	harm := func(p stream.TopicPartition, offset int64) {
 		at := w.batch(p, offset)
 		w.flip(at.file, at.pos+at.size-1)
-		want = append(want, facts(&stream.CorruptError{TopicPartition: p, From: at.base, To: at.next, File: at.file, Pos: at.pos}))
+		want = append(want, facts(&stream.CorruptError{
+			TopicPartition: p, From: at.base, To: at.next, File: at.file, Pos: at.pos,
+		}))
 	}
 	harm(a, 17)
 	harm(a, 18)
@@ -158,7 +165,9 @@ func TestVerifyReportsDamagedHints(t *testing.T) {
 			t.Run(suffix+" "+how, func(t *testing.T) {
 				w := newWreck(t)
 				eng := w.open()
-				testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{SegmentBytes: 4 << 10, Config: map[string]string{"index.interval.bytes": "256"}}))
+				testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{
+					SegmentBytes: 4 << 10, Config: map[string]string{"index.interval.bytes": "256"},
+				}))
 				a := tp("a", 0)
 				w.write(a, 0, 200)
 				w.close()
@@ -195,7 +204,8 @@ func TestVerifyReportsDamagedHints(t *testing.T) {
 	}
 }
 
-// flipBit changes a byte of a file, if it is there: the metadata store may have compacted it away, or have just begun to write it.
+// flipBit changes a byte of a file, if it is there: the metadata store may have compacted it away, or have just begun
+// to write it.
 func flipBit(t *testing.T, name string, at func(size int64) int64) {
 	t.Helper()
 	f, err := os.OpenFile(name, os.O_RDWR, 0)
@@ -215,7 +225,8 @@ func flipBit(t *testing.T, name string, at func(size int64) int64) {
 	testkit.Must(f.WriteAt(b[:], pos))(t)
 }
 
-// F7: damage of the metadata is reported too, without a partition and offsets: by Open, or, of what is damaged under a running engine, by Verify.
+// F7: damage of the metadata is reported too, without a partition and offsets: by Open, or, of what is damaged under a
+// running engine, by Verify.
 func TestVerifyReportsDamagedMetadata(t *testing.T) {
 	for _, running := range []bool{false, true} {
 		told := 0
@@ -269,8 +280,8 @@ func TestVerifyReportsDamagedMetadata(t *testing.T) {
 	}
 }
 
-// F1, F7: a directory that somebody removes under a running engine is an error to its users, not their end: producers, consumers, the cleaner and Verify return, and so does Close;
-// the next engine begins anew or says what is missing.
+// F1, F7: a directory that somebody removes under a running engine is an error to its users, not their end: producers,
+// consumers, the cleaner and Verify return, and so does Close; the next engine begins anew or says what is missing.
 func TestDirectoryRemovedUnderTheEngine(t *testing.T) {
 	if runtime.GOOS == "windows" {
 		t.Skip("files that are open cannot be removed")
@@ -282,12 +293,16 @@ func TestDirectoryRemovedUnderTheEngine(t *testing.T) {
 			eng := testkit.Must(stream.Open(data, &stream.Options{MinFree: -1, CleanInterval: time.Millisecond}))(t)
 			ctx := t.Context()
 			testkit.Check(t, eng.Admin().CreateTopic(ctx, "a", stream.TopicConfig{SegmentBytes: 1 << 10, RetentionBytes: 20_000}))
-			testkit.Check(t, eng.Admin().CreateTopic(ctx, "k", stream.TopicConfig{SegmentBytes: 1 << 10, Cleanup: stream.CleanupCompact, Config: map[string]string{"min.cleanable.dirty.ratio": "0"}}))
+			testkit.Check(t, eng.Admin().CreateTopic(ctx, "k", stream.TopicConfig{
+				SegmentBytes: 1 << 10, Cleanup: stream.CleanupCompact, Config: map[string]string{"min.cleanable.dirty.ratio": "0"},
+			}))
 			p := newProducer(t, eng, stream.ProducerConfig{Acks: stream.AcksWritten})
 			write := func(n int) (failed int) {
 				for i := range n {
 					for _, topic := range []string{"a", "k"} {
-						if _, err := p.ProduceSync(ctx, &stream.Record{Topic: topic, Key: fmt.Append(nil, i%4), Value: []byte("some value of a record")}); err != nil {
+						if _, err := p.ProduceSync(ctx, &stream.Record{
+							Topic: topic, Key: fmt.Append(nil, i%4), Value: []byte("some value of a record"),
+						}); err != nil {
 							failed++
 						}
 					}

@@ -9,12 +9,15 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A topic is deleted in the middle of a pass that has stopped to leave the disk to others: at once, and the pass ends without a trace.
+// A topic is deleted in the middle of a pass that has stopped to leave the disk to others: at once, and the pass ends
+// without a trace.
 func TestDeleteTopicInTheMiddleOfAPass(t *testing.T) {
 	inTime(t, func(t *testing.T, g *timed) {
 		g.reopen(func(o *stream.Options) { o.CleanRate = 2000 })
 		a, b := tp("a", 0), tp("b", 0)
-		config := stream.TopicConfig{Cleanup: stream.CleanupCompact, Config: map[string]string{"min.cleanable.dirty.ratio": "0"}}
+		config := stream.TopicConfig{
+			Cleanup: stream.CleanupCompact, Config: map[string]string{"min.cleanable.dirty.ratio": "0"},
+		}
 		for life := range int64(5) {
 			g.topic("a", config)
 			g.keyed(a, 300, 10)

@@ -18,7 +18,8 @@ import (
 // small makes a topic with segments of 1 KiB.
 func small(t testing.TB, eng *stream.Engine, topic string, partitions int) {
 	t.Helper()
-	testkit.Check(t, eng.Admin().CreateTopic(t.Context(), topic, stream.TopicConfig{Partitions: partitions, SegmentBytes: 1 << 10}))
+	testkit.Check(t, eng.Admin().CreateTopic(t.Context(), topic,
+		stream.TopicConfig{Partitions: partitions, SegmentBytes: 1 << 10}))
 }
 
 // trim deletes the records of a partition before an offset.
@@ -26,7 +27,8 @@ func trim(eng *stream.Engine, p stream.TopicPartition, offset int64) error {
 	return eng.Admin().DeleteRecords(context.Background(), map[stream.TopicPartition]int64{p: offset})
 }
 
-// A11: DeleteRecords moves the log start to anywhere in the log, at once and durably, also to the middle of a batch; doing it again, or further down, changes nothing.
+// A11: DeleteRecords moves the log start to anywhere in the log, at once and durably, also to the middle of a batch;
+// doing it again, or further down, changes nothing.
 func TestDeleteRecords(t *testing.T) {
 	onGrounds(t, func(t *testing.T, g *ground) {
 		eng := g.open()
@@ -38,7 +40,9 @@ func TestDeleteRecords(t *testing.T) {
 		}
 		fill(t, eng, tp("a", 1), 0, 50)
 		start := int64(0)
-		for _, step := range []struct{ ask, want int64 }{{0, 0}, {1, 1}, {57, 57}, {30, 57}, {57, 57}, {99, 99}, {100, 100}, {123, 123}, {0, 123}} {
+		for _, step := range []struct{ ask, want int64 }{
+			{0, 0}, {1, 1}, {57, 57}, {30, 57}, {57, 57}, {99, 99}, {100, 100}, {123, 123}, {0, 123},
+		} {
 			testkit.Check(t, trim(eng, a, step.ask))
 			testkit.Check(t, trim(eng, a, step.ask))
 			start = step.want
@@ -84,7 +88,9 @@ func TestDeleteRecordsOfSeveralPartitions(t *testing.T) {
 	for i := range int32(4) {
 		fill(t, eng, tp("a", i), 0, 60)
 	}
-	err := eng.Admin().DeleteRecords(ctx, map[stream.TopicPartition]int64{tp("a", 0): 20, tp("a", 1): 61, tp("a", 2): -1, tp("a", 9): 5, tp("gone", 0): 1})
+	err := eng.Admin().DeleteRecords(ctx, map[stream.TopicPartition]int64{
+		tp("a", 0): 20, tp("a", 1): 61, tp("a", 2): -1, tp("a", 9): 5, tp("gone", 0): 1,
+	})
 	wantErr(t, err, stream.ErrOffsetOutOfRange)
 	wantErr(t, err, stream.ErrUnknownTopic)
 	containsAll(t, err, "a-1", "a-9", "gone")
@@ -107,7 +113,8 @@ func openMemory(t *testing.T) *stream.Engine {
 	return eng
 }
 
-// A11, A2: what DeleteRecords has reported survives a loss of power, also where the records had only been written; the log start never leads the log.
+// A11, A2: what DeleteRecords has reported survives a loss of power, also where the records had only been written; the
+// log start never leads the log.
 func TestDeleteRecordsIsDurable(t *testing.T) {
 	r := testkit.Rand(t)
 	for range 20 {
@@ -139,7 +146,8 @@ func TestDeleteRecordsIsDurable(t *testing.T) {
 	}
 }
 
-// B1, A11: beside producers and consumers, of owned and of borrowed records, records are deleted all the time: nobody sees a wrong byte, a gap that is none of a deletion, or an error.
+// B1, A11: beside producers and consumers, of owned and of borrowed records, records are deleted all the time: nobody
+// sees a wrong byte, a gap that is none of a deletion, or an error.
 func TestDeleteRecordsUnderLiveReadersAndWriters(t *testing.T) {
 	onGrounds(t, func(t *testing.T, g *ground) {
 		eng := g.open()
@@ -170,7 +178,9 @@ func TestDeleteRecordsUnderLiveReadersAndWriters(t *testing.T) {
 		}
 		for i := range 4 {
 			all.Go(func() {
-				c, err := eng.NewConsumer(context.Background(), stream.ConsumerConfig{Reset: stream.ResetEarliest, Borrow: i%2 == 0, MaxWait: -1})
+				c, err := eng.NewConsumer(context.Background(), stream.ConsumerConfig{
+					Reset: stream.ResetEarliest, Borrow: i%2 == 0, MaxWait: -1,
+				})
 				if err != nil {
 					t.Error(err)
 					return

@@ -24,8 +24,9 @@ func directories(t testing.TB, g *ground) (names []string) {
 	return names
 }
 
-// A10: nothing of a topic is left for one that is made with its name at once: no records, no log start, no committed offset, no sequence of a name, no point up to which it was
-// compacted, no setting, no file; consumers and producers of the old one are around all the time.
+// A10: nothing of a topic is left for one that is made with its name at once: no records, no log start, no committed
+// offset, no sequence of a name, no point up to which it was compacted, no setting, no file; consumers and producers of
+// the old one are around all the time.
 func TestNothingOfTheOldTopicIsSeen(t *testing.T) {
 	onGrounds(t, func(t *testing.T, g *ground) {
 		ctx := t.Context()
@@ -37,8 +38,9 @@ func TestNothingOfTheOldTopicIsSeen(t *testing.T) {
 		lives := 4
 		var old []stream.Consumer
 		for life := range lives {
-			testkit.Check(t, admin.CreateTopic(ctx, "a", stream.TopicConfig{SegmentBytes: 1 << 10, Partitions: 2, Cleanup: stream.CleanupCompact,
-				Config: map[string]string{"min.cleanable.dirty.ratio": []string{"0", "1"}[life%2]}}))
+			testkit.Check(t, admin.CreateTopic(ctx, "a", stream.TopicConfig{SegmentBytes: 1 << 10, Partitions: 2,
+				Cleanup: stream.CleanupCompact,
+				Config:  map[string]string{"min.cleanable.dirty.ratio": []string{"0", "1"}[life%2]}}))
 			testkit.Eq(t, "log start", startOf(t, eng, a), 0)
 			testkit.Eq(t, "log end", endOf(t, eng, a), 0)
 			p := newProducer(t, eng, stream.ProducerConfig{Name: "n", Partitioner: stream.ManualPartitioner()})
@@ -47,7 +49,10 @@ func TestNothingOfTheOldTopicIsSeen(t *testing.T) {
 			testkit.Check(t, group.Assign(a))
 			testkit.Eq(t, "committed", committed(t, group, a), -1)
 			for i := range 40 {
-				rc := testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Key: fmt.Append(nil, i%3), Value: fmt.Appendf(nil, "life %d %d", life, i), Sequence: int64(i) + 1, Acks: stream.AcksWritten}))(t)
+				rc := testkit.Must(p.ProduceSync(ctx, &stream.Record{
+					Topic: "a", Key: fmt.Append(nil, i%3), Value: fmt.Appendf(nil, "life %d %d", life, i), Sequence: int64(i) + 1,
+					Acks: stream.AcksWritten,
+				}))(t)
 				testkit.Eq(t, "offset", rc.Offset, int64(i))
 				testkit.Eq(t, "duplicate", rc.Duplicate, false)
 			}
@@ -105,8 +110,9 @@ func TestNothingOfTheOldTopicIsSeen(t *testing.T) {
 	})
 }
 
-// A10, B1: topics are deleted and made again under live producers and consumers while they are compacted and expire: nobody sees a record of an older life, or one twice, or
-// an error but ErrUnknownTopic; nothing of them is left at the end.
+// A10, B1: topics are deleted and made again under live producers and consumers while they are compacted and expire:
+// nobody sees a record of an older life, or one twice, or an error but ErrUnknownTopic; nothing of them is left at the
+// end.
 func TestDeleteTopicUnderLiveReadersAndWriters(t *testing.T) {
 	onGrounds(t, func(t *testing.T, g *ground) {
 		seen := &cleanings{}
@@ -118,7 +124,10 @@ func TestDeleteTopicUnderLiveReadersAndWriters(t *testing.T) {
 			lives, each = 4, 40
 		}
 		make := func() {
-			testkit.Check(t, eng.Admin().CreateTopic(ctx, "a", stream.TopicConfig{SegmentBytes: 1 << 10, RetentionBytes: 6000, Cleanup: stream.CleanupCompactDelete, Config: map[string]string{"min.cleanable.dirty.ratio": "0"}}))
+			testkit.Check(t, eng.Admin().CreateTopic(ctx, "a", stream.TopicConfig{
+				SegmentBytes: 1 << 10, RetentionBytes: 6000, Cleanup: stream.CleanupCompactDelete,
+				Config: map[string]string{"min.cleanable.dirty.ratio": "0"},
+			}))
 		}
 		var life, sent atomic.Int64
 		make()
@@ -134,7 +143,9 @@ func TestDeleteTopicUnderLiveReadersAndWriters(t *testing.T) {
 						turn.RLock()
 						of = life.Load()
 					}
-					_, serr := p.ProduceSync(ctx, &stream.Record{Topic: "a", Key: fmt.Append(nil, i%5), Value: fmt.Appendf(nil, "%06d", of)})
+					_, serr := p.ProduceSync(ctx, &stream.Record{
+						Topic: "a", Key: fmt.Append(nil, i%5), Value: fmt.Appendf(nil, "%06d", of),
+					})
 					if who == 0 {
 						turn.RUnlock()
 					}
@@ -178,7 +189,8 @@ func TestDeleteTopicUnderLiveReadersAndWriters(t *testing.T) {
 	})
 }
 
-// followLives reads a topic from its start. The value of each record is the life in which it was sent, or an earlier one while it was on its way.
+// followLives reads a topic from its start. The value of each record is the life in which it was sent, or an earlier
+// one while it was on its way.
 func followLives(ctx context.Context, eng *stream.Engine, borrow bool, life *atomic.Int64) error {
 	from := life.Load() - 1 // the life may be about to begin
 	c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{Reset: stream.ResetEarliest, Borrow: borrow, MaxWait: -1})

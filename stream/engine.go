@@ -51,8 +51,9 @@ type closer interface {
 
 var _ Client = (*Engine)(nil)
 
-// Open opens the engine in a directory, making it if it is missing; nil options are good options. The directory is locked: a second opener, in this or
-// another process, gets ErrLocked at once. After a crash Open recovers what was being written; see Events.TailCut.
+// Open opens the engine in a directory, making it if it is missing; nil options are good options. The directory is
+// locked: a second opener, in this or another process, gets ErrLocked at once. After a crash Open recovers what was
+// being written; see Events.TailCut.
 //
 // Other errors: ErrCorrupt if the metadata is missing, or so damaged that the topics, the leader epoch or the next
 // producer id are unknown (for other damage see SkipCorruptMetadata); ErrUnsupported if the directory has a newer
@@ -76,8 +77,8 @@ func Open(dir string, o *Options) (*Engine, error) {
 	return open(opts, filepath.ToSlash(abs), opts.FS)
 }
 
-// OpenMemory opens an engine whose storage is the heap: the same engine, and nothing of it is left after Close. For tests, and for streams that need
-// not survive.
+// OpenMemory opens an engine whose storage is the heap: the same engine, and nothing of it is left after Close. For
+// tests, and for streams that need not survive.
 func OpenMemory(o *Options) (*Engine, error) {
 	var opts Options
 	if o != nil {
@@ -154,8 +155,9 @@ func minFree(fsys vfs.FS, dir string) int64 {
 // Broker is the engine's server half, for the other faces in this module.
 func (e *Engine) Broker() *broker.Broker { return e.b }
 
-// Close flushes producers for up to Options.CloseTimeout and fails the rest of their records with ErrClosed, aborts open transactions, closes consumers, makes everything durable
-// and unlocks the directory. It is idempotent and waits for calls that are running. An error means that the next Open has to recover.
+// Close flushes producers for up to Options.CloseTimeout and fails the rest of their records with ErrClosed, aborts
+// open transactions, closes consumers, makes everything durable and unlocks the directory. It is idempotent and waits
+// for calls that are running. An error means that the next Open has to recover.
 func (e *Engine) Close() error {
 	e.mu.Lock()
 	if e.mu.closed {
@@ -246,11 +248,13 @@ func (e *Engine) topic(name string) (*broker.Topic, error) {
 // Backup copies the engine into a directory. In this version: ErrUnsupported.
 func (e *Engine) Backup(ctx context.Context, dir string) error { return unsupported("Backup") }
 
-// SkipCorrupt gives up what is damaged in offsets [from, to) of a partition, those of a CorruptError, durably: consumers pass over it in silence from now on, and those that have paused the
-// partition for it go on. Bytes stay in place, and records in the range that can be read are read. A partition whose end is lost can be used again, if all that is lost is given
-// up; no offset is used twice.
+// SkipCorrupt gives up what is damaged in offsets [from, to) of a partition, those of a CorruptError, durably:
+// consumers pass over it in silence from now on, and those that have paused the partition for it go on. Bytes stay in
+// place, and records in the range that can be read are read. A partition whose end is lost can be used again, if all
+// that is lost is given up; no offset is used twice.
 //
-// Errors: ErrUnknownTopic; ErrOffsetOutOfRange if that is no range; the partition's own, if it cannot be opened for another reason.
+// Errors: ErrUnknownTopic; ErrOffsetOutOfRange if that is no range; the partition's own, if it cannot be opened for
+// another reason.
 func (e *Engine) SkipCorrupt(ctx context.Context, tp TopicPartition, from, to int64) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -266,9 +270,10 @@ func (e *Engine) SkipCorrupt(ctx context.Context, tp TopicPartition, from, to in
 	return nil
 }
 
-// Verify reads everything that the engine has stored, records, indexes, producer snapshots and metadata, and calls report for all damage, one call at a time. Damage of a file that
-// only helps to find records has no offsets (From equals To); that of the metadata has neither partition nor offsets (-1). The engine is used as before meanwhile. An error says why
-// Verify did not come to the end; nil says that everything was read, and whatever is wrong reported.
+// Verify reads everything that the engine has stored, records, indexes, producer snapshots and metadata, and calls
+// report for all damage, one call at a time. Damage of a file that only helps to find records has no offsets (From
+// equals To); that of the metadata has neither partition nor offsets (-1). The engine is used as before meanwhile. An
+// error says why Verify did not come to the end; nil says that everything was read, and whatever is wrong reported.
 //
 // Verify also logs every file in quarantine/, and reports those that hold whole batches: see ErrQuarantined.
 func (e *Engine) Verify(ctx context.Context, report func(*CorruptError)) error {

@@ -20,7 +20,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// lockChild names the directory that this binary is to open, and hold until its standard input ends, instead of running tests.
+// lockChild names the directory that this binary is to open, and hold until its standard input ends, instead of running
+// tests.
 const lockChild = "RUNNEL_STREAM_LOCK_CHILD"
 
 func holdEngine(dir string) {
@@ -38,7 +39,8 @@ func holdEngine(dir string) {
 	os.Exit(0)
 }
 
-// F6: a second opener gets ErrLocked with the holder's pid at once, and the directory is free when the first has closed.
+// F6: a second opener gets ErrLocked with the holder's pid at once, and the directory is free when the first has
+// closed.
 func TestSecondOpenerGetsErrLocked(t *testing.T) {
 	locked := func(t *testing.T, err error, pid int) {
 		t.Helper()
@@ -77,7 +79,8 @@ func TestSecondOpenerGetsErrLocked(t *testing.T) {
 	goleak.VerifyNone(t)
 }
 
-// Everything that was acknowledged is found again, by the same name, at the same offset, whatever opens and closes lie between.
+// Everything that was acknowledged is found again, by the same name, at the same offset, whatever opens and closes lie
+// between.
 func TestReopenFindsEverything(t *testing.T) {
 	onGrounds(t, func(t *testing.T, g *ground) {
 		g.open()
@@ -111,7 +114,8 @@ func TestLeaderEpochStaysOverACleanCloseAndRisesAfterACrash(t *testing.T) {
 			if create != nil {
 				wantErr(t, create, stream.ErrTopicExists)
 			}
-			rec := testkit.Must(newProducer(t, eng, stream.ProducerConfig{}).ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+			rec := testkit.Must(newProducer(t, eng, stream.ProducerConfig{}).ProduceSync(t.Context(),
+				&stream.Record{Topic: "a"}))(t)
 			epochs = append(epochs, rec.LeaderEpoch)
 		}
 		send(g.open())
@@ -183,7 +187,8 @@ func TestMemoryEnginesAreStrangersToEachOther(t *testing.T) {
 	testkit.Check(t, b.Close())
 }
 
-// Engine Close gives producers CloseTimeout; what could not be finished fails with ErrClosed, its outcome unknown, and Close says so.
+// Engine Close gives producers CloseTimeout; what could not be finished fails with ErrClosed, its outcome unknown, and
+// Close says so.
 func TestEngineCloseFailsWhatCannotBeFinished(t *testing.T) {
 	onSim(t, func(t *testing.T, g *ground) {
 		eng := g.open(func(o *stream.Options) { o.CloseTimeout = time.Nanosecond })

@@ -69,7 +69,9 @@ func BenchmarkProduce(b *testing.B) {
 		b.Run(ground, func(b *testing.B) {
 			eng := benchmarked(b, ground)
 			defer eng.Close()
-			p, err := eng.NewProducer(b.Context(), stream.ProducerConfig{Acks: stream.AcksWritten, Partitioner: stream.ManualPartitioner()})
+			p, err := eng.NewProducer(b.Context(), stream.ProducerConfig{
+				Acks: stream.AcksWritten, Partitioner: stream.ManualPartitioner(),
+			})
 			testkit.Check(b, err)
 			r := &stream.Record{Topic: "a", Key: make([]byte, 16), Value: make([]byte, 100)}
 			acked := 0

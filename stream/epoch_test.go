@@ -9,7 +9,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// C1, C2: a name that has used up its epochs goes on under another producer id: what it has written is known, and its older instance is fenced.
+// C1, C2: a name that has used up its epochs goes on under another producer id: what it has written is known, and its
+// older instance is fenced.
 func TestNameWhoseEpochsAreUsedUp(t *testing.T) {
 	g := &ground{t: t, fs: vfs.NewMemory(), dir: "/data"}
 	defer g.close()
@@ -32,7 +33,8 @@ func TestNameWhoseEpochsAreUsedUp(t *testing.T) {
 	wantErr(t, err, stream.ErrFenced)
 	for range 2 {
 		testkit.Eq(t, "last sequence", testkit.Must(next.LastSequence(t.Context(), tp("a", 0)))(t), 8)
-		testkit.Eq(t, "duplicate", testkit.Must(next.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 8}))(t).Duplicate, true)
+		testkit.Eq(t, "duplicate",
+			testkit.Must(next.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 8}))(t).Duplicate, true)
 		eng = g.reopen()
 		next = newProducer(t, eng, stream.ProducerConfig{Name: "n"})
 	}
@@ -41,6 +43,7 @@ func TestNameWhoseEpochsAreUsedUp(t *testing.T) {
 	testkit.Eq(t, "batches", len(bs), 3)
 	testkit.Eq(t, "epoch of the last instance", bs[1].ProducerEpoch(), math.MaxInt16)
 	if bs[2].ProducerID() == first.ProducerID() || bs[2].ProducerEpoch() > 2 {
-		t.Errorf("the next one has id %d, epoch %d; the first had id %d", bs[2].ProducerID(), bs[2].ProducerEpoch(), first.ProducerID())
+		t.Errorf("the next one has id %d, epoch %d; the first had id %d",
+			bs[2].ProducerID(), bs[2].ProducerEpoch(), first.ProducerID())
 	}
 }

@@ -57,11 +57,14 @@ var (
 	ErrGroupSubscribed error = kafka.ErrGroupSubscribed
 	// ErrMetadataTooLarge: the metadata of an offset has more than 4096 bytes (offset.metadata.max.bytes).
 	ErrMetadataTooLarge error = kafka.ErrMetadataTooLarge
-	// ErrDiskFull: the append would leave less than Options.MinFree. Reads and commits go on; appends succeed again by themselves.
+	// ErrDiskFull: the append would leave less than Options.MinFree. Reads and commits go on; appends succeed again by
+	// themselves.
 	ErrDiskFull error = kafka.ErrDiskFull
-	// ErrPartitionFailed: a storage error has taken the partition offline. The engine opens it again by itself when the disk works; see Admin.Health.
+	// ErrPartitionFailed: a storage error has taken the partition offline. The engine opens it again by itself when the
+	// disk works; see Admin.Health.
 	ErrPartitionFailed error = kafka.ErrPartitionFailed
-	// ErrMetaFailed: a storage error has stopped the metadata store. The engine opens it again by itself when the disk works; see Events.MetaFailed.
+	// ErrMetaFailed: a storage error has stopped the metadata store. The engine opens it again by itself when the disk
+	// works; see Events.MetaFailed.
 	ErrMetaFailed error = kafka.ErrMetaFailed
 	// ErrStorage: the disk could not be read or written; the message says where. What else can be read, can.
 	ErrStorage error = kafka.ErrStorage
@@ -83,13 +86,17 @@ var (
 	ErrNoTxn error = kafka.ErrNoTxn
 	// ErrTxnDone: the transaction has ended.
 	ErrTxnDone error = kafka.ErrTxnDone
-	// ErrTxnAborted: the transaction can only be aborted, or has been: a record of it was not written, it took too long, or somebody has ended it (TRANSACTION_ABORTABLE).
+	// ErrTxnAborted: the transaction can only be aborted, or has been: a record of it was not written, it took too long,
+	// or somebody has ended it (TRANSACTION_ABORTABLE).
 	ErrTxnAborted error = kafka.ErrTxnAborted
-	// ErrUnstableOffset: a transaction is about to commit an offset of the group in this partition; polls wait for it (UNSTABLE_OFFSET_COMMIT).
+	// ErrUnstableOffset: a transaction is about to commit an offset of the group in this partition; polls wait for it
+	// (UNSTABLE_OFFSET_COMMIT).
 	ErrUnstableOffset error = kafka.ErrUnstableOffset
-	// ErrInvalidTxnState: the producer has no transaction open, or one that is being ended, or has been ended the other way (INVALID_TXN_STATE).
+	// ErrInvalidTxnState: the producer has no transaction open, or one that is being ended, or has been ended the other
+	// way (INVALID_TXN_STATE).
 	ErrInvalidTxnState error = kafka.ErrInvalidTxnState
-	// ErrConcurrentTransactions: an earlier transaction of the id has not reached this partition, which was offline; the same succeeds later, in another transaction (CONCURRENT_TRANSACTIONS).
+	// ErrConcurrentTransactions: an earlier transaction of the id has not reached this partition, which was offline; the
+	// same succeeds later, in another transaction (CONCURRENT_TRANSACTIONS).
 	ErrConcurrentTransactions error = kafka.ErrConcurrentTxns
 	// ErrUnsupported: this version, or this kind of client, does not do that.
 	ErrUnsupported error = kafka.ErrUnsupported
@@ -98,8 +105,8 @@ var (
 // CorruptError says which offsets of a partition cannot be read, and where their bytes lie. It matches ErrCorrupt.
 type CorruptError = kafka.CorruptError
 
-// PartitionError is what Poll returns when one partition cannot be read. The position has not moved; the partition is paused until Seek,
-// Resume or, if it is damaged, Engine.SkipCorrupt, and the others go on. Unwrap gives the reason.
+// PartitionError is what Poll returns when one partition cannot be read. The position has not moved; the partition is
+// paused until Seek, Resume or, if it is damaged, Engine.SkipCorrupt, and the others go on. Unwrap gives the reason.
 type PartitionError struct {
 	TopicPartition
 	Offset int64 // the consumer's position
@@ -113,8 +120,9 @@ func (e *PartitionError) Error() string {
 // Unwrap returns the reason.
 func (e *PartitionError) Unwrap() error { return e.Err }
 
-// PollTimeoutError says which member is out of its group, since it has not polled for longer than ConsumerConfig.MaxPollInterval, and what it had in hand. Poll returns it once; the next one
-// joins again. It matches ErrTimeout.
+// PollTimeoutError says which member is out of its group, since it has not polled for longer than
+// ConsumerConfig.MaxPollInterval, and what it had in hand. Poll returns it once; the next one joins again. It matches
+// ErrTimeout.
 type PollTimeoutError struct {
 	Member         string
 	TopicPartition       // of the record that was handed over last

@@ -57,7 +57,8 @@ func TestWhatMayBeDoneAfterAnError(t *testing.T) {
 		{unknown(stream.ErrDiskFull), false, false},
 		{unknown(stream.ErrClosed), false, true},
 		{unknown(context.Canceled), false, false},
-		// Wrapped and joined errors are what they are made of; one fatal part is enough, and a fatal error is not retriable.
+		// Wrapped and joined errors are what they are made of; one fatal part is enough, and a fatal error is not
+		// retriable.
 		{fmt.Errorf("topic a: %w", stream.ErrDiskFull), true, false},
 		{&stream.PartitionError{Err: stream.ErrDiskFull}, true, false},
 		{&stream.PartitionError{Err: stream.ErrClosed}, false, true},
@@ -68,7 +69,8 @@ func TestWhatMayBeDoneAfterAnError(t *testing.T) {
 		{errors.Join(stream.ErrDiskFull, stream.ErrFenced), false, true},
 	} {
 		if stream.IsRetriable(tc.err) != tc.retriable || stream.IsFatal(tc.err) != tc.fatal || stream.NeedsAbort(tc.err) {
-			t.Errorf("%v: retriable %v, fatal %v, needs abort %v", tc.err, stream.IsRetriable(tc.err), stream.IsFatal(tc.err), stream.NeedsAbort(tc.err))
+			t.Errorf("%v: retriable %v, fatal %v, needs abort %v",
+				tc.err, stream.IsRetriable(tc.err), stream.IsFatal(tc.err), stream.NeedsAbort(tc.err))
 		}
 	}
 }
@@ -97,7 +99,10 @@ func TestErrorStructsMatchTheirKindAndTheirReason(t *testing.T) {
 		t.Fatalf("%+v", corrupt)
 	}
 	// Kinds do not match each other.
-	kinds := []error{stream.ErrClosed, stream.ErrLocked, stream.ErrDiskFull, stream.ErrPartitionFailed, stream.ErrMetaFailed, stream.ErrNoTxn, stream.ErrTxnDone}
+	kinds := []error{
+		stream.ErrClosed, stream.ErrLocked, stream.ErrDiskFull, stream.ErrPartitionFailed, stream.ErrMetaFailed,
+		stream.ErrNoTxn, stream.ErrTxnDone,
+	}
 	for i, a := range kinds {
 		for k, b := range kinds {
 			if errors.Is(a, b) != (i == k) {
@@ -122,15 +127,20 @@ func TestVerbsOfLaterVersionsAreErrUnsupported(t *testing.T) {
 
 func TestConfigsReportAllFaultsAtOnce(t *testing.T) {
 	eng := streamtest.New(t)
-	_, err := eng.NewProducer(t.Context(), stream.ProducerConfig{Acks: 9, BatchSize: -1, MaxInFlight: -1, Name: "n", TransactionalID: "t", Linger: -1})
+	_, err := eng.NewProducer(t.Context(), stream.ProducerConfig{
+		Acks: 9, BatchSize: -1, MaxInFlight: -1, Name: "n", TransactionalID: "t", Linger: -1,
+	})
 	wantErr(t, err, stream.ErrInvalidConfig)
 	containsAll(t, err, "Acks", "BatchSize", "MaxInFlight", "Linger", "TransactionalID")
 	_, err = eng.NewProducer(t.Context(), stream.ProducerConfig{TransactionTimeout: time.Hour})
 	wantErr(t, err, stream.ErrInvalidConfig)
 	containsAll(t, err, "without a TransactionalID", "15m")
 	wantErr(t, eng.Process(t.Context(), stream.ProcessConfig{MaxRecords: -1}, nil), stream.ErrInvalidConfig)
-	containsAll(t, eng.Process(t.Context(), stream.ProcessConfig{MaxRecords: -1}, nil), "Producer.TransactionalID", "Consumer.Group", "MaxRecords")
-	_, err = eng.NewProducer(t.Context(), stream.ProducerConfig{Compression: 5, BufferMemory: 1, Linger: 2, DeliveryTimeout: 1, Interceptors: []stream.ProducerInterceptor{nil}})
+	containsAll(t, eng.Process(t.Context(), stream.ProcessConfig{MaxRecords: -1}, nil), "Producer.TransactionalID",
+		"Consumer.Group", "MaxRecords")
+	_, err = eng.NewProducer(t.Context(), stream.ProducerConfig{
+		Compression: 5, BufferMemory: 1, Linger: 2, DeliveryTimeout: 1, Interceptors: []stream.ProducerInterceptor{nil},
+	})
 	wantErr(t, err, stream.ErrInvalidConfig)
 	containsAll(t, err, "Compression", "BufferMemory", "DeliveryTimeout", "interceptor")
 	_, err = eng.NewConsumer(t.Context(), stream.ConsumerConfig{Reset: 9, MaxBytes: -1, CommitInterval: -1, InstanceID: "i"})

@@ -9,8 +9,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// Two members of a group share a topic. When one leaves, the other gets what it had, and goes on behind what it has committed. In a program each member polls on a goroutine of its own; here they take
-// turns.
+// Two members of a group share a topic. When one leaves, the other gets what it had, and goes on behind what it has
+// committed. In a program each member polls on a goroutine of its own; here they take turns.
 func ExampleConsumer_group() {
 	ctx := context.Background()
 	eng, err := stream.OpenMemory(nil)
@@ -33,7 +33,9 @@ func ExampleConsumer_group() {
 		}
 	}
 	join := func() stream.Consumer {
-		c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{Group: "billing", Topics: []string{"orders"}, Reset: stream.ResetEarliest, MaxWait: time.Millisecond})
+		c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{
+			Group: "billing", Topics: []string{"orders"}, Reset: stream.ResetEarliest, MaxWait: time.Millisecond,
+		})
 		if err != nil {
 			log.Fatal(err)
 		}

@@ -81,14 +81,17 @@ func ExampleProducer() {
 		log.Fatal(err)
 	}
 	// Without waiting; the promise hears what became of the record.
-	p.Produce(ctx, &stream.Record{Topic: "orders", Key: []byte("ann"), Value: []byte("tea")}, func(r stream.Receipt, err error) {
-		fmt.Println("promise:", r.Offset, err)
-	})
+	p.Produce(ctx, &stream.Record{Topic: "orders", Key: []byte("ann"), Value: []byte("tea")},
+		func(r stream.Receipt, err error) {
+			fmt.Println("promise:", r.Offset, err)
+		})
 	if err := p.Flush(ctx); err != nil {
 		log.Fatal(err)
 	}
 	// One, waiting; this one is to survive a power cut.
-	r, err := p.ProduceSync(ctx, &stream.Record{Topic: "orders", Key: []byte("bob"), Value: []byte("rice"), Acks: stream.AcksSynced})
+	r, err := p.ProduceSync(ctx, &stream.Record{
+		Topic: "orders", Key: []byte("bob"), Value: []byte("rice"), Acks: stream.AcksSynced,
+	})
 	fmt.Println("sync:", r.Offset, r.Acks, err)
 	// Many, waiting once; the slice of results can be used again.
 	results, err := p.ProduceAll(ctx, []stream.Record{
@@ -156,7 +159,9 @@ func ExampleConsumer_poll() {
 	eng := memory()
 	defer eng.Close()
 	produce(eng, "tea", "rice", "milk")
-	c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{Topics: []string{"orders"}, Reset: stream.ResetEarliest, MaxWait: time.Millisecond})
+	c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{
+		Topics: []string{"orders"}, Reset: stream.ResetEarliest, MaxWait: time.Millisecond,
+	})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -204,8 +209,8 @@ func ExampleConsumer_seekToTime() {
 	// Output: 2 2026-01-04 <nil>
 }
 
-// A named producer copies a source exactly once, also if the program dies and starts again: what is there already is not appended, and
-// LastSequence says where to go on.
+// A named producer copies a source exactly once, also if the program dies and starts again: what is there already is
+// not appended, and LastSequence says where to go on.
 func ExampleProducer_resume() {
 	ctx := context.Background()
 	eng := memory()
@@ -222,7 +227,9 @@ func ExampleProducer_resume() {
 		}
 		fmt.Println("going on behind line", last)
 		for i := int(last); i < lines; i++ {
-			if _, err := p.ProduceSync(ctx, &stream.Record{Topic: "orders", Value: []byte(source[i]), Sequence: int64(i + 1)}); err != nil {
+			if _, err := p.ProduceSync(ctx, &stream.Record{
+				Topic: "orders", Value: []byte(source[i]), Sequence: int64(i + 1),
+			}); err != nil {
 				log.Fatal(err)
 			}
 		}
@@ -255,13 +262,14 @@ func ExampleProducer_produce() {
 	}
 	sent, failed := 0, 0 // promises run one at a time, so they need no lock
 	for i := range 10_000 {
-		p.Produce(ctx, &stream.Record{Topic: "orders", Value: fmt.Appendf(nil, "order %d: two apples, please", i)}, func(_ stream.Receipt, err error) {
-			if err != nil {
-				failed++
-				return
-			}
-			sent++
-		})
+		p.Produce(ctx, &stream.Record{Topic: "orders", Value: fmt.Appendf(nil, "order %d: two apples, please", i)},
+			func(_ stream.Receipt, err error) {
+				if err != nil {
+					failed++
+					return
+				}
+				sent++
+			})
 	}
 	if err := p.Flush(ctx); err != nil { // all promises have run
 		log.Fatal(err)
@@ -289,7 +297,8 @@ func ExampleNewTypedProducer() {
 		log.Fatal(err)
 	}
 	stock := stream.NewTypedProducer(p, stream.StringCodec(), stream.IntegerCodec[int64]())
-	if _, err := stock.ProduceSync(ctx, &stream.TypedRecord[string, int64]{Topic: "orders", Key: "tea", Value: 12}); err != nil {
+	if _, err := stock.ProduceSync(ctx,
+		&stream.TypedRecord[string, int64]{Topic: "orders", Key: "tea", Value: 12}); err != nil {
 		log.Fatal(err)
 	}
 	if _, err := stock.Tombstone(ctx, "orders", "rice"); err != nil {
@@ -321,7 +330,8 @@ func ExampleJSONCodec() {
 	}
 	orders := stream.NewTypedProducer(p, stream.IntegerCodec[int32](), stream.JSONCodec[order]())
 	for i, o := range []order{{"apples", 2}, {"tea", 0}} {
-		if _, err := orders.ProduceSync(ctx, &stream.TypedRecord[int32, order]{Topic: "orders", Key: int32(i), Value: o}); err != nil {
+		if _, err := orders.ProduceSync(ctx,
+			&stream.TypedRecord[int32, order]{Topic: "orders", Key: int32(i), Value: o}); err != nil {
 			log.Fatal(err)
 		}
 	}

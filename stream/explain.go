@@ -19,7 +19,10 @@ func (a admin) Explain(ctx context.Context, name string) ([]Explanation, error) 
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
-	x := explainer{e: a.e, now: time.Now(), committed: map[TopicPartition]int64{}, views: map[string]view{}, owners: map[TopicPartition][]group.MemberDescription{}, alone: map[TopicPartition][]view{}}
+	x := explainer{
+		e: a.e, now: time.Now(), committed: map[TopicPartition]int64{}, views: map[string]view{},
+		owners: map[TopicPartition][]group.MemberDescription{}, alone: map[TopicPartition][]view{},
+	}
 	ps := map[TopicPartition]*broker.Partition{}
 	for _, c := range a.e.consumers(name) {
 		id, v := c.view()
@@ -95,7 +98,9 @@ func (c *consumer) view() (memberID string, v view) {
 		v.lastPoll = c.mu.watched.last
 	}
 	for _, t := range c.mu.tracks {
-		v.tracks[t.tp] = trackView{t.p, t.position, t.paused, t.pausedAt, t.failure, c.c.Visibility == Durable, c.c.Isolation == ReadCommitted}
+		v.tracks[t.tp] = trackView{
+			t.p, t.position, t.paused, t.pausedAt, t.failure, c.c.Visibility == Durable, c.c.Isolation == ReadCommitted,
+		}
 	}
 	return c.mu.member.id, v
 }
@@ -111,7 +116,8 @@ type explainer struct {
 	alone     map[TopicPartition][]view // of consumers that are no members
 }
 
-// explain explains one partition, once for each who has it: the first cause that is there, beginning with what stops everything.
+// explain explains one partition, once for each who has it: the first cause that is there, beginning with what stops
+// everything.
 func (x *explainer) explain(tp TopicPartition, p *broker.Partition) (out []Explanation) {
 	say := func(member, text string) { out = append(out, Explanation{tp, member, text}) }
 	if p == nil {
@@ -180,10 +186,12 @@ func (x *explainer) reader(p *broker.Partition, who string, v view) string {
 	case t.failure != nil:
 		return fmt.Sprintf("%s stopped at offset %d until Seek or Resume: %v", who, at, t.failure)
 	case t.paused:
-		return fmt.Sprintf("paused by the application for %v at offset %d; %s", x.now.Sub(t.pausedSince).Round(time.Millisecond), at, x.backlog(p, at))
+		return fmt.Sprintf("paused by the application for %v at offset %d; %s",
+			x.now.Sub(t.pausedSince).Round(time.Millisecond), at, x.backlog(p, at))
 	}
 	if _, end, durable, err := p.Bounds(); err == nil && t.durable && at >= durable && at < end {
-		return fmt.Sprintf("%s has read everything that is durable, up to offset %d; %d records are not synced yet", who, durable, end-at)
+		return fmt.Sprintf("%s has read everything that is durable, up to offset %d; %d records are not synced yet",
+			who, durable, end-at)
 	}
 	if id := x.e.b.PendingOffsetTxn(x.d.Group, p); id != "" && t.position < 0 {
 		return fmt.Sprintf("%s waits for transaction %s, which is about to commit where the group stands", who, id)
@@ -221,7 +229,8 @@ func (x *explainer) held(p *broker.Partition, at int64) string {
 	if id != "" {
 		id += " "
 	}
-	return fmt.Sprintf("at offset %d by the open transaction %sof producer %d, epoch %d, whose last record is %v old", t.First, id, t.ProducerID, t.Epoch, time.Duration(x.e.b.NowMillis()-t.Time)*time.Millisecond)
+	return fmt.Sprintf("at offset %d by the open transaction %sof producer %d, epoch %d, whose last record is %v old",
+		t.First, id, t.ProducerID, t.Epoch, time.Duration(x.e.b.NowMillis()-t.Time)*time.Millisecond)
 }
 
 // rebalance says whom a rebalance waits for.

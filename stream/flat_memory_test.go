@@ -14,7 +14,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-var flatBytes = flag.Uint64("flatbytes", 300<<20, "how much TestProducingKeepsMemoryFlat produces; NIGHT: 20000000000, with GOMEMLIMIT=256MiB")
+var flatBytes = flag.Uint64("flatbytes", 300<<20,
+	"how much TestProducingKeepsMemoryFlat produces; NIGHT: 20000000000, with GOMEMLIMIT=256MiB")
 
 // F14: however much is produced, and however slow promises are, the heap stays what BufferMemory allows.
 func TestProducingKeepsMemoryFlat(t *testing.T) {
@@ -24,7 +25,9 @@ func TestProducingKeepsMemoryFlat(t *testing.T) {
 	defer debug.SetMemoryLimit(debug.SetMemoryLimit(256 << 20))
 	eng := testkit.Must(stream.Open(t.TempDir(), nil))(t)
 	defer eng.Close()
-	testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{Partitions: 4, SegmentBytes: 64 << 20, RetentionBytes: 256 << 20}))
+	testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{
+		Partitions: 4, SegmentBytes: 64 << 20, RetentionBytes: 256 << 20,
+	}))
 	const buffer = 16 << 20
 	p := newProducer(t, eng, stream.ProducerConfig{Acks: stream.AcksWritten, BufferMemory: buffer})
 	value := []byte(strings.Repeat("0123456789", 100))
@@ -53,7 +56,8 @@ func TestProducingKeepsMemoryFlat(t *testing.T) {
 	testkit.Eq(t, "promises", acked, n)
 	runtime.GC()
 	runtime.ReadMemStats(&stats)
-	t.Logf("%s in %d records; heap at most %s, %s afterwards, %s of memory from the system", humanize.Bytes(*flatBytes), n, humanize.IBytes(most), humanize.IBytes(stats.HeapInuse), humanize.IBytes(stats.Sys))
+	t.Logf("%s in %d records; heap at most %s, %s afterwards, %s of memory from the system", humanize.Bytes(*flatBytes),
+		n, humanize.IBytes(most), humanize.IBytes(stats.HeapInuse), humanize.IBytes(stats.Sys))
 	if limit := uint64(64<<20 + 2*buffer); most > limit {
 		t.Errorf("the heap had %s, with a buffer of %s", humanize.IBytes(most), humanize.IBytes(buffer))
 	}

@@ -33,7 +33,8 @@ func TestGroupsSayWhoHasWhat(t *testing.T) {
 		settle(t, eng, x, y)
 		testkit.Check(t, x.CommitOffsets(t.Context(), stream.Offsets{x.Assignment()[0]: {Offset: 1, Metadata: "m"}}))
 		g = groupOf(t, eng)
-		testkit.Eq(t, "group", []any{g.Group, g.State, g.Assignor, g.Generation}, []any{"g", "Stable", "cooperative-sticky", x.Group().Generation})
+		testkit.Eq(t, "group", []any{g.Group, g.State, g.Assignor, g.Generation},
+			[]any{"g", "Stable", "cooperative-sticky", x.Group().Generation})
 		if g.Leader != x.Group().MemberID && g.Leader != y.Group().MemberID {
 			t.Errorf("leader is %s", g.Leader)
 		}
@@ -43,7 +44,9 @@ func TestGroupsSayWhoHasWhat(t *testing.T) {
 			if mi.InstanceID == "x" {
 				m = x
 			}
-			testkit.Eq(t, "member", mi, stream.MemberInfo{MemberID: m.Group().MemberID, InstanceID: m.Group().InstanceID, ClientID: "g", Assignment: m.Assignment()})
+			testkit.Eq(t, "member", mi, stream.MemberInfo{
+				MemberID: m.Group().MemberID, InstanceID: m.Group().InstanceID, ClientID: "g", Assignment: m.Assignment(),
+			})
 		}
 		mine, other := x.Assignment()[0], y.Assignment()[0]
 		testkit.Eq(t, "offset", g.Offsets[mine], stream.OffsetMetadata{Offset: 1, Metadata: "m"})
@@ -52,9 +55,11 @@ func TestGroupsSayWhoHasWhat(t *testing.T) {
 		testkit.Check(t, x.Close(t.Context()))
 		testkit.Check(t, y.Close(t.Context()))
 		time.Sleep(time.Minute) // x was static
-		testkit.Check(t, newConsumer(t, eng, stream.ConsumerConfig{Group: "b"}).CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {Offset: 2}}))
+		testkit.Check(t, newConsumer(t, eng, stream.ConsumerConfig{Group: "b"}).CommitOffsets(t.Context(),
+			stream.Offsets{tp("a", 0): {Offset: 2}}))
 		all := testkit.Must(admin.Groups(t.Context()))(t)
-		testkit.Eq(t, "groups", []string{all[0].Group, all[0].State, all[1].Group, all[1].State}, []string{"b", "Empty", "g", "Empty"})
+		testkit.Eq(t, "groups", []string{all[0].Group, all[0].State, all[1].Group, all[1].State},
+			[]string{"b", "Empty", "g", "Empty"})
 		testkit.Eq(t, "members", len(all[1].Members), 0)
 		testkit.Eq(t, "named", testkit.Must(admin.Groups(t.Context(), "g", "b"))(t), []stream.GroupInfo{all[1], all[0]})
 		ended, cancel := context.WithCancel(t.Context())
@@ -64,7 +69,8 @@ func TestGroupsSayWhoHasWhat(t *testing.T) {
 	})
 }
 
-// The verbs on a group's offsets do what they say, durably, for groups without members; with members they say so, and change nothing.
+// The verbs on a group's offsets do what they say, durably, for groups without members; with members they say so, and
+// change nothing.
 func TestOffsetsOfAGroupAreSetAndDeleted(t *testing.T) {
 	inTime(t, func(t *testing.T, g *timed) {
 		create(t, g.eng, "a", 2)
@@ -90,9 +96,12 @@ func TestOffsetsOfAGroupAreSetAndDeleted(t *testing.T) {
 			to   stream.OffsetSpec
 			want int64
 		}{
-			"start": {stream.ToStart(), 2}, "zero": {stream.OffsetSpec{}, 2}, "end": {stream.ToEnd(), 10}, "offset": {stream.ToOffset(7), 7}, "below": {stream.ToOffset(0), 2}, "above": {stream.ToOffset(70), 10},
-			"negative": {stream.ToOffset(-3), 2}, "time": {stream.ToTime(begin.Add(4 * time.Second)), 4}, "between": {stream.ToTime(begin.Add(4*time.Second + 1)), 4}, "later": {stream.ToTime(begin.Add(time.Hour)), 10},
-			"earlier": {stream.ToTime(begin.Add(-time.Hour)), 2}, "shift": {stream.ToShift(3), 8}, "back": {stream.ToShift(-2), 3}, "too far back": {stream.ToShift(-20), 2}, "too far": {stream.ToShift(20), 10},
+			"start": {stream.ToStart(), 2}, "zero": {stream.OffsetSpec{}, 2}, "end": {stream.ToEnd(), 10},
+			"offset": {stream.ToOffset(7), 7}, "below": {stream.ToOffset(0), 2}, "above": {stream.ToOffset(70), 10},
+			"negative": {stream.ToOffset(-3), 2}, "time": {stream.ToTime(begin.Add(4 * time.Second)), 4},
+			"between": {stream.ToTime(begin.Add(4*time.Second + 1)), 4}, "later": {stream.ToTime(begin.Add(time.Hour)), 10},
+			"earlier": {stream.ToTime(begin.Add(-time.Hour)), 2}, "shift": {stream.ToShift(3), 8},
+			"back": {stream.ToShift(-2), 3}, "too far back": {stream.ToShift(-20), 2}, "too far": {stream.ToShift(20), 10},
 		} {
 			testkit.Check(t, g.eng.Admin().SetOffsets(ctx, "g", stream.Offsets{p: {Offset: 5}}))
 			got := testkit.Must(g.eng.Admin().ResetOffsets(ctx, "g", tc.to, p))(t)
@@ -101,7 +110,8 @@ func TestOffsetsOfAGroupAreSetAndDeleted(t *testing.T) {
 		}
 		got := testkit.Must(g.eng.Admin().ResetOffsets(ctx, "g", stream.ToEnd()))(t) // all that it has
 		testkit.Eq(t, "all", []int64{int64(len(got)), got[p].Offset, got[q].Offset}, []int64{3, 10, 0})
-		testkit.Eq(t, "of a new group", testkit.Must(g.eng.Admin().ResetOffsets(ctx, "new", stream.ToShift(3), p))(t)[p].Offset, 5)
+		testkit.Eq(t, "of a new group",
+			testkit.Must(g.eng.Admin().ResetOffsets(ctx, "new", stream.ToShift(3), p))(t)[p].Offset, 5)
 
 		g.reopen()
 		admin := g.eng.Admin()
@@ -122,7 +132,9 @@ func TestOffsetsOfAGroupAreSetAndDeleted(t *testing.T) {
 			err  error
 			want error
 		}{
-			"behind the end":         {admin.SetOffsets(ctx, "g", stream.Offsets{p: {Offset: 11}, q: {}}), stream.ErrOffsetOutOfRange},
+			"behind the end": {
+				admin.SetOffsets(ctx, "g", stream.Offsets{p: {Offset: 11}, q: {}}), stream.ErrOffsetOutOfRange,
+			},
 			"no such topic":          {admin.SetOffsets(ctx, "g", stream.Offsets{tp("x", 0): {}}), stream.ErrUnknownTopic},
 			"no name":                {admin.SetOffsets(ctx, "", stream.Offsets{p: {}}), stream.ErrInvalidGroup},
 			"reset, no such topic":   {second(admin.ResetOffsets(ctx, "g", stream.ToEnd(), tp("x", 0))), stream.ErrUnknownTopic},
@@ -201,7 +213,8 @@ func TestExplainSaysWhy(t *testing.T) {
 			m.turn(t)
 			testkit.Check(t, m.Close(t.Context()))
 			fill(t, eng, tp("a", 0), 5, 7)
-			x, y := newMember(t, eng, stream.ConsumerConfig{Topics: []string{"b"}}), newMember(t, eng, stream.ConsumerConfig{MaxPollInterval: time.Minute})
+			x, y := newMember(t, eng, stream.ConsumerConfig{Topics: []string{"b"}}), newMember(t, eng,
+				stream.ConsumerConfig{MaxPollInterval: time.Minute})
 			x.turn(t) // leads
 			time.Sleep(3 * time.Second)
 			return map[string]stream.Consumer{"x": x, "y": y}
@@ -246,7 +259,9 @@ func TestExplainSaysWhy(t *testing.T) {
 		"static": {func(t *testing.T, eng *stream.Engine, m *member) map[string]stream.Consumer {
 			testkit.Check(t, m.Close(t.Context()))
 			time.Sleep(time.Second)
-			m.Consumer = newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, InstanceID: "s", Reset: stream.ResetEarliest})
+			m.Consumer = newConsumer(t, eng, stream.ConsumerConfig{
+				Group: "g", Topics: []string{"a"}, InstanceID: "s", Reset: stream.ResetEarliest,
+			})
 			testkit.Check(t, m.Close(t.Context()))
 			time.Sleep(time.Second)
 			return nil
@@ -302,8 +317,10 @@ func TestExplainWhatIsNotDurableAndWhatHasFailed(t *testing.T) {
 		m := newMember(t, eng, stream.ConsumerConfig{Visibility: stream.Durable, ManualCommit: true})
 		m.turn(t)
 		names := map[string]stream.Consumer{"m": m}
-		testkit.Eq(t, "explained", explained(t, eng, tp("a", 0), names), "member m has read everything that is durable, up to offset 0; 3 records are not synced yet")
-		testkit.Check(t, newConsumer(t, eng, stream.ConsumerConfig{Group: "other"}).CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {Offset: 3}}))
+		testkit.Eq(t, "explained", explained(t, eng, tp("a", 0), names),
+			"member m has read everything that is durable, up to offset 0; 3 records are not synced yet")
+		testkit.Check(t, newConsumer(t, eng, stream.ConsumerConfig{Group: "other"}).CommitOffsets(t.Context(),
+			stream.Offsets{tp("a", 0): {Offset: 3}}))
 		m.turn(t)
 		testkit.Eq(t, "explained", explained(t, eng, tp("a", 0), names), "member m is caught up at offset 3")
 		xs := testkit.Must(eng.Admin().Explain(t.Context(), "g"))(t)
@@ -327,7 +344,8 @@ func TestExplainWhatIsNotDurableAndWhatHasFailed(t *testing.T) {
 	})
 }
 
-// Partitions that a group has offsets in are explained though nobody subscribes to them, those of a subscription though they have no offset, in order.
+// Partitions that a group has offsets in are explained though nobody subscribes to them, those of a subscription though
+// they have no offset, in order.
 func TestExplainNamesEveryPartition(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 11)
@@ -349,7 +367,8 @@ func TestExplainNamesEveryPartition(t *testing.T) {
 	})
 }
 
-// Explain knows who reads for a group without being a member, tells apart what several owners of a partition do, and names topics that are not there.
+// Explain knows who reads for a group without being a member, tells apart what several owners of a partition do, and
+// names topics that are not there.
 func TestExplainOfSeveralReaders(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 1)
@@ -363,15 +382,18 @@ func TestExplainOfSeveralReaders(t *testing.T) {
 		alone := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Reset: stream.ResetEarliest})
 		testkit.Check(t, alone.Assign(tp("a", 0)))
 		_ = testkit.Must(alone.Poll(t.Context(), 2))(t)
-		testkit.Eq(t, "before the first commit", texts(), []string{"a-0: a consumer that has chosen it by Assign is reading at offset 2; 3 records wait, the first for 0s"})
+		testkit.Eq(t, "before the first commit", texts(), []string{
+			"a-0: a consumer that has chosen it by Assign is reading at offset 2; 3 records wait, the first for 0s",
+		})
 		testkit.Check(t, alone.Close(t.Context()))
-		everybody := []stream.Assignor{ownAssignor{false, func(ms []stream.GroupMember, _ map[string]int32) map[string][]stream.TopicPartition {
-			out := map[string][]stream.TopicPartition{}
-			for _, m := range ms {
-				out[m.ID] = partitionsOf("a", 0, 1)
-			}
-			return out
-		}}}
+		everybody := []stream.Assignor{ownAssignor{false,
+			func(ms []stream.GroupMember, _ map[string]int32) map[string][]stream.TopicPartition {
+				out := map[string][]stream.TopicPartition{}
+				for _, m := range ms {
+					out[m.ID] = partitionsOf("a", 0, 1)
+				}
+				return out
+			}}}
 		c := stream.ConsumerConfig{Topics: []string{"a", "mistyped"}, Assignors: everybody}
 		x, y := newMember(t, eng, c), newMember(t, eng, c)
 		settle(t, eng, x, y)

@@ -9,7 +9,8 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// E1: a leader whose assignor fails in a rebalance is out of the group, and others get what it had. It hears that it has lost everything before anybody else has it, reads and commits none of it, and can join again.
+// E1: a leader whose assignor fails in a rebalance is out of the group, and others get what it had. It hears that it
+// has lost everything before anybody else has it, reads and commits none of it, and can join again.
 func TestLeaderWhoseAssignorFailsIsOut(t *testing.T) {
 	for _, cooperative := range []bool{true, false} {
 		t.Run(fmt.Sprint("cooperative ", cooperative), func(t *testing.T) {
@@ -17,12 +18,13 @@ func TestLeaderWhoseAssignorFailsIsOut(t *testing.T) {
 				create(t, eng, "a", 4)
 				bad := false
 				own := func(fails bool) stream.ConsumerConfig {
-					return stream.ConsumerConfig{ManualCommit: true, Assignors: []stream.Assignor{ownAssignor{cooperative, func(ms []stream.GroupMember, partitions map[string]int32) map[string][]stream.TopicPartition {
-						if bad && fails {
-							panic("on purpose")
-						}
-						return stream.CooperativeStickyAssignor().Assign(ms, partitions)
-					}}}}
+					return stream.ConsumerConfig{ManualCommit: true, Assignors: []stream.Assignor{ownAssignor{cooperative,
+						func(ms []stream.GroupMember, partitions map[string]int32) map[string][]stream.TopicPartition {
+							if bad && fails {
+								panic("on purpose")
+							}
+							return stream.CooperativeStickyAssignor().Assign(ms, partitions)
+						}}}}
 				}
 				leader := newListener(t, eng, own(true))
 				settle(t, eng, leader)

@@ -13,7 +13,8 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// Batches yields what is there, up to max, and what comes within wait after the first record: exactly then, or as soon as it is full.
+// Batches yields what is there, up to max, and what comes within wait after the first record: exactly then, or as soon
+// as it is full.
 func TestBatchesGather(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 2)
@@ -42,7 +43,8 @@ func TestBatchesGather(t *testing.T) {
 		}
 		<-done
 		testkit.Eq(t, "batches", strings.Join(got, "\n"), strings.Join([]string{
-			"5s 0,1,2,3,4,5,6", "18s 7,8", "1m17.999s " + strings.Join(numbers(9, 19), ","), "1m17.999s " + strings.Join(numbers(19, 29), ","),
+			"5s 0,1,2,3,4,5,6", "18s 7,8", "1m17.999s " + strings.Join(numbers(9, 19), ","),
+			"1m17.999s " + strings.Join(numbers(19, 29), ","),
 		}, "\n"))
 		testkit.Eq(t, "and then", poll(t, m, 9), numbers(29, 30))
 		// Without a wait: what is there.
@@ -59,7 +61,8 @@ func TestBatchesGather(t *testing.T) {
 	})
 }
 
-// A slice counts as unfinished while its body runs: Commit covers it, automatic commits do not. Left by break, it is not covered by Close, and read again by the next member; the next loop goes on behind it.
+// A slice counts as unfinished while its body runs: Commit covers it, automatic commits do not. Left by break, it is
+// not covered by Close, and read again by the next member; the next loop goes on behind it.
 func TestCommitsAroundABatch(t *testing.T) {
 	for name, tc := range map[string]struct {
 		inside bool // commit in the body of the second batch
@@ -112,7 +115,8 @@ func TestCommitsAroundABatch(t *testing.T) {
 	})
 }
 
-// Whatever goes wrong in one partition is yielded, also while records of another are being gathered, and the loop goes on.
+// Whatever goes wrong in one partition is yielded, also while records of another are being gathered, and the loop goes
+// on.
 func TestBatchesYieldErrorsThatComeWhileTheyGather(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 2)
@@ -137,7 +141,8 @@ func TestBatchesYieldErrorsThatComeWhileTheyGather(t *testing.T) {
 	})
 }
 
-// What has been gathered when the context ends, or the consumer is closed, is not lost: it is yielded before the error, or read by the next member.
+// What has been gathered when the context ends, or the consumer is closed, is not lost: it is yielded before the error,
+// or read by the next member.
 func TestBatchesThatEndWhileTheyGather(t *testing.T) {
 	for _, how := range []string{"context", "Close"} {
 		t.Run(how, func(t *testing.T) {
@@ -167,7 +172,9 @@ func TestBatchesThatEndWhileTheyGather(t *testing.T) {
 				}
 				testkit.Eq(t, "ended after", time.Since(begin), time.Second)
 				testkit.Check(t, <-closed)
-				testkit.Eq(t, "errors", errs, []error{map[string]error{"context": context.Canceled, "Close": stream.ErrClosed}[how]})
+				testkit.Eq(t, "errors", errs, []error{
+					map[string]error{"context": context.Canceled, "Close": stream.ErrClosed}[how],
+				})
 				testkit.Check(t, m.Close(t.Context()))
 				next := newMember(t, eng, stream.ConsumerConfig{})
 				testkit.Eq(t, "read by both", append(got, poll(t, next, 9)...), numbers(0, 3))
@@ -176,7 +183,8 @@ func TestBatchesThatEndWhileTheyGather(t *testing.T) {
 	}
 }
 
-// A batch that is being gathered when its partition is given up is not yielded by who has lost it: it is read by who has it now. The others are.
+// A batch that is being gathered when its partition is given up is not yielded by who has lost it: it is read by who
+// has it now. The others are.
 func TestBatchOfAPartitionThatIsGivenUp(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 2)
@@ -198,7 +206,8 @@ func TestBatchOfAPartitionThatIsGivenUp(t *testing.T) {
 	})
 }
 
-// B4: with MinBytes a poll waits until so many bytes of the log are there, in all partitions together, and is woken at once by the record that fills them; else it returns what there is when MaxWait has passed, exactly.
+// B4: with MinBytes a poll waits until so many bytes of the log are there, in all partitions together, and is woken at
+// once by the record that fills them; else it returns what there is when MaxWait has passed, exactly.
 func TestMinBytesWaitForSoMuch(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 3)
@@ -244,11 +253,16 @@ func TestMinBytesWaitForSoMuch(t *testing.T) {
 	})
 }
 
-// Lag says how many records a reader has before it, exactly, over the holes that compaction leaves, and how old the first of them is; pausing changes nothing.
+// Lag says how many records a reader has before it, exactly, over the holes that compaction leaves, and how old the
+// first of them is; pausing changes nothing.
 func TestLagIsExactOverHoles(t *testing.T) {
 	inTime(t, func(t *testing.T, g *timed) {
-		g.topic("a", stream.TopicConfig{Partitions: 2, Cleanup: stream.CleanupCompact, Config: map[string]string{"min.cleanable.dirty.ratio": "0"}})
-		g.writeWith(stream.ProducerConfig{}, tp("a", 0), 200, time.Second, func(i int, r *stream.Record) { r.Key = fmt.Append(nil, i%7*(i%3)) })
+		g.topic("a", stream.TopicConfig{
+			Partitions: 2, Cleanup: stream.CleanupCompact, Config: map[string]string{"min.cleanable.dirty.ratio": "0"},
+		})
+		g.writeWith(stream.ProducerConfig{}, tp("a", 0), 200, time.Second, func(i int, r *stream.Record) {
+			r.Key = fmt.Append(nil, i%7*(i%3))
+		})
 		g.wait(time.Hour) // compacted
 		begun := time.Now()
 		if len(g.seen.compactions()) == 0 {
@@ -261,7 +275,9 @@ func TestLagIsExactOverHoles(t *testing.T) {
 		m := newMember(t, g.eng, stream.ConsumerConfig{})
 		lag := func(p int32) stream.Lag { return testkit.Must(m.Lag(t.Context(), tp("a", p)))(t)[tp("a", p)] }
 		for i, r := range all {
-			testkit.Eq(t, "lag", lag(0), stream.Lag{Records: int64(len(all) - i), Time: begun.Sub(r.Timestamp).Truncate(time.Millisecond)})
+			testkit.Eq(t, "lag", lag(0), stream.Lag{
+				Records: int64(len(all) - i), Time: begun.Sub(r.Timestamp).Truncate(time.Millisecond),
+			})
 			testkit.Check(t, m.Seek(tp("a", 0), r.Offset))
 			testkit.Eq(t, "lag at the record", lag(0).Records, int64(len(all)-i))
 			if i > 0 && all[i-1].Offset < r.Offset-1 {
@@ -312,7 +328,8 @@ func (m meddler) OnCommit(o stream.Offsets) {
 	}
 }
 
-// Interceptors change what the caller gets, one after the other, and not where reading and automatic commits go on. A panic in one is contained.
+// Interceptors change what the caller gets, one after the other, and not where reading and automatic commits go on. A
+// panic in one is contained.
 func TestInterceptorsChangeRecordsAndNothingElse(t *testing.T) {
 	for name, read := range map[string]func(t *testing.T, m *member) []stream.Record{
 		"Poll": func(t *testing.T, m *member) []stream.Record { return testkit.Must(m.Poll(t.Context(), 0))(t) },

@@ -14,7 +14,8 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// A busy is a member whose listener takes its time over one kind of news, after which it commits if partitions go. It keeps what each partition was told of.
+// A busy is a member whose listener takes its time over one kind of news, after which it commits if partitions go. It
+// keeps what each partition was told of.
 type busy struct {
 	*member
 	event   string // that takes its time
@@ -26,11 +27,17 @@ func nothing(*testing.T, *busy) {}
 
 const atIt = 10 * time.Second // is how long the listener of a busy member takes
 
-// newBusy returns a busy member. While its listener is at it, other has none of the partitions that are going; within is called in it, in the end.
-func newBusy(t *testing.T, eng *stream.Engine, event string, assignor stream.Assignor, other *member, within func(t *testing.T, b *busy)) *busy {
+// newBusy returns a busy member. While its listener is at it, other has none of the partitions that are going; within
+// is called in it, in the end.
+func newBusy(
+	t *testing.T, eng *stream.Engine, event string, assignor stream.Assignor, other *member,
+	within func(t *testing.T, b *busy),
+) *busy {
 	b := &busy{event: event, entered: make(chan struct{}), life: map[stream.TopicPartition][]string{}}
 	first := true
-	b.member = newListener(t, eng, stream.ConsumerConfig{Assignors: []stream.Assignor{assignor}, ManualCommit: true, MaxPollInterval: limit})
+	b.member = newListener(t, eng, stream.ConsumerConfig{
+		Assignors: []stream.Assignor{assignor}, ManualCommit: true, MaxPollInterval: limit,
+	})
 	b.on = func(what string, tps []stream.TopicPartition) {
 		for _, p := range tps {
 			b.life[p] = append(b.life[p], what)
@@ -69,7 +76,8 @@ func (b *busy) poll(t *testing.T) error {
 	return err
 }
 
-// begin brings b's poll to the moment when the listener takes its time, beside another member whose loop reads all the time, and which begins with start.
+// begin brings b's poll to the moment when the listener takes its time, beside another member whose loop reads all the
+// time, and which begins with start.
 func (b *busy) begin(t *testing.T, start func()) (polled chan error) {
 	if b.event == "assigned" {
 		start()
@@ -115,7 +123,8 @@ var changes = map[string]struct {
 	"Subscribe":   {func(_ *testing.T, b *busy) error { return b.Subscribe("a") }, false, true, nil},
 }
 
-// onEvents runs fn for each kind of news, with an assignor that gives everything up in a rebalance, and with one that does not.
+// onEvents runs fn for each kind of news, with an assignor that gives everything up in a rebalance, and with one that
+// does not.
 func onEvents(t *testing.T, fn func(t *testing.T, event string, assignor stream.Assignor)) {
 	for _, event := range []string{"assigned", "revoked", "lost"} {
 		for _, name := range []string{"range", "cooperative sticky"} {
@@ -124,8 +133,12 @@ func onEvents(t *testing.T, fn func(t *testing.T, event string, assignor stream.
 	}
 }
 
-// onBusy runs fn with a member whose listener takes its time, and with another one that reads all the time. In the end each partition has had its news in turn, and each record one reader.
-func onBusy(t *testing.T, event string, assignor stream.Assignor, within func(t *testing.T, b *busy), fn func(t *testing.T, b *busy, polled chan error, settled func(stays bool))) {
+// onBusy runs fn with a member whose listener takes its time, and with another one that reads all the time. In the end
+// each partition has had its news in turn, and each record one reader.
+func onBusy(
+	t *testing.T, event string, assignor stream.Assignor, within func(t *testing.T, b *busy),
+	fn func(t *testing.T, b *busy, polled chan error, settled func(stays bool)),
+) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 4)
 		create(t, eng, "b", 1)
@@ -185,7 +198,8 @@ func onBusy(t *testing.T, event string, assignor stream.Assignor, within func(t 
 	})
 }
 
-// E1, E2, F1: while a listener runs, calls of other goroutines that take the member out of its group wait for it: nobody else has its partitions so long, a commit within Revoked counts, and each partition is told of once.
+// E1, E2, F1: while a listener runs, calls of other goroutines that take the member out of its group wait for it:
+// nobody else has its partitions so long, a commit within Revoked counts, and each partition is told of once.
 func TestCallsWaitForTheListener(t *testing.T) {
 	onEvents(t, func(t *testing.T, event string, assignor stream.Assignor) {
 		for name, change := range changes {

@@ -14,7 +14,8 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// F1: Close ends, wherever it is called: from the listener, from the body of a loop, twice, from many goroutines, during a rebalance. Afterwards everybody else has the partitions.
+// F1: Close ends, wherever it is called: from the listener, from the body of a loop, twice, from many goroutines,
+// during a rebalance. Afterwards everybody else has the partitions.
 func TestCloseFromAnywhere(t *testing.T) {
 	loop := func(t *testing.T, m *member) {
 		var errs []error
@@ -96,7 +97,8 @@ func TestCloseFromAnywhere(t *testing.T) {
 							if !rebalance {
 								continue
 							}
-							c, err := eng.NewConsumer(context.Background(), stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, MaxWait: -1})
+							c, err := eng.NewConsumer(context.Background(),
+								stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, MaxWait: -1})
 							if err != nil {
 								return // the test has failed
 							}

@@ -24,7 +24,8 @@ var commits = map[string]func(t *testing.T, eng *stream.Engine, m *member){
 	},
 }
 
-// E5: an automatic commit covers what was read of a partition that polls pass over: one that is paused, and one that is damaged behind what was read. Neither keeps the commit from the others.
+// E5: an automatic commit covers what was read of a partition that polls pass over: one that is paused, and one that is
+// damaged behind what was read. Neither keeps the commit from the others.
 func TestAutomaticCommitCoversPartitionsThatArePassedOver(t *testing.T) {
 	for name, commit := range commits {
 		t.Run(name, func(t *testing.T) {
@@ -40,7 +41,9 @@ func TestAutomaticCommitCoversPartitionsThatArePassedOver(t *testing.T) {
 				b := w.batch(damaged, 37)
 				w.flip(b.file, b.pos+b.size-2)
 				eng := w.open()
-				m := newMember(t, eng, stream.ConsumerConfig{CommitInterval: time.Minute, Assignors: []stream.Assignor{stream.RangeAssignor()}})
+				m := newMember(t, eng, stream.ConsumerConfig{
+					CommitInterval: time.Minute, Assignors: []stream.Assignor{stream.RangeAssignor()},
+				})
 				var failed *stream.PartitionError
 				for range 10 {
 					if _, err := m.Poll(t.Context(), 0); err != nil && !errors.As(err, &failed) {

@@ -36,11 +36,14 @@ func (a *answered) said() []string {
 	return a.all
 }
 
-// Asynchronous commits wait for nobody, are made in the order of the calls, though the disk hangs, and answer in that order, once each, with what they committed. A commit that waits comes after those before it.
+// Asynchronous commits wait for nobody, are made in the order of the calls, though the disk hangs, and answer in that
+// order, once each, with what they committed. A commit that waits comes after those before it.
 func TestAsynchronousCommitsAreMadeInOrder(t *testing.T) {
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		fill(t, eng, tp("a", 0), 0, 20)
-		c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, ManualCommit: true})
+		c := newConsumer(t, eng, stream.ConsumerConfig{
+			Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, ManualCommit: true,
+		})
 		release := d.hang()
 		defer release()
 		a := &answered{}
@@ -85,7 +88,9 @@ func TestAsynchronousCommitsAreMadeInOrder(t *testing.T) {
 func TestAsynchronousCommitDoesNotOvertake(t *testing.T) {
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		fill(t, eng, tp("a", 0), 0, 10)
-		c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, ManualCommit: true})
+		c := newConsumer(t, eng, stream.ConsumerConfig{
+			Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, ManualCommit: true,
+		})
 		testkit.Check(t, c.CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {Offset: 10}})) // durable up to here
 		fill(t, eng, tp("a", 0), 10, 20)
 		release := d.hang()
@@ -146,7 +151,8 @@ func TestAutomaticCommitDoesNotGoBackBehindAnAsynchronousOne(t *testing.T) {
 	}
 }
 
-// E4, E5: across rebalances automatic commits rise, whoever makes them and wherever members seek; explicit ones may go back.
+// E4, E5: across rebalances automatic commits rise, whoever makes them and wherever members seek; explicit ones may go
+// back.
 func TestAutomaticCommitsRiseAcrossRebalances(t *testing.T) {
 	for name, assignor := range assignors {
 		t.Run(name, func(t *testing.T) {
@@ -198,7 +204,8 @@ func TestAutomaticCommitsRiseAcrossRebalances(t *testing.T) {
 	}
 }
 
-// A commit that failed had no effect: the next poll goes on at the position, and a commit covers what that one should have. Who joins again goes on at what was committed.
+// A commit that failed had no effect: the next poll goes on at the position, and a commit covers what that one should
+// have. Who joins again goes on at what was committed.
 func TestWhatAFailedCommitLeaves(t *testing.T) {
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		m := newMember(t, eng, stream.ConsumerConfig{ManualCommit: true, MaxPollInterval: limit})
@@ -227,8 +234,8 @@ func TestWhatAFailedCommitLeaves(t *testing.T) {
 	})
 }
 
-// E2: who is no member commits nothing in a group that has members, whether it assigns itself partitions or names them; what it would have committed by itself costs it no poll, nor Close. Without members, and in
-// other groups, it may.
+// E2: who is no member commits nothing in a group that has members, whether it assigns itself partitions or names them;
+// what it would have committed by itself costs it no poll, nor Close. Without members, and in other groups, it may.
 func TestCommitOfNoMember(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 2)
@@ -267,7 +274,8 @@ func TestCommitOfNoMember(t *testing.T) {
 	})
 }
 
-// A partition that is given up while an asynchronous commit is under way: what the commit covers is there before the next one reads.
+// A partition that is given up while an asynchronous commit is under way: what the commit covers is there before the
+// next one reads.
 func TestRevokeWhileAnAsynchronousCommitIsUnderWay(t *testing.T) {
 	for name, assignor := range assignors {
 		t.Run(name, func(t *testing.T) {
@@ -299,8 +307,8 @@ func TestRevokeWhileAnAsynchronousCommitIsUnderWay(t *testing.T) {
 	}
 }
 
-// E3: what a member has committed is durable, and so is the log up to there: after a power cut no committed offset lies behind the log's end, and who goes on misses nothing. Records that were only written and not
-// committed may be gone.
+// E3: what a member has committed is durable, and so is the log up to there: after a power cut no committed offset lies
+// behind the log's end, and who goes on misses nothing. Records that were only written and not committed may be gone.
 func TestCommittedOffsetNeverLeadsItsLog(t *testing.T) {
 	rnd := testkit.Rand(t)
 	rounds := testkit.Size(10, 40)
@@ -309,10 +317,16 @@ func TestCommittedOffsetNeverLeadsItsLog(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			sim := vfs.NewSim(seed)
 			clamped := 0
-			o := stream.Options{FS: sim, MinFree: -1, SyncInterval: forever, Events: stream.Events{OffsetClamped: func(string, stream.TopicPartition, int64, int64) { clamped++ }}}
+			o := stream.Options{
+				FS: sim, MinFree: -1, SyncInterval: forever,
+				Events: stream.Events{OffsetClamped: func(string, stream.TopicPartition, int64, int64) { clamped++ }},
+			}
 			eng := testkit.Must(stream.Open("/data", &o))(t)
 			create(t, eng, "a", 2)
-			ms := []*member{newMember(t, eng, stream.ConsumerConfig{CommitInterval: time.Millisecond}), newMember(t, eng, stream.ConsumerConfig{ManualCommit: true})}
+			ms := []*member{
+				newMember(t, eng, stream.ConsumerConfig{CommitInterval: time.Millisecond}),
+				newMember(t, eng, stream.ConsumerConfig{ManualCommit: true}),
+			}
 			var cut *vfs.Sim
 			known := map[stream.TopicPartition]int64{} // committed before the cut
 			at := int(seed % 60)
@@ -354,7 +368,8 @@ func TestCommittedOffsetNeverLeadsItsLog(t *testing.T) {
 	}
 }
 
-// E2, E4: a commit waits for the disk, and the group does not: a rebalance goes on meanwhile. What the commit would say of a partition that somebody else has by then does not count.
+// E2, E4: a commit waits for the disk, and the group does not: a rebalance goes on meanwhile. What the commit would say
+// of a partition that somebody else has by then does not count.
 func TestRebalanceWhileACommitWaitsForTheDisk(t *testing.T) {
 	for _, how := range []string{"Commit", "CommitAsync", "Commit behind another one", "CommitAsync behind another one"} {
 		t.Run(how, func(t *testing.T) {

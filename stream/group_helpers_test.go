@@ -12,7 +12,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A member is a consumer that shares the topic "a" in group "g" with others. It keeps what it has read, and what its listener has heard.
+// A member is a consumer that shares the topic "a" in group "g" with others. It keeps what it has read, and what its
+// listener has heard.
 type member struct {
 	stream.Consumer
 	mu   sync.Mutex
@@ -22,7 +23,8 @@ type member struct {
 	on   func(what string, tps []stream.TopicPartition) // called by the listener
 }
 
-// newMember returns a member whose polls do not wait unless c says how long. With a listener it joins when it polls first.
+// newMember returns a member whose polls do not wait unless c says how long. With a listener it joins when it polls
+// first.
 func newMember(t testing.TB, eng *stream.Engine, c stream.ConsumerConfig) *member {
 	t.Helper()
 	m := &member{}
@@ -128,7 +130,8 @@ func groupOf(t testing.TB, eng *stream.Engine) stream.GroupInfo {
 	return testkit.Must(eng.Admin().Groups(t.Context(), "g"))(t)[0]
 }
 
-// owners returns who has which partition, and fails the test if two have the same one, or if somebody's share is not between least and most.
+// owners returns who has which partition, and fails the test if two have the same one, or if somebody's share is not
+// between least and most.
 func owners(t testing.TB, ms []*member, least, most int) map[stream.TopicPartition]*member {
 	t.Helper()
 	out := map[stream.TopicPartition]*member{}

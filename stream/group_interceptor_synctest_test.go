@@ -16,14 +16,17 @@ type slowInterceptor struct{ takes time.Duration }
 func (i *slowInterceptor) OnConsume([]stream.Record) { time.Sleep(i.takes) }
 func (i *slowInterceptor) OnCommit(stream.Offsets)   {}
 
-// E2: a member whose OnConsume takes longer than MaxPollInterval is out of its group at that moment, and no sooner: others have its partitions, and nothing that it commits counts. One that takes less time stays.
+// E2: a member whose OnConsume takes longer than MaxPollInterval is out of its group at that moment, and no sooner:
+// others have its partitions, and nothing that it commits counts. One that takes less time stays.
 func TestMemberWhoseInterceptorHangsIsOut(t *testing.T) {
 	for _, how := range []string{"Poll", "Records", "Batches"} {
 		t.Run(how, func(t *testing.T) {
 			streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 				create(t, eng, "a", 2)
 				slow := &slowInterceptor{takes: limit - time.Millisecond}
-				m := newListener(t, eng, stream.ConsumerConfig{MaxPollInterval: limit, CommitInterval: forever, Interceptors: []stream.ConsumerInterceptor{slow}})
+				m := newListener(t, eng, stream.ConsumerConfig{
+					MaxPollInterval: limit, CommitInterval: forever, Interceptors: []stream.ConsumerInterceptor{slow},
+				})
 				other := newMember(t, eng, stream.ConsumerConfig{MaxPollInterval: forever})
 				settle(t, eng, m, other)
 				mine := m.Assignment()[0]
@@ -86,13 +89,16 @@ type hooks struct {
 func (h *hooks) OnConsume(rs []stream.Record) { h.consume(rs) }
 func (h *hooks) OnCommit(o stream.Offsets)    { h.commit(o) }
 
-// F1: an interceptor, and a callback of an asynchronous commit, do not wait for themselves: they may close the consumer, and commit; what cannot be is an error.
+// F1: an interceptor, and a callback of an asynchronous commit, do not wait for themselves: they may close the
+// consumer, and commit; what cannot be is an error.
 func TestInterceptorsMayUseTheirConsumer(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 1)
 		fill(t, eng, tp("a", 0), 0, 5)
 		h := &hooks{func([]stream.Record) {}, func(stream.Offsets) {}}
-		m := newMember(t, eng, stream.ConsumerConfig{Interceptors: []stream.ConsumerInterceptor{h}, CommitInterval: time.Second})
+		m := newMember(t, eng, stream.ConsumerConfig{
+			Interceptors: []stream.ConsumerInterceptor{h}, CommitInterval: time.Second,
+		})
 		m.turn(t)
 		var seen []stream.Offsets
 		h.commit = func(o stream.Offsets) {
@@ -126,7 +132,9 @@ func TestInterceptorsMayUseTheirConsumer(t *testing.T) {
 		testkit.Eq(t, "committed", offsetOf(t, eng, tp("a", 0)), 5)
 
 		h.consume = func([]stream.Record) {}
-		other := newMember(t, eng, stream.ConsumerConfig{Interceptors: []stream.ConsumerInterceptor{h}, CommitInterval: time.Second})
+		other := newMember(t, eng, stream.ConsumerConfig{
+			Interceptors: []stream.ConsumerInterceptor{h}, CommitInterval: time.Second,
+		})
 		h.commit = func(stream.Offsets) { report(t, other.Close(t.Context())) }
 		other.turn(t)
 		time.Sleep(2 * time.Second)

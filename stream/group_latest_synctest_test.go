@@ -10,7 +10,8 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// E5: who begins at the end, and fails with its first records in hand, leaves them to the next owner: where the group has begun is committed before anything is handed over.
+// E5: who begins at the end, and fails with its first records in hand, leaves them to the next owner: where the group
+// has begun is committed before anything is handed over.
 func TestRecordsInHandOfAMemberThatBeganAtTheEnd(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 1)
@@ -30,7 +31,8 @@ func TestRecordsInHandOfAMemberThatBeganAtTheEnd(t *testing.T) {
 	})
 }
 
-// A partition that is added while its topic is subscribed to is read from its first record, also if the only member was out of the group meanwhile.
+// A partition that is added while its topic is subscribed to is read from its first record, also if the only member was
+// out of the group meanwhile.
 func TestPartitionAddedBeforeAMemberIsOut(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		for _, topic := range []string{"a", "b.0"} {
@@ -55,7 +57,8 @@ func TestPartitionAddedBeforeAMemberIsOut(t *testing.T) {
 	})
 }
 
-// Who subscribes to a topic that is there, and asks for the latest records, does not get the earlier ones, though the topic is younger than the group.
+// Who subscribes to a topic that is there, and asks for the latest records, does not get the earlier ones, though the
+// topic is younger than the group.
 func TestLatestOfATopicThatWasThere(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 1)
@@ -72,7 +75,8 @@ func TestLatestOfATopicThatWasThere(t *testing.T) {
 	})
 }
 
-// What is not subscribed to any more is not read any more, also while the group has something else to do and the member still has it.
+// What is not subscribed to any more is not read any more, also while the group has something else to do and the member
+// still has it.
 func TestNothingOfWhatIsNotSubscribedToAnyMore(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 2)
@@ -102,7 +106,8 @@ func TestNothingOfWhatIsNotSubscribedToAnyMore(t *testing.T) {
 	})
 }
 
-// A static member that is away while the engine is started again and its topic gets a partition reads that one from its first record.
+// A static member that is away while the engine is started again and its topic gets a partition reads that one from its
+// first record.
 func TestPartitionAddedWhileAStaticMemberIsAway(t *testing.T) {
 	inTime(t, func(t *testing.T, g *timed) {
 		create(t, g.eng, "a", 2)

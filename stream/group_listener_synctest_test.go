@@ -14,7 +14,8 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// The listener hears exactly what comes and goes, within the poll or the call that it is due to, and never what did not change.
+// The listener hears exactly what comes and goes, within the poll or the call that it is due to, and never what did not
+// change.
 func TestListenerHearsWhatComesAndGoes(t *testing.T) {
 	for name, tc := range map[string]struct {
 		assignor stream.Assignor
@@ -22,10 +23,15 @@ func TestListenerHearsWhatComesAndGoes(t *testing.T) {
 		second   [][]string
 	}{
 		"eager": {stream.RangeAssignor(),
-			[][]string{{"assigned [a-0 a-1 a-2 a-3]"}, {"revoked [a-0 a-1 a-2 a-3]", "assigned [a-0 a-1]"}, {"revoked [a-0 a-1]", "assigned [a-0 a-1 a-2 a-3]"}, {"revoked [a-0 a-1 a-2 a-3]"}},
+			[][]string{
+				{"assigned [a-0 a-1 a-2 a-3]"}, {"revoked [a-0 a-1 a-2 a-3]", "assigned [a-0 a-1]"},
+				{"revoked [a-0 a-1]", "assigned [a-0 a-1 a-2 a-3]"}, {"revoked [a-0 a-1 a-2 a-3]"},
+			},
 			[][]string{{"assigned [a-2 a-3]"}, {"revoked [a-2 a-3]"}}},
 		"cooperative": {stream.CooperativeStickyAssignor(),
-			[][]string{{"assigned [a-0 a-1 a-2 a-3]"}, {"revoked [a-2 a-3]"}, {"assigned [a-2 a-3]"}, {"revoked [a-0 a-1 a-2 a-3]"}},
+			[][]string{
+				{"assigned [a-0 a-1 a-2 a-3]"}, {"revoked [a-2 a-3]"}, {"assigned [a-2 a-3]"}, {"revoked [a-0 a-1 a-2 a-3]"},
+			},
 			[][]string{{"assigned [a-2 a-3]"}, {"revoked [a-2 a-3]"}}},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -167,7 +173,8 @@ func mine(m *member) (rs []stream.Record) {
 func TestCooperativeMembersReadOnDuringARebalance(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 9)
-		slow, a, late := newListener(t, eng, stream.ConsumerConfig{}), newListener(t, eng, stream.ConsumerConfig{}), newListener(t, eng, stream.ConsumerConfig{})
+		slow, a, late := newListener(t, eng, stream.ConsumerConfig{}), newListener(t, eng,
+			stream.ConsumerConfig{}), newListener(t, eng, stream.ConsumerConfig{})
 		settle(t, eng, slow, a)
 		mine := a.Assignment()[0]
 		n := 0
@@ -234,7 +241,8 @@ func TestListenerThatPanics(t *testing.T) {
 	})
 }
 
-// Poll from a listener is an error at once, whichever call the listener is called by, and so are the loops. Other calls work.
+// Poll from a listener is an error at once, whichever call the listener is called by, and so are the loops. Other calls
+// work.
 func TestListenerDoesNotPoll(t *testing.T) {
 	for name, call := range map[string]func(t *testing.T, m *member) error{
 		"Unsubscribe": func(t *testing.T, m *member) error { return m.Unsubscribe() },

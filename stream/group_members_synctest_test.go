@@ -12,7 +12,8 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// A partition that a member has paused, lost and got back is read by it again, from the committed offset; one that it has kept stays paused.
+// A partition that a member has paused, lost and got back is read by it again, from the committed offset; one that it
+// has kept stays paused.
 func TestPausedPartitionThatIsLostAndComesBack(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 2)
@@ -42,7 +43,8 @@ func TestPausedPartitionThatIsLostAndComesBack(t *testing.T) {
 	})
 }
 
-// E5: records in hand whose commit did not come about, since its context had ended, are read again by the next member, and by nobody else.
+// E5: records in hand whose commit did not come about, since its context had ended, are read again by the next member,
+// and by nobody else.
 func TestContextThatEndsBetweenPollAndCommit(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 1)
@@ -53,7 +55,9 @@ func TestContextThatEndsBetweenPollAndCommit(t *testing.T) {
 		testkit.Check(t, m.Commit(ctx))
 		rs := testkit.Must(m.Poll(ctx, 2))(t)
 		cancel()
-		for _, err := range []error{m.Commit(ctx), m.CommitRecords(ctx, rs...), m.CommitOffsets(ctx, stream.Offsets{tp("a", 0): {Offset: 4}})} {
+		for _, err := range []error{
+			m.Commit(ctx), m.CommitRecords(ctx, rs...), m.CommitOffsets(ctx, stream.Offsets{tp("a", 0): {Offset: 4}}),
+		} {
 			wantErr(t, err, context.Canceled)
 		}
 		testkit.Eq(t, "committed", committed(t, m, tp("a", 0)), 2)
@@ -63,12 +67,15 @@ func TestContextThatEndsBetweenPollAndCommit(t *testing.T) {
 	})
 }
 
-// An automatic commit that has nothing to say writes nothing, and costs neither an error nor the place in the group; one after it works.
+// An automatic commit that has nothing to say writes nothing, and costs neither an error nor the place in the group;
+// one after it works.
 func TestEmptyAutomaticCommit(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 1)
 		commits := &commitLog{}
-		m := newMember(t, eng, stream.ConsumerConfig{CommitInterval: time.Second, Interceptors: []stream.ConsumerInterceptor{commits}})
+		m := newMember(t, eng, stream.ConsumerConfig{
+			CommitInterval: time.Second, Interceptors: []stream.ConsumerInterceptor{commits},
+		})
 		testkit.Check(t, m.Commit(t.Context())) // of nothing
 		for range 5 {
 			m.turn(t)
@@ -123,7 +130,8 @@ func TestLateMemberHasNoClaim(t *testing.T) {
 	})
 }
 
-// A partition that is added to a topic is read from its first record, whoever of the group gets it and whatever the reset policy.
+// A partition that is added to a topic is read from its first record, whoever of the group gets it and whatever the
+// reset policy.
 func TestAddedPartitionIsReadFromItsFirstRecord(t *testing.T) {
 	for name, reset := range map[string]stream.Reset{"earliest": stream.ResetEarliest, "latest": fromTheEnd} {
 		t.Run(name, func(t *testing.T) {
@@ -154,7 +162,8 @@ func TestAddedPartitionIsReadFromItsFirstRecord(t *testing.T) {
 	}
 }
 
-// E5: with automatic commits no record that is written while a group reads is passed over because its partition moves, though nothing of the partition was read before.
+// E5: with automatic commits no record that is written while a group reads is passed over because its partition moves,
+// though nothing of the partition was read before.
 func TestNothingIsPassedOverWhenAnEmptyPartitionMoves(t *testing.T) {
 	for name, before := range map[string]int{"empty": 0, "read from its end": 3} {
 		t.Run(name, func(t *testing.T) {
@@ -207,7 +216,8 @@ func TestMatchingTopicsJoin(t *testing.T) {
 	})
 }
 
-// A topic that is deleted under a group, and made again under the same name, is another one: its records are read from the first, and nothing of the old offsets is left. The group recovers.
+// A topic that is deleted under a group, and made again under the same name, is another one: its records are read from
+// the first, and nothing of the old offsets is left. The group recovers.
 func TestTopicDeletedAndMadeAgainUnderAGroup(t *testing.T) {
 	for name, reset := range map[string]stream.Reset{"earliest": stream.ResetEarliest, "latest": fromTheEnd} {
 		for _, seen := range []bool{false, true} {
@@ -242,7 +252,8 @@ func TestTopicDeletedAndMadeAgainUnderAGroup(t *testing.T) {
 						testkit.Check(t, m.Commit(t.Context()))
 					}
 					o := groupOf(t, eng).Offsets
-					testkit.Eq(t, "offsets", []int64{o[tp("a", 0)].Offset, o[tp("a", 1)].Offset, o[tp("b", 0)].Offset}, []int64{3, 3, 5})
+					testkit.Eq(t, "offsets", []int64{o[tp("a", 0)].Offset, o[tp("a", 1)].Offset, o[tp("b", 0)].Offset},
+						[]int64{3, 3, 5})
 					lost := 0
 					for _, m := range ms {
 						for _, s := range m.news() {
@@ -260,7 +271,8 @@ func TestTopicDeletedAndMadeAgainUnderAGroup(t *testing.T) {
 	}
 }
 
-// A committed offset at the log end is a good one. One that the log does not reach any more is dealt with by the reset policy; so is a position there.
+// A committed offset at the log end is a good one. One that the log does not reach any more is dealt with by the reset
+// policy; so is a position there.
 func TestPositionAtAndPastTheEnd(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 1)

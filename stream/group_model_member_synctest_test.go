@@ -17,10 +17,15 @@ func (g *groupModel) live(name string, slot int, r *rand.Rand, stop chan struct{
 	m := &modelMember{g: g, name: name, rnd: r, next: map[stream.TopicPartition]int64{}}
 	coop := stream.CooperativeStickyAssignor()
 	c := stream.ConsumerConfig{
-		Group: "g", Reset: stream.ResetEarliest, MaxWait: time.Duration(r.IntN(3)) * time.Second, MaxPollInterval: modelLimit, CommitInterval: time.Duration(1+r.IntN(4)) * time.Second,
-		ManualCommit: r.IntN(4) == 0, SessionTimeout: time.Duration(1+r.IntN(10)) * time.Second, Listener: m, Interceptors: []stream.ConsumerInterceptor{m},
-		Assignors: [][]stream.Assignor{nil, {coop}, {coop, stream.RangeAssignor()}, {stream.StickyAssignor(), coop}, {stream.RoundRobinAssignor(), coop, stream.StickyAssignor()}}[r.IntN(5)],
-		Borrow:    r.IntN(4) == 0,
+		Group: "g", Reset: stream.ResetEarliest, MaxWait: time.Duration(r.IntN(3)) * time.Second,
+		MaxPollInterval: modelLimit, CommitInterval: time.Duration(1+r.IntN(4)) * time.Second,
+		ManualCommit: r.IntN(4) == 0, SessionTimeout: time.Duration(1+r.IntN(10)) * time.Second, Listener: m,
+		Interceptors: []stream.ConsumerInterceptor{m},
+		Assignors: [][]stream.Assignor{
+			nil, {coop}, {coop, stream.RangeAssignor()}, {stream.StickyAssignor(), coop},
+			{stream.RoundRobinAssignor(), coop, stream.StickyAssignor()},
+		}[r.IntN(5)],
+		Borrow: r.IntN(4) == 0,
 	}
 	if c.MaxWait == 0 {
 		c.MaxWait = time.Millisecond // a loop would never wait otherwise
@@ -69,7 +74,10 @@ func (m *modelMember) subscribe() {
 
 // allow fails the test unless an error is nil, or one that a member has to expect.
 func (m *modelMember) allow(err error) {
-	for _, want := range []error{nil, stream.ErrTimeout, stream.ErrUnknownMember, stream.ErrIllegalGeneration, stream.ErrRebalance, stream.ErrNoSubscription} {
+	for _, want := range []error{
+		nil, stream.ErrTimeout, stream.ErrUnknownMember, stream.ErrIllegalGeneration, stream.ErrRebalance,
+		stream.ErrNoSubscription,
+	} {
 		if isA(err, want) {
 			return
 		}
@@ -316,8 +324,9 @@ func (m *modelMember) Assigned(tps []stream.TopicPartition) {
 	}
 }
 
-// out reports whether the group goes on without a member that has been at work for too long: it is out, or, if it is static, keeps a place in a generation that it does not know. Such a member hears of it when it
-// polls; it can commit nothing.
+// out reports whether the group goes on without a member that has been at work for too long: it is out, or, if it is
+// static, keeps a place in a generation that it does not know. Such a member hears of it when it polls; it can commit
+// nothing.
 func (g *groupModel) out(m *modelMember) bool {
 	me, now := m.Group(), groupOf(g.t, g.eng)
 	for _, mi := range now.Members {

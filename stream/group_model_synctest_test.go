@@ -14,12 +14,14 @@ import (
 
 var groupHistories = testkit.SizeFlag("grouphistories", 4, 300, "random histories of TestGroupsAsAModel")
 
-// Consumers that join, leave, pause, seek, stop for too long, commit in every way and close in the middle of loops, while records are written to two topics and these grow. In every history:
+// Consumers that join, leave, pause, seek, stop for too long, commit in every way and close in the middle of loops,
+// while records are written to two topics and these grow. In every history:
 //
 //   - E1: who is assigned a partition is its only owner.
 //   - E5: no record is passed over; in the end each has been dealt with by somebody, or is read by who comes then.
 //   - A partition is read in order, without holes.
-//   - A committed offset is never beyond what has been handed over; an automatic one covers no record whose loop body has not ended.
+//   - A committed offset is never beyond what has been handed over; an automatic one covers no record whose loop body
+//     has not ended.
 //   - E4: automatic commits never go back, but where an explicit one has.
 func TestGroupsAsAModel(t *testing.T) {
 	histories := *groupHistories
@@ -145,7 +147,9 @@ func (g *groupModel) part(p stream.TopicPartition) *partModel {
 
 // drain checks that who comes in the end reads everything that nobody has dealt with.
 func (g *groupModel) drain() {
-	m := newMember(g.t, g.eng, stream.ConsumerConfig{Topics: []string{"a", "b"}, SessionTimeout: time.Millisecond, MaxWait: time.Hour})
+	m := newMember(g.t, g.eng, stream.ConsumerConfig{
+		Topics: []string{"a", "b"}, SessionTimeout: time.Millisecond, MaxWait: time.Hour,
+	})
 	for len(m.Assignment()) < g.partitions("a", "b") || len(m.turn(g.t)) > 0 { // static members are to be waited for
 		m.turn(g.t)
 	}

@@ -8,7 +8,8 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// E1, E5: what has gone to another member is committed by that one. A worker that is late, with the last record that its member had read, would pass the others over.
+// E1, E5: what has gone to another member is committed by that one. A worker that is late, with the last record that
+// its member had read, would pass the others over.
 func TestMemberCommitsOnlyWhatItHas(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 2)

@@ -14,7 +14,8 @@ import (
 
 const limit = 16 * time.Second // of the members of these tests
 
-// A handler takes the first two records of a-0 in hand, and works on them. It returns how much later than at its limit the group may find out.
+// A handler takes the first two records of a-0 in hand, and works on them. It returns how much later than at its limit
+// the group may find out.
 type handler func(t *testing.T, m *member, work func(rs []stream.Record)) (late time.Duration)
 
 var handlers = map[string]handler{
@@ -48,8 +49,10 @@ var handlers = map[string]handler{
 	},
 }
 
-// A member that takes longer than MaxPollInterval over what it has in hand is out at that moment, no sooner: others have its partitions at once and read from the committed offset, and nothing that it commits
-// counts (E2). It hears of it exactly: from Lost, and as an error that says what it had in hand. Then it joins again, and goes on at the committed offset.
+// A member that takes longer than MaxPollInterval over what it has in hand is out at that moment, no sooner: others
+// have its partitions at once and read from the committed offset, and nothing that it commits counts (E2). It hears of
+// it exactly: from Lost, and as an error that says what it had in hand. Then it joins again, and goes on at the
+// committed offset.
 func TestMemberThatDoesNotPollIsOut(t *testing.T) {
 	for name, handle := range handlers {
 		for _, borrow := range []bool{false, true} {
@@ -96,7 +99,9 @@ func TestMemberThatDoesNotPollIsOut(t *testing.T) {
 					if !errors.As(err, &e) || !errors.Is(err, stream.ErrTimeout) || stream.IsFatal(err) {
 						t.Fatalf("%v", err)
 					}
-					testkit.Eq(t, "error", *e, stream.PollTimeoutError{Member: id, TopicPartition: tp("a", 0), Offset: 1, Elapsed: e.Elapsed, Limit: limit})
+					testkit.Eq(t, "error", *e, stream.PollTimeoutError{
+						Member: id, TopicPartition: tp("a", 0), Offset: 1, Elapsed: e.Elapsed, Limit: limit,
+					})
 					if e.Elapsed < limit || e.Elapsed > limit+late {
 						t.Errorf("elapsed %v", e.Elapsed)
 					}
@@ -162,7 +167,8 @@ func TestLoopThatIsOutStopsDelivering(t *testing.T) {
 	})
 }
 
-// A loop that is slow on the whole, but with every record within the interval, is never out; neither is a poll that waits longer than the interval. A listener has the interval too, and who hangs in it is out.
+// A loop that is slow on the whole, but with every record within the interval, is never out; neither is a poll that
+// waits longer than the interval. A listener has the interval too, and who hangs in it is out.
 func TestSlowLoopWithFastRecordsStaysIn(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 1)
@@ -212,7 +218,8 @@ func TestSlowLoopWithFastRecordsStaysIn(t *testing.T) {
 	})
 }
 
-// What the error says was in hand is the record that was handed over last: not one of a partition that had none, nor where somebody has sought since.
+// What the error says was in hand is the record that was handed over last: not one of a partition that had none, nor
+// where somebody has sought since.
 func TestPollTimeoutNamesTheLastRecord(t *testing.T) {
 	for name, tc := range map[string]struct {
 		prepare func(t *testing.T, eng *stream.Engine, m *member)
@@ -283,7 +290,8 @@ func TestJoinWaitsForAMemberAtWorkAtMostItsInterval(t *testing.T) {
 					for len(b.Assignment()) == 0 && time.Since(begin) < 3*limit {
 						b.turn(t)
 					}
-					if waited := time.Since(begin).Truncate(time.Millisecond); waited > min(work, limit)+2*time.Millisecond { // one tick of the timer, one of the poll
+					if waited := time.Since(begin).Truncate(time.Millisecond); waited > min(work, limit)+2*time.Millisecond {
+						// one tick of the timer, one of the poll
 
 						t.Errorf("waited %v", waited)
 					}
@@ -296,7 +304,8 @@ func TestJoinWaitsForAMemberAtWorkAtMostItsInterval(t *testing.T) {
 	}
 }
 
-// E6: a member that neither polls nor is watched by anybody else's poll is found out by the group too: a leader that leaves its group without an assignment holds it up for its interval and no longer.
+// E6: a member that neither polls nor is watched by anybody else's poll is found out by the group too: a leader that
+// leaves its group without an assignment holds it up for its interval and no longer.
 func TestLeaderThatStopsHoldsTheGroupUpForItsInterval(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 4)
@@ -307,7 +316,8 @@ func TestLeaderThatStopsHoldsTheGroupUpForItsInterval(t *testing.T) {
 		late.turn(t)
 		a.turn(t)
 		leader.turn(t)
-		testkit.Check(t, gone.Close(t.Context())) // now all have joined: the leader would make the assignment with its next poll
+		// now all have joined: the leader would make the assignment with its next poll
+		testkit.Check(t, gone.Close(t.Context()))
 		testkit.Eq(t, "state", groupOf(t, eng).State, "CompletingRebalance")
 		begin := time.Now()
 		for len(late.Assignment()) == 0 && time.Since(begin) < 3*limit {
@@ -329,7 +339,10 @@ func TestLeaderThatStopsHoldsTheGroupUpForItsInterval(t *testing.T) {
 func TestRebalanceDoesNotWaitForAFormerLeaderAtWork(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 6)
-		ms := []*member{newMember(t, eng, stream.ConsumerConfig{}), newMember(t, eng, stream.ConsumerConfig{}), newMember(t, eng, stream.ConsumerConfig{})}
+		ms := []*member{
+			newMember(t, eng, stream.ConsumerConfig{}), newMember(t, eng, stream.ConsumerConfig{}),
+			newMember(t, eng, stream.ConsumerConfig{}),
+		}
 		settle(t, eng, ms...)
 		for i, m := range ms {
 			if m.Group().MemberID == groupOf(t, eng).Leader {
@@ -344,7 +357,8 @@ func TestRebalanceDoesNotWaitForAFormerLeaderAtWork(t *testing.T) {
 	})
 }
 
-// What was borrowed is the caller's until its next poll, also when the member is out meanwhile, and when others have its partitions.
+// What was borrowed is the caller's until its next poll, also when the member is out meanwhile, and when others have
+// its partitions.
 func TestBorrowedRecordsOutliveAnEviction(t *testing.T) {
 	for name, open := range map[string]func(t *testing.T) *stream.Engine{
 		"memory": func(t *testing.T) *stream.Engine { return testkit.Must(stream.OpenMemory(nil))(t) },
@@ -376,7 +390,8 @@ func TestBorrowedRecordsOutliveAnEviction(t *testing.T) {
 	}
 }
 
-// Of a loop the group may find out first that a record takes too long: when somebody waits for the member. It hears of it no less.
+// Of a loop the group may find out first that a record takes too long: when somebody waits for the member. It hears of
+// it no less.
 func TestLoopThatTheGroupFindsOutFirst(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 2)

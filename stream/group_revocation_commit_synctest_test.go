@@ -9,7 +9,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// E2, E5: a poll whose context ends while it commits what it is about to give up gives nothing up; the next poll does. Nobody reads a record again, and the listener is told once.
+// E2, E5: a poll whose context ends while it commits what it is about to give up gives nothing up; the next poll does.
+// Nobody reads a record again, and the listener is told once.
 func TestRevocationWaitsForItsCommit(t *testing.T) {
 	for name, assignor := range assignors {
 		t.Run(name, func(t *testing.T) {

@@ -13,10 +13,12 @@ import (
 )
 
 var assignors = map[string]func() stream.Assignor{
-	"range": stream.RangeAssignor, "round robin": stream.RoundRobinAssignor, "sticky": stream.StickyAssignor, "cooperative sticky": stream.CooperativeStickyAssignor,
+	"range": stream.RangeAssignor, "round robin": stream.RoundRobinAssignor, "sticky": stream.StickyAssignor,
+	"cooperative sticky": stream.CooperativeStickyAssignor,
 }
 
-// E1, E6: each partition has exactly one owner, and everybody an equal share, whatever the number of members and through joins, leaves, pauses and evictions; all of it without any time passing.
+// E1, E6: each partition has exactly one owner, and everybody an equal share, whatever the number of members and
+// through joins, leaves, pauses and evictions; all of it without any time passing.
 func TestMembersSharePartitions(t *testing.T) {
 	for name, assignor := range assignors {
 		for _, n := range []int{2, 5, 10, 100} {
@@ -157,7 +159,8 @@ func wantClosed(t testing.TB, err error) {
 	}
 }
 
-// E5: a group is brought from an eager to a cooperative assignor member by member: nothing is lost, nobody stands still, and each partition has one owner all the time.
+// E5: a group is brought from an eager to a cooperative assignor member by member: nothing is lost, nobody stands
+// still, and each partition has one owner all the time.
 func TestRollingRestartFromEagerToCooperative(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 12)
@@ -216,13 +219,14 @@ func TestOwnAssignorGivesAPartitionToSeveralMembers(t *testing.T) {
 		t.Run(fmt.Sprint("cooperative ", cooperative), func(t *testing.T) {
 			streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 				create(t, eng, "a", 2)
-				all := ownAssignor{cooperative, func(ms []stream.GroupMember, partitions map[string]int32) map[string][]stream.TopicPartition {
-					out := map[string][]stream.TopicPartition{}
-					for _, m := range ms {
-						out[m.ID] = partitionsOf("a", 0, partitions["a"])
-					}
-					return out
-				}}
+				all := ownAssignor{cooperative,
+					func(ms []stream.GroupMember, partitions map[string]int32) map[string][]stream.TopicPartition {
+						out := map[string][]stream.TopicPartition{}
+						for _, m := range ms {
+							out[m.ID] = partitionsOf("a", 0, partitions["a"])
+						}
+						return out
+					}}
 				var ms []*member
 				for i := range 3 {
 					ms = append(ms, newListener(t, eng, stream.ConsumerConfig{Assignors: []stream.Assignor{all}, ManualCommit: true}))
@@ -245,7 +249,8 @@ func TestOwnAssignorGivesAPartitionToSeveralMembers(t *testing.T) {
 	}
 }
 
-// An assignor may answer with nonsense: unknown members, topics and partitions are passed over, what nobody is given nobody has, and the group goes on.
+// An assignor may answer with nonsense: unknown members, topics and partitions are passed over, what nobody is given
+// nobody has, and the group goes on.
 func TestOwnAssignorThatAnswersNonsense(t *testing.T) {
 	for name, answer := range map[string]func(id string) map[string][]stream.TopicPartition{
 		"nothing": func(string) map[string][]stream.TopicPartition { return nil },
@@ -274,7 +279,8 @@ func TestOwnAssignorThatAnswersNonsense(t *testing.T) {
 	}
 }
 
-// A panic in an assignor is an error of the leader's poll. Nothing crashes, and the group recovers when the assignor does.
+// A panic in an assignor is an error of the leader's poll. Nothing crashes, and the group recovers when the assignor
+// does.
 func TestAssignorThatPanics(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 4)

@@ -9,8 +9,9 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// E1, E6: a static leader that comes back sees what has been added to the topics of all members while it was away, also if the engine was closed so long: new partitions get an owner, and are read from their first
-// record. If nothing was added nobody notices.
+// E1, E6: a static leader that comes back sees what has been added to the topics of all members while it was away, also
+// if the engine was closed so long: new partitions get an owner, and are read from their first record. If nothing was
+// added nobody notices.
 func TestStaticLeaderSeesWhatWasAddedWhileItWasAway(t *testing.T) {
 	for name, tc := range map[string]struct {
 		add   func(t *testing.T, eng *stream.Engine)
@@ -23,8 +24,10 @@ func TestStaticLeaderSeesWhatWasAddedWhileItWasAway(t *testing.T) {
 		"partitions of a topic of another member": {func(t *testing.T, eng *stream.Engine) {
 			testkit.Check(t, eng.Admin().AddPartitions(t.Context(), "b", 3))
 		}, partitionsOf("b", 1, 3)},
-		"a topic of another member": {func(t *testing.T, eng *stream.Engine) { create(t, eng, "c", 2) }, partitionsOf("c", 0, 2)},
-		"a topic of nobody":         {func(t *testing.T, eng *stream.Engine) { create(t, eng, "d", 2) }, nil},
+		"a topic of another member": {
+			func(t *testing.T, eng *stream.Engine) { create(t, eng, "c", 2) }, partitionsOf("c", 0, 2),
+		},
+		"a topic of nobody": {func(t *testing.T, eng *stream.Engine) { create(t, eng, "d", 2) }, nil},
 	} {
 		for _, restart := range []bool{false, true} {
 			t.Run(fmt.Sprint(name, ", engine restarted ", restart), func(t *testing.T) {
@@ -32,7 +35,9 @@ func TestStaticLeaderSeesWhatWasAddedWhileItWasAway(t *testing.T) {
 					create(t, g.eng, "a", 2)
 					create(t, g.eng, "b", 1)
 					static := func(id string, topics ...string) *member {
-						return newMember(t, g.eng, stream.ConsumerConfig{InstanceID: id, SessionTimeout: time.Minute, Topics: topics, Reset: fromTheEnd, ManualCommit: true})
+						return newMember(t, g.eng, stream.ConsumerConfig{
+							InstanceID: id, SessionTimeout: time.Minute, Topics: topics, Reset: fromTheEnd, ManualCommit: true,
+						})
 					}
 					leader, other := static("x", "a"), static("y", "a", "b", "c")
 					settle(t, g.eng, leader, other)

@@ -9,7 +9,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A static leader that has come back and kept its assignment leads on: partitions that are added afterwards, to its own topics or those of others, are given to somebody.
+// A static leader that has come back and kept its assignment leads on: partitions that are added afterwards, to its own
+// topics or those of others, are given to somebody.
 func TestStaticLeaderThatIsBackSeesNewPartitions(t *testing.T) {
 	for _, restart := range []bool{false, true} {
 		t.Run(fmt.Sprint("engine restarted ", restart), func(t *testing.T) {

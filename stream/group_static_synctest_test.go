@@ -10,7 +10,8 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// A static member that comes back within its session timeout has its partitions at once, and nobody notices: not the others, not the generation. So it is when the engine was closed meanwhile.
+// A static member that comes back within its session timeout has its partitions at once, and nobody notices: not the
+// others, not the generation. So it is when the engine was closed meanwhile.
 func TestStaticMemberComesBack(t *testing.T) {
 	for _, restart := range []bool{false, true} {
 		t.Run(fmt.Sprint("engine restarted ", restart), func(t *testing.T) {
@@ -65,7 +66,8 @@ func TestStaticMemberComesBack(t *testing.T) {
 	}
 }
 
-// A static member that does not come back within its session timeout loses its partitions to the others, then and not before.
+// A static member that does not come back within its session timeout loses its partitions to the others, then and not
+// before.
 func TestStaticMemberThatStaysAway(t *testing.T) {
 	for _, restart := range []bool{false, true} {
 		t.Run(fmt.Sprint("engine restarted ", restart), func(t *testing.T) {
@@ -97,7 +99,8 @@ func TestStaticMemberThatStaysAway(t *testing.T) {
 	}
 }
 
-// E2: a second instance with the same name fences the first, which says so for ever; it loses its partitions and can commit nothing.
+// E2: a second instance with the same name fences the first, which says so for ever; it loses its partitions and can
+// commit nothing.
 func TestSecondStaticMemberFencesTheFirst(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 2)

@@ -10,7 +10,8 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// StickyAssignor lets members keep as much as can be, also when a rebalance for which they have given up everything is overtaken by another one before anybody has an assignment.
+// StickyAssignor lets members keep as much as can be, also when a rebalance for which they have given up everything is
+// overtaken by another one before anybody has an assignment.
 func TestStickyMembersKeepWhatTheyHadAcrossRebalances(t *testing.T) {
 	for overtaken := range 3 {
 		t.Run(fmt.Sprint("overtaken ", overtaken, " times"), func(t *testing.T) {

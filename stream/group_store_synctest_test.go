@@ -10,7 +10,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// Members whose group cannot be written down try again, not all the time; when the store works again the group comes to rest by itself, and each partition has one owner.
+// Members whose group cannot be written down try again, not all the time; when the store works again the group comes to
+// rest by itself, and each partition has one owner.
 func TestMembersWaitForAStoreThatIsDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sim := vfs.NewSim(1)
@@ -19,7 +20,9 @@ func TestMembersWaitForAStoreThatIsDown(t *testing.T) {
 		create(t, eng, "a", 4)
 		var ms []stream.Consumer
 		for range 3 {
-			ms = append(ms, newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, MaxWait: time.Hour}))
+			ms = append(ms, newConsumer(t, eng, stream.ConsumerConfig{
+				Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, MaxWait: time.Hour,
+			}))
 		}
 		for _, m := range ms[:2] {
 			go func() {

@@ -10,9 +10,12 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// A member that is out since it did not poll hears of it from its next poll, once, though it subscribes in between, as often as it likes: what it has in hand is somebody else's.
+// A member that is out since it did not poll hears of it from its next poll, once, though it subscribes in between, as
+// often as it likes: what it has in hand is somebody else's.
 func TestSubscribeKeepsAnEvictionForThePoll(t *testing.T) {
-	for name, open := range map[string]func(testing.TB, *stream.Engine, stream.ConsumerConfig) *member{"without a listener": newMember, "with a listener": newListener} {
+	for name, open := range map[string]func(testing.TB, *stream.Engine, stream.ConsumerConfig) *member{
+		"without a listener": newMember, "with a listener": newListener,
+	} {
 		t.Run(name, func(t *testing.T) {
 			streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 				create(t, eng, "a", 1)
@@ -30,7 +33,9 @@ func TestSubscribeKeepsAnEvictionForThePoll(t *testing.T) {
 				if !errors.As(err, &late) {
 					t.Fatalf("error %v", err)
 				}
-				testkit.Eq(t, "error", *late, stream.PollTimeoutError{Member: id, TopicPartition: tp("a", 0), Offset: 1, Elapsed: late.Elapsed, Limit: limit})
+				testkit.Eq(t, "error", *late, stream.PollTimeoutError{
+					Member: id, TopicPartition: tp("a", 0), Offset: 1, Elapsed: late.Elapsed, Limit: limit,
+				})
 				settle(t, eng, m)
 				testkit.Eq(t, "assignment", m.Assignment(), []stream.TopicPartition{tp("a", 0)})
 				testkit.Eq(t, "read", m.read(), numbers(0, 3)) // nothing was committed

@@ -52,7 +52,9 @@ func (s *states) events() stream.Events {
 }
 
 // inBubble runs fn in virtual time with an engine on a simulated disk, and without background syncs.
-func inBubble(t *testing.T, change func(*stream.Options), fn func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, seen *states)) {
+func inBubble(
+	t *testing.T, change func(*stream.Options), fn func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, seen *states),
+) {
 	synctest.Test(t, func(t *testing.T) {
 		sim, seen := vfs.NewSim(1), &states{}
 		o := stream.Options{FS: sim, MinFree: -1, SyncInterval: 24 * time.Hour, Events: seen.events()}
@@ -85,8 +87,9 @@ func failing(sim *vfs.Sim, part string, kinds ...vfs.OpKind) {
 	})
 }
 
-// F4: a failed sync takes its partition offline, visibly, and nothing else. When the disk works again the partition comes back by itself, with what was acknowledged as synced; of
-// the rest the end may be gone, the leader epoch tells, and producers and consumers go on.
+// F4: a failed sync takes its partition offline, visibly, and nothing else. When the disk works again the partition
+// comes back by itself, with what was acknowledged as synced; of the rest the end may be gone, the leader epoch tells,
+// and producers and consumers go on.
 func TestFailedPartitionComesBack(t *testing.T) {
 	inBubble(t, nil, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, seen *states) {
 		create(t, eng, "a", 2)
@@ -101,7 +104,9 @@ func TestFailedPartitionComesBack(t *testing.T) {
 			testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("kept")}))(t)
 			testkit.Must(named.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("kept"), Sequence: int64(i + 1)}))(t)
 		}
-		testkit.Must(named.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("written"), Sequence: 4, Acks: stream.AcksWritten}))(t)
+		testkit.Must(named.ProduceSync(ctx, &stream.Record{
+			Topic: "a", Value: []byte("written"), Sequence: 4, Acks: stream.AcksWritten,
+		}))(t)
 		testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("written"), Acks: stream.AcksWritten}))(t)
 		testkit.Eq(t, "read", len(testkit.Must(c.Poll(ctx, 100))(t)), 8)
 		testkit.Eq(t, "health", health(t, eng, tp("a", 0)).State, stream.PartitionOK)
@@ -162,13 +167,15 @@ func TestFailedPartitionComesBack(t *testing.T) {
 	})
 }
 
-// F4: the metadata store fails and comes back in the same process: appends and reads go on meanwhile, what needs it says so, and nothing that it had
-// acknowledged is lost.
+// F4: the metadata store fails and comes back in the same process: appends and reads go on meanwhile, what needs it
+// says so, and nothing that it had acknowledged is lost.
 func TestMetadataStoreComesBack(t *testing.T) {
 	inBubble(t, nil, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, seen *states) {
 		create(t, eng, "a", 1)
 		p := newProducer(t, eng, stream.ProducerConfig{})
-		c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, MaxWait: -1})
+		c := newConsumer(t, eng, stream.ConsumerConfig{
+			Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, MaxWait: -1,
+		})
 		ctx := t.Context()
 		testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a"}))(t)
 		testkit.Eq(t, "read", len(testkit.Must(c.Poll(ctx, 10))(t)), 1)
@@ -199,7 +206,8 @@ func TestMetadataStoreComesBack(t *testing.T) {
 	})
 }
 
-// F4, A10: a topic whose creation or deletion failed with the store, its outcome unknown, is in the end what the store says.
+// F4, A10: a topic whose creation or deletion failed with the store, its outcome unknown, is in the end what the store
+// says.
 func TestTopicsAfterTheMetadataStoreFailed(t *testing.T) {
 	for _, kind := range []vfs.OpKind{vfs.OpSync, vfs.OpWrite} {
 		inBubble(t, nil, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, seen *states) {
@@ -230,7 +238,8 @@ func TestTopicsAfterTheMetadataStoreFailed(t *testing.T) {
 	}
 }
 
-// F2: a full disk stops appends, visibly, and nothing else; the next append after space has returned succeeds by itself.
+// F2: a full disk stops appends, visibly, and nothing else; the next append after space has returned succeeds by
+// itself.
 func TestFullDiskPasses(t *testing.T) {
 	const free = 8 << 20
 	inBubble(t, func(o *stream.Options) {
@@ -240,7 +249,9 @@ func TestFullDiskPasses(t *testing.T) {
 		ctx := t.Context()
 		create(t, eng, "a", 1)
 		p := newProducer(t, eng, stream.ProducerConfig{})
-		c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, MaxWait: -1})
+		c := newConsumer(t, eng, stream.ConsumerConfig{
+			Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, MaxWait: -1,
+		})
 		n := 0
 		var err error
 		for err == nil {
@@ -266,10 +277,13 @@ func TestFullDiskPasses(t *testing.T) {
 	})
 }
 
-// F2: with nothing kept free the disk is full to the last byte; the metadata store lives on what was held back for it, and when that is used up it comes back with the space.
+// F2: with nothing kept free the disk is full to the last byte; the metadata store lives on what was held back for it,
+// and when that is used up it comes back with the space.
 func TestMetadataStoreOnAFullDisk(t *testing.T) {
 	const free = 4 << 20
-	inBubble(t, func(o *stream.Options) { o.FS.(*vfs.Sim).SetFree(free) }, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, seen *states) {
+	inBubble(t, func(o *stream.Options) {
+		o.FS.(*vfs.Sim).SetFree(free)
+	}, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, seen *states) {
 		ctx := t.Context()
 		create(t, eng, "a", 1)
 		p := newProducer(t, eng, stream.ProducerConfig{})
@@ -324,8 +338,8 @@ func lose(t *testing.T, sim *vfs.Sim, eng *stream.Engine) {
 	testkit.Eq(t, "health", health(t, eng, tp("a", 0)).State, stream.PartitionOK)
 }
 
-// E3: a consumer that has read what a failed partition has lost commits no more than what was kept, by any verb, also before it polls again: the group gets the records that take
-// their place.
+// E3: a consumer that has read what a failed partition has lost commits no more than what was kept, by any verb, also
+// before it polls again: the group gets the records that take their place.
 func TestCommitAfterAPartitionFailed(t *testing.T) {
 	for _, verb := range []string{"Commit", "CommitRecords", "Close"} {
 		inBubble(t, nil, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, seen *states) {
@@ -363,14 +377,17 @@ func TestCommitAfterAPartitionFailed(t *testing.T) {
 	}
 }
 
-// C1: a record of a named producer that its partition has lost, heard of or not, holds back those behind it until it has been sent again, and is no duplicate then.
+// C1: a record of a named producer that its partition has lost, heard of or not, holds back those behind it until it
+// has been sent again, and is no duplicate then.
 func TestLostRecordOfANamedProducer(t *testing.T) {
 	inBubble(t, nil, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, seen *states) {
 		ctx := t.Context()
 		create(t, eng, "a", 1)
 		p := newProducer(t, eng, stream.ProducerConfig{Name: "n"})
 		send := func(sequence int64, acks stream.Acks) (stream.Receipt, error) {
-			return p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: fmt.Append(nil, sequence), Sequence: sequence, Acks: acks})
+			return p.ProduceSync(ctx, &stream.Record{
+				Topic: "a", Value: fmt.Append(nil, sequence), Sequence: sequence, Acks: acks,
+			})
 		}
 		testkit.Must(send(10, stream.AcksSynced))(t)
 		for _, s := range []int64{20, 21, 30} { // with gaps
@@ -378,7 +395,9 @@ func TestLostRecordOfANamedProducer(t *testing.T) {
 		}
 		failing(sim, "topics/a-0", vfs.OpSync)
 		errs := make(chan error, 1)
-		p.Produce(ctx, &stream.Record{Topic: "a", Value: []byte("40"), Sequence: 40}, func(_ stream.Receipt, err error) { errs <- err })
+		p.Produce(ctx, &stream.Record{Topic: "a", Value: []byte("40"), Sequence: 40}, func(_ stream.Receipt, err error) {
+			errs <- err
+		})
 		synctest.Wait()
 		_, err := p.LastSequence(ctx, tp("a", 0))
 		wantErr(t, err, stream.ErrPartitionFailed)

@@ -1,9 +1,10 @@
 package stream
 
-// ProducerInterceptor sees a producer's records on their way (interceptor.classes). It is called by all goroutines that produce, and by the one that runs promises. A panic in it is contained and
-// logged; the record goes on.
+// ProducerInterceptor sees a producer's records on their way (interceptor.classes). It is called by all goroutines that
+// produce, and by the one that runs promises. A panic in it is contained and logged; the record goes on.
 type ProducerInterceptor interface {
-	// OnSend is called before the partition is chosen. r is a copy of the caller's record that may be changed; the bytes that it points to may not.
+	// OnSend is called before the partition is chosen. r is a copy of the caller's record that may be changed; the bytes
+	// that it points to may not.
 	OnSend(r *Record)
 	// OnAcknowledgement is called with what became of a record, before its promise, or before the call returns.
 	OnAcknowledgement(r Receipt, err error)

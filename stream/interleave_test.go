@@ -17,8 +17,8 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// C1, C2: a topic that is deleted and made again under a producer never makes it begin its sequences twice in one life of the topic: no record
-// is acknowledged that is not there, none is refused.
+// C1, C2: a topic that is deleted and made again under a producer never makes it begin its sequences twice in one life
+// of the topic: no record is acknowledged that is not there, none is refused.
 func TestTopicMadeAgainUnderAProducer(t *testing.T) {
 	eng := streamtest.New(t, streamtest.WithOptions(stream.Options{AutoCreate: &stream.TopicConfig{}}))
 	p := newProducer(t, eng, stream.ProducerConfig{Acks: stream.AcksWritten})
@@ -68,7 +68,8 @@ func TestBorrowedRecordsOfOnePoll(t *testing.T) {
 	})
 }
 
-// A poll, or another loop, in a loop's body goes on behind the record in the body; nothing is passed over and nothing comes twice.
+// A poll, or another loop, in a loop's body goes on behind the record in the body; nothing is passed over and nothing
+// comes twice.
 func TestPollInTheBodyOfALoop(t *testing.T) {
 	eng := streamtest.New(t)
 	create(t, eng, "a", 1)

@@ -25,8 +25,9 @@ type topicProducer struct {
 	sticky sticky // of records without a key
 }
 
-// partitionProducer is a producer's way into one partition. One at a time hands batches to the partition, so that sequences, records of a named producer and promises have one order: either who holds the lock and
-// finds nothing accumulated, or who has the accumulator's flushing.
+// partitionProducer is a producer's way into one partition. One at a time hands batches to the partition, so that
+// sequences, records of a named producer and promises have one order: either who holds the lock and finds nothing
+// accumulated, or who has the accumulator's flushing.
 type partitionProducer struct {
 	p       *broker.Partition
 	waiting atomic.Int32 // batches that are closed and have no answer
@@ -46,8 +47,9 @@ type partitionProducer struct {
 	}
 }
 
-// missed are the records of a named producer that were not written, by sequence, lowest first. Later sequences of the partition are refused until those before them have been sent again, or until the
-// caller has asked for LastSequence: were they written, a retry of the missed record would be taken for a duplicate, and be lost.
+// missed are the records of a named producer that were not written, by sequence, lowest first. Later sequences of the
+// partition are refused until those before them have been sent again, or until the caller has asked for LastSequence:
+// were they written, a retry of the missed record would be taken for a duplicate, and be lost.
 type missed []miss
 
 type miss struct {
@@ -58,7 +60,8 @@ type miss struct {
 // maxMissed bounds what is remembered of a caller who goes on and on and sends nothing again.
 const maxMissed = 1 << 16
 
-// note remembers the outcome of a record that has a sequence. One that can never be written is a gap, and holds nothing back.
+// note remembers the outcome of a record that has a sequence. One that can never be written is a gap, and holds nothing
+// back.
 func (m *missed) note(sequence int64, err error) {
 	switch {
 	case sequence == 0 || errors.Is(err, kafka.ErrRecordTooLarge) || errors.Is(err, kafka.ErrInvalidRecord):
@@ -77,7 +80,8 @@ func (m *missed) note(sequence int64, err error) {
 	}
 }
 
-// refuse returns an error for a sequence behind a missed one, if that one is not written after all: last is the sequence before.
+// refuse returns an error for a sequence behind a missed one, if that one is not written after all: last is the
+// sequence before.
 func (m missed) refuse(sequence, last int64) error {
 	for _, e := range m {
 		if sequence <= e.sequence {
@@ -189,7 +193,8 @@ func (p *producer) widen(rt *topicProducer) []*partitionProducer {
 	return lanes
 }
 
-// bury ends the route to a topic that has been deleted. What is on its way there has its answer soon; until then it is remembered. routing is held.
+// bury ends the route to a topic that has been deleted. What is on its way there has its answer soon; until then it is
+// remembered. routing is held.
 func (p *producer) bury(rt *topicProducer) {
 	for _, ln := range *rt.lanes.Load() {
 		ln.mu.Lock()
@@ -217,7 +222,8 @@ func (rt *topicProducer) atRest() bool {
 	})
 }
 
-// eachLane calls fn with all lanes that have been made before, those to topics that have been deleted too, if something is on its way there.
+// eachLane calls fn with all lanes that have been made before, those to topics that have been deleted too, if something
+// is on its way there.
 func (p *producer) eachLane(fn func(ln *partitionProducer)) {
 	p.routing.Lock()
 	all := slices.Clone(p.buried)
@@ -233,7 +239,8 @@ func (p *producer) eachLane(fn func(ln *partitionProducer)) {
 	}
 }
 
-// enter must succeed before a batch is appended, by whoever hands over; leave follows. It takes up the life of the partition, and a named producer's state, which stays locked until then.
+// enter must succeed before a batch is appended, by whoever hands over; leave follows. It takes up the life of the
+// partition, and a named producer's state, which stays locked until then.
 func (p *producer) enter(ln *partitionProducer) error {
 	life, err := ln.p.Log()
 	if err != nil {
@@ -258,7 +265,8 @@ func (p *producer) enter(ln *partitionProducer) error {
 	return nil
 }
 
-// enterLife takes up where the partition's log says that the producer stands: what it had sent before, another life may have lost.
+// enterLife takes up where the partition's log says that the producer stands: what it had sent before, another life may
+// have lost.
 func (p *producer) enterLife(ln *partitionProducer, life *broker.LogHandle) error {
 	var st *broker.NamedProducerState
 	if p.name != nil {
@@ -302,8 +310,8 @@ func (ln *partitionProducer) remember(first, last, upto int64) {
 	ln.mu.unsynced = u
 }
 
-// findLost finds the records that were sent and that another life of the partition does not have: last is the greatest sequence that it has. They are missed, like those that
-// were never written.
+// findLost finds the records that were sent and that another life of the partition does not have: last is the greatest
+// sequence that it has. They are missed, like those that were never written.
 func (ln *partitionProducer) findLost(last int64) {
 	err := fmt.Errorf("%s: %w", ln.p.TopicPartition(), kafka.ErrPartitionFailed)
 	if st := ln.mu.state; st != nil {
@@ -332,7 +340,8 @@ func (p *producer) leave(ln *partitionProducer) {
 // errDuplicate says that a record of a named producer is there already.
 var errDuplicate = errors.New("duplicate")
 
-// check says whether a record can be sent, and with which headers; last is the sequence before it. The lane is locked, and the headers are its own.
+// check says whether a record can be sent, and with which headers; last is the sequence before it. The lane is locked,
+// and the headers are its own.
 func (p *producer) check(ln *partitionProducer, r *Record, last int64) ([]Header, error) {
 	switch {
 	case !r.Timestamp.IsZero() && r.Timestamp.UnixMilli() < 0:
@@ -361,7 +370,8 @@ func (p *producer) check(ln *partitionProducer, r *Record, last int64) ([]Header
 	return ln.mu.headers, nil
 }
 
-// size is the most bytes that a record takes in a batch. One that has no room in a batch of its own is kafka.ErrRecordTooLarge.
+// size is the most bytes that a record takes in a batch. One that has no room in a batch of its own is
+// kafka.ErrRecordTooLarge.
 func (p *producer) size(ln *partitionProducer, r *Record, headers []Header) (int, error) {
 	size := batch.SizeBound(r.Key, r.Value, headers)
 	limit := min(p.limit, ln.p.Topic().MaxMessageBytes())
@@ -392,12 +402,15 @@ type appended struct {
 	time  int64 // that the records have been given, in ms; 0: they keep their own
 }
 
-// send seals a batch and appends it, as whoever hands over, between enter and leave. first and last are the sequences of the first and last record that have one, or 0.
+// send seals a batch and appends it, as whoever hands over, between enter and leave. first and last are the sequences
+// of the first and last record that have one, or 0.
 func (p *producer) send(ln *partitionProducer, records *batch.Builder, first, last int64) (appended, error) {
 	m := &ln.mu
 	count := int32(records.Count())
 	who := p.who()
-	b := records.Seal(batch.Stamp{ProducerID: who.ID, ProducerEpoch: who.Epoch, BaseSequence: m.sequence, Attributes: p.attributes()})
+	b := records.Seal(batch.Stamp{
+		ProducerID: who.ID, ProducerEpoch: who.Epoch, BaseSequence: m.sequence, Attributes: p.attributes(),
+	})
 	if p.c.Compression != CompressionNone {
 		pk := p.packers.Get().(*packer)
 		defer p.packers.Put(pk)
@@ -411,7 +424,8 @@ func (p *producer) send(ln *partitionProducer, records *batch.Builder, first, la
 		return appended{}, err
 	}
 	if a.Duplicate {
-		return appended{}, fmt.Errorf("%w: the log has a batch with sequence %d already", kafka.ErrOutOfOrderSequence, m.sequence)
+		return appended{}, fmt.Errorf("%w: the log has a batch with sequence %d already",
+			kafka.ErrOutOfOrderSequence, m.sequence)
 	}
 	// A batch that failed used no sequence.
 	m.sequence = (m.sequence + count) & (1<<31 - 1)

@@ -21,7 +21,9 @@ func (c *consumer) makeAssignment(j *group.Joined) (assignments map[string][]byt
 		if err != nil {
 			c.e.o.Logger.Warn("member is given nothing", "group", c.c.Group, "member", m.ID, "error", err)
 		}
-		members = append(members, GroupMember{ID: m.ID, InstanceID: m.InstanceID, Topics: s.Topics, UserData: s.UserData, Owned: s.Owned, Generation: s.Generation})
+		members = append(members, GroupMember{
+			ID: m.ID, InstanceID: m.InstanceID, Topics: s.Topics, UserData: s.UserData, Owned: s.Owned, Generation: s.Generation,
+		})
 		for _, t := range s.Topics {
 			counts[t] = c.partitionsOf(t)
 		}
@@ -60,7 +62,8 @@ func countsIn(members []group.JoinedMember) map[string]int32 {
 	return counts
 }
 
-// countsDiffer reports whether topics do not have the partitions any more that they have in the assignment; c.mu is held.
+// countsDiffer reports whether topics do not have the partitions any more that they have in the assignment; c.mu is
+// held.
 func (c *consumer) countsDiffer() bool {
 	for t, n := range c.mu.member.counts {
 		if c.partitionsOf(t) != n {

@@ -46,7 +46,9 @@ func TestLingerIsCountedFromTheFirstRecordOfABatch(t *testing.T) {
 
 // Linger alone makes no record fail, however long it is.
 func TestLingerAboveTheDefaultDeliveryTimeout(t *testing.T) {
-	for _, linger := range []time.Duration{119 * time.Second, 120 * time.Second, 121 * time.Second, time.Hour, 1000 * time.Hour} {
+	for _, linger := range []time.Duration{
+		119 * time.Second, 120 * time.Second, 121 * time.Second, time.Hour, 1000 * time.Hour,
+	} {
 		onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 			p := newProducer(t, eng, stream.ProducerConfig{Linger: linger})
 			a := newAnswers(t)
@@ -58,7 +60,8 @@ func TestLingerAboveTheDefaultDeliveryTimeout(t *testing.T) {
 	}
 }
 
-// What does not have to linger goes at once, and takes with it what lingers in its partition: Flush, ProduceSync, ProduceAll, Close.
+// What does not have to linger goes at once, and takes with it what lingers in its partition: Flush, ProduceSync,
+// ProduceAll, Close.
 func TestLingeringBatchGoesWithWhoeverWaits(t *testing.T) {
 	for name, hurry := range map[string]func(p stream.Producer, ctx context.Context) error{
 		"Flush": func(p stream.Producer, ctx context.Context) error { return p.Flush(ctx) },
@@ -144,11 +147,14 @@ func TestRecordLargerThanABatchDoesNotLinger(t *testing.T) {
 	}
 }
 
-// A record whose ctx ends while it lingers is answered at once and not sent; its neighbours are, when their time has come.
+// A record whose ctx ends while it lingers is answered at once and not sent; its neighbours are, when their time has
+// come.
 func TestCancelledRecordOfALingeringBatch(t *testing.T) {
 	cause := errors.New("the cause")
 	onSlowDisk(t, 2, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
-		p := newProducer(t, eng, stream.ProducerConfig{Linger: time.Hour, DeliveryTimeout: 2 * time.Hour, Partitioner: stream.ManualPartitioner()})
+		p := newProducer(t, eng, stream.ProducerConfig{
+			Linger: time.Hour, DeliveryTimeout: 2 * time.Hour, Partitioner: stream.ManualPartitioner(),
+		})
 		for _, which := range [][]int{{0}, {4}, {9}, {0, 1, 2, 3, 4, 5, 6, 7, 8, 9}, {3, 5}} {
 			a := newAnswers(t)
 			ctx, cancel := context.WithCancelCause(t.Context())
@@ -203,7 +209,8 @@ func TestDeadlineOfALingeringRecord(t *testing.T) {
 	})
 }
 
-// DeliveryTimeout bounds a sync that hangs, for every verb: the record is in the log, so the outcome is unknown, at the exact time.
+// DeliveryTimeout bounds a sync that hangs, for every verb: the record is in the log, so the outcome is unknown, at the
+// exact time.
 func TestDeliveryTimeoutBehindASyncThatHangs(t *testing.T) {
 	for name, produce := range verbs {
 		t.Run(name, func(t *testing.T) {
@@ -225,7 +232,8 @@ func TestDeliveryTimeoutBehindASyncThatHangs(t *testing.T) {
 	}
 }
 
-// DeliveryTimeout of what is in the log is unknown; of what waits behind it, because MaxInFlight batches are on their way, it is not, and that is never sent.
+// DeliveryTimeout of what is in the log is unknown; of what waits behind it, because MaxInFlight batches are on their
+// way, it is not, and that is never sent.
 func TestDeliveryTimeoutKnowsWhatHasBeenHandedOver(t *testing.T) {
 	for inFlight := 1; inFlight <= 3; inFlight++ {
 		onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
@@ -250,7 +258,8 @@ func TestDeliveryTimeoutKnowsWhatHasBeenHandedOver(t *testing.T) {
 			}
 			testkit.Eq(t, "unknown", unknown, inFlight)
 			release()
-			testkit.Eq(t, "offset", testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t).Offset, int64(1+inFlight))
+			testkit.Eq(t, "offset", testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t).Offset,
+				int64(1+inFlight))
 		})
 	}
 }
@@ -258,7 +267,8 @@ func TestDeliveryTimeoutKnowsWhatHasBeenHandedOver(t *testing.T) {
 // full makes every growth of a log file fail for want of space, until the returned function is called.
 func full(sim *vfs.Sim) (space func()) {
 	sim.Inject(func(op vfs.Op) error {
-		if op.Kind == vfs.OpReserve && strings.HasSuffix(op.Name, ".log") || op.Kind == vfs.OpCreate && strings.Contains(op.Name, "topics/") {
+		if op.Kind == vfs.OpReserve && strings.HasSuffix(op.Name, ".log") ||
+			op.Kind == vfs.OpCreate && strings.Contains(op.Name, "topics/") {
 			return vfs.ErrNoSpace
 		}
 		return nil

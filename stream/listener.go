@@ -42,7 +42,8 @@ func isThis(g *atomic.Int64) bool {
 	return n != 0 && n == goroutine()
 }
 
-// goroutine is the number of this goroutine, which a stack trace begins with: "goroutine 7 [". Only calls from within a callback need it, to be told from those of others.
+// goroutine is the number of this goroutine, which a stack trace begins with: "goroutine 7 [". Only calls from within a
+// callback need it, to be told from those of others.
 func goroutine() (n int64) {
 	var buf [32]byte
 	_, _ = fmt.Sscanf(string(buf[:runtime.Stack(buf[:], false)]), "goroutine %d", &n)

@@ -11,13 +11,16 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// E3: offsets without a leader epoch are taken as they are, also after a partition has failed; a record that was lost is not committed, however often it has failed since.
+// E3: offsets without a leader epoch are taken as they are, also after a partition has failed; a record that was lost
+// is not committed, however often it has failed since.
 func TestCommitOfOffsetsAfterAPartitionFailed(t *testing.T) {
 	inBubble(t, nil, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, seen *states) {
 		ctx := t.Context()
 		create(t, eng, "a", 1)
 		p := newProducer(t, eng, stream.ProducerConfig{})
-		c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, MaxWait: -1, ManualCommit: true})
+		c := newConsumer(t, eng, stream.ConsumerConfig{
+			Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, MaxWait: -1, ManualCommit: true,
+		})
 		testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a"}))(t)
 		for range 3 {
 			testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Acks: stream.AcksWritten}))(t)
@@ -57,13 +60,16 @@ func TestSeekAfterAPartitionFailed(t *testing.T) {
 	})
 }
 
-// C1: what an instance of a named producer knows of an earlier one, and its partition loses, is a gap that it is told of; while the partition has failed nothing is called a duplicate.
+// C1: what an instance of a named producer knows of an earlier one, and its partition loses, is a gap that it is told
+// of; while the partition has failed nothing is called a duplicate.
 func TestLostRecordOfAnEarlierInstance(t *testing.T) {
 	inBubble(t, nil, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, seen *states) {
 		ctx := t.Context()
 		create(t, eng, "a", 1)
 		send := func(p stream.Producer, sequence int64) error {
-			_, err := p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: fmt.Append(nil, sequence), Sequence: sequence, Acks: stream.AcksWritten})
+			_, err := p.ProduceSync(ctx, &stream.Record{
+				Topic: "a", Value: fmt.Append(nil, sequence), Sequence: sequence, Acks: stream.AcksWritten,
+			})
 			return err
 		}
 		earlier := newProducer(t, eng, stream.ProducerConfig{Name: "n"})
@@ -84,7 +90,8 @@ func TestLostRecordOfAnEarlierInstance(t *testing.T) {
 	})
 }
 
-// F4: while the metadata store is down, a partition that has to be opened first keeps nobody from reading the others, and polls do not spin.
+// F4: while the metadata store is down, a partition that has to be opened first keeps nobody from reading the others,
+// and polls do not spin.
 func TestPollWhileTheMetadataStoreIsDown(t *testing.T) {
 	inBubble(t, nil, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, seen *states) {
 		ctx := t.Context()

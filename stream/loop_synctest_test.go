@@ -12,7 +12,8 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// A Seek beside a loop is obeyed, also if it comes while the loop fetches: what was fetched from the old place is dropped.
+// A Seek beside a loop is obeyed, also if it comes while the loop fetches: what was fetched from the old place is
+// dropped.
 func TestSeekBesideALoopIsNotLost(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 1)

@@ -90,7 +90,8 @@ func TestSeekInTheBodyIsObeyedAtOnce(t *testing.T) {
 	})
 }
 
-// What the caller gives up or pauses in the body is not handed over behind its back, and comes when it is taken up again.
+// What the caller gives up or pauses in the body is not handed over behind its back, and comes when it is taken up
+// again.
 func TestPauseAndAssignInTheBodyAreObeyedAtOnce(t *testing.T) {
 	for _, how := range []string{"Pause", "Assign"} {
 		t.Run(how, func(t *testing.T) {
@@ -191,8 +192,8 @@ func TestLoopYieldsPartitionErrorsAndGoesOn(t *testing.T) {
 	testkit.Eq(t, "values", got, numbers(0, 3))
 }
 
-// Close commits what was handed over and dealt with: not records that were fetched and not yielded, and not the one whose body has not
-// reached its end, however the loop is left. An explicit Commit covers the latter.
+// Close commits what was handed over and dealt with: not records that were fetched and not yielded, and not the one
+// whose body has not reached its end, however the loop is left. An explicit Commit covers the latter.
 func TestCloseDoesNotCommitAnUnfinishedBody(t *testing.T) {
 	for name, leave := range map[string]func(t *testing.T, c stream.Consumer){
 		"Close in the body": func(t *testing.T, c stream.Consumer) {
@@ -286,7 +287,8 @@ func TestLoopReadsManyPartitionsInOrderOfEach(t *testing.T) {
 	})
 }
 
-// The other methods may be called while a loop runs: what it has fetched from a partition that is given up meanwhile is dropped.
+// The other methods may be called while a loop runs: what it has fetched from a partition that is given up meanwhile is
+// dropped.
 func TestLoopSurvivesAnAssignmentThatChangesBesideIt(t *testing.T) {
 	eng := streamtest.New(t)
 	create(t, eng, "a", 1)

@@ -11,7 +11,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A2, F4: what was acknowledged as synced before a loss of power is there after a sync has failed in the next life too, whatever the two share a sector with.
+// A2, F4: what was acknowledged as synced before a loss of power is there after a sync has failed in the next life too,
+// whatever the two share a sector with.
 func TestSyncFailsInTheLifeAfterALossOfPower(t *testing.T) {
 	for _, appended := range []int{0, 1, 3} { // written, not synced, before the power goes
 		for cut := range testkit.Size[uint64](10, 30) {
@@ -33,7 +34,9 @@ func TestSyncFailsInTheLifeAfterALossOfPower(t *testing.T) {
 					synced++
 				}
 				for i := range appended {
-					testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: fmt.Append(nil, synced+i), Acks: stream.AcksWritten}))(t)
+					testkit.Must(p.ProduceSync(t.Context(), &stream.Record{
+						Topic: "a", Value: fmt.Append(nil, synced+i), Acks: stream.AcksWritten,
+					}))(t)
 				}
 				image := sim.Cut(vfs.Cut{Seed: cut, Keep: -1})
 				testkit.Check(t, eng.Close())
@@ -51,7 +54,9 @@ func TestSyncFailsInTheLifeAfterALossOfPower(t *testing.T) {
 				time.Sleep(15 * time.Second)
 				got := values(readAll(t, eng, tp("a", 0)))
 				if endOf(t, eng, tp("a", 0)) < int64(there) || len(got) < there {
-					t.Fatalf("appended %d, cut %d: of %d records that were there after the loss of power, %d synced, %d are left after a sync has failed; the end is %d", appended, cut, there, synced, len(got), endOf(t, eng, tp("a", 0)))
+					t.Fatalf("appended %d, cut %d: of %d records that were there after the loss of power, %d synced, %d are "+
+						"left after a sync has failed; the end is %d", appended, cut, there, synced, len(got),
+						endOf(t, eng, tp("a", 0)))
 				}
 			})
 		}

@@ -22,17 +22,20 @@ const (
 	phaseIn                   // has its assignment
 )
 
-// membership is a consumer's side of the group protocol. The consumer's lock guards it; only the goroutine that polls moves it on, step by step (attend), and everybody may end it.
+// membership is a consumer's side of the group protocol. The consumer's lock guards it; only the goroutine that polls
+// moves it on, step by step (attend), and everybody may end it.
 type membership struct {
 	phase      phase
-	id         string           // "" until the group has given one
-	generation int32            // of the assignment, -1: none
-	begun      int32            // that the group has begun with this member, -1: none. Later than generation until its assignment has been taken up
-	since      map[string]int64 // by topic: partitions that were made later are read from their first record
-	attempt    int              // number of the last request; see answers
-	again      bool             // join again, for a reason of the consumer's own
-	leads      bool
-	// topics is what the consumer said that it subscribes to, counts, for the leader, how many partitions the topics of all members have in the assignment; as of changes.
+	id         string // "" until the group has given one
+	generation int32  // of the assignment, -1: none
+	// that the group has begun with this member, -1: none. Later than generation until its assignment has been taken up
+	begun   int32
+	since   map[string]int64 // by topic: partitions that were made later are read from their first record
+	attempt int              // number of the last request; see answers
+	again   bool             // join again, for a reason of the consumer's own
+	leads   bool
+	// topics is what the consumer said that it subscribes to, counts, for the leader, how many partitions the topics of
+	// all members have in the assignment; as of changes.
 	topics  []string
 	counts  map[string]int32
 	changes int64
@@ -45,8 +48,9 @@ type membership struct {
 	evicted *PollTimeoutError
 }
 
-// followed puts the generation that has begun in the place of id's, if the consumer is still in that one: it has not taken up the next assignment, and until it does nobody else has what it has, cs
-// among it. It reports whether that is so.
+// followed puts the generation that has begun in the place of id's, if the consumer is still in that one: it has not
+// taken up the next assignment, and until it does nobody else has what it has, cs among it. It reports whether that is
+// so.
 func (c *consumer) followed(id *group.Identity, cs []broker.Commit) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -166,8 +170,9 @@ func (c *consumer) rejoin(ctx context.Context) error {
 	return c.join(ctx)
 }
 
-// giveUp commits where the consumer stands, tells the listener, and takes partitions out of the assignment. ended: meanwhile the membership has ended, or begun anew, and attempt is not the
-// last request any more. A context that ends before the commit leaves everything as it is, to be done by the next poll.
+// giveUp commits where the consumer stands, tells the listener, and takes partitions out of the assignment. ended:
+// meanwhile the membership has ended, or begun anew, and attempt is not the last request any more. A context that ends
+// before the commit leaves everything as it is, to be done by the next poll.
 func (c *consumer) giveUp(ctx context.Context, tps []TopicPartition, attempt int) (ended bool, err error) {
 	if len(tps) > 0 {
 		if err := c.lastCommit(ctx); err != nil {
@@ -239,7 +244,8 @@ func (c *consumer) join(context.Context) error {
 	return nil
 }
 
-// onJoined goes on when the next generation has begun: the leader makes the assignment, and everybody waits for its own.
+// onJoined goes on when the next generation has begun: the leader makes the assignment, and everybody waits for its
+// own.
 func (c *consumer) onJoined(context.Context) error {
 	c.mu.Lock()
 	m := &c.mu.member
@@ -351,7 +357,8 @@ func (c *consumer) onSynced(ctx context.Context) error {
 	return nil
 }
 
-// How long a member waits before it asks again for what the group could not write down; twice as long each time (retry.backoff.ms, retry.backoff.max.ms).
+// How long a member waits before it asks again for what the group could not write down; twice as long each time
+// (retry.backoff.ms, retry.backoff.max.ms).
 const (
 	leastWait = 100 * time.Millisecond
 	mostWait  = time.Second
@@ -418,7 +425,8 @@ func (c *consumer) lookAtTopics(context.Context) error {
 		m.again = true
 	}
 	m.again = m.again || m.leads && c.countsDiffer()
-	// A topic that was deleted takes its partitions with it; one of the same name that is there by now is another one, which the group gives to somebody anew.
+	// A topic that was deleted takes its partitions with it; one of the same name that is there by now is another one,
+	// which the group gives to somebody anew.
 	var gone []TopicPartition
 	for _, t := range c.mu.tracks {
 		if p, err := c.e.b.Partition(t.tp); err != nil || p != t.p {

@@ -9,8 +9,9 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// F1: other goroutines may put an end to a membership between any two steps of a poll, also when the group's answer is there and the poll is about to take it up. Nothing panics; when both calls have returned the consumer is
-// no member any more, and with the next subscription it is one again.
+// F1: other goroutines may put an end to a membership between any two steps of a poll, also when the group's answer is
+// there and the poll is about to take it up. Nothing panics; when both calls have returned the consumer is no member
+// any more, and with the next subscription it is one again.
 func TestMembershipEndsBesideAPoll(t *testing.T) {
 	for name, end := range map[string]func(c *consumer) error{
 		"Unsubscribe": (*consumer).Unsubscribe,
@@ -38,7 +39,8 @@ func TestMembershipEndsBesideAPoll(t *testing.T) {
 						}
 						noError(t, <-ended)
 						if n := members(t, e); n != 0 || c.Group().MemberID != "" || len(c.Assignment()) > 0 {
-							t.Errorf("before step %d: the group has %d members, and this one is %q and has %v", at, n, c.Group().MemberID, c.Assignment())
+							t.Errorf("before step %d: the group has %d members, and this one is %q and has %v",
+								at, n, c.Group().MemberID, c.Assignment())
 						}
 						noError(t, c.Subscribe("a"))
 						_, err = c.Poll(t.Context(), 1)

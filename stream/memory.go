@@ -15,9 +15,9 @@ import (
 	"github.com/runnelmq/runnel/internal/wheel"
 )
 
-// memory bounds the bytes that a producer has buffered (buffer.memory). A batch takes what it may need before it is opened; it gives most of that back when it has been handed over, and the
-// rest when its last promise has run. Those who wait get their
-// bytes in the order in which they came, however little a later one asks for.
+// memory bounds the bytes that a producer has buffered (buffer.memory). A batch takes what it may need before it is
+// opened; it gives most of that back when it has been handed over, and the rest when its last promise has run. Those
+// who wait get their bytes in the order in which they came, however little a later one asks for.
 type memory struct {
 	total int64
 	// waits is the number of those who wait. Read without the lock: while somebody waits, no batch lingers.
@@ -55,7 +55,8 @@ func (m *memory) tryTake(n int64) bool {
 	return true
 }
 
-// take takes n bytes, waiting for them up to limit and as long as ctx lasts. pressed is called when there are none: by the first one to wait, and by those who may not.
+// take takes n bytes, waiting for them up to limit and as long as ctx lasts. pressed is called when there are none: by
+// the first one to wait, and by those who may not.
 func (m *memory) take(ctx context.Context, n int64, limit time.Duration, w *wheel.Wheel, pressed func()) error {
 	c := &claim{n: n, done: make(chan error, 1)}
 	m.mu.Lock()
@@ -162,7 +163,8 @@ func (m *memory) open(err error) {
 	}
 }
 
-// inPromise reports whether the caller is a promise: what it would wait for may be behind it. It looks at the stack, which takes a few microseconds, so it is asked only before a wait.
+// inPromise reports whether the caller is a promise: what it would wait for may be behind it. It looks at the stack,
+// which takes a few microseconds, so it is asked only before a wait.
 func inPromise() bool {
 	pcs := make([]uintptr, 64)
 	for skip := 1; ; skip += len(pcs) {

@@ -11,7 +11,8 @@ import (
 	"time"
 )
 
-// Metrics is what an engine has done since it was opened, as of At. Counts never fall: rates are differences of two snapshots.
+// Metrics is what an engine has done since it was opened, as of At. Counts never fall: rates are differences of two
+// snapshots.
 type Metrics struct {
 	At                 time.Time
 	Topics, Partitions int
@@ -29,12 +30,14 @@ type Metrics struct {
 // ProducerMetrics is what a producer has done since it was made, as of At. Counts never fall: see Since.
 type ProducerMetrics struct {
 	At time.Time
-	// Records and Bytes that have been handed to the log, and in how many Batches; Bytes are those of the batches before compression, and WrittenBytes those after it.
+	// Records and Bytes that have been handed to the log, and in how many Batches; Bytes are those of the batches before
+	// compression, and WrittenBytes those after it.
 	Records, Batches, Bytes, WrittenBytes int64
 	// Failed records, for whatever reason, and batches that were tried again.
 	Failed, Retries int64
-	// QueueTime is the sum over QueuedBatches of the time from a batch's first record to its hand-over, and AckTime the sum over AckedBatches of the time from there until it was durable. A ProduceSync that went by
-	// itself does not count.
+	// QueueTime is the sum over QueuedBatches of the time from a batch's first record to its hand-over, and AckTime the
+	// sum over AckedBatches of the time from there until it was durable. A ProduceSync that went by itself does not
+	// count.
 	QueueTime, AckTime          time.Duration
 	QueuedBatches, AckedBatches int64
 	// BufferBytes of ProducerConfig.BufferMemory are in use. Calls have waited for it Waits times, and WaitTime in all.
@@ -51,7 +54,8 @@ type ProducerRates struct {
 	QueueTime, AckTime                                                  time.Duration
 }
 
-// Since returns the rates since an earlier snapshot of the same producer; since the zero value, averages over all that it has done, and no rates.
+// Since returns the rates since an earlier snapshot of the same producer; since the zero value, averages over all that
+// it has done, and no rates.
 func (m ProducerMetrics) Since(before ProducerMetrics) ProducerRates {
 	var seconds float64
 	if !before.At.IsZero() {
@@ -66,8 +70,9 @@ func (m ProducerMetrics) Since(before ProducerMetrics) ProducerRates {
 		RecordsPerBatch:  per(records, batches),
 		BytesPerBatch:    per(bytes, batches),
 		Compression:      per(float64(m.WrittenBytes-before.WrittenBytes), bytes),
-		QueueTime:        time.Duration(per(float64(m.QueueTime-before.QueueTime), float64(m.QueuedBatches-before.QueuedBatches))),
-		AckTime:          time.Duration(per(float64(m.AckTime-before.AckTime), float64(m.AckedBatches-before.AckedBatches))),
+		QueueTime: time.Duration(per(float64(m.QueueTime-before.QueueTime),
+			float64(m.QueuedBatches-before.QueuedBatches))),
+		AckTime: time.Duration(per(float64(m.AckTime-before.AckTime), float64(m.AckedBatches-before.AckedBatches))),
 	}
 }
 
@@ -122,7 +127,8 @@ func (e *Engine) Metrics() Metrics {
 	return m
 }
 
-// WritePrometheus writes the snapshot in Prometheus's text format, version 0.0.4. Names begin with runnel_, times are in seconds; producers have the label producer, their name.
+// WritePrometheus writes the snapshot in Prometheus's text format, version 0.0.4. Names begin with runnel_, times are
+// in seconds; producers have the label producer, their name.
 func (m Metrics) WritePrometheus(w io.Writer) error {
 	out := bufio.NewWriter(w)
 	one := func(name, kind, help string, v float64) {
@@ -135,7 +141,8 @@ func (m Metrics) WritePrometheus(w io.Writer) error {
 	one("runnel_log_append_records_total", "counter", "Records appended to the log.", float64(m.AppendedRecords))
 	one("runnel_log_append_bytes_total", "counter", "Bytes appended to the log.", float64(m.AppendedBytes))
 	one("runnel_log_syncs_total", "counter", "Syncs of segment files.", float64(m.Syncs))
-	one("runnel_offsets_clamped_total", "counter", "Offsets behind a log's end that have been taken as the end.", float64(m.OffsetsClamped))
+	one("runnel_offsets_clamped_total", "counter", "Offsets behind a log's end that have been taken as the end.",
+		float64(m.OffsetsClamped))
 	one("runnel_log_sync_seconds_total", "counter", "Time of syncs of segment files, waiting included.", m.SyncTime.Seconds())
 	names := slices.Sorted(maps.Keys(m.Producers))
 	for _, row := range producerRows {
@@ -161,18 +168,60 @@ var producerRows = []struct {
 	name, kind, help string
 	value            func(m *ProducerMetrics) float64
 }{
-	{"runnel_producer_records_total", "counter", "Records handed to the log.", func(m *ProducerMetrics) float64 { return float64(m.Records) }},
-	{"runnel_producer_batches_total", "counter", "Batches handed to the log.", func(m *ProducerMetrics) float64 { return float64(m.Batches) }},
-	{"runnel_producer_bytes_total", "counter", "Bytes of batches before compression.", func(m *ProducerMetrics) float64 { return float64(m.Bytes) }},
-	{"runnel_producer_written_bytes_total", "counter", "Bytes of batches after compression.", func(m *ProducerMetrics) float64 { return float64(m.WrittenBytes) }},
-	{"runnel_producer_failed_records_total", "counter", "Records that failed.", func(m *ProducerMetrics) float64 { return float64(m.Failed) }},
-	{"runnel_producer_retries_total", "counter", "Batches tried again.", func(m *ProducerMetrics) float64 { return float64(m.Retries) }},
-	{"runnel_producer_queue_seconds_total", "counter", "Time from the first record of batches to their hand-over.", func(m *ProducerMetrics) float64 { return m.QueueTime.Seconds() }},
-	{"runnel_producer_queued_batches_total", "counter", "Batches that runnel_producer_queue_seconds_total is of.", func(m *ProducerMetrics) float64 { return float64(m.QueuedBatches) }},
-	{"runnel_producer_ack_seconds_total", "counter", "Time from the hand-over of batches until they were durable.", func(m *ProducerMetrics) float64 { return m.AckTime.Seconds() }},
-	{"runnel_producer_acked_batches_total", "counter", "Batches that runnel_producer_ack_seconds_total is of.", func(m *ProducerMetrics) float64 { return float64(m.AckedBatches) }},
-	{"runnel_producer_buffer_bytes", "gauge", "Buffer memory in use.", func(m *ProducerMetrics) float64 { return float64(m.BufferBytes) }},
-	{"runnel_producer_buffer_limit_bytes", "gauge", "Buffer memory in all.", func(m *ProducerMetrics) float64 { return float64(m.BufferMemory) }},
-	{"runnel_producer_buffer_waits_total", "counter", "Calls that waited for buffer memory.", func(m *ProducerMetrics) float64 { return float64(m.Waits) }},
-	{"runnel_producer_buffer_wait_seconds_total", "counter", "Time for which calls waited for buffer memory.", func(m *ProducerMetrics) float64 { return m.WaitTime.Seconds() }},
+	{
+		"runnel_producer_records_total", "counter", "Records handed to the log.",
+		func(m *ProducerMetrics) float64 { return float64(m.Records) },
+	},
+	{
+		"runnel_producer_batches_total", "counter", "Batches handed to the log.",
+		func(m *ProducerMetrics) float64 { return float64(m.Batches) },
+	},
+	{
+		"runnel_producer_bytes_total", "counter", "Bytes of batches before compression.",
+		func(m *ProducerMetrics) float64 { return float64(m.Bytes) },
+	},
+	{
+		"runnel_producer_written_bytes_total", "counter", "Bytes of batches after compression.",
+		func(m *ProducerMetrics) float64 { return float64(m.WrittenBytes) },
+	},
+	{
+		"runnel_producer_failed_records_total", "counter", "Records that failed.",
+		func(m *ProducerMetrics) float64 { return float64(m.Failed) },
+	},
+	{
+		"runnel_producer_retries_total", "counter", "Batches tried again.",
+		func(m *ProducerMetrics) float64 { return float64(m.Retries) },
+	},
+	{
+		"runnel_producer_queue_seconds_total", "counter", "Time from the first record of batches to their hand-over.",
+		func(m *ProducerMetrics) float64 { return m.QueueTime.Seconds() },
+	},
+	{
+		"runnel_producer_queued_batches_total", "counter", "Batches that runnel_producer_queue_seconds_total is of.",
+		func(m *ProducerMetrics) float64 { return float64(m.QueuedBatches) },
+	},
+	{
+		"runnel_producer_ack_seconds_total", "counter", "Time from the hand-over of batches until they were durable.",
+		func(m *ProducerMetrics) float64 { return m.AckTime.Seconds() },
+	},
+	{
+		"runnel_producer_acked_batches_total", "counter", "Batches that runnel_producer_ack_seconds_total is of.",
+		func(m *ProducerMetrics) float64 { return float64(m.AckedBatches) },
+	},
+	{
+		"runnel_producer_buffer_bytes", "gauge", "Buffer memory in use.",
+		func(m *ProducerMetrics) float64 { return float64(m.BufferBytes) },
+	},
+	{
+		"runnel_producer_buffer_limit_bytes", "gauge", "Buffer memory in all.",
+		func(m *ProducerMetrics) float64 { return float64(m.BufferMemory) },
+	},
+	{
+		"runnel_producer_buffer_waits_total", "counter", "Calls that waited for buffer memory.",
+		func(m *ProducerMetrics) float64 { return float64(m.Waits) },
+	},
+	{
+		"runnel_producer_buffer_wait_seconds_total", "counter", "Time for which calls waited for buffer memory.",
+		func(m *ProducerMetrics) float64 { return m.WaitTime.Seconds() },
+	},
 }

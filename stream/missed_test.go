@@ -9,8 +9,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// C1: a record of a named producer that failed can be sent again: nothing behind it has been written, for which it would be taken for
-// a duplicate of something later, and be lost.
+// C1: a record of a named producer that failed can be sent again: nothing behind it has been written, for which it
+// would be taken for a duplicate of something later, and be lost.
 func TestRecordBehindAFailedOneOfItsName(t *testing.T) {
 	big := make([]byte, 600<<10) // more than is reserved
 	sends := map[string]func(t *testing.T, p stream.Producer, rs []stream.Record) []error{
@@ -44,7 +44,8 @@ func TestRecordBehindAFailedOneOfItsName(t *testing.T) {
 			create(t, eng, "a", 2)
 			p := newProducer(t, eng, stream.ProducerConfig{Name: "n", Partitioner: stream.ManualPartitioner()})
 			for n := range int32(2) {
-				testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: n, Sequence: 1, Value: []byte("1")}))(t)
+				testkit.Must(p.ProduceSync(t.Context(),
+					&stream.Record{Topic: "a", Partition: n, Sequence: 1, Value: []byte("1")}))(t)
 			}
 			sim.SetFree(32 << 20)
 			errs := send(t, p, []stream.Record{
@@ -62,7 +63,9 @@ func TestRecordBehindAFailedOneOfItsName(t *testing.T) {
 			}
 			// Sent again in order.
 			sim.SetFree(-1)
-			for _, err := range send(t, p, []stream.Record{{Topic: "a", Sequence: 2, Value: []byte("2")}, {Topic: "a", Sequence: 3, Value: []byte("3")}}) {
+			for _, err := range send(t, p, []stream.Record{
+				{Topic: "a", Sequence: 2, Value: []byte("2")}, {Topic: "a", Sequence: 3, Value: []byte("3")},
+			}) {
 				testkit.Check(t, err)
 			}
 			testkit.Eq(t, "records", values(readAll(t, eng, tp("a", 0))), []string{"1", "without", "2", "3"})
@@ -78,7 +81,9 @@ func TestRecordBehindAFailedOneOfItsName(t *testing.T) {
 				testkit.Check(t, err)
 			}
 			// One that can never be written is a gap.
-			errs = send(t, p, []stream.Record{{Topic: "a", Sequence: 6, Value: make([]byte, 2<<20)}, {Topic: "a", Sequence: 7, Value: []byte("7")}})
+			errs = send(t, p, []stream.Record{
+				{Topic: "a", Sequence: 6, Value: make([]byte, 2<<20)}, {Topic: "a", Sequence: 7, Value: []byte("7")},
+			})
 			if !errors.Is(errs[0], stream.ErrRecordTooLarge) || errs[1] != nil {
 				t.Fatal(errs)
 			}

@@ -16,8 +16,8 @@ func lastSequence(t testing.TB, p stream.Producer, part stream.TopicPartition) i
 	return testkit.Must(p.LastSequence(t.Context(), part))(t)
 }
 
-// C1: a record whose sequence is not above the last one of its name in its partition is not appended, by any verb, also after
-// reopening; gaps are allowed.
+// C1: a record whose sequence is not above the last one of its name in its partition is not appended, by any verb, also
+// after reopening; gaps are allowed.
 func TestNamedProducerAppendsEachSequenceOnce(t *testing.T) {
 	onGrounds(t, func(t *testing.T, g *ground) {
 		eng := g.open()
@@ -47,19 +47,22 @@ func TestNamedProducerAppendsEachSequenceOnce(t *testing.T) {
 		testkit.Eq(t, "last", lastSequence(t, p, tp("a", 0)), 100)
 		// Each partition has its own.
 		testkit.Eq(t, "last of the other partition", lastSequence(t, p, tp("a", 1)), 0)
-		testkit.Eq(t, "other partition", testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: 1, Sequence: 3}))(t).Duplicate, false)
+		testkit.Eq(t, "other partition",
+			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: 1, Sequence: 3}))(t).Duplicate, false)
 
 		for range 3 {
 			eng = g.reopen()
 			p = newProducer(t, eng, name)
-			testkit.Eq(t, "last after reopening", []int64{lastSequence(t, p, tp("a", 0)), lastSequence(t, p, tp("a", 1))}, []int64{100, 3})
+			testkit.Eq(t, "last after reopening", []int64{lastSequence(t, p, tp("a", 0)), lastSequence(t, p, tp("a", 1))},
+				[]int64{100, 3})
 			rec := testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 100}))(t)
 			testkit.Eq(t, "receipt of a duplicate", []any{rec.Duplicate, rec.Offset}, []any{true, -1})
 		}
 		testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 5)
 		other := newProducer(t, eng, stream.ProducerConfig{Name: "m", Partitioner: stream.ManualPartitioner()})
 		testkit.Eq(t, "last of another name", lastSequence(t, other, tp("a", 0)), 0)
-		testkit.Eq(t, "another name", testkit.Must(other.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 1}))(t).Duplicate, false)
+		testkit.Eq(t, "another name",
+			testkit.Must(other.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 1}))(t).Duplicate, false)
 	})
 }
 
@@ -77,12 +80,15 @@ func TestNamedProducerFindsDuplicatesWithinOneCall(t *testing.T) {
 		for _, r := range out {
 			duplicates = append(duplicates, r.Receipt.Duplicate)
 		}
-		testkit.Eq(t, "duplicates", duplicates, []bool{false, true, false, true, false, true, false, false, true, false, true, false})
+		testkit.Eq(t, "duplicates", duplicates, []bool{
+			false, true, false, true, false, true, false, false, true, false, true, false,
+		})
 		testkit.Eq(t, "records", values(readAll(t, eng, tp("a", 0))), []string{"1", "3", "0", "4", "0", "10", "11"})
 	})
 }
 
-// "Duplicate" says that the record is in the partition. When the first of two equal ones could not be appended, the second is not there either.
+// "Duplicate" says that the record is in the partition. When the first of two equal ones could not be appended, the
+// second is not there either.
 func TestDuplicateOfARecordThatFailedIsNoDuplicate(t *testing.T) {
 	onSim(t, func(t *testing.T, g *ground) {
 		eng := g.open(func(o *stream.Options) { o.MinFree = 64 << 20 })
@@ -113,21 +119,26 @@ func TestDuplicateWaitsForTheDurabilityThatItAsksFor(t *testing.T) {
 				create(t, eng, "a", 1)
 				p := newProducer(t, eng, stream.ProducerConfig{Name: "n"})
 				testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 1}))(t)
-				rs := []stream.Record{{Topic: "a", Sequence: 2, Acks: stream.AcksWritten}, {Topic: "a", Sequence: 2, Acks: stream.AcksSynced}}
+				rs := []stream.Record{
+					{Topic: "a", Sequence: 2, Acks: stream.AcksWritten}, {Topic: "a", Sequence: 2, Acks: stream.AcksSynced},
+				}
 				if together {
 					testkit.Eq(t, "duplicate", testkit.Must(p.ProduceAll(t.Context(), rs, nil))(t)[1].Receipt.Duplicate, true)
 				} else {
 					testkit.Must(p.ProduceSync(t.Context(), &rs[0]))(t)
 					testkit.Eq(t, "duplicate", testkit.Must(p.ProduceSync(t.Context(), &rs[1]))(t).Duplicate, true)
 				}
-				durable := newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}, Reset: stream.ResetEarliest, Visibility: stream.Durable})
+				durable := newConsumer(t, eng, stream.ConsumerConfig{
+					Topics: []string{"a"}, Reset: stream.ResetEarliest, Visibility: stream.Durable,
+				})
 				testkit.Eq(t, "durable records", len(poll(t, durable, 9)), 2)
 			})
 		})
 	}
 }
 
-// C2: the second live instance of a name fences the first, at once and for good; nothing that the first sends is appended.
+// C2: the second live instance of a name fences the first, at once and for good; nothing that the first sends is
+// appended.
 func TestSecondInstanceFencesTheFirst(t *testing.T) {
 	onGrounds(t, func(t *testing.T, g *ground) {
 		eng := g.open()
@@ -152,7 +163,8 @@ func TestSecondInstanceFencesTheFirst(t *testing.T) {
 		wantErr(t, err, stream.ErrFenced)
 		testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 1)
 		testkit.Eq(t, "last", lastSequence(t, second, tp("a", 0)), 1)
-		testkit.Eq(t, "offset", testkit.Must(second.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 2}))(t).Offset, 1)
+		testkit.Eq(t, "offset",
+			testkit.Must(second.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 2}))(t).Offset, 1)
 		_, err = first.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 9})
 		wantErr(t, err, stream.ErrFenced)
 		testkit.Must(bystander.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 1}))(t)
@@ -172,7 +184,8 @@ func TestSequencesAreForNamedProducers(t *testing.T) {
 	testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 0)
 }
 
-// A program that forwards records forwards their headers. A runnel.seq that came with them is not this producer's sequence.
+// A program that forwards records forwards their headers. A runnel.seq that came with them is not this producer's
+// sequence.
 func TestForwardedSequenceHeaderIsNotTheProducersOwn(t *testing.T) {
 	forwarded := []stream.Header{{Key: "runnel.seq", Value: binary.BigEndian.AppendUint64(nil, 1000)}}
 	for name, own := range map[string]int64{"with a sequence": 7, "without": 0} {
@@ -198,7 +211,9 @@ func TestNamedProducerAfterCrashOfTheProcess(t *testing.T) {
 		create(t, eng, "a", 1)
 		p := newProducer(t, eng, stream.ProducerConfig{Name: "n", Acks: stream.AcksWritten})
 		for i := range 50 {
-			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: int64(i + 1), Value: []byte(strconv.Itoa(i))}))(t)
+			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{
+				Topic: "a", Sequence: int64(i + 1), Value: []byte(strconv.Itoa(i)),
+			}))(t)
 		}
 		crashed := g.sim.Crash()
 		o := stream.Options{FS: crashed, MinFree: -1}
@@ -207,7 +222,9 @@ func TestNamedProducerAfterCrashOfTheProcess(t *testing.T) {
 		p = newProducer(t, after, stream.ProducerConfig{Name: "n"})
 		testkit.Eq(t, "last", lastSequence(t, p, tp("a", 0)), 50)
 		for i := 40; i < 60; i++ {
-			rec := testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: int64(i + 1), Value: []byte(strconv.Itoa(i))}))(t)
+			rec := testkit.Must(p.ProduceSync(t.Context(), &stream.Record{
+				Topic: "a", Sequence: int64(i + 1), Value: []byte(strconv.Itoa(i)),
+			}))(t)
 			testkit.Eq(t, "duplicate", rec.Duplicate, i < 50)
 		}
 		testkit.Eq(t, "records", values(readAll(t, after, tp("a", 0))), numbers(0, 60))

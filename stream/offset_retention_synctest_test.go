@@ -10,7 +10,8 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// Committed offsets are kept for ever, unless OffsetRetention says how long: then those go that nobody has needed for so long, and no others.
+// Committed offsets are kept for ever, unless OffsetRetention says how long: then those go that nobody has needed for
+// so long, and no others.
 func TestOffsetsExpire(t *testing.T) {
 	const day = 24 * time.Hour
 	for _, tc := range []struct {
@@ -34,7 +35,9 @@ func TestOffsetsExpire(t *testing.T) {
 					testkit.Check(t, c.Close(t.Context()))
 				}
 				member := func(group, topic string) stream.Consumer {
-					c := newConsumer(t, eng, stream.ConsumerConfig{Group: group, Topics: []string{topic}, MaxPollInterval: 1000 * day})
+					c := newConsumer(t, eng, stream.ConsumerConfig{
+						Group: group, Topics: []string{topic}, MaxPollInterval: 1000 * day,
+					})
 					testkit.Must(c.Poll(t.Context(), 1))(t)
 					return c
 				}

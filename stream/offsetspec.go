@@ -31,11 +31,15 @@ func ToOffset(offset int64) OffsetSpec { return OffsetSpec{kind: specOffset, n: 
 // ToTime is the first record at or after t, or the log end.
 func ToTime(t time.Time) OffsetSpec { return OffsetSpec{kind: specTime, t: t} }
 
-// ToShift is so many offsets behind the committed one, or before it if it is negative; without one, behind the log start.
+// ToShift is so many offsets behind the committed one, or before it if it is negative; without one, behind the log
+// start.
 func ToShift(by int64) OffsetSpec { return OffsetSpec{kind: specShift, n: by} }
 
-// Resolve finds the place in a log from start to end, in which a group has committed an offset (-1: none). What lies outside becomes the start or the end. atTime finds the first record at or after a time.
-func (s OffsetSpec) Resolve(committed, start, end int64, atTime func(t time.Time) (offset int64, ok bool, err error)) (int64, error) {
+// Resolve finds the place in a log from start to end, in which a group has committed an offset (-1: none). What lies
+// outside becomes the start or the end. atTime finds the first record at or after a time.
+func (s OffsetSpec) Resolve(
+	committed, start, end int64, atTime func(t time.Time) (offset int64, ok bool, err error),
+) (int64, error) {
 	at := start
 	switch s.kind {
 	case specEnd:

@@ -18,8 +18,9 @@ type manual struct{}
 
 func (manual) Partition(r *Record, _ int) int32 { return r.Partition }
 
-// KeyPartitioner is the default. Records with a key, an empty one too, go to murmur2(key) modulo partitions, as Kafka's Java client sends them. Records without a key stay with one partition for about
-// a batch, and then move on; a producer moves them away from partitions for which more is waiting than for others (KIP-794).
+// KeyPartitioner is the default. Records with a key, an empty one too, go to murmur2(key) modulo partitions, as Kafka's
+// Java client sends them. Records without a key stay with one partition for about a batch, and then move on; a producer
+// moves them away from partitions for which more is waiting than for others (KIP-794).
 func KeyPartitioner() Partitioner {
 	k := &keyed{}
 	k.state.Store(rand.Uint64() << stickyBits)
@@ -36,7 +37,8 @@ func (k *keyed) Partition(r *Record, partitions int) int32 {
 	return int32(k.take(r, defaultBatchSize, next) % uint64(partitions))
 }
 
-// sticky is a partition that records stay with: the partition (high bits) and the bytes that it has been given (low bits).
+// sticky is a partition that records stay with: the partition (high bits) and the bytes that it has been given (low
+// bits).
 type sticky struct{ state atomic.Uint64 }
 
 const stickyBits = 32
@@ -56,7 +58,8 @@ func (s *sticky) take(r *Record, full int, next func(last uint64) uint64) uint64
 	}
 }
 
-// stick is the lane of a record without a key. The next one is the neighbour of the last, or any other one for which less is waiting: two to choose from are enough to keep away from those that are slow.
+// stick is the lane of a record without a key. The next one is the neighbour of the last, or any other one for which
+// less is waiting: two to choose from are enough to keep away from those that are slow.
 func (rt *topicProducer) stick(r *Record, full int, lanes []*partitionProducer) int32 {
 	n := uint64(len(lanes))
 	return int32(rt.sticky.take(r, full, func(last uint64) uint64 {

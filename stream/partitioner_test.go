@@ -9,7 +9,8 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// Golden values of org.apache.kafka.common.utils.Utils.murmur2, of kafka-clients 4.4.0. Of 2^31-1 partitions, the partition is the hash without its sign.
+// Golden values of org.apache.kafka.common.utils.Utils.murmur2, of kafka-clients 4.4.0. Of 2^31-1 partitions, the
+// partition is the hash without its sign.
 func TestKeysGoWhereKafkaSendsThem(t *testing.T) {
 	for key, hash := range map[string]int32{
 		"21":                         -973932308,

@@ -88,7 +88,8 @@ func (c *consumer) pollInto(ctx context.Context, dst []Record) (int, error) {
 	}
 }
 
-// handOver makes records that have been read the caller's, and returns how many there are left: interceptors take their time, and what somebody else may have by now is taken out.
+// handOver makes records that have been read the caller's, and returns how many there are left: interceptors take their
+// time, and what somebody else may have by now is taken out.
 func (c *consumer) handOver(rs []Record) (n int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -197,7 +198,8 @@ func (c *consumer) bytesFrom(t *partitionConsumer) (int64, error) {
 	return life.BytesFrom(t.next)
 }
 
-// passing reports whether err is one of the store of all partitions, which comes back by itself, or a transaction's, which ends: a poll waits for that as for records.
+// passing reports whether err is one of the store of all partitions, which comes back by itself, or a transaction's,
+// which ends: a poll waits for that as for records.
 func passing(err error) bool {
 	return errors.Is(err, kafka.ErrMetaFailed) || errors.Is(err, kafka.ErrUnstableOffset)
 }
@@ -229,7 +231,8 @@ func (c *consumer) collect(dst []Record) (int, error) {
 		n += m
 		c.runs = append(c.runs, run{tracks[k], tracks[k].seeks, m})
 		if passing(err) && m == 0 {
-			if !errors.Is(err, kafka.ErrUnstableOffset) { // else there is nothing to be told: it is as if there were no records yet
+			if !errors.Is(err, kafka.ErrUnstableOffset) {
+				// else there is nothing to be told: it is as if there were no records yet
 				later = err
 			}
 			continue
@@ -253,11 +256,12 @@ func (c *consumer) collect(dst []Record) (int, error) {
 	return n, nil
 }
 
-// fillOrReset is fill; a position outside the log is moved by the reset policy. If records come before an error, the error waits for the
-// next poll; else the partition is passed over from now on.
+// fillOrReset is fill; a position outside the log is moved by the reset policy. If records come before an error, the
+// error waits for the next poll; else the partition is passed over from now on.
 func (c *consumer) fillOrReset(t *partitionConsumer, dst []Record, room *int, first bool) (n int, err error) {
 	n, err = c.fill(t, dst, room, first)
-	for at := int64(-1); n == 0 && errors.Is(err, kafka.ErrOffsetOutOfRange) && t.next != at; { // retention may overtake the new position too
+	// retention may overtake the new position too
+	for at := int64(-1); n == 0 && errors.Is(err, kafka.ErrOffsetOutOfRange) && t.next != at; {
 		at = t.next
 		if err = c.reset(t, err); err == nil {
 			n, err = c.fill(t, dst, room, first)
@@ -280,7 +284,8 @@ func (c *consumer) fillOrReset(t *partitionConsumer, dst []Record, room *int, fi
 	return 0, &PartitionError{t.tp, t.position, err}
 }
 
-// await waits for records for so long. Between registering with the partitions and waiting it looks once more: see broker.watchers.
+// await waits for records for so long. Between registering with the partitions and waiting it looks once more: see
+// broker.watchers.
 func (c *consumer) await(ctx context.Context, dst []Record, wait time.Duration) (int, error) {
 	deadline := time.Now().Add(wait)
 	look := wait
@@ -362,7 +367,8 @@ func (c *consumer) Records(ctx context.Context) iter.Seq2[Record, error] {
 
 // loopEnds reports whether an error is the last one of a loop.
 func loopEnds(ctx context.Context, err error) bool {
-	return ctx.Err() != nil || errors.Is(err, kafka.ErrClosed) || errors.Is(err, kafka.ErrNoSubscription) || kafka.IsFatal(err)
+	return ctx.Err() != nil || errors.Is(err, kafka.ErrClosed) || errors.Is(err, kafka.ErrNoSubscription) ||
+		kafka.IsFatal(err)
 }
 
 // run is a number of records that were fetched one after the other from a track, whose position had been set so often.
@@ -385,8 +391,8 @@ func (c *consumer) fetch(ctx context.Context, dst []Record) (runs []run, shown [
 // holds reports whether what was fetched in a run is still what its partition gives next; c.mu is held.
 func (c *consumer) holds(r run) bool { return c.mu.byTP[r.t.tp] == r.t && r.t.seeks == r.seeks }
 
-// yieldAll yields fetched records and reports whether the loop goes on. Before each one its position moves behind it, so that a commit in the
-// loop body covers it and nothing later. What is not yielded in the end is read again.
+// yieldAll yields fetched records and reports whether the loop goes on. Before each one its position moves behind it,
+// so that a commit in the loop body covers it and nothing later. What is not yielded in the end is read again.
 func (c *consumer) yieldAll(rs, shown []Record, runs []run, yield func(Record, error) bool) bool {
 	defer c.rewind(runs)
 	for _, r := range runs {

@@ -11,7 +11,8 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// B4: a call that waits for records lets another goroutine change what is read at once, in a group or not: a poll ends without records, a loop goes on with what there is then.
+// B4: a call that waits for records lets another goroutine change what is read at once, in a group or not: a poll ends
+// without records, a loop goes on with what there is then.
 func TestWaitingPollLetsTheSubscriptionChange(t *testing.T) {
 	type read func(t *testing.T, c stream.Consumer, yield func(n int, err error) bool)
 	polls := map[string]read{
@@ -52,7 +53,9 @@ func TestWaitingPollLetsTheSubscriptionChange(t *testing.T) {
 						create(t, eng, "a", 1)
 						create(t, eng, "b", 1)
 						fill(t, eng, tp("b", 0), 0, 1)
-						c := newConsumer(t, eng, stream.ConsumerConfig{Group: group, Topics: []string{"a"}, Reset: stream.ResetEarliest, MaxWait: forever})
+						c := newConsumer(t, eng, stream.ConsumerConfig{
+							Group: group, Topics: []string{"a"}, Reset: stream.ResetEarliest, MaxWait: forever,
+						})
 						ended := make(chan error)
 						go read(t, c, func(n int, err error) bool {
 							if n == 0 && err == nil {

@@ -41,7 +41,8 @@ func TestPollWaitsMaxWait(t *testing.T) {
 			streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 				create(t, eng, "a", 2)
 				for set, want := range map[time.Duration]time.Duration{
-					0: 500 * time.Millisecond, -1: 0, time.Millisecond: time.Millisecond, 499 * time.Millisecond: 499 * time.Millisecond, time.Hour: time.Hour,
+					0: 500 * time.Millisecond, -1: 0, time.Millisecond: time.Millisecond,
+					499 * time.Millisecond: 499 * time.Millisecond, time.Hour: time.Hour,
 				} {
 					c := testkit.Must(eng.NewConsumer(t.Context(), stream.ConsumerConfig{MaxWait: set}))(t)
 					prepare(t, eng, c)
@@ -58,7 +59,9 @@ func TestPollWaitsMaxWait(t *testing.T) {
 func TestPollReturnsWhenTheRecordComes(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 2)
-		c := newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}, Reset: stream.ResetEarliest, MaxWait: time.Minute})
+		c := newConsumer(t, eng, stream.ConsumerConfig{
+			Topics: []string{"a"}, Reset: stream.ResetEarliest, MaxWait: time.Minute,
+		})
 		for i := range 20 {
 			after := time.Duration(i*7) * time.Millisecond
 			begin, done := time.Now(), make(chan struct{})
@@ -144,7 +147,8 @@ func TestTimeoutOfOnePollDoesNotEndTheNext(t *testing.T) {
 	})
 }
 
-// Records that are only written become durable SyncInterval after the first of them, and then those see them who read what is durable.
+// Records that are only written become durable SyncInterval after the first of them, and then those see them who read
+// what is durable.
 func TestDurableReaderSeesWrittenRecordsAfterSyncInterval(t *testing.T) {
 	for _, interval := range []time.Duration{0, 50 * time.Millisecond, time.Minute} {
 		t.Run(interval.String(), func(t *testing.T) {
@@ -154,7 +158,9 @@ func TestDurableReaderSeesWrittenRecordsAfterSyncInterval(t *testing.T) {
 					want = time.Second
 				}
 				create(t, eng, "a", 2)
-				c := newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}, Reset: stream.ResetEarliest, Visibility: stream.Durable, MaxWait: time.Hour})
+				c := newConsumer(t, eng, stream.ConsumerConfig{
+					Topics: []string{"a"}, Reset: stream.ResetEarliest, Visibility: stream.Durable, MaxWait: time.Hour,
+				})
 				for round := range 3 {
 					fill(t, eng, tp("a", 0), round, round+1)
 					time.Sleep(want / 2)
@@ -177,7 +183,9 @@ func TestDurableReaderSeesWrittenRecordsAfterSyncInterval(t *testing.T) {
 func TestManyUnsyncedBytesAreSyncedEarlier(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 1)
-		c := newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}, Reset: stream.ResetEarliest, Visibility: stream.Durable, MaxWait: time.Hour})
+		c := newConsumer(t, eng, stream.ConsumerConfig{
+			Topics: []string{"a"}, Reset: stream.ResetEarliest, Visibility: stream.Durable, MaxWait: time.Hour,
+		})
 		p := newProducer(t, eng, stream.ProducerConfig{Acks: stream.AcksWritten})
 		send := func(n int) {
 			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: make([]byte, n)}))(t)
@@ -204,7 +212,9 @@ func TestAutomaticCommitsByInterval(t *testing.T) {
 				}
 				create(t, eng, "a", 1)
 				fill(t, eng, tp("a", 0), 0, 100)
-				c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, CommitInterval: interval})
+				c := newConsumer(t, eng, stream.ConsumerConfig{
+					Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, CommitInterval: interval,
+				})
 				step := func(d time.Duration, wantCommitted int64) {
 					t.Helper()
 					time.Sleep(d)
@@ -231,7 +241,10 @@ func TestAutomaticCommitsByInterval(t *testing.T) {
 func TestLoopCommitsByInterval(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 1)
-		c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, MaxWait: time.Second, CommitInterval: 10 * time.Second})
+		c := newConsumer(t, eng, stream.ConsumerConfig{
+			Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, MaxWait: time.Second,
+			CommitInterval: 10 * time.Second,
+		})
 		fill(t, eng, tp("a", 0), 0, 1)
 		done := make(chan struct{})
 		go func() {
@@ -289,7 +302,9 @@ func TestEngineInTwoBubbles(t *testing.T) {
 	for range 2 {
 		streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 			create(t, eng, "a", 2)
-			c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, MaxWait: time.Minute})
+			c := newConsumer(t, eng, stream.ConsumerConfig{
+				Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, MaxWait: time.Minute,
+			})
 			begin := time.Now()
 			p := newProducer(t, eng, stream.ProducerConfig{Name: "n"})
 			for i := range 100 {

@@ -6,7 +6,8 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// pollWatch watches that a member of a group polls. A poll costs it one look at the clock; the timer finds out by itself how much time is left.
+// pollWatch watches that a member of a group polls. A poll costs it one look at the clock; the timer finds out by
+// itself how much time is left.
 type pollWatch struct {
 	on       bool
 	last     time.Time // when the consumer was last heard of
@@ -16,7 +17,8 @@ type pollWatch struct {
 	away     bool               // the poll that runs has called code of the user
 }
 
-// looks is how often the timer looks within the interval for progress of Records, of which it does not know when it was. It finds out that there is none so much too late.
+// looks is how often the timer looks within the interval for progress of Records, of which it does not know when it
+// was. It finds out that there is none so much too late.
 const looks = 8
 
 // startPollTimer begins to watch; c.mu is held.
@@ -40,7 +42,8 @@ func (c *consumer) heard() {
 	}
 }
 
-// awayFromPoll notes that a poll calls code of the user, which is not to take longer than the interval either, until end is called.
+// awayFromPoll notes that a poll calls code of the user, which is not to take longer than the interval either, until
+// end is called.
 func (c *consumer) awayFromPoll() (end func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -11,12 +11,18 @@ import (
 	"github.com/runnelmq/runnel/internal/wheel"
 )
 
-// Process runs consume, transform, produce, so that each record that is read has its effect once: fn gets up to ProcessConfig.MaxRecords records and sends what becomes of them by tx, and both, and where the group stands
-// then, are committed together. It returns when ctx ends (its error), the engine or the id is taken over (ErrClosed, ErrFenced), or with what cannot be helped: an error of fn, or of a partition that is damaged. Every
-// other error, a rebalance and a transaction that took too long among them, aborts the transaction, and the same records, or those that the member has then, are read again; so is an error of fn that IsRetriable.
+// Process runs consume, transform, produce, so that each record that is read has its effect once: fn gets up to
+// ProcessConfig.MaxRecords records and sends what becomes of them by tx, and both, and where the group stands then, are
+// committed together. It returns when ctx ends (its error), the engine or the id is taken over (ErrClosed, ErrFenced),
+// or with what cannot be helped: an error of fn, or of a partition that is damaged. Every other error, a rebalance and
+// a transaction that took too long among them, aborts the transaction, and the same records, or those that the member
+// has then, are read again; so is an error of fn that IsRetriable.
 //
-// The consumer reads committed records, and commits nothing by itself. Several programs or goroutines share the work with one Group, each with a TransactionalID of its own.
-func (e *Engine) Process(ctx context.Context, c ProcessConfig, fn func(ctx context.Context, tx Txn, rs []Record) error) (err error) {
+// The consumer reads committed records, and commits nothing by itself. Several programs or goroutines share the work
+// with one Group, each with a TransactionalID of its own.
+func (e *Engine) Process(
+	ctx context.Context, c ProcessConfig, fn func(ctx context.Context, tx Txn, rs []Record) error,
+) (err error) {
 	if err := c.Validate(); err != nil {
 		return err
 	}
@@ -189,7 +195,8 @@ func (x *process) commit(ctx context.Context, tx *transaction) error {
 	return err
 }
 
-// abort aborts. What the store cannot be told now is told when it works again. If ctx ends, closing the producer does the rest.
+// abort aborts. What the store cannot be told now is told when it works again. If ctx ends, closing the producer does
+// the rest.
 func (x *process) abort(ctx context.Context, tx *transaction) error {
 	err := tx.Abort(ctx)
 	for ctx.Err() == nil && (IsRetriable(err) || errors.Is(err, kafka.ErrOutcomeUnknown)) {
@@ -228,12 +235,16 @@ func helped(err error) bool {
 	if IsFatal(err) {
 		return false
 	}
-	for _, lasting := range []error{kafka.ErrRecordTooLarge, kafka.ErrInvalidRecord, kafka.ErrInvalidTopic, kafka.ErrUnknownTopic, kafka.ErrCorrupt, context.Canceled, context.DeadlineExceeded} {
+	for _, lasting := range []error{
+		kafka.ErrRecordTooLarge, kafka.ErrInvalidRecord, kafka.ErrInvalidTopic, kafka.ErrUnknownTopic, kafka.ErrCorrupt,
+		context.Canceled, context.DeadlineExceeded,
+	} {
 		if errors.Is(err, lasting) {
 			return false
 		}
 	}
-	return IsRetriable(err) || NeedsAbort(err) || fenced(err) || errors.Is(err, kafka.ErrOutcomeUnknown) // of a record, which has been aborted
+	// of a record, which has been aborted
+	return IsRetriable(err) || NeedsAbort(err) || fenced(err) || errors.Is(err, kafka.ErrOutcomeUnknown)
 }
 
 // pause waits a little, longer each time that something fails.

@@ -11,7 +11,8 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// E5: a context that ends while Process waits for the disk in a commit ends Process, soon, with nothing half done: what was in hand is sent on by the next Process, once.
+// E5: a context that ends while Process waits for the disk in a commit ends Process, soon, with nothing half done: what
+// was in hand is sent on by the next Process, once.
 func TestProcessEndsInCommit(t *testing.T) {
 	for _, after := range []time.Duration{time.Millisecond, 2 * time.Second, 2 * time.Minute} {
 		t.Run(after.String(), func(t *testing.T) {

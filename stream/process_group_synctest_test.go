@@ -15,10 +15,13 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-var processHistories = flag.Int("processhistories", 40, "random histories of TestProcessesShareAGroup, a tenth without -long; NIGHT: 5000")
+var processHistories = flag.Int("processhistories", 40,
+	"random histories of TestProcessesShareAGroup, a tenth without -long; NIGHT: 5000")
 
-// E5: three Process loops that share a group, each with a transactional id of its own, beside members that come and go. Loops are ended and begun again, fenced, evicted since they do not poll, return errors, take too long, and have
-// their transactions aborted; records are written meanwhile. In the end each input has been sent on exactly once, for who reads committed records, in order, and the group stands at the end.
+// E5: three Process loops that share a group, each with a transactional id of its own, beside members that come and go.
+// Loops are ended and begun again, fenced, evicted since they do not poll, return errors, take too long, and have their
+// transactions aborted; records are written meanwhile. In the end each input has been sent on exactly once, for who
+// reads committed records, in order, and the group stands at the end.
 func TestProcessesShareAGroup(t *testing.T) {
 	histories := *processHistories
 	if !testkit.Long() {
@@ -99,7 +102,9 @@ func shareAGroup(t *testing.T, eng *stream.Engine, r *rand.Rand) {
 		case 1:
 			testkit.Check(t, txnProducer(t, eng, fmt.Sprint("x", i)).Close(t.Context()))
 		case 2:
-			c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"in"}, Reset: stream.ResetEarliest, ManualCommit: true, MaxPollInterval: time.Minute})
+			c := newConsumer(t, eng, stream.ConsumerConfig{
+				Group: "g", Topics: []string{"in"}, Reset: stream.ResetEarliest, ManualCommit: true, MaxPollInterval: time.Minute,
+			})
 			if _, err := c.Poll(t.Context(), 1); err != nil {
 				t.Error(err)
 			}

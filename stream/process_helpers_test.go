@@ -45,7 +45,8 @@ func ins(t testing.TB, eng *stream.Engine, partitions, n int) {
 	}
 }
 
-// wantOnce fails the test unless the first n records of each partition of "in" have been sent on, each once and in order, and the group stands behind them.
+// wantOnce fails the test unless the first n records of each partition of "in" have been sent on, each once and in
+// order, and the group stands behind them.
 func wantOnce(t testing.TB, eng *stream.Engine, partitions, n int) {
 	t.Helper()
 	var half []string
@@ -58,7 +59,8 @@ func wantOnce(t testing.TB, eng *stream.Engine, partitions, n int) {
 				half = append(half, v)
 			}
 		}
-		testkit.Eq(t, fmt.Sprint("out ", p), seen(t, eng, stream.ReadCommitted, tp("out", int32(p))), append([]string{}, want...))
+		testkit.Eq(t, fmt.Sprint("out ", p), seen(t, eng, stream.ReadCommitted, tp("out", int32(p))),
+			append([]string{}, want...))
 		testkit.Eq(t, fmt.Sprint("offset ", p), offsetOf(t, eng, tp("in", int32(p))), int64(n))
 	}
 	got := seen(t, eng, stream.ReadCommitted, tp("half", 0))
@@ -73,7 +75,10 @@ type running struct {
 	ended  chan error
 }
 
-func start(t testing.TB, eng *stream.Engine, c stream.ProcessConfig, fn func(ctx context.Context, tx stream.Txn, rs []stream.Record) error) *running {
+func start(
+	t testing.TB, eng *stream.Engine, c stream.ProcessConfig,
+	fn func(ctx context.Context, tx stream.Txn, rs []stream.Record) error,
+) *running {
 	ctx, cancel := context.WithCancel(t.Context())
 	r := &running{cancel, make(chan error, 1)}
 	go func() { r.ended <- eng.Process(ctx, c, fn) }()

@@ -11,7 +11,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// D5: the records are the function's: whatever it makes of the slice, also before an error, the group commits all of them, once, and an abort goes back to the first.
+// D5: the records are the function's: whatever it makes of the slice, also before an error, the group commits all of
+// them, once, and an abort goes back to the first.
 func TestProcessWhoseFunctionChangesItsRecords(t *testing.T) {
 	for name, change := range map[string]func(rs []stream.Record){
 		"sorts":  slices.Reverse[[]stream.Record],
@@ -25,7 +26,9 @@ func TestProcessWhoseFunctionChangesItsRecords(t *testing.T) {
 			create(t, eng, "a", 1)
 			in := newProducer(t, eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()})
 			for i := range 20 {
-				testkit.Must(in.ProduceSync(t.Context(), &stream.Record{Topic: "in", Partition: int32(i % 2), Value: []byte(fmt.Sprint(i))}))(t)
+				testkit.Must(in.ProduceSync(t.Context(), &stream.Record{
+					Topic: "in", Partition: int32(i % 2), Value: []byte(fmt.Sprint(i)),
+				}))(t)
 			}
 			turns := 0
 			ctx, cancel := context.WithCancel(t.Context())

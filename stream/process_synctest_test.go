@@ -15,8 +15,9 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// E5: through whatever happens to one of its turns, Process sends each input on exactly once, for who reads committed records. What can be tried again it tries again by itself; else it returns the reason, with the turn undone, and the next
-// Process takes the work up where the group stands.
+// E5: through whatever happens to one of its turns, Process sends each input on exactly once, for who reads committed
+// records. What can be tried again it tries again by itself; else it returns the reason, with the turn undone, and the
+// next Process takes the work up where the group stands.
 func TestProcessThroughTrouble(t *testing.T) {
 	boom := errors.New("boom")
 	type turn struct {
@@ -67,7 +68,9 @@ func TestProcessThroughTrouble(t *testing.T) {
 			return nil
 		}, stream.ErrFenced},
 		"another member": {func(x turn) error {
-			m := newConsumer(x.t, x.eng, stream.ConsumerConfig{Group: "g", Topics: []string{"in"}, Reset: stream.ResetEarliest, ManualCommit: true})
+			m := newConsumer(x.t, x.eng, stream.ConsumerConfig{
+				Group: "g", Topics: []string{"in"}, Reset: stream.ResetEarliest, ManualCommit: true,
+			})
 			_, err := m.Poll(x.ctx, 1)
 			report(x.t, err)
 			return m.Close(x.ctx)
@@ -150,7 +153,8 @@ func TestProcessThroughTrouble(t *testing.T) {
 	}
 }
 
-// E5: a panic in fn is the caller's, as in every function that it calls; the transaction is aborted and the member leaves on its way, so that others go on at once.
+// E5: a panic in fn is the caller's, as in every function that it calls; the transaction is aborted and the member
+// leaves on its way, so that others go on at once.
 func TestProcessAndAPanic(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		ins(t, eng, 1, 10)
@@ -170,7 +174,8 @@ func TestProcessAndAPanic(t *testing.T) {
 	})
 }
 
-// E5: when the engine is closed in the middle of a turn, Process returns ErrClosed, and in the next life its work is taken up.
+// E5: when the engine is closed in the middle of a turn, Process returns ErrClosed, and in the next life its work is
+// taken up.
 func TestProcessAndTheEnginesClose(t *testing.T) {
 	for _, inFn := range []bool{true, false} {
 		t.Run(fmt.Sprint("in fn ", inFn), func(t *testing.T) {
@@ -204,18 +209,22 @@ func TestProcessAndTheEnginesClose(t *testing.T) {
 	}
 }
 
-// E5: through storage that fails and comes back, in the store of decisions, in a partition that is read or in one that is written, Process goes on by itself, and sends each input on exactly once.
+// E5: through storage that fails and comes back, in the store of decisions, in a partition that is read or in one that
+// is written, Process goes on by itself, and sends each input on exactly once.
 func TestProcessThroughStorageErrors(t *testing.T) {
 	for _, where := range []string{"/meta/", "topics/in-", "topics/out-", "topics/"} {
 		for _, kind := range []vfs.OpKind{vfs.OpSync, vfs.OpWrite} {
 			t.Run(fmt.Sprint(strings.Trim(where, "/"), " ", kind), func(t *testing.T) {
-				inBubble(t, func(o *stream.Options) { o.SyncInterval = time.Second }, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, _ *states) {
+				inBubble(t, func(o *stream.Options) {
+					o.SyncInterval = time.Second
+				}, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, _ *states) {
 					const parts, n = 2, 60
 					ins(t, eng, parts, n)
 					time.Sleep(5 * time.Second) // what there is is durable
 					turns := 0
 					r := start(t, eng, processConfig("x"), func(ctx context.Context, tx stream.Txn, rs []stream.Record) error {
-						if turns++; turns%5 == 0 && turns <= 30 { // without an end, each would come before what the one before has taken offline is back
+						if turns++; turns%5 == 0 && turns <= 30 {
+							// without an end, each would come before what the one before has taken offline is back
 							failing(sim, where, kind)
 							go func() {
 								time.Sleep(3 * time.Second)

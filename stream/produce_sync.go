@@ -53,7 +53,8 @@ func (p *producer) sendSync(ctx context.Context, r *Record) (Receipt, error) {
 	return rec, err
 }
 
-// single appends one record by itself. The lane is locked, and nothing is accumulated in it. upto is the offset that has to be durable for the record, 0 if it need not be.
+// single appends one record by itself. The lane is locked, and nothing is accumulated in it. upto is the offset that
+// has to be durable for the record, 0 if it need not be.
 func (p *producer) single(ctx context.Context, ln *partitionProducer, r *Record) (rec Receipt, upto int64, err error) {
 	switch {
 	case ctx.Err() != nil:
@@ -70,7 +71,9 @@ func (p *producer) single(ctx context.Context, ln *partitionProducer, r *Record)
 		last = ln.mu.state.LastSequence()
 	}
 	tp := ln.p.TopicPartition()
-	rec = Receipt{Topic: tp.Topic, Partition: tp.Partition, LeaderEpoch: -1, Offset: -1, Timestamp: r.Timestamp, Acks: p.acks(r)}
+	rec = Receipt{
+		Topic: tp.Topic, Partition: tp.Partition, LeaderEpoch: -1, Offset: -1, Timestamp: r.Timestamp, Acks: p.acks(r),
+	}
 	ms := r.Timestamp.UnixMilli()
 	if r.Timestamp.IsZero() {
 		ms = p.e.b.NowMillis()

@@ -177,10 +177,22 @@ func TestRefusedRecordTakesNoOffset(t *testing.T) {
 		{"no topic", context.Background(), stream.Record{}, stream.ErrUnknownTopic},
 		{"unknown partition", context.Background(), stream.Record{Topic: "a", Partition: 1}, stream.ErrUnknownTopic},
 		{"negative partition", context.Background(), stream.Record{Topic: "a", Partition: -1}, stream.ErrUnknownTopic},
-		{"before 1970", context.Background(), stream.Record{Topic: "a", Timestamp: time.UnixMilli(-1)}, stream.ErrInvalidRecord},
-		{"just before 1970", context.Background(), stream.Record{Topic: "a", Timestamp: time.Unix(0, -1)}, stream.ErrInvalidRecord},
-		{"year 0", context.Background(), stream.Record{Topic: "a", Timestamp: time.Date(0, 1, 1, 0, 0, 0, 0, time.UTC)}, stream.ErrInvalidRecord},
-		{"beyond milliseconds", context.Background(), stream.Record{Topic: "a", Timestamp: time.Unix(math.MaxInt64/1000*2, 0)}, stream.ErrInvalidRecord},
+		{
+			"before 1970", context.Background(), stream.Record{Topic: "a", Timestamp: time.UnixMilli(-1)},
+			stream.ErrInvalidRecord,
+		},
+		{
+			"just before 1970", context.Background(), stream.Record{Topic: "a", Timestamp: time.Unix(0, -1)},
+			stream.ErrInvalidRecord,
+		},
+		{
+			"year 0", context.Background(), stream.Record{Topic: "a", Timestamp: time.Date(0, 1, 1, 0, 0, 0, 0, time.UTC)},
+			stream.ErrInvalidRecord,
+		},
+		{
+			"beyond milliseconds", context.Background(),
+			stream.Record{Topic: "a", Timestamp: time.Unix(math.MaxInt64/1000*2, 0)}, stream.ErrInvalidRecord,
+		},
 		{"too large", context.Background(), stream.Record{Topic: "a", Value: make([]byte, 2<<20)}, stream.ErrRecordTooLarge},
 		{"sequence without a name", context.Background(), stream.Record{Topic: "a", Sequence: 1}, stream.ErrInvalidRecord},
 		{"negative sequence", context.Background(), stream.Record{Topic: "a", Sequence: -1}, stream.ErrInvalidRecord},
@@ -337,7 +349,9 @@ func TestRecordIsTheCallersWhenTheCallReturns(t *testing.T) {
 					t.Errorf("%v, %v", rec, err)
 				}
 			})
-			testkit.Eq(t, "record after Produce", r, stream.Record{Topic: "a", Key: key, Value: value, Headers: headers, Timestamp: time.Unix(1000, 0)})
+			testkit.Eq(t, "record after Produce", r, stream.Record{
+				Topic: "a", Key: key, Value: value, Headers: headers, Timestamp: time.Unix(1000, 0),
+			})
 			overwrite()
 			restore()
 			testkit.Must(p.ProduceSync(t.Context(), &r))(t)
@@ -352,7 +366,8 @@ func TestRecordIsTheCallersWhenTheCallReturns(t *testing.T) {
 		got := readAll(t, eng, tp("a", 0))
 		testkit.Eq(t, "records", len(got), 80)
 		for _, r := range got {
-			if string(r.Key) != "key" || string(r.Value) != "value" || r.Headers[0].Key != "h" || string(r.Headers[0].Value) != "header" {
+			if string(r.Key) != "key" || string(r.Value) != "value" || r.Headers[0].Key != "h" ||
+				string(r.Headers[0].Value) != "header" {
 				t.Fatalf("%+v", r)
 			}
 		}

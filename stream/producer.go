@@ -15,8 +15,10 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// producer implements Producer on an engine. Records of Produce and ProduceAll are accumulated (accumulator.go) and handed over in batches, by the caller that fills one or by a sender (sender.go);
-// what is to be durable is acknowledged when it is (acknowledge.go). A ProduceSync that finds nothing accumulated goes by itself, on the caller's goroutine (produce_sync.go).
+// producer implements Producer on an engine. Records of Produce and ProduceAll are accumulated (accumulator.go) and
+// handed over in batches, by the caller that fills one or by a sender (sender.go); what is to be durable is
+// acknowledged when it is (acknowledge.go). A ProduceSync that finds nothing accumulated goes by itself, on the
+// caller's goroutine (produce_sync.go).
 type producer struct {
 	e     *Engine
 	c     ProducerConfig
@@ -58,7 +60,8 @@ const (
 	defaultBufferMemory    = 32 << 20
 )
 
-// maxSenders is how many goroutines of a producer hand batches over at once: one may wait for a partition's first file, or its next one.
+// maxSenders is how many goroutines of a producer hand batches over at once: one may wait for a partition's first file,
+// or its next one.
 const maxSenders = 4
 
 // NewProducer returns a producer of this engine.

@@ -24,7 +24,8 @@ type entry struct {
 	gone     bool // and is not to be sent
 }
 
-// producerBatch is a batch of one partition from its first record to its last promise. Until it is popped to be handed over, and again from its answer on, the lane's lock guards it.
+// producerBatch is a batch of one partition from its first record to its last promise. Until it is popped to be handed
+// over, and again from its answer on, the lane's lock guards it.
 type producerBatch struct {
 	ln   *partitionProducer
 	b    batch.Builder
@@ -32,7 +33,8 @@ type producerBatch struct {
 	full int     // size at which it is full
 	most int     // entries with which it is
 	bulk bool    // it has become full, like one before
-	// The records. Most have nothing but a promise, the batch's clock and acks: as long as all have, there are no entries.
+	// The records. Most have nothing but a promise, the batch's clock and acks: as long as all have, there are no
+	// entries.
 	plain    []func(Receipt, error)
 	acks     Acks
 	entries  []entry
@@ -172,7 +174,10 @@ func (b *producerBatch) receipt(e *entry, offset int64) Receipt {
 		return Receipt{}
 	}
 	tp := b.ln.p.TopicPartition()
-	rec := Receipt{Topic: tp.Topic, Partition: tp.Partition, LeaderEpoch: b.epoch, Offset: offset, Timestamp: time.UnixMilli(e.ms), Acks: e.acks}
+	rec := Receipt{
+		Topic: tp.Topic, Partition: tp.Partition, LeaderEpoch: b.epoch, Offset: offset, Timestamp: time.UnixMilli(e.ms),
+		Acks: e.acks,
+	}
 	if b.time > 0 && e.bytes {
 		rec.Timestamp = time.UnixMilli(b.time)
 	}
@@ -185,7 +190,8 @@ func (b *producerBatch) receipt(e *entry, offset int64) Receipt {
 	return rec
 }
 
-// dropMissed answers records of a named producer that wait behind one that was not written, and duplicates of such ones; last is the sequence before the batch. It returns the last one in it that is left.
+// dropMissed answers records of a named producer that wait behind one that was not written, and duplicates of such
+// ones; last is the sequence before the batch. It returns the last one in it that is left.
 func (b *producerBatch) dropMissed(p *producer, last int64) int64 {
 	for i := range b.entries {
 		e := &b.entries[i]
@@ -194,7 +200,8 @@ func (b *producerBatch) dropMissed(p *producer, last int64) int64 {
 		}
 		err := b.ln.mu.missed.refuse(e.sequence, last)
 		if err == nil && !e.bytes && e.sequence > last {
-			err = fmt.Errorf("%s: %w: what sequence %d repeats was lost", b.ln.p.TopicPartition(), kafka.ErrPartitionFailed, e.sequence)
+			err = fmt.Errorf("%s: %w: what sequence %d repeats was lost",
+				b.ln.p.TopicPartition(), kafka.ErrPartitionFailed, e.sequence)
 		}
 		if err != nil {
 			b.drop(p, i, err)
@@ -205,7 +212,8 @@ func (b *producerBatch) dropMissed(p *producer, last int64) int64 {
 	return last
 }
 
-// sequences returns the first and the last sequence of the records of a named producer that have bytes, 0 if none has one.
+// sequences returns the first and the last sequence of the records of a named producer that have bytes, 0 if none has
+// one.
 func (b *producerBatch) sequences() (first, last int64) {
 	for i := range b.entries {
 		e := &b.entries[i]

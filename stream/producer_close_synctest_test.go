@@ -12,7 +12,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// F1: Close while everybody produces, with and without time: every record has one answer, and none is told of a success after Close has returned.
+// F1: Close while everybody produces, with and without time: every record has one answer, and none is told of a success
+// after Close has returned.
 func TestCloseWhileEverybodyProduces(t *testing.T) {
 	r := testkit.Rand(t)
 	for round := range testkit.Size(48, 200) {
@@ -23,7 +24,10 @@ func TestCloseWhileEverybodyProduces(t *testing.T) {
 				defer slow.Unlock()
 				return time.Duration(r.Int64N(int64(most)))
 			}
-			p := newProducer(t, eng, stream.ProducerConfig{BatchSize: 300, MaxInFlight: 1 + round%3, Linger: time.Duration(round%4) * time.Millisecond, Partitioner: stream.RoundRobinPartitioner()})
+			p := newProducer(t, eng, stream.ProducerConfig{
+				BatchSize: 300, MaxInFlight: 1 + round%3, Linger: time.Duration(round%4) * time.Millisecond,
+				Partitioner: stream.RoundRobinPartitioner(),
+			})
 			for range 3 { // their first files
 				testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 			}

@@ -18,8 +18,10 @@ import (
 
 var producerHistories = testkit.SizeFlag("producerhistories", 20, 300, "random histories of TestProducersAsAModel")
 
-// A1, A2, C1, F2, F4: whatever producers are asked for, and whatever fails and ends meanwhile: nothing is lost that was acknowledged, at the level asked; nothing is there that was refused; nothing is
-// there twice; order is kept; receipts say where records are; and a named client that sends again what it has no answer for, or what LastSequence says, has each record once in the end.
+// A1, A2, C1, F2, F4: whatever producers are asked for, and whatever fails and ends meanwhile: nothing is lost that was
+// acknowledged, at the level asked; nothing is there that was refused; nothing is there twice; order is kept; receipts
+// say where records are; and a named client that sends again what it has no answer for, or what LastSequence says, has
+// each record once in the end.
 func TestProducersAsAModel(t *testing.T) {
 	first := testkit.Rand(t).Uint64() >> 1
 	if testkit.SeedOr(0) != 0 {
@@ -89,17 +91,18 @@ func (h *producerHistory) run() {
 
 func (h *producerHistory) open() *stream.Engine {
 	h.d.SetWriteBack(0.2)
-	h.eng = testkit.Must(stream.Open("/data", &stream.Options{FS: h.d, MinFree: -1, SyncInterval: time.Duration(50+h.r.IntN(2000)) * time.Millisecond, Events: stream.Events{
-		PartitionState: func(tp stream.TopicPartition, s stream.PartitionState, _ error) {
-			if s == stream.PartitionOK {
-				h.m.mu.Lock()
-				defer h.m.mu.Unlock()
-				if h.m.tainted[tp.Partition] && !h.m.dead {
-					h.m.lost(tp.Partition)
+	h.eng = testkit.Must(stream.Open("/data", &stream.Options{FS: h.d, MinFree: -1,
+		SyncInterval: time.Duration(50+h.r.IntN(2000)) * time.Millisecond, Events: stream.Events{
+			PartitionState: func(tp stream.TopicPartition, s stream.PartitionState, _ error) {
+				if s == stream.PartitionOK {
+					h.m.mu.Lock()
+					defer h.m.mu.Unlock()
+					if h.m.tainted[tp.Partition] && !h.m.dead {
+						h.m.lost(tp.Partition)
+					}
 				}
-			}
-		},
-	}}))(h.t)
+			},
+		}}))(h.t)
 	return h.eng
 }
 
@@ -110,9 +113,11 @@ func (h *producerHistory) drivers(life int) (ds []*driver) {
 		c := stream.ProducerConfig{
 			Acks: stream.Acks(r.IntN(4)), Partitioner: stream.ManualPartitioner(),
 			Linger:    []time.Duration{0, 0, time.Millisecond, 7 * time.Millisecond, 100 * time.Millisecond}[r.IntN(5)],
-			BatchSize: []int{1, 150, 400, 0}[r.IntN(4)], MaxInFlight: 1 + r.IntN(5), MaxBlock: []time.Duration{-1, 10 * time.Millisecond, time.Second, 0}[r.IntN(4)],
-			DeliveryTimeout: []time.Duration{0, 0, 150 * time.Millisecond, 2 * time.Second}[r.IntN(4)], Retries: []int{0, 2, -1}[r.IntN(3)],
-			Compression: stream.Compression(r.IntN(5)),
+			BatchSize: []int{1, 150, 400, 0}[r.IntN(4)], MaxInFlight: 1 + r.IntN(5),
+			MaxBlock:        []time.Duration{-1, 10 * time.Millisecond, time.Second, 0}[r.IntN(4)],
+			DeliveryTimeout: []time.Duration{0, 0, 150 * time.Millisecond, 2 * time.Second}[r.IntN(4)],
+			Retries:         []int{0, 2, -1}[r.IntN(3)],
+			Compression:     stream.Compression(r.IntN(5)),
 		}
 		if c.BatchSize != 0 && r.IntN(2) == 0 {
 			c.BufferMemory = int64(1200 + r.IntN(2000))

@@ -62,26 +62,32 @@ func (s *spy) OnAcknowledgement(rec stream.Receipt, err error) {
 	}
 }
 
-// Interceptors see each record on its way and what became of it, one after the other, by every verb, before the caller hears; what one changes the next sees, and the caller's record stays as it was.
+// Interceptors see each record on its way and what became of it, one after the other, by every verb, before the caller
+// hears; what one changes the next sees, and the caller's record stays as it was.
 func TestInterceptorsSeeEveryRecordInTheirOrder(t *testing.T) {
 	onGrounds(t, func(t *testing.T, g *ground) {
 		eng := g.open()
 		create(t, eng, "a", 2)
 		ns := &notes{}
-		p := newProducer(t, eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner(), Interceptors: []stream.ProducerInterceptor{
-			&spy{name: "1", notes: ns, change: func(r *stream.Record) {
-				r.Value, r.Partition = append([]byte("changed "), r.Value...), 1
-				r.Headers = append(r.Headers[:len(r.Headers):len(r.Headers)], stream.Header{Key: "by", Value: []byte("1")})
-			}},
-			&spy{name: "2", notes: ns},
-		}})
+		p := newProducer(t, eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner(),
+			Interceptors: []stream.ProducerInterceptor{
+				&spy{name: "1", notes: ns, change: func(r *stream.Record) {
+					r.Value, r.Partition = append([]byte("changed "), r.Value...), 1
+					r.Headers = append(r.Headers[:len(r.Headers):len(r.Headers)], stream.Header{Key: "by", Value: []byte("1")})
+				}},
+				&spy{name: "2", notes: ns},
+			}})
 		offset := 0
 		for verb, produce := range verbs {
 			r := stream.Record{Topic: "a", Value: []byte(verb), Headers: make([]stream.Header, 1, 5)}
 			rec := testkit.Must(produce(p, t.Context(), &r))(t)
 			testkit.Eq(t, "receipt", []any{rec.Partition, rec.Offset}, []any{1, offset})
-			testkit.Eq(t, verb, ns.take(), []string{"1 sends " + verb, "2 sends changed " + verb, fmt.Sprint("1 hears ", offset), fmt.Sprint("2 hears ", offset)})
-			testkit.Eq(t, "the caller's record", r, stream.Record{Topic: "a", Value: []byte(verb), Headers: make([]stream.Header, 1)})
+			testkit.Eq(t, verb, ns.take(), []string{
+				"1 sends " + verb, "2 sends changed " + verb, fmt.Sprint("1 hears ", offset), fmt.Sprint("2 hears ", offset),
+			})
+			testkit.Eq(t, "the caller's record", r, stream.Record{
+				Topic: "a", Value: []byte(verb), Headers: make([]stream.Header, 1),
+			})
 			if h := r.Headers[:2][1]; h.Key != "" {
 				t.Fatal("the caller's headers have been changed")
 			}
@@ -107,7 +113,9 @@ func TestInterceptorsHearOfEveryOutcome(t *testing.T) {
 			eng := streamtest.New(t)
 			create(t, eng, "a", 1)
 			ns := &notes{}
-			p := newProducer(t, eng, stream.ProducerConfig{Name: "n", Interceptors: []stream.ProducerInterceptor{&spy{name: "i", notes: ns}}})
+			p := newProducer(t, eng, stream.ProducerConfig{
+				Name: "n", Interceptors: []stream.ProducerInterceptor{&spy{name: "i", notes: ns}},
+			})
 			for _, tc := range []struct {
 				what string
 				ctx  context.Context
@@ -144,7 +152,8 @@ func TestInterceptorThatPanics(t *testing.T) {
 		create(t, eng, "a", 1)
 		ns := &notes{}
 		p := newProducer(t, eng, stream.ProducerConfig{Interceptors: []stream.ProducerInterceptor{
-			&spy{name: "bad", notes: ns, panics: true, change: func(r *stream.Record) { r.Value = []byte("changed") }}, &spy{name: "good", notes: ns},
+			&spy{name: "bad", notes: ns, panics: true, change: func(r *stream.Record) { r.Value = []byte("changed") }},
+			&spy{name: "good", notes: ns},
 		}})
 		testkit.Must(produce(p, t.Context(), &stream.Record{Topic: "a", Value: []byte("v")}))(t)
 		testkit.Eq(t, verb, ns.take(), []string{"bad sends v", "good sends changed", "bad hears 0", "good hears 0"})

@@ -192,7 +192,9 @@ func (d *driver) produce() {
 		if inner {
 			next := d.m.add(d.name+"!", false, it.part, 10)
 			d.m.send("Produce in a promise", context.Background(), next)
-			d.p.Produce(context.Background(), &stream.Record{Topic: "a", Partition: it.part, Value: []byte(next.value), Acks: stream.AcksSynced}, func(rec stream.Receipt, err error) {
+			d.p.Produce(context.Background(), &stream.Record{
+				Topic: "a", Partition: it.part, Value: []byte(next.value), Acks: stream.AcksSynced,
+			}, func(rec stream.Receipt, err error) {
 				d.m.answer(next, stream.AcksSynced, rec, err)
 			})
 		}
@@ -271,7 +273,9 @@ func (d *driver) finish(t *testing.T) {
 		for i := d.next[part]; i < len(c.items); i++ {
 			it := c.items[i]
 			d.m.send("ProduceSync", context.Background(), it)
-			rec, err := d.p.ProduceSync(context.Background(), &stream.Record{Topic: "a", Partition: int32(part), Value: []byte(it.value), Sequence: int64(it.n + 1), Acks: stream.AcksSynced})
+			rec, err := d.p.ProduceSync(context.Background(), &stream.Record{
+				Topic: "a", Partition: int32(part), Value: []byte(it.value), Sequence: int64(it.n + 1), Acks: stream.AcksSynced,
+			})
 			d.m.answer(it, stream.AcksSynced, rec, err)
 			testkit.Check(t, err)
 		}

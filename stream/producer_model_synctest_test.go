@@ -44,7 +44,8 @@ func (it *item) tell(format string, args ...any) {
 }
 
 func (it *item) String() string {
-	return fmt.Sprintf("%s/%d in partition %d, level %d, offset %d\n\t%s", it.chain, it.n, it.part, it.level, it.offset, strings.Join(it.story, "\n\t"))
+	return fmt.Sprintf("%s/%d in partition %d, level %d, offset %d\n\t%s",
+		it.chain, it.n, it.part, it.level, it.offset, strings.Join(it.story, "\n\t"))
 }
 
 // A chain is what one goroutine sends by one producer, in this order.
@@ -215,7 +216,8 @@ func (m *producerModel) closed() {
 	}
 }
 
-// check compares the log with the model, and takes what it sees for what is there. It ends one life and begins the next.
+// check compares the log with the model, and takes what it sees for what is there. It ends one life and begins the
+// next.
 func (m *producerModel) check(eng *stream.Engine, partitions int) {
 	t := m.t
 	t.Helper()
@@ -244,7 +246,8 @@ func (m *producerModel) check(eng *stream.Engine, partitions int) {
 				t.Fatalf("seed %d: behind %v\ncomes %v", m.seed, m.chains[it.chain].items[prev], it)
 			case !it.maybe:
 				t.Fatalf("seed %d: at offset %d is what was refused, or lost already: %v", m.seed, r.Offset, it)
-			case it.level > promisedNothing && it.offset >= 0 && (it.offset != r.Offset || it.epoch != r.LeaderEpoch || it.stamp != r.Timestamp.UnixMilli()):
+			case it.level > promisedNothing && it.offset >= 0 &&
+				(it.offset != r.Offset || it.epoch != r.LeaderEpoch || it.stamp != r.Timestamp.UnixMilli()):
 				t.Fatalf("seed %d: at offset %d, epoch %d: %v", m.seed, r.Offset, r.LeaderEpoch, it)
 			}
 			it.at, last[it.chain] = r.Offset, it.n

@@ -15,7 +15,8 @@ import (
 )
 
 var codecs = map[string]stream.Compression{
-	"none": stream.CompressionNone, "gzip": stream.CompressionGzip, "snappy": stream.CompressionSnappy, "lz4": stream.CompressionLZ4, "zstd": stream.CompressionZstd,
+	"none": stream.CompressionNone, "gzip": stream.CompressionGzip, "snappy": stream.CompressionSnappy,
+	"lz4": stream.CompressionLZ4, "zstd": stream.CompressionZstd,
 }
 
 // A setting is refused when the producer is made, or it works: 0, 1 and the extremes of each.
@@ -60,7 +61,8 @@ func TestProducerSettingsWorkOrAreRefused(t *testing.T) {
 	add(false, nil, "Retries greatest", stream.ProducerConfig{Retries: math.MaxInt})
 	for name, codec := range codecs {
 		for _, level := range []int{1, 9} {
-			add(false, nil, fmt.Sprint(name, " level ", level), stream.ProducerConfig{Compression: codec, CompressionLevel: level})
+			add(false, nil, fmt.Sprint(name, " level ", level),
+				stream.ProducerConfig{Compression: codec, CompressionLevel: level})
 		}
 	}
 	for _, s := range settings {
@@ -76,7 +78,8 @@ func TestProducerSettingsWorkOrAreRefused(t *testing.T) {
 			for name, produce := range verbs {
 				for range 3 {
 					_, err := produce(p, t.Context(), &stream.Record{Topic: "a", Value: make([]byte, 10)})
-					if s.record == nil || name == "ProduceSync" && err == nil { // a call that finds nothing accumulated needs no buffer
+					if s.record == nil || name == "ProduceSync" && err == nil {
+						// a call that finds nothing accumulated needs no buffer
 						testkit.Check(t, err)
 					} else if !errors.Is(err, s.record) && !errors.Is(err, stream.ErrRecordTooLarge) {
 						t.Fatalf("%s: %v", name, err)
@@ -124,7 +127,9 @@ func TestCompressionLevelsWorkOrAreRefused(t *testing.T) {
 					return
 				}
 				value := strings.Repeat("what is said twice is compressed. ", 200)
-				out := testkit.Must(p.ProduceAll(t.Context(), []stream.Record{{Topic: "a", Value: []byte(value)}, {Topic: "a", Value: []byte(value)}}, nil))(t)
+				out := testkit.Must(p.ProduceAll(t.Context(), []stream.Record{
+					{Topic: "a", Value: []byte(value)}, {Topic: "a", Value: []byte(value)},
+				}, nil))(t)
 				testkit.Eq(t, "results", len(out), 2)
 				testkit.Eq(t, "values", values(readAll(t, eng, tp("a", 0))), []string{value, value})
 			})
@@ -132,7 +137,8 @@ func TestCompressionLevelsWorkOrAreRefused(t *testing.T) {
 	}
 }
 
-// F9: a record of exactly MaxMessageBytes passes, one byte more is too large, by every verb and with every codec; so for the topic's own limit.
+// F9: a record of exactly MaxMessageBytes passes, one byte more is too large, by every verb and with every codec; so
+// for the topic's own limit.
 func TestRecordOfExactlyTheGreatestSize(t *testing.T) {
 	const value = 1000
 	const greatest = 61 + 2 + 7 + value // the batch's header, the record's length, its fields, its value
@@ -169,10 +175,13 @@ func TestRecordOfExactlyTheGreatestSize(t *testing.T) {
 // F9: records that are allowed one by one are not refused because of the batch that they are put into.
 func TestSmallRecordsOfATopicWithASmallLimit(t *testing.T) {
 	eng := streamtest.New(t)
-	testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{Config: map[string]string{"max.message.bytes": "300"}}))
+	testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "a",
+		stream.TopicConfig{Config: map[string]string{"max.message.bytes": "300"}}))
 	p := newProducer(t, eng, stream.ProducerConfig{Linger: 20 * time.Millisecond})
 	for range 200 {
-		p.Produce(t.Context(), &stream.Record{Topic: "a", Value: make([]byte, 50)}, func(_ stream.Receipt, err error) { report(t, err) })
+		p.Produce(t.Context(), &stream.Record{Topic: "a", Value: make([]byte, 50)}, func(_ stream.Receipt, err error) {
+			report(t, err)
+		})
 	}
 	testkit.Must(p.ProduceAll(t.Context(), make200(), nil))(t)
 	testkit.Check(t, p.Flush(t.Context()))
@@ -186,13 +195,19 @@ func make200() (rs []stream.Record) {
 	return rs
 }
 
-// Whatever a record is made of comes back as it was, with every codec, alone and in a batch: nil and empty, headers, times.
+// Whatever a record is made of comes back as it was, with every codec, alone and in a batch: nil and empty, headers,
+// times.
 func TestRecordsRoundTripThroughEveryCodec(t *testing.T) {
 	rs := []stream.Record{
 		{}, {Key: []byte{}}, {Value: []byte{}}, {Key: []byte{}, Value: []byte{}}, {Key: []byte("k")}, {Value: []byte("v")},
-		{Headers: []stream.Header{{}}}, {Headers: []stream.Header{{Key: "h", Value: []byte{}}, {Key: "h"}, {Key: "h", Value: []byte("x")}}},
-		{Timestamp: time.UnixMilli(0)}, {Timestamp: time.UnixMilli(1)}, {Timestamp: time.Date(9999, 1, 1, 0, 0, 0, 123e6, time.UTC)}, {Timestamp: time.UnixMilli(5)},
-		{Key: bytes.Repeat([]byte("k"), 100_000), Value: bytes.Repeat([]byte{0}, 300_000), Headers: []stream.Header{{Key: strings.Repeat("h", 70_000), Value: make([]byte, 70_000)}}},
+		{Headers: []stream.Header{{}}},
+		{Headers: []stream.Header{{Key: "h", Value: []byte{}}, {Key: "h"}, {Key: "h", Value: []byte("x")}}},
+		{Timestamp: time.UnixMilli(0)}, {Timestamp: time.UnixMilli(1)},
+		{Timestamp: time.Date(9999, 1, 1, 0, 0, 0, 123e6, time.UTC)}, {Timestamp: time.UnixMilli(5)},
+		{
+			Key: bytes.Repeat([]byte("k"), 100_000), Value: bytes.Repeat([]byte{0}, 300_000),
+			Headers: []stream.Header{{Key: strings.Repeat("h", 70_000), Value: make([]byte, 70_000)}},
+		},
 	}
 	for i := range rs {
 		rs[i].Topic = "a"
@@ -202,7 +217,9 @@ func TestRecordsRoundTripThroughEveryCodec(t *testing.T) {
 			onGrounds(t, func(t *testing.T, g *ground) {
 				eng := g.open()
 				create(t, eng, "a", 1)
-				p := newProducer(t, eng, stream.ProducerConfig{Compression: codec, Linger: time.Millisecond, Partitioner: stream.ManualPartitioner()})
+				p := newProducer(t, eng, stream.ProducerConfig{
+					Compression: codec, Linger: time.Millisecond, Partitioner: stream.ManualPartitioner(),
+				})
 				for i := range rs {
 					p.Produce(t.Context(), &rs[i], nil)
 				}
@@ -214,12 +231,15 @@ func TestRecordsRoundTripThroughEveryCodec(t *testing.T) {
 				testkit.Eq(t, "records", len(got), 3*len(rs))
 				for i, r := range got {
 					want := rs[i%len(rs)]
-					if !bytes.Equal(r.Key, want.Key) || (r.Key == nil) != (want.Key == nil) || !bytes.Equal(r.Value, want.Value) || (r.Value == nil) != (want.Value == nil) ||
-						len(r.Headers) != len(want.Headers) || !want.Timestamp.IsZero() && !r.Timestamp.Equal(want.Timestamp) || r.Timestamp.IsZero() {
+					if !bytes.Equal(r.Key, want.Key) || (r.Key == nil) != (want.Key == nil) ||
+						!bytes.Equal(r.Value, want.Value) || (r.Value == nil) != (want.Value == nil) ||
+						len(r.Headers) != len(want.Headers) || !want.Timestamp.IsZero() && !r.Timestamp.Equal(want.Timestamp) ||
+						r.Timestamp.IsZero() {
 						t.Fatalf("record %d is another", i)
 					}
 					for k, h := range r.Headers {
-						if w := want.Headers[k]; h.Key != w.Key || !bytes.Equal(h.Value, w.Value) || (h.Value == nil) != (w.Value == nil) {
+						if w := want.Headers[k]; h.Key != w.Key || !bytes.Equal(h.Value, w.Value) ||
+							(h.Value == nil) != (w.Value == nil) {
 							t.Fatalf("record %d, header %d is another", i, k)
 						}
 					}

@@ -63,7 +63,9 @@ func TestResultsOfACallThatWasGivenUpAreLeftAlone(t *testing.T) {
 // F1: what waits for the window goes when somebody else's sync has opened it.
 func TestBatchesBehindAWindowThatOpensUnseen(t *testing.T) {
 	onSlowDisk(t, 5, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
-		p := newProducer(t, eng, stream.ProducerConfig{MaxInFlight: 1, DeliveryTimeout: 10 * time.Second, Partitioner: stream.ManualPartitioner()})
+		p := newProducer(t, eng, stream.ProducerConfig{
+			MaxInFlight: 1, DeliveryTimeout: 10 * time.Second, Partitioner: stream.ManualPartitioner(),
+		})
 		for n := range int32(5) {
 			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: n}))(t)
 		}
@@ -108,7 +110,10 @@ func TestBatchOpenedWhileMemoryIsShort(t *testing.T) {
 		defer func() { report(t, eng.Close()) }()
 		create(t, eng, "a", 7)
 		const size = 1000
-		p := newProducer(t, eng, stream.ProducerConfig{BatchSize: size, BufferMemory: 5 * size, Linger: time.Minute, Acks: stream.AcksWritten, Partitioner: stream.ManualPartitioner()})
+		p := newProducer(t, eng, stream.ProducerConfig{
+			BatchSize: size, BufferMemory: 5 * size, Linger: time.Minute, Acks: stream.AcksWritten,
+			Partitioner: stream.ManualPartitioner(),
+		})
 		for n := 4; n < 7; n++ {
 			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: int32(n)}))(t)
 		}
@@ -119,7 +124,8 @@ func TestBatchOpenedWhileMemoryIsShort(t *testing.T) {
 			p.Produce(t.Context(), &stream.Record{Topic: "a", Partition: int32(n)}, a.promise(n))
 		}
 		p.Produce(t.Context(), &stream.Record{Topic: "a", Partition: 4}, a.promise(4))
-		go p.Produce(t.Context(), &stream.Record{Topic: "a", Partition: 5}, a.promise(5)) // waits, and presses: four senders hang
+		// waits, and presses: four senders hang
+		go p.Produce(t.Context(), &stream.Record{Topic: "a", Partition: 5}, a.promise(5))
 		synctest.Wait()
 		ctx, cancel := context.WithCancel(t.Context())
 		go p.Produce(ctx, &stream.Record{Topic: "a", Partition: 6}, a.promise(6)) // waits
@@ -143,7 +149,9 @@ func TestBatchOpenedWhileMemoryIsShort(t *testing.T) {
 // F1: full batches that a sender leaves for its next turn do not linger.
 func TestFullBatchesThatASenderLeavesDoNotLinger(t *testing.T) {
 	onFullDisk(t, func(t *testing.T, eng *stream.Engine, space func()) {
-		p := newProducer(t, eng, stream.ProducerConfig{Retries: -1, BatchSize: 200, Linger: time.Hour, DeliveryTimeout: 2 * time.Hour, Acks: stream.AcksWritten})
+		p := newProducer(t, eng, stream.ProducerConfig{
+			Retries: -1, BatchSize: 200, Linger: time.Hour, DeliveryTimeout: 2 * time.Hour, Acks: stream.AcksWritten,
+		})
 		a := newAnswers(t)
 		for i := range 201 {
 			p.Produce(t.Context(), &stream.Record{Topic: "a", Value: make([]byte, 100)}, a.promise(i))
@@ -162,7 +170,10 @@ func TestFullBatchesThatASenderLeavesDoNotLinger(t *testing.T) {
 // F14: a call that waits for memory has that of batches that a sender has left.
 func TestMemoryOfBatchesThatASenderLeaves(t *testing.T) {
 	onFullDisk(t, func(t *testing.T, eng *stream.Engine, space func()) {
-		p := newProducer(t, eng, stream.ProducerConfig{Retries: -1, BatchSize: 200, Linger: time.Hour, DeliveryTimeout: 2 * time.Hour, BufferMemory: 200 * 101, Acks: stream.AcksWritten})
+		p := newProducer(t, eng, stream.ProducerConfig{
+			Retries: -1, BatchSize: 200, Linger: time.Hour, DeliveryTimeout: 2 * time.Hour, BufferMemory: 200 * 101,
+			Acks: stream.AcksWritten,
+		})
 		a := newAnswers(t)
 		for i := range 101 {
 			p.Produce(t.Context(), &stream.Record{Topic: "a", Value: make([]byte, 100)}, a.promise(i))
@@ -171,7 +182,8 @@ func TestMemoryOfBatchesThatASenderLeaves(t *testing.T) {
 		space()
 		time.Sleep(2 * time.Second)
 		began := time.Now()
-		p.Produce(t.Context(), &stream.Record{Topic: "a", Value: make([]byte, 16000)}, a.promise(101)) // needs memory of the batches that are left
+		// needs memory of the batches that are left
+		p.Produce(t.Context(), &stream.Record{Topic: "a", Value: make([]byte, 16000)}, a.promise(101))
 		testkit.Eq(t, "blocked", time.Since(began) < time.Minute, true)
 		for range 102 {
 			testkit.Check(t, a.next().err)
@@ -223,7 +235,9 @@ func TestDuplicateOfASequenceThatFails(t *testing.T) {
 // F14: memory that a call has waited for is given back if its record has become a duplicate.
 func TestMemoryOfACallThatBecameADuplicate(t *testing.T) {
 	onSlowDisk(t, 2, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
-		p := newProducer(t, eng, stream.ProducerConfig{Name: "n", BatchSize: 1000, BufferMemory: 4200, Partitioner: stream.ManualPartitioner()})
+		p := newProducer(t, eng, stream.ProducerConfig{
+			Name: "n", BatchSize: 1000, BufferMemory: 4200, Partitioner: stream.ManualPartitioner(),
+		})
 		for n := range int32(2) {
 			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: n}))(t)
 		}

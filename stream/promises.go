@@ -8,7 +8,8 @@ import (
 	"github.com/runnelmq/runnel/internal/wheel"
 )
 
-// promises runs a producer's promises one at a time, in the order in which they were added. The goroutine that runs them lives while there are any.
+// promises runs a producer's promises one at a time, in the order in which they were added. The goroutine that runs
+// them lives while there are any.
 type promises struct {
 	p  *producer
 	mu struct {
@@ -31,7 +32,8 @@ type pending struct {
 	after   func() // runs when everything before has, instead
 }
 
-// bulkBatches is how many batches wait for the goroutine while one becomes full after the other: to start it for each takes longer than to fill one.
+// bulkBatches is how many batches wait for the goroutine while one becomes full after the other: to start it for each
+// takes longer than to fill one.
 const bulkBatches = 16
 
 func (q *promises) add(p pending) {

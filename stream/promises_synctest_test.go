@@ -15,7 +15,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// Promises run in the order of the offsets of each partition, whatever order the partitions' syncs end in, and one at a time; a record that a fast partition has does not wait for a slow one.
+// Promises run in the order of the offsets of each partition, whatever order the partitions' syncs end in, and one at a
+// time; a record that a fast partition has does not wait for a slow one.
 func TestPromisesOfASlowPartitionHoldBackNoOther(t *testing.T) {
 	onSlowDisk(t, 2, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		p := newProducer(t, eng, stream.ProducerConfig{BatchSize: 1, Partitioner: stream.ManualPartitioner(), MaxInFlight: 5})
@@ -52,7 +53,8 @@ func TestAcksNoneIsAnsweredWhenItIsBuffered(t *testing.T) {
 				p := newProducer(t, eng, stream.ProducerConfig{Linger: time.Hour, DeliveryTimeout: 2 * time.Hour})
 				begin := time.Now()
 				p.Produce(t.Context(), &stream.Record{Topic: "a", Value: []byte("0")}, nil) // a batch that lingers
-				rec := testkit.Must(produce(p, t.Context(), &stream.Record{Topic: "a", Value: []byte("1"), Acks: stream.AcksNone}))(t)
+				rec := testkit.Must(produce(p, t.Context(),
+					&stream.Record{Topic: "a", Value: []byte("1"), Acks: stream.AcksNone}))(t)
 				testkit.Eq(t, "waited", time.Since(begin), 0)
 				testkit.Eq(t, "receipt", []any{rec.Offset, rec.Acks, rec.Partition, rec.Topic}, []any{-1, stream.AcksNone, 0, "a"})
 				testkit.Check(t, p.Flush(t.Context()))
@@ -73,19 +75,20 @@ func TestPromisesThatPanicAndExit(t *testing.T) {
 			if i%10 == 9 {
 				c = ctx
 			}
-			p.Produce(c, &stream.Record{Topic: "a", Acks: stream.AcksWritten + stream.Acks(i%2)}, func(_ stream.Receipt, err error) {
-				if err == nil {
-					order = append(order, i)
-				}
-				switch i % 4 {
-				case 0:
-					panic(fmt.Sprint(i))
-				case 1:
-					runtime.Goexit()
-				case 2:
-					panic(errors.New("in a promise"))
-				}
-			})
+			p.Produce(c, &stream.Record{Topic: "a", Acks: stream.AcksWritten + stream.Acks(i%2)},
+				func(_ stream.Receipt, err error) {
+					if err == nil {
+						order = append(order, i)
+					}
+					switch i % 4 {
+					case 0:
+						panic(fmt.Sprint(i))
+					case 1:
+						runtime.Goexit()
+					case 2:
+						panic(errors.New("in a promise"))
+					}
+				})
 		}
 		cancel()
 		testkit.Check(t, p.Flush(t.Context()))
@@ -106,7 +109,9 @@ func TestPromisesThatPanicAndExit(t *testing.T) {
 func TestFlushAmongManyThatProduce(t *testing.T) {
 	onSlowDisk(t, 3, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		d.onSync(func(string) { time.Sleep(3 * time.Millisecond) })
-		p := newProducer(t, eng, stream.ProducerConfig{BatchSize: 300, BufferMemory: smallBuffer, Linger: 2 * time.Millisecond, Partitioner: stream.RoundRobinPartitioner()})
+		p := newProducer(t, eng, stream.ProducerConfig{
+			BatchSize: 300, BufferMemory: smallBuffer, Linger: 2 * time.Millisecond, Partitioner: stream.RoundRobinPartitioner(),
+		})
 		var wg sync.WaitGroup
 		var stop atomic.Bool
 		for range 4 {
@@ -123,7 +128,10 @@ func TestFlushAmongManyThatProduce(t *testing.T) {
 				for range 40 {
 					var ran atomic.Int32
 					for range 5 {
-						p.Produce(t.Context(), &stream.Record{Topic: "a"}, func(_ stream.Receipt, err error) { report(t, err); ran.Add(1) })
+						p.Produce(t.Context(), &stream.Record{Topic: "a"}, func(_ stream.Receipt, err error) {
+							report(t, err)
+							ran.Add(1)
+						})
 					}
 					report(t, p.Flush(t.Context()))
 					if ran.Load() != 5 {
@@ -157,7 +165,8 @@ func TestFlushAfterClose(t *testing.T) {
 	})
 }
 
-// Close without time answers everything: what is in the log is unknown, what is not was not sent. It does not wait for the disk.
+// Close without time answers everything: what is in the log is unknown, what is not was not sent. It does not wait for
+// the disk.
 func TestCloseWithoutTime(t *testing.T) {
 	ended, cancel := context.WithCancel(context.Background())
 	cancel()
@@ -207,7 +216,9 @@ func TestCloseWithoutTime(t *testing.T) {
 func TestCloseWithTimeSendsEverything(t *testing.T) {
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		space := full(d.Sim)
-		p := newProducer(t, eng, stream.ProducerConfig{BatchSize: 100, Linger: time.Hour, DeliveryTimeout: 2 * time.Hour, Retries: -1})
+		p := newProducer(t, eng, stream.ProducerConfig{
+			BatchSize: 100, Linger: time.Hour, DeliveryTimeout: 2 * time.Hour, Retries: -1,
+		})
 		a := newAnswers(t)
 		for i := range 20 {
 			p.Produce(t.Context(), &stream.Record{Topic: "a", Value: fmt.Append(nil, i)}, a.promise(i))

@@ -17,8 +17,9 @@ import (
 
 var randomBytes = flag.Int64("randombytes", 1<<30, "bytes of the log that BenchmarkReadRandom reads from")
 
-// BenchmarkReadRandom reads one record anywhere in a log of 1 GiB with keys of 16 bytes and values of 100: Seek, then PollInto. Each one is compared. The log has been
-// read once before. Its batches are those that an asynchronous producer makes, or have 16 KiB.
+// BenchmarkReadRandom reads one record anywhere in a log of 1 GiB with keys of 16 bytes and values of 100: Seek, then
+// PollInto. Each one is compared. The log has been read once before. Its batches are those that an asynchronous
+// producer makes, or have 16 KiB.
 func BenchmarkReadRandom(b *testing.B) {
 	for _, fill := range []struct {
 		name string

@@ -45,7 +45,8 @@ func openReadOnly(t testing.TB, dir string) *stream.Engine {
 	return eng
 }
 
-// F5: a directory that is opened read only, closed in order before or not, shows its records and committed offsets, and not a byte of it changes.
+// F5: a directory that is opened read only, closed in order before or not, shows its records and committed offsets, and
+// not a byte of it changes.
 func TestReadOnlyWritesNothing(t *testing.T) {
 	dir := t.TempDir()
 	eng := testkit.Must(stream.Open(dir, nil))(t)
@@ -86,7 +87,8 @@ func TestReadOnlyWritesNothing(t *testing.T) {
 	}
 }
 
-// Beside a live writer: records are seen as they are appended, segments that retention removes are out of range, and what only the metadata knows is ErrLocked.
+// Beside a live writer: records are seen as they are appended, segments that retention removes are out of range, and
+// what only the metadata knows is ErrLocked.
 func TestReadOnlyBesideAWriter(t *testing.T) {
 	dir := t.TempDir()
 	eng := testkit.Must(stream.Open(dir, nil))(t)

@@ -8,8 +8,9 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// An engine that is read only lists the transactions and producers that the engine which wrote the directory did, also after kill -9, and not a byte changes. Beside that engine it
-// lists the producers, which the logs know; the transactional ids are ErrLocked.
+// An engine that is read only lists the transactions and producers that the engine which wrote the directory did, also
+// after kill -9, and not a byte changes. Beside that engine it lists the producers, which the logs know; the
+// transactional ids are ErrLocked.
 func TestReadOnlyListsTransactionsAndProducers(t *testing.T) {
 	dir := t.TempDir()
 	eng := testkit.Must(stream.Open(dir, nil))(t)
@@ -52,6 +53,7 @@ func TestReadOnlyListsTransactionsAndProducers(t *testing.T) {
 	after := openReadOnly(t, killed)
 	testkit.Eq(t, "transactions", transactions(after), ids)
 	testkit.Eq(t, "producers", producers(after), writers)
-	testkit.Eq(t, "producers of one partition", testkit.Must(after.Admin().Producers(t.Context(), tp("a", 0)))(t), writers[:1])
+	testkit.Eq(t, "producers of one partition", testkit.Must(after.Admin().Producers(t.Context(), tp("a", 0)))(t),
+		writers[:1])
 	testkit.Eq(t, "directory", everything(t, killed), before)
 }

@@ -34,8 +34,8 @@ type Record struct {
 	Headers    []Header
 	Timestamp  time.Time // kept in milliseconds; zero: the batch's clock
 	Acks       Acks      // producing only; AcksDefault: the producer's
-	// Sequence is the source's own number of the record, for named producers: a record that does not lie above the last one
-	// of its producer's name in its partition is not appended. 0: none. Producing only.
+	// Sequence is the source's own number of the record, for named producers: a record that does not lie above the last
+	// one of its producer's name in its partition is not appended. 0: none. Producing only.
 	Sequence    int64
 	Offset      int64 // delivery only
 	LeaderEpoch int32 // delivery only: the engine's incarnation that wrote the record
@@ -48,7 +48,8 @@ type Receipt struct {
 	Offset                 int64 // -1 for AcksNone and for duplicates
 	Timestamp              time.Time
 	Acks                   Acks // what was waited for
-	// Duplicate: a record of a named producer with this Sequence, or a later one, is in the partition already; nothing was written.
+	// Duplicate: a record of a named producer with this Sequence, or a later one, is in the partition already; nothing
+	// was written.
 	Duplicate bool
 }
 

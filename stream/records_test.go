@@ -47,11 +47,20 @@ var shapes = []stream.Record{
 	{Key: []byte("k"), Value: []byte("v")},
 	{Key: []byte{0}, Value: bytes.Repeat([]byte{0xff}, 70_000)},
 	{Value: []byte("v"), Headers: []stream.Header{{}}},
-	{Value: []byte("v"), Headers: []stream.Header{{Key: "a"}, {Key: "a", Value: []byte{}}, {Key: "a", Value: []byte("x")}, {Key: "ä\x00", Value: []byte{0, 1}}}},
-	{Key: bytes.Repeat([]byte("k"), 20_000), Headers: []stream.Header{{Key: string(bytes.Repeat([]byte("h"), 300)), Value: bytes.Repeat([]byte("v"), 20_000)}}},
+	{
+		Value: []byte("v"), Headers: []stream.Header{
+			{Key: "a"}, {Key: "a", Value: []byte{}}, {Key: "a", Value: []byte("x")}, {Key: "ä\x00", Value: []byte{0, 1}},
+		},
+	},
+	{
+		Key: bytes.Repeat([]byte("k"), 20_000), Headers: []stream.Header{
+			{Key: string(bytes.Repeat([]byte("h"), 300)), Value: bytes.Repeat([]byte("v"), 20_000)},
+		},
+	},
 }
 
-// nil and empty are different, and every byte comes back, one by one and in a batch, copied and borrowed, before and after reopening.
+// nil and empty are different, and every byte comes back, one by one and in a batch, copied and borrowed, before and
+// after reopening.
 func TestRecordsComeBackAsTheyWere(t *testing.T) {
 	onGrounds(t, func(t *testing.T, g *ground) {
 		eng := g.open()
@@ -171,11 +180,13 @@ func TestGreatestRecordPassesAndOneByteMoreDoesNot(t *testing.T) {
 	})
 }
 
-// The limit is that of a record in a batch of its own, wherever it stands in a ProduceAll; and no batch is larger than what the topic takes.
+// The limit is that of a record in a batch of its own, wherever it stands in a ProduceAll; and no batch is larger than
+// what the topic takes.
 func TestGreatestRecordPassesAmongOthers(t *testing.T) {
 	onGrounds(t, func(t *testing.T, g *ground) {
 		eng := g.open()
-		testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{Config: map[string]string{"max.message.bytes": "1000"}}))
+		testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "a",
+			stream.TopicConfig{Config: map[string]string{"max.message.bytes": "1000"}}))
 		for _, batchSize := range []int{0, 1, 100_000} {
 			p := newProducer(t, eng, stream.ProducerConfig{BatchSize: batchSize})
 			var rs []stream.Record
@@ -204,8 +215,8 @@ func TestGreatestRecordPassesAmongOthers(t *testing.T) {
 	})
 }
 
-// A record that ends exactly at segment.bytes, or one below, still goes into the segment; one above begins the next, and one that is
-// larger than a segment has its own.
+// A record that ends exactly at segment.bytes, or one below, still goes into the segment; one above begins the next,
+// and one that is larger than a segment has its own.
 func TestSegmentsRollAtTheirSize(t *testing.T) {
 	const limit = 4096
 	for _, tc := range []struct {
@@ -250,13 +261,16 @@ func TestSequenceTravelsAsAHeader(t *testing.T) {
 		p := newProducer(t, eng, stream.ProducerConfig{Name: "n"})
 		sequences := []int64{1, 2, 1000, math.MaxInt64}
 		for _, s := range sequences {
-			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: s, Headers: []stream.Header{{Key: "own", Value: []byte("x")}}}))(t)
+			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{
+				Topic: "a", Sequence: s, Headers: []stream.Header{{Key: "own", Value: []byte("x")}},
+			}))(t)
 		}
 		testkit.Must(newProducer(t, eng, stream.ProducerConfig{}).ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 		got := readAll(t, eng, tp("a", 0))
 		for i, s := range sequences {
 			h := got[i].Headers
-			if len(h) != 2 || h[0].Key != "own" || h[1].Key != "runnel.seq" || len(h[1].Value) != 8 || int64(binary.BigEndian.Uint64(h[1].Value)) != s {
+			if len(h) != 2 || h[0].Key != "own" || h[1].Key != "runnel.seq" || len(h[1].Value) != 8 ||
+				int64(binary.BigEndian.Uint64(h[1].Value)) != s {
 				t.Fatalf("sequence %d: %v", s, h)
 			}
 			testkit.Eq(t, "Sequence is for producing only", got[i].Sequence, 0)
@@ -273,7 +287,9 @@ func TestOwnedRecordsAreTheCallersForEver(t *testing.T) {
 		p := newProducer(t, eng, stream.ProducerConfig{Acks: stream.AcksWritten})
 		for i := range 300 {
 			s := []byte(strconv.Itoa(i))
-			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Key: s, Value: bytes.Repeat(s, i), Headers: []stream.Header{{Key: string(s), Value: s}}}))(t)
+			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{
+				Topic: "a", Key: s, Value: bytes.Repeat(s, i), Headers: []stream.Header{{Key: string(s), Value: s}},
+			}))(t)
 		}
 		c := newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}, Reset: stream.ResetEarliest})
 		var all []stream.Record
@@ -292,7 +308,8 @@ func TestOwnedRecordsAreTheCallersForEver(t *testing.T) {
 		g.close()
 		for i, r := range all {
 			s := []byte(strconv.Itoa(i))
-			if !bytes.Equal(r.Key, s) || !bytes.Equal(r.Value, bytes.Repeat(s, i)) || r.Headers[0].Key != string(s) || !bytes.Equal(r.Headers[0].Value, s) {
+			if !bytes.Equal(r.Key, s) || !bytes.Equal(r.Value, bytes.Repeat(s, i)) || r.Headers[0].Key != string(s) ||
+				!bytes.Equal(r.Headers[0].Value, s) {
 				t.Fatalf("record %d: %v", i, r)
 			}
 		}

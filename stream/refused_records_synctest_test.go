@@ -32,7 +32,9 @@ func refusals() []refusal {
 func onFullBuffer(t *testing.T, name string, fn func(t *testing.T, eng *stream.Engine, p stream.Producer, release func())) {
 	t.Helper()
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
-		p := newProducer(t, eng, stream.ProducerConfig{Name: name, BufferMemory: smallBuffer, BatchSize: 1000, MaxBlock: -1, MaxInFlight: 1, MaxMessageBytes: 20_000})
+		p := newProducer(t, eng, stream.ProducerConfig{
+			Name: name, BufferMemory: smallBuffer, BatchSize: 1000, MaxBlock: -1, MaxInFlight: 1, MaxMessageBytes: 20_000,
+		})
 		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 		release := d.hang()
 		defer release()
@@ -44,7 +46,8 @@ func onFullBuffer(t *testing.T, name string, fn func(t *testing.T, eng *stream.E
 	})
 }
 
-// C1: a record with a Sequence that is refused by the call itself holds back those behind it as any other that fails: what is sent again later is no duplicate.
+// C1: a record with a Sequence that is refused by the call itself holds back those behind it as any other that fails:
+// what is sent again later is no duplicate.
 func TestRefusedSequenceHoldsBackThoseBehindIt(t *testing.T) {
 	for _, how := range refusals() {
 		if how.want == stream.ErrRecordTooLarge {
@@ -67,7 +70,9 @@ func TestRefusedSequenceHoldsBackThoseBehindIt(t *testing.T) {
 				}
 				testkit.Eq(t, "last", lastSequence(t, p, tp("a", 0)), 0)
 				for s := range int64(2) {
-					testkit.Eq(t, "duplicate", testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: s + 1, Value: fmt.Append(nil, s+1)}))(t).Duplicate, false)
+					testkit.Eq(t, "duplicate",
+						testkit.Must(p.ProduceSync(t.Context(),
+							&stream.Record{Topic: "a", Sequence: s + 1, Value: fmt.Append(nil, s+1)}))(t).Duplicate, false)
 				}
 			})
 		})
@@ -140,7 +145,8 @@ func TestFlushWaitsForThePromisesOfRefusedRecords(t *testing.T) {
 	}
 }
 
-// Flush returns after the promises of records whose ctx has ended while they were buffered, and of those that a failed sequence holds back.
+// Flush returns after the promises of records whose ctx has ended while they were buffered, and of those that a failed
+// sequence holds back.
 func TestFlushWaitsForThePromisesOfCancelledRecords(t *testing.T) {
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		p := newProducer(t, eng, stream.ProducerConfig{Name: "n", Linger: time.Minute})

@@ -27,22 +27,27 @@ func TestAlterTopicReportsAllFaults(t *testing.T) {
 		was := map[string]string{"retention.ms": "3600000", "segment.bytes": "1024", "min.compaction.lag.ms": "500"}
 		testkit.Eq(t, "config", g.configOf("a"), was)
 		bad := map[string]string{
-			"retention.ms": "-2", "retention.bytes": "many", "cleanup.policy": "burn", "delete.retention.ms": "-1", "min.compaction.lag.ms": "1h",
-			"max.compaction.lag.ms": "0", "min.cleanable.dirty.ratio": "1.1", "segment.bytes": "1", "segment.ms": "0", "retention.weeks": "1", "max.message.bytes": "",
+			"retention.ms": "-2", "retention.bytes": "many", "cleanup.policy": "burn", "delete.retention.ms": "-1",
+			"min.compaction.lag.ms": "1h",
+			"max.compaction.lag.ms": "0", "min.cleanable.dirty.ratio": "1.1", "segment.bytes": "1", "segment.ms": "0",
+			"retention.weeks": "1", "max.message.bytes": "",
 		}
 		err := admin.AlterTopic(ctx, "a", bad)
 		wantErr(t, err, stream.ErrInvalidConfig)
 		for name := range bad {
 			containsAll(t, err, name)
 		}
-		err = admin.AlterTopic(ctx, "a", map[string]string{"retention.bytes": "77", "nonsense": "1", "cleanup.policy": "compact,compact,wrong"})
+		err = admin.AlterTopic(ctx, "a", map[string]string{
+			"retention.bytes": "77", "nonsense": "1", "cleanup.policy": "compact,compact,wrong",
+		})
 		wantErr(t, err, stream.ErrInvalidConfig)
 		containsAll(t, err, "nonsense", "cleanup.policy")
 		for _, v := range []string{"", "NaN", "Inf", "-0.1", "2"} {
 			wantErr(t, admin.AlterTopic(ctx, "a", map[string]string{"min.cleanable.dirty.ratio": v}), stream.ErrInvalidConfig)
 		}
 		wantErr(t, admin.AlterTopic(ctx, "a", map[string]string{"cleanup.policy": ""}), stream.ErrInvalidConfig)
-		wantErr(t, admin.AlterTopic(ctx, "a", map[string]string{"max.compaction.lag.ms": "400"}), stream.ErrInvalidConfig) // below the other
+		// below the other
+		wantErr(t, admin.AlterTopic(ctx, "a", map[string]string{"max.compaction.lag.ms": "400"}), stream.ErrInvalidConfig)
 		wantErr(t, admin.AlterTopic(ctx, "nobody", map[string]string{"retention.ms": "1"}), stream.ErrUnknownTopic)
 		err = admin.AlterTopic(ctx, "a", map[string]string{"retention.ms": "5", "nonsense": "1"}, "retention.ms")
 		wantErr(t, err, stream.ErrInvalidConfig)
@@ -62,25 +67,37 @@ func TestAlterTopicReportsAllFaults(t *testing.T) {
 
 // TopicConfig reports all faults at once too, those of fields and of names, and a field that is set twice.
 func TestTopicConfigReportsAllFaults(t *testing.T) {
-	c := stream.TopicConfig{RetentionBytes: -1, Retention: -time.Hour, DeleteRetention: -1, Cleanup: 9, Config: map[string]string{"retention.msx": "1", "max.compaction.lag.ms": "x"}}
+	c := stream.TopicConfig{
+		RetentionBytes: -1, Retention: -time.Hour, DeleteRetention: -1, Cleanup: 9,
+		Config: map[string]string{"retention.msx": "1", "max.compaction.lag.ms": "x"},
+	}
 	err := c.Validate()
 	wantErr(t, err, stream.ErrInvalidConfig)
 	containsAll(t, err, "RetentionBytes", "Retention", "DeleteRetention", "Cleanup", "retention.msx", "max.compaction.lag.ms")
-	c = stream.TopicConfig{Retention: time.Hour, RetentionBytes: 5, DeleteRetention: time.Hour, Cleanup: stream.CleanupCompact,
-		Config: map[string]string{"retention.ms": "1", "retention.bytes": "1", "delete.retention.ms": "1", "cleanup.policy": "delete"}}
+	c = stream.TopicConfig{Retention: time.Hour, RetentionBytes: 5, DeleteRetention: time.Hour,
+		Cleanup: stream.CleanupCompact,
+		Config: map[string]string{
+			"retention.ms": "1", "retention.bytes": "1", "delete.retention.ms": "1", "cleanup.policy": "delete",
+		}}
 	err = c.Validate()
 	wantErr(t, err, stream.ErrInvalidConfig)
 	containsAll(t, err, "retention.ms", "retention.bytes", "delete.retention.ms", "cleanup.policy")
 	for _, c := range []stream.TopicConfig{
 		{Retention: time.Nanosecond, RetentionBytes: 1, DeleteRetention: 1, Cleanup: stream.CleanupCompactDelete},
 		{Retention: 1<<63 - 1},
-		{Config: map[string]string{"retention.ms": "9223372036854775807", "retention.bytes": "9223372036854775807", "cleanup.policy": "compact, delete", "min.cleanable.dirty.ratio": "1e-9"}},
+		{
+			Config: map[string]string{
+				"retention.ms": "9223372036854775807", "retention.bytes": "9223372036854775807",
+				"cleanup.policy": "compact, delete", "min.cleanable.dirty.ratio": "1e-9",
+			},
+		},
 	} {
 		testkit.Check(t, c.Validate())
 	}
 }
 
-// Settings hold from the moment that AlterTopic returns, also for what lies there already, and survive a reopen and a crash; unset ones are the defaults again.
+// Settings hold from the moment that AlterTopic returns, also for what lies there already, and survive a reopen and a
+// crash; unset ones are the defaults again.
 func TestAlterTopicAtRunTime(t *testing.T) {
 	inTime(t, func(t *testing.T, g *timed) {
 		a := tp("a", 0)
@@ -99,7 +116,9 @@ func TestAlterTopicAtRunTime(t *testing.T) {
 			t.Fatalf("the log starts at %d, before at %d", now, start)
 		}
 		g.crash(true, 5)
-		testkit.Eq(t, "config", g.configOf("a"), map[string]string{"segment.bytes": "1024", "retention.bytes": "-1", "retention.ms": "1800000"})
+		testkit.Eq(t, "config", g.configOf("a"), map[string]string{
+			"segment.bytes": "1024", "retention.bytes": "-1", "retention.ms": "1800000",
+		})
 		g.wait(15 * time.Minute)
 		start, now = now, startOf(t, g.eng, a)
 		if now < start+10 {
@@ -126,7 +145,8 @@ func TestAlterTopicAtRunTime(t *testing.T) {
 	})
 }
 
-// A metadata store that fails: AlterTopic says so and nothing has changed; when it works again the settings are what it holds, and the same after the next open.
+// A metadata store that fails: AlterTopic says so and nothing has changed; when it works again the settings are what it
+// holds, and the same after the next open.
 func TestAlterTopicWhileTheStoreFails(t *testing.T) {
 	for _, kind := range []vfs.OpKind{vfs.OpWrite, vfs.OpSync} {
 		t.Run(kind.String(), func(t *testing.T) {
@@ -168,7 +188,8 @@ func TestAlterTopicWhileTheStoreFails(t *testing.T) {
 	}
 }
 
-// A11: a log start that cannot be made durable is none: nothing is removed while the store fails, and all of it when it works again.
+// A11: a log start that cannot be made durable is none: nothing is removed while the store fails, and all of it when it
+// works again.
 func TestRetentionWhileTheStoreFails(t *testing.T) {
 	inTime(t, func(t *testing.T, g *timed) {
 		a := tp("a", 0)

@@ -33,7 +33,8 @@ func (g *timed) segmentsOrNone() int {
 	return g.segmentsOf(tp("a", 0))
 }
 
-// F8: a wall clock that jumps forward wipes nothing: what only the jump makes too old goes slowly, a tenth in five minutes, for a day; then the clock is believed. One event tells.
+// F8: a wall clock that jumps forward wipes nothing: what only the jump makes too old goes slowly, a tenth in five
+// minutes, for a day; then the clock is believed. One event tells.
 func TestClockJumpsForward(t *testing.T) {
 	for _, by := range []time.Duration{2 * time.Hour, 24 * time.Hour, 365 * 24 * time.Hour} {
 		t.Run(by.String(), func(t *testing.T) {
@@ -78,7 +79,8 @@ func TestClockJumpsForward(t *testing.T) {
 	}
 }
 
-// F8: a clock that is in doubt for a day is believed at once from then on; before, it is not, also if it jumps once more meanwhile.
+// F8: a clock that is in doubt for a day is believed at once from then on; before, it is not, also if it jumps once
+// more meanwhile.
 func TestClockIsBelievedAfterADay(t *testing.T) {
 	inTime(t, func(t *testing.T, g *timed) {
 		a := g.hundred(20 * 24 * time.Hour)
@@ -143,7 +145,8 @@ func TestClockJumpsForthAndBack(t *testing.T) {
 	})
 }
 
-// F8: a clock that jumps back breaks nothing: records get its time, nothing goes before its time has come by the new clock, and what is written then expires.
+// F8: a clock that jumps back breaks nothing: records get its time, nothing goes before its time has come by the new
+// clock, and what is written then expires.
 func TestClockJumpsBack(t *testing.T) {
 	for _, by := range []time.Duration{time.Hour, 24 * time.Hour, 365 * 24 * time.Hour} {
 		t.Run(by.String(), func(t *testing.T) {
@@ -186,7 +189,8 @@ func TestClockJumpsBack(t *testing.T) {
 	}
 }
 
-// F8: the time in which no engine was open counts as a jump, and a clock that jumps while it is closed wipes nothing either.
+// F8: the time in which no engine was open counts as a jump, and a clock that jumps while it is closed wipes nothing
+// either.
 func TestClockJumpsWhileClosed(t *testing.T) {
 	inTime(t, func(t *testing.T, g *timed) {
 		a := g.hundred(48 * time.Hour)

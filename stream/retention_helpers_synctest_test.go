@@ -85,7 +85,8 @@ func (s *cleanings) damages() []*stream.CorruptError {
 	return append([]*stream.CorruptError{}, s.corrupt...)
 }
 
-// A timed is a directory in virtual time, whose engine is opened and closed again and again, with a wall clock that can be set.
+// A timed is a directory in virtual time, whose engine is opened and closed again and again, with a wall clock that can
+// be set.
 type timed struct {
 	t    *testing.T
 	fs   vfs.FS
@@ -174,7 +175,9 @@ func (g *timed) write(to stream.TopicPartition, n int, apart time.Duration) {
 	g.writeWith(stream.ProducerConfig{}, to, n, apart, func(int, *stream.Record) {})
 }
 
-func (g *timed) writeWith(c stream.ProducerConfig, to stream.TopicPartition, n int, apart time.Duration, change func(i int, r *stream.Record)) {
+func (g *timed) writeWith(
+	c stream.ProducerConfig, to stream.TopicPartition, n int, apart time.Duration, change func(i int, r *stream.Record),
+) {
 	g.t.Helper()
 	c.Partitioner = stream.ManualPartitioner()
 	p := newProducer(g.t, g.eng, c)

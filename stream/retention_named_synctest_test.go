@@ -10,13 +10,16 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// C1: where a named producer stands survives the end of all its records, by whatever they went, and then a reopen, a crash and a loss of power.
+// C1: where a named producer stands survives the end of all its records, by whatever they went, and then a reopen, a
+// crash and a loss of power.
 func TestLastSequenceSurvivesItsRecords(t *testing.T) {
 	forms := map[string]struct {
 		topic stream.TopicConfig
 		end   func(g *timed, a stream.TopicPartition)
 	}{
-		"retention": {stream.TopicConfig{Retention: time.Hour}, func(g *timed, a stream.TopicPartition) { g.wait(2 * time.Hour) }},
+		"retention": {
+			stream.TopicConfig{Retention: time.Hour}, func(g *timed, a stream.TopicPartition) { g.wait(2 * time.Hour) },
+		},
 		"bytes": {stream.TopicConfig{RetentionBytes: 2000}, func(g *timed, a stream.TopicPartition) {
 			g.write(a, 60, 0)
 			g.wait(time.Minute)
@@ -24,7 +27,9 @@ func TestLastSequenceSurvivesItsRecords(t *testing.T) {
 		"deletion": {stream.TopicConfig{}, func(g *timed, a stream.TopicPartition) {
 			testkit.Check(g.t, g.eng.Admin().DeleteRecords(g.t.Context(), map[stream.TopicPartition]int64{a: -1}))
 		}},
-		"compaction": {stream.TopicConfig{Cleanup: stream.CleanupCompact, Config: map[string]string{"min.cleanable.dirty.ratio": "0"}}, func(g *timed, a stream.TopicPartition) {
+		"compaction": {stream.TopicConfig{
+			Cleanup: stream.CleanupCompact, Config: map[string]string{"min.cleanable.dirty.ratio": "0"},
+		}, func(g *timed, a stream.TopicPartition) {
 			// Other producers write the same keys: what was remembered of the name's batches goes too.
 			for range 3 {
 				g.writeWith(stream.ProducerConfig{}, a, 60, 0, func(i int, r *stream.Record) { r.Key = fmt.Append(nil, i%5) })
@@ -48,7 +53,8 @@ func TestLastSequenceSurvivesItsRecords(t *testing.T) {
 						if round > 0 {
 							p := newProducer(t, g.eng, stream.ProducerConfig{Name: "n"})
 							testkit.Eq(t, "last sequence", testkit.Must(p.LastSequence(t.Context(), a))(t), 30*round)
-							rc := testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Key: []byte("0"), Sequence: 30 * round}))(t)
+							rc := testkit.Must(p.ProduceSync(t.Context(),
+								&stream.Record{Topic: "a", Key: []byte("0"), Sequence: 30 * round}))(t)
 							testkit.Eq(t, "duplicate", rc.Duplicate, true)
 							testkit.Check(t, p.Close(t.Context()))
 						}
@@ -73,7 +79,8 @@ func TestLastSequenceSurvivesItsRecords(t *testing.T) {
 	}
 }
 
-// C1: a producer without a name that lives through the end of its records appends once, and in order; a named one that is fenced stays fenced.
+// C1: a producer without a name that lives through the end of its records appends once, and in order; a named one that
+// is fenced stays fenced.
 func TestProducersLiveThroughRetention(t *testing.T) {
 	inTime(t, func(t *testing.T, g *timed) {
 		ctx, a := t.Context(), tp("a", 0)
@@ -87,7 +94,9 @@ func TestProducersLiveThroughRetention(t *testing.T) {
 			for i := range int64(20) {
 				rc := testkit.Must(plain.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("plain")}))(t)
 				testkit.Eq(t, "offset", rc.Offset, at)
-				rc = testkit.Must(named.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("named"), Sequence: 2 + 20*round + i}))(t)
+				rc = testkit.Must(named.ProduceSync(ctx, &stream.Record{
+					Topic: "a", Value: []byte("named"), Sequence: 2 + 20*round + i,
+				}))(t)
 				testkit.Eq(t, "offset", rc.Offset, at+1)
 				at += 2
 			}

@@ -11,7 +11,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// Retention is off unless it is asked for: nothing goes in years, and nobody looks, neither at the clock nor at the disk.
+// Retention is off unless it is asked for: nothing goes in years, and nobody looks, neither at the clock nor at the
+// disk.
 func TestNothingExpiresUnasked(t *testing.T) {
 	inTime(t, func(t *testing.T, g *timed) {
 		g.topic("a", stream.TopicConfig{})
@@ -47,7 +48,8 @@ func TestNothingExpiresUnasked(t *testing.T) {
 	})
 }
 
-// A11, F8: retention by time takes whole segments, none that holds a record that is young enough, and soon all that do not.
+// A11, F8: retention by time takes whole segments, none that holds a record that is young enough, and soon all that do
+// not.
 func TestRetentionByTime(t *testing.T) {
 	for _, retention := range []time.Duration{10 * time.Minute, time.Hour, 26 * time.Hour} {
 		t.Run(retention.String(), func(t *testing.T) {
@@ -60,14 +62,17 @@ func TestRetentionByTime(t *testing.T) {
 				var start int64
 				var times []time.Time
 				for range 25 {
-					g.writeWith(stream.ProducerConfig{}, tp("a", 1), 8, apart, func(int, *stream.Record) { times = append(times, time.Now()) })
+					g.writeWith(stream.ProducerConfig{}, tp("a", 1), 8, apart, func(int, *stream.Record) {
+						times = append(times, time.Now())
+					})
 					g.wait(31 * time.Second)
 					now := g.bounds(tp("a", 1))[0]
 					if now < start {
 						t.Fatalf("log start went back from %d to %d", start, now)
 					}
 					start = now
-					first := testkit.Must(g.eng.Admin().OffsetsForTime(t.Context(), time.Now().Add(-retention-35*time.Second-12*apart), tp("a", 1)))(t)
+					first := testkit.Must(g.eng.Admin().OffsetsForTime(t.Context(),
+						time.Now().Add(-retention-35*time.Second-12*apart), tp("a", 1)))(t)
 					if o := first[tp("a", 1)].Offset; o > start {
 						t.Fatalf("after %v offset %d is the first that may be there, the log starts at %d", time.Since(begin), o, start)
 					}
@@ -161,7 +166,8 @@ func TestRetentionByBytes(t *testing.T) {
 	})
 }
 
-// A topic that nobody writes to rolls and expires whole, its offsets go on; with time and compaction off it is rolled by segment.ms alone without a loss.
+// A topic that nobody writes to rolls and expires whole, its offsets go on; with time and compaction off it is rolled
+// by segment.ms alone without a loss.
 func TestIdleTopicExpires(t *testing.T) {
 	inTime(t, func(t *testing.T, g *timed) {
 		g.topic("a", stream.TopicConfig{Retention: time.Hour, SegmentBytes: 1 << 20})
@@ -176,7 +182,8 @@ func TestIdleTopicExpires(t *testing.T) {
 		testkit.Eq(t, "bounds", g.bounds(tp("a", 0)), [2]int64{10, 10})
 		g.wait(time.Minute) // by which the time of the last change may be behind
 		testkit.Eq(t, "bounds with times in the future", g.bounds(tp("far", 0)), [2]int64{10, 10})
-		testkit.Eq(t, "offset of a time", len(testkit.Must(g.eng.Admin().OffsetsForTime(t.Context(), time.UnixMilli(0), tp("a", 0)))(t)), 0)
+		testkit.Eq(t, "offset of a time",
+			len(testkit.Must(g.eng.Admin().OffsetsForTime(t.Context(), time.UnixMilli(0), tp("a", 0)))(t)), 0)
 		g.write(tp("a", 0), 3, 0)
 		testkit.Eq(t, "bounds", g.bounds(tp("a", 0)), [2]int64{10, 13})
 		rs := readAll(t, g.eng, tp("a", 0))
@@ -191,7 +198,8 @@ func TestIdleTopicExpires(t *testing.T) {
 	})
 }
 
-// A topic that is empty when somebody looks at it, or has become so, is looked at again when records are old that have come since, however few.
+// A topic that is empty when somebody looks at it, or has become so, is looked at again when records are old that have
+// come since, however few.
 func TestFewRecordsExpireAgainAndAgain(t *testing.T) {
 	inTime(t, func(t *testing.T, g *timed) {
 		a := tp("a", 0)
@@ -214,7 +222,8 @@ func TestFewRecordsExpireAgainAndAgain(t *testing.T) {
 	})
 }
 
-// A11: where records live for a minute, the first ones do not live longer because there was nothing when somebody looked.
+// A11: where records live for a minute, the first ones do not live longer because there was nothing when somebody
+// looked.
 func TestFirstRecordsExpireInTime(t *testing.T) {
 	inTime(t, func(t *testing.T, g *timed) {
 		g.topic("a", stream.TopicConfig{Retention: time.Minute, SegmentBytes: 1 << 20})
@@ -256,7 +265,9 @@ func TestSecondLookRemovesNothing(t *testing.T) {
 		for i := range 20 {
 			g.wait(47 * time.Second)
 			// Several segments are too old, or too many, at once.
-			g.alter("a", map[string]string{"retention.ms": fmt.Sprint(3_600_000 - 170_000*i), "retention.bytes": fmt.Sprint(20_000 - 900*i)})
+			g.alter("a", map[string]string{
+				"retention.ms": fmt.Sprint(3_600_000 - 170_000*i), "retention.bytes": fmt.Sprint(20_000 - 900*i),
+			})
 			synctest.Wait()
 			start, n := startOf(t, g.eng, tp("a", 0)), len(g.seen.removals())
 			for j := range 3 {
@@ -279,7 +290,9 @@ func TestConsumerWhosePositionExpires(t *testing.T) {
 					g.topic("a", stream.TopicConfig{Retention: time.Hour})
 					value := func(i int64) string { return fmt.Sprintf("%040d", i) }
 					write := func(first, n int) {
-						g.writeWith(stream.ProducerConfig{}, tp("a", 0), n, time.Minute, func(i int, r *stream.Record) { r.Value = []byte(value(int64(first + i))) })
+						g.writeWith(stream.ProducerConfig{}, tp("a", 0), n, time.Minute, func(i int, r *stream.Record) {
+							r.Value = []byte(value(int64(first + i)))
+						})
 					}
 					write(0, 40)
 					c := newConsumer(t, g.eng, stream.ConsumerConfig{Reset: reset, Borrow: borrow, MaxWait: -1})
@@ -330,7 +343,8 @@ func TestConsumerWhosePositionExpires(t *testing.T) {
 	}
 }
 
-// E3: a committed offset that lies below the log start is still told; reading goes on by the reset policy, and commits go on too.
+// E3: a committed offset that lies below the log start is still told; reading goes on by the reset policy, and commits
+// go on too.
 func TestCommittedOffsetBelowTheLogStart(t *testing.T) {
 	inTime(t, func(t *testing.T, g *timed) {
 		ctx := t.Context()

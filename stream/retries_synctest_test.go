@@ -12,7 +12,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// onFullDisk gives fn a partition a-0 whose disk is full, though nothing has been written that a record could still fit into.
+// onFullDisk gives fn a partition a-0 whose disk is full, though nothing has been written that a record could still fit
+// into.
 func onFullDisk(t *testing.T, fn func(t *testing.T, eng *stream.Engine, space func())) {
 	t.Helper()
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
@@ -20,11 +21,14 @@ func onFullDisk(t *testing.T, fn func(t *testing.T, eng *stream.Engine, space fu
 	})
 }
 
-// Behind a full disk, with retries without end, DeliveryTimeout answers at the exact time that the record was not sent; it is not sent afterwards either.
+// Behind a full disk, with retries without end, DeliveryTimeout answers at the exact time that the record was not sent;
+// it is not sent afterwards either.
 func TestDeliveryTimeoutBehindAFullDisk(t *testing.T) {
 	for _, linger := range []time.Duration{0, time.Second} {
 		onFullDisk(t, func(t *testing.T, eng *stream.Engine, space func()) {
-			p := newProducer(t, eng, stream.ProducerConfig{Retries: -1, DeliveryTimeout: 10 * time.Second, BatchSize: 200, Linger: linger})
+			p := newProducer(t, eng, stream.ProducerConfig{
+				Retries: -1, DeliveryTimeout: 10 * time.Second, BatchSize: 200, Linger: linger,
+			})
 			a := newAnswers(t)
 			for i := range 20 {
 				p.Produce(t.Context(), &stream.Record{Topic: "a", Value: make([]byte, 50)}, a.promise(i))
@@ -116,7 +120,8 @@ func TestRetriesAreCounted(t *testing.T) {
 	}
 }
 
-// Records behind a batch that is tried again wait for it, also those of ProduceSync and ProduceAll, and cancelling one of those behind leaves the others.
+// Records behind a batch that is tried again wait for it, also those of ProduceSync and ProduceAll, and cancelling one
+// of those behind leaves the others.
 func TestRecordsBehindARetryWaitForIt(t *testing.T) {
 	onFullDisk(t, func(t *testing.T, eng *stream.Engine, space func()) {
 		p := newProducer(t, eng, stream.ProducerConfig{Retries: -1, BatchSize: 1})
@@ -135,7 +140,9 @@ func TestRecordsBehindARetryWaitForIt(t *testing.T) {
 		}()
 		synctest.Wait()
 		go func() {
-			out, err := p.ProduceAll(t.Context(), []stream.Record{{Topic: "a", Value: []byte("2")}, {Topic: "a", Value: []byte("3")}}, nil)
+			out, err := p.ProduceAll(t.Context(), []stream.Record{
+				{Topic: "a", Value: []byte("2")}, {Topic: "a", Value: []byte("3")},
+			}, nil)
 			if err == nil && out[1].Receipt.Offset != 3 {
 				err = fmt.Errorf("ProduceAll: offset %d", out[1].Receipt.Offset)
 			}

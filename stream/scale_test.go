@@ -22,8 +22,9 @@ var scalePartitions = flag.Int("partitions", 2000, "partitions that are open at 
 // scaleEmpty is how many partitions get no record.
 const scaleEmpty = 25
 
-// F10: many partitions, written and read round robin and opened again, in a topic that keeps everything and in topics that the cleaner has to look at. At no moment are more files
-// open or mapped than the budgets of the engine say, a partition costs no goroutine and no more than 4 KiB of the heap, and one without records has no directory.
+// F10: many partitions, written and read round robin and opened again, in a topic that keeps everything and in topics
+// that the cleaner has to look at. At no moment are more files open or mapped than the budgets of the engine say, a
+// partition costs no goroutine and no more than 4 KiB of the heap, and one without records has no directory.
 func TestManyPartitions(t *testing.T) {
 	if _, err := os.Stat("/proc/self/maps"); err != nil {
 		t.Skip(err)
@@ -176,7 +177,8 @@ func (m *scaleMeter) budgets(when string) {
 	files := len(testkit.Must(os.ReadDir("/proc/self/fd"))(m.t))
 	mappings := bytes.Count(testkit.Must(os.ReadFile("/proc/self/maps"))(m.t), []byte(m.dir))
 	if files > m.files || mappings > m.mappings {
-		m.t.Fatalf("F10: while they are %s, %d files are open, the budget is %d; and %d mappings, the budget is %d", when, files, m.files, mappings, m.mappings)
+		m.t.Fatalf("F10: while they are %s, %d files are open, the budget is %d; and %d mappings, the budget is %d",
+			when, files, m.files, mappings, m.mappings)
 	}
 	m.mostFiles, m.mostIn = max(m.mostFiles, files), max(m.mostIn, mappings)
 }

@@ -15,13 +15,16 @@ func TestSeekMovesThePosition(t *testing.T) {
 		create(t, eng, "a", 2)
 		p := newProducer(t, eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()})
 		for i, v := range numbers(0, 9) {
-			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: []byte(v), Timestamp: time.UnixMilli(int64(i) * 10)}))(t)
+			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{
+				Topic: "a", Value: []byte(v), Timestamp: time.UnixMilli(int64(i) * 10),
+			}))(t)
 		}
 		c := newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}})
 		zero, one := tp("a", 0), tp("a", 1)
 		pos := func(want0, want1 int64) {
 			t.Helper()
-			testkit.Eq(t, "positions", []int64{testkit.Must(c.Position(zero))(t), testkit.Must(c.Position(one))(t)}, []int64{want0, want1})
+			testkit.Eq(t, "positions", []int64{testkit.Must(c.Position(zero))(t), testkit.Must(c.Position(one))(t)},
+				[]int64{want0, want1})
 		}
 		pos(9, 0) // ResetLatest
 		testkit.Check(t, c.SeekToStart())
@@ -75,7 +78,9 @@ func TestSeekEndsAtTheDurableEndForWhoReadsDurable(t *testing.T) {
 		for _, c := range []stream.Consumer{durable, published} {
 			testkit.Check(t, c.SeekToEnd())
 		}
-		testkit.Eq(t, "ends", []int64{testkit.Must(durable.Position(tp("a", 0)))(t), testkit.Must(published.Position(tp("a", 0)))(t)}, []int64{1, 3})
+		testkit.Eq(t, "ends", []int64{
+			testkit.Must(durable.Position(tp("a", 0)))(t), testkit.Must(published.Position(tp("a", 0)))(t),
+		}, []int64{1, 3})
 		testkit.Check(t, durable.SeekToTime(t.Context(), time.UnixMilli(6)))
 		testkit.Eq(t, "no such time", testkit.Must(durable.Position(tp("a", 0)))(t), 1)
 		testkit.Check(t, durable.SeekToStart())
@@ -89,8 +94,8 @@ func TestSeekEndsAtTheDurableEndForWhoReadsDurable(t *testing.T) {
 	})
 }
 
-// Where a poll goes on, by reset policy and position. The log holds offsets 0 to 4. No log loses its start in this version, so no position
-// can lie before it.
+// Where a poll goes on, by reset policy and position. The log holds offsets 0 to 4. No log loses its start in this
+// version, so no position can lie before it.
 func TestResetPolicyAppliesWhereTheLogHasNoSuchOffset(t *testing.T) {
 	const none = -1
 	for _, tc := range []struct {
@@ -122,7 +127,9 @@ func TestResetPolicyAppliesWhereTheLogHasNoSuchOffset(t *testing.T) {
 				create(t, eng, "a", 1)
 				fill(t, eng, tp("a", 0), 0, 5)
 				for _, visibility := range []stream.Visibility{stream.Published, stream.Durable} {
-					c := newConsumer(t, eng, stream.ConsumerConfig{Reset: tc.reset, Group: "g", ManualCommit: true, Visibility: visibility})
+					c := newConsumer(t, eng, stream.ConsumerConfig{
+						Reset: tc.reset, Group: "g", ManualCommit: true, Visibility: visibility,
+					})
 					testkit.Check(t, c.CommitOffsets(t.Context(), nil))
 					testkit.Check(t, c.Assign(tp("a", 0)))
 					if tc.seek != none {

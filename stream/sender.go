@@ -9,13 +9,15 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// How many batches are handed over in one go: by a caller that has something else to do, and by a sender, which other lanes wait for.
+// How many batches are handed over in one go: by a caller that has something else to do, and by a sender, which other
+// lanes wait for.
 const (
 	inlineBatches = 4
 	senderBatches = 64
 )
 
-// drain hands over what is due, up to most batches; what is left a sender does. If somebody is at it already, he sees it. The lane is locked, and unlocked now and then.
+// drain hands over what is due, up to most batches; what is left a sender does. If somebody is at it already, he sees
+// it. The lane is locked, and unlocked now and then.
 func (p *producer) drain(ln *partitionProducer, most int) {
 	a := ln.mu.acc
 	if a.flushing {
@@ -61,7 +63,8 @@ func (p *producer) due(a *accumulator) int {
 	return 0
 }
 
-// joins reports whether a batch counts as one with those in flight: full batches that follow each other are durable by the same sync. A window of the default size would let 80 KiB go with each sync otherwise.
+// joins reports whether a batch counts as one with those in flight: full batches that follow each other are durable by
+// the same sync. A window of the default size would let 80 KiB go with each sync otherwise.
 func (p *producer) joins(a *accumulator, b *producerBatch) bool {
 	return b.bulk && a.inflight.len() > 0 && p.c.MaxInFlight > 1
 }
@@ -117,7 +120,8 @@ func (a *accumulator) each(fn func(b *producerBatch)) {
 	}
 }
 
-// dropMissed answers records of a named producer that wait behind one that was not written, and counts those that are left.
+// dropMissed answers records of a named producer that wait behind one that was not written, and counts those that are
+// left.
 func (p *producer) dropMissed(ln *partitionProducer) {
 	if len(ln.mu.missed) == 0 {
 		return
@@ -130,7 +134,8 @@ func (p *producer) dropMissed(ln *partitionProducer) {
 	a.each(func(b *producerBatch) { a.accepted = b.dropMissed(p, a.accepted) })
 }
 
-// handOver gives a batch to the log, and takes note of what became of it. The lane is locked; without a name it is unlocked meanwhile, so that others can go on filling batches.
+// handOver gives a batch to the log, and takes note of what became of it. The lane is locked; without a name it is
+// unlocked meanwhile, so that others can go on filling batches.
 func (p *producer) handOver(ln *partitionProducer, b *producerBatch) {
 	b.contexts.unwatch()
 	b.dropCancelled(p)
@@ -236,7 +241,8 @@ const (
 	batchBytes = 256
 )
 
-// The time before a batch that failed is tried again, the first time (retry.backoff.ms) and at most (retry.backoff.max.ms).
+// The time before a batch that failed is tried again, the first time (retry.backoff.ms) and at most
+// (retry.backoff.max.ms).
 const (
 	retryBackoff    = 100 * time.Millisecond
 	retryBackoffMax = time.Second

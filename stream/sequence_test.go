@@ -31,7 +31,8 @@ func batches(t *testing.T, eng *stream.Engine, tp stream.TopicPartition) (bs []b
 	}
 }
 
-// C1, C2: sequences go on behind 2^31-1 with 0, whether a batch ends there or goes over it, and a batch that is repeated is found on both sides, also after the engine was opened again.
+// C1, C2: sequences go on behind 2^31-1 with 0, whether a batch ends there or goes over it, and a batch that is
+// repeated is found on both sides, also after the engine was opened again.
 func TestSequencesGoAroundTheirEnd(t *testing.T) {
 	onGrounds(t, func(t *testing.T, g *ground) {
 		eng := g.open()

@@ -12,7 +12,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A slowDisk is a simulated disk whose syncs of files can take time, in a bubble too: nothing of the simulation is locked meanwhile.
+// A slowDisk is a simulated disk whose syncs of files can take time, in a bubble too: nothing of the simulation is
+// locked meanwhile.
 type slowDisk struct {
 	*vfs.Sim
 	wait atomic.Pointer[func(name string)]
@@ -67,7 +68,8 @@ func (d *slowDisk) hang() (release func()) {
 	return release
 }
 
-// onSlowDisk runs fn in virtual time with an engine on a slowDisk, without background syncs, and with a topic "a" that has some partitions.
+// onSlowDisk runs fn in virtual time with an engine on a slowDisk, without background syncs, and with a topic "a" that
+// has some partitions.
 func onSlowDisk(t *testing.T, partitions int, fn func(t *testing.T, d *slowDisk, eng *stream.Engine)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -92,7 +94,8 @@ type answer struct {
 	at  time.Duration // since the test began
 }
 
-// answers keeps what promises said, in their order. Its methods are called by promises and by the test in turn; a bubble that waits is quiet.
+// answers keeps what promises said, in their order. Its methods are called by promises and by the test in turn; a
+// bubble that waits is quiet.
 type answers struct {
 	t     *testing.T
 	begin time.Time

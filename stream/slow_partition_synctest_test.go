@@ -15,7 +15,9 @@ func TestRecordsWithoutAKeyLeanAwayFromASlowPartition(t *testing.T) {
 	for _, slow := range []bool{false, true} {
 		onSlowDisk(t, 4, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 			for n := range int32(4) { // its first file
-				testkit.Must(newProducer(t, eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()}).ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: n}))(t)
+				testkit.Must(newProducer(t, eng, stream.ProducerConfig{
+					Partitioner: stream.ManualPartitioner(),
+				}).ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: n}))(t)
 			}
 			d.onSync(func(name string) {
 				time.Sleep(time.Millisecond)
@@ -26,12 +28,13 @@ func TestRecordsWithoutAKeyLeanAwayFromASlowPartition(t *testing.T) {
 			p := newProducer(t, eng, stream.ProducerConfig{BatchSize: 1 << 10})
 			var got [4]int
 			for range 4000 {
-				p.Produce(context.Background(), &stream.Record{Topic: "a", Value: make([]byte, 200)}, func(r stream.Receipt, err error) {
-					if err != nil {
-						t.Error(err)
-					}
-					got[r.Partition]++
-				})
+				p.Produce(context.Background(), &stream.Record{Topic: "a", Value: make([]byte, 200)},
+					func(r stream.Receipt, err error) {
+						if err != nil {
+							t.Error(err)
+						}
+						got[r.Partition]++
+					})
 				time.Sleep(200 * time.Microsecond)
 			}
 			testkit.Check(t, p.Flush(t.Context()))

@@ -56,7 +56,8 @@ func (f slowStoreFile) SyncData() error {
 	return f.File.SyncData()
 }
 
-// While the metadata store syncs what a group has come to, nothing waits but the members whose assignment it is: in a bubble of virtual time a lock that is held meanwhile would stop everything for ever.
+// While the metadata store syncs what a group has come to, nothing waits but the members whose assignment it is: in a
+// bubble of virtual time a lock that is held meanwhile would stop everything for ever.
 func TestGroupsOnASlowStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disk := slowStore{vfs.NewSim(1), new(atomic.Int64)}

@@ -110,7 +110,8 @@ func (c *consumer) subscribe(s subscription) (err error) {
 	return nil
 }
 
-// subscribeInGroup makes the subscription, and takes the first steps in the group, so that a member that has nobody to wait for has its assignment. The rest is done by polls.
+// subscribeInGroup makes the subscription, and takes the first steps in the group, so that a member that has nobody to
+// wait for has its assignment. The rest is done by polls.
 func (c *consumer) subscribeInGroup(s subscription) error {
 	if err := c.lastCommit(context.Background()); err != nil {
 		return err
@@ -150,8 +151,8 @@ func (c *consumer) subscribeInGroup(s subscription) error {
 	return nil
 }
 
-// follow brings the assignment up to date with the topics that the subscription means. A partition that is found later than the subscription
-// is read from its first record: it was made meanwhile.
+// follow brings the assignment up to date with the topics that the subscription means. A partition that is found later
+// than the subscription is read from its first record: it was made meanwhile.
 func (c *consumer) follow(first bool) error {
 	changes := c.e.b.Changes() // before the topics: one that is missed now is seen next time
 	if c.mu.sub.empty() || !first && changes == c.mu.changes {

@@ -9,8 +9,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A13: the record found for a time is the one that a scan of the whole log finds, whatever the timestamps are and however they lie in
-// batches and segments.
+// A13: the record found for a time is the one that a scan of the whole log finds, whatever the timestamps are and
+// however they lie in batches and segments.
 func TestOffsetsForTimeIsWhatAScanFinds(t *testing.T) {
 	onGrounds(t, func(t *testing.T, g *ground) {
 		r := testkit.Rand(t)
@@ -22,7 +22,8 @@ func TestOffsetsForTimeIsWhatAScanFinds(t *testing.T) {
 			eng := g.reopen()
 			name := string(rune('a' + round))
 			testkit.Check(t, eng.Admin().CreateTopic(t.Context(), name, stream.TopicConfig{
-				SegmentBytes: 1024 << r.IntN(5), Config: map[string]string{"index.interval.bytes": []string{"0", "100", "1000", "4096"}[r.IntN(4)]},
+				SegmentBytes: 1024 << r.IntN(5),
+				Config:       map[string]string{"index.interval.bytes": []string{"0", "100", "1000", "4096"}[r.IntN(4)]},
 			}))
 			p := newProducer(t, eng, stream.ProducerConfig{Acks: stream.AcksWritten, BatchSize: 1 + r.IntN(1000)})
 			var stamps []int64
@@ -62,11 +63,13 @@ func TestOffsetsForTimeIsWhatAScanFinds(t *testing.T) {
 						}
 					}
 					got := int64(-1)
-					if o, ok := testkit.Must(eng.Admin().OffsetsForTime(t.Context(), time.UnixMilli(ms), tp(name, 0)))(t)[tp(name, 0)]; ok {
+					if o, ok := testkit.Must(eng.Admin().OffsetsForTime(t.Context(), time.UnixMilli(ms), tp(name, 0)))(t)[tp(name,
+						0)]; ok {
 						got = o.Offset
 					}
 					if got != want {
-						t.Fatalf("round %d, pass %d: time %d: offset %d, a scan finds %d of %d", round, pass, ms, got, want, len(stamps))
+						t.Fatalf("round %d, pass %d: time %d: offset %d, a scan finds %d of %d",
+							round, pass, ms, got, want, len(stamps))
 					}
 				}
 				eng = g.reopen()

@@ -29,10 +29,12 @@ func TestTopicsAreCreatedDescribedAndKept(t *testing.T) {
 		}
 		// What Topics returns is a copy.
 		before[0].Config["segment.bytes"] = "1"
-		testkit.Eq(t, "config after the caller changed its copy", testkit.Must(eng.Admin().Topics(ctx, "a"))(t)[0].Config["segment.bytes"], "4096")
+		testkit.Eq(t, "config after the caller changed its copy",
+			testkit.Must(eng.Admin().Topics(ctx, "a"))(t)[0].Config["segment.bytes"], "4096")
 		before[0].Config["segment.bytes"] = "4096"
 
-		testkit.Eq(t, "named topics, in the order of the names", testkit.Must(eng.Admin().Topics(ctx, "b", "a"))(t), []stream.TopicInfo{before[1], before[0]})
+		testkit.Eq(t, "named topics, in the order of the names", testkit.Must(eng.Admin().Topics(ctx, "b", "a"))(t),
+			[]stream.TopicInfo{before[1], before[0]})
 		_, err := eng.Admin().Topics(ctx, "a", "c")
 		wantErr(t, err, stream.ErrUnknownTopic)
 		eng = g.reopen()
@@ -96,11 +98,15 @@ func TestTopicConfigReportsAllFaultsAtOnce(t *testing.T) {
 		}
 		wantErr(t, create(stream.TopicConfig{Retention: -1}), stream.ErrInvalidConfig)
 		wantErr(t, create(stream.TopicConfig{RetentionBytes: -1}), stream.ErrInvalidConfig)
-		wantErr(t, create(stream.TopicConfig{DeleteRetention: 1, Config: map[string]string{"delete.retention.ms": "0"}}), stream.ErrInvalidConfig)
+		wantErr(t, create(stream.TopicConfig{DeleteRetention: 1, Config: map[string]string{"delete.retention.ms": "0"}}),
+			stream.ErrInvalidConfig)
 		wantErr(t, create(stream.TopicConfig{SegmentBytes: 1023}), stream.ErrInvalidConfig)
 		wantErr(t, create(stream.TopicConfig{SegmentBytes: 1 << 31}), stream.ErrInvalidConfig)
-		wantErr(t, create(stream.TopicConfig{Config: map[string]string{"cleanup.policy": "compact,x"}}), stream.ErrInvalidConfig)
-		wantErr(t, create(stream.TopicConfig{Config: map[string]string{"min.compaction.lag.ms": "2", "max.compaction.lag.ms": "1"}}), stream.ErrInvalidConfig)
+		wantErr(t, create(stream.TopicConfig{Config: map[string]string{"cleanup.policy": "compact,x"}}),
+			stream.ErrInvalidConfig)
+		wantErr(t, create(stream.TopicConfig{
+			Config: map[string]string{"min.compaction.lag.ms": "2", "max.compaction.lag.ms": "1"},
+		}), stream.ErrInvalidConfig)
 		testkit.Eq(t, "topics", len(testkit.Must(eng.Admin().Topics(t.Context()))(t)), 0)
 	})
 }

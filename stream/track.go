@@ -23,7 +23,9 @@ type partitionConsumer struct {
 	// next is where reading goes on: ahead of position only while Records has fetched records and not yielded them.
 	next      int64
 	nextEpoch int32
-	committed int64 // last position that this consumer has committed or found committed; -1: there is none, unknownOffset: not asked yet
+	// last position that this consumer has committed or found committed; -1: there is none, unknownOffset: not asked
+	// yet
+	committed int64
 	body      int64 // offset of the first record whose loop body has not ended: automatic commits stop before it; -1: none
 	fresh     bool  // the partition was made after the subscription: begin at its first record
 	paused    bool
@@ -37,13 +39,15 @@ type partitionConsumer struct {
 	lent  []*log.Cursor // that records of the last poll alias, though the track has left them
 	batch batch.Batch   // the batch that is being handed over; nil: none
 	it    batch.Iter
-	// copied: the batch is not in the log's memory any more. given: its memory is the caller's, and with it that of all of its records.
+	// copied: the batch is not in the log's memory any more. given: its memory is the caller's, and with it that of all
+	// of its records.
 	copied, given bool
 	kept          []byte // where other copies are, and what was compressed; kept for the next one
 	// lost are the offsets that were handed over and are of other records now, since the partition failed.
 	lost    struct{ from, to int64 }
 	decided log.AbortFilter // what was aborted in the life
-	// doubt: the file has changed under a reader, so each batch is checked before it is decoded too, and the cursor says what is wrong.
+	// doubt: the file has changed under a reader, so each batch is checked before it is decoded too, and the cursor says
+	// what is wrong.
 	doubt bool
 }
 
@@ -51,7 +55,9 @@ type partitionConsumer struct {
 const unknownOffset = -2
 
 func newTrack(p *broker.Partition) *partitionConsumer {
-	return &partitionConsumer{p: p, tp: p.TopicPartition(), position: -1, epoch: -1, body: -1, next: -1, nextEpoch: -1, committed: unknownOffset}
+	return &partitionConsumer{
+		p: p, tp: p.TopicPartition(), position: -1, epoch: -1, body: -1, next: -1, nextEpoch: -1, committed: unknownOffset,
+	}
 }
 
 // moveTo puts the position somewhere; epoch is that of the record before, if it is known.
@@ -103,7 +109,8 @@ func (t *partitionConsumer) takeBack() {
 	t.lent = nil
 }
 
-// place finds the position of a partition that has none: the group's committed offset, or what the reset policy says; c.mu is held.
+// place finds the position of a partition that has none: the group's committed offset, or what the reset policy says;
+// c.mu is held.
 func (c *consumer) place(t *partitionConsumer) error {
 	if t.position >= 0 {
 		return nil
@@ -151,8 +158,8 @@ func (c *consumer) reset(t *partitionConsumer, none error) error {
 	return err
 }
 
-// fill decodes records from where the track is into dst, as many as are there; what it returns beside an error is good. room is the bytes that
-// may be taken; the first record is taken whatever its size if first is set.
+// fill decodes records from where the track is into dst, as many as are there; what it returns beside an error is good.
+// room is the bytes that may be taken; the first record is taken whatever its size if first is set.
 func (c *consumer) fill(t *partitionConsumer, dst []Record, room *int, first bool) (n int, err error) {
 	if t.p.Topic().Deleted() {
 		return 0, t.p.DeletedError()
@@ -198,7 +205,8 @@ func (c *consumer) fill(t *partitionConsumer, dst []Record, room *int, first boo
 	return n, nil
 }
 
-// spare lets go of the segment if files are short. What of a batch is still to be handed over is read again, or is a copy.
+// spare lets go of the segment if files are short. What of a batch is still to be handed over is read again, or is a
+// copy.
 func (t *partitionConsumer) spare() {
 	switch {
 	case t.cur == nil || !t.life.AtFileLimit():
@@ -209,7 +217,8 @@ func (t *partitionConsumer) spare() {
 	}
 }
 
-// enterLife goes on in the life that the partition is in. Of what has been read in an earlier one, recovery may have kept less: then reading goes on behind what it kept.
+// enterLife goes on in the life that the partition is in. Of what has been read in an earlier one, recovery may have
+// kept less: then reading goes on behind what it kept.
 func (c *consumer) enterLife(t *partitionConsumer) error {
 	life, err := t.p.Log()
 	if err != nil || life == t.life {
@@ -272,7 +281,8 @@ func (c *consumer) nextBatch(t *partitionConsumer) error {
 	return nil
 }
 
-// take makes b the batch that is handed over, at the record that is due; control batches, and aborted ones, are passed over. It reports whether b is right.
+// take makes b the batch that is handed over, at the record that is due; control batches, and aborted ones, are passed
+// over. It reports whether b is right.
 func (c *consumer) take(t *partitionConsumer, b batch.Batch, aborted bool) (right bool, err error) {
 	defer vfs.Catch(vfs.Arm(), t.cur.File(), &err)
 	if aborted || b.Control() {
@@ -294,11 +304,13 @@ func (c *consumer) take(t *partitionConsumer, b batch.Batch, aborted bool) (righ
 	case first && len(b) <= arenaSize:
 		b, t.given = c.copy(b), true
 	default:
-		// Also where records are borrowed: to copy and to check it takes less time than to step over its first records where they are, which waits for memory at each of them.
+		// Also where records are borrowed: to copy and to check it takes less time than to step over its first records
+		// where they are, which waits for memory at each of them.
 		t.kept = append(t.kept[:0], b...)
 		b = t.kept
 	}
-	// A copy is checked, and not what it was made from: it has to be right for ever, and somebody may truncate the file at any moment.
+	// A copy is checked, and not what it was made from: it has to be right for ever, and somebody may truncate the file
+	// at any moment.
 	if t.copied && batch.Check(b) != nil {
 		return false, nil
 	}
@@ -316,7 +328,8 @@ func (t *partitionConsumer) begin(b batch.Batch) {
 	}
 }
 
-// unpack makes the batch that is handed over one that was compressed. Its bytes are the track's own from then on, so they are checked before.
+// unpack makes the batch that is handed over one that was compressed. Its bytes are the track's own from then on, so
+// they are checked before.
 func (t *partitionConsumer) unpack(b batch.Batch, plainer *batch.Decompressor) (right bool, err error) {
 	if batch.Check(b) != nil {
 		return false, nil
@@ -332,7 +345,8 @@ func (t *partitionConsumer) unpack(b batch.Batch, plainer *batch.Decompressor) (
 	return true, nil
 }
 
-// decode hands over records of the track's batch. Those that are borrowed are in mapped memory, so it is guarded as a whole.
+// decode hands over records of the track's batch. Those that are borrowed are in mapped memory, so it is guarded as a
+// whole.
 func (c *consumer) decode(t *partitionConsumer, dst []Record, room *int, first bool) (n int, err error) {
 	defer vfs.Catch(vfs.Arm(), t.cur.File(), &err)
 	epoch := t.batch.LeaderEpoch()
@@ -385,7 +399,8 @@ func (c *consumer) own(r *Record) {
 	}
 }
 
-// copy gives b memory that is never used again: of its own, or if it is small a part of the arena. nil stays nil and empty stays empty.
+// copy gives b memory that is never used again: of its own, or if it is small a part of the arena. nil stays nil and
+// empty stays empty.
 func (c *consumer) copy(b []byte) []byte {
 	if len(b) == 0 {
 		if b == nil {

@@ -10,7 +10,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// B1: of a file that somebody else has cut short nothing is handed over that was not written, also if it was read whole before.
+// B1: of a file that somebody else has cut short nothing is handed over that was not written, also if it was read whole
+// before.
 func TestFileCutShortByAnother(t *testing.T) {
 	for _, size := range []int64{1000, 3000, 4500, 8000} {
 		dir := t.TempDir()

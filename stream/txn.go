@@ -14,7 +14,8 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// transaction implements Txn. Its records go the way of all records of their producer; what is different is that partitions are announced before the first one goes there, and what the end waits for.
+// transaction implements Txn. Its records go the way of all records of their producer; what is different is that
+// partitions are announced before the first one goes there, and what the end waits for.
 type transaction struct {
 	p   *producer
 	who txn.Producer
@@ -60,7 +61,8 @@ func (p *producer) Begin(ctx context.Context) (Txn, error) {
 // who is the producer as logs and the coordinator know it.
 func (p *producer) who() txn.Producer { return *p.self.Load() }
 
-// send begins a call that sends; sent ends it. It does not wait for one that ends the transaction: that waits for promises, which may send.
+// send begins a call that sends; sent ends it. It does not wait for one that ends the transaction: that waits for
+// promises, which may send.
 func (tx *transaction) send() error {
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
@@ -83,7 +85,8 @@ func (tx *transaction) sent() {
 	}
 }
 
-// stop begins the call that ends the transaction, when those that send have returned, which hurry, if it is set, has them do; again undoes it.
+// stop begins the call that ends the transaction, when those that send have returned, which hurry, if it is set, has
+// them do; again undoes it.
 func (tx *transaction) stop(ctx context.Context, hurry func()) error {
 	select {
 	case tx.ending <- struct{}{}:
@@ -192,7 +195,8 @@ func (tx *transaction) brokenError(err error) error {
 	return fmt.Errorf("%w: %w", kafka.ErrTxnAborted, kafka.Certain(err)) // whether the record is in the log is all the same
 }
 
-// failTxn takes note of a record that is not written: the transaction that is open, if there is one, can only be aborted then, and so says what it returns.
+// failTxn takes note of a record that is not written: the transaction that is open, if there is one, can only be
+// aborted then, and so says what it returns.
 func (p *producer) failTxn(err error) error {
 	tx := p.txn.Load()
 	if tx == nil || err == nil {
@@ -214,11 +218,16 @@ func (tx *transaction) SendOffsets(ctx context.Context, g GroupMetadata, o Offse
 	if err != nil {
 		return tx.withoutOffsets(err)
 	}
-	return tx.sendOffsets(ctx, group.Identity{Group: g.Group, MemberID: g.MemberID, InstanceID: g.InstanceID, Generation: g.Generation}, cs, nil)
+	return tx.sendOffsets(ctx, group.Identity{
+		Group: g.Group, MemberID: g.MemberID, InstanceID: g.InstanceID, Generation: g.Generation,
+	}, cs, nil)
 }
 
-// sendOffsets makes offsets part of the transaction. A member that the group does not know any more cannot do so ever again; followed, if it is set, finds out whether the member has gone on to another generation meanwhile.
-func (tx *transaction) sendOffsets(ctx context.Context, id group.Identity, cs []broker.Commit, followed func(id *group.Identity) bool) error {
+// sendOffsets makes offsets part of the transaction. A member that the group does not know any more cannot do so ever
+// again; followed, if it is set, finds out whether the member has gone on to another generation meanwhile.
+func (tx *transaction) sendOffsets(
+	ctx context.Context, id group.Identity, cs []broker.Commit, followed func(id *group.Identity) bool,
+) error {
 	if len(cs) == 0 {
 		return nil
 	}
@@ -236,7 +245,8 @@ func (tx *transaction) sendOffsets(ctx context.Context, id group.Identity, cs []
 	return nil
 }
 
-// withoutOffsets is the error of offsets that are not part of the transaction. If that is so since somebody else reads there now, it can only be aborted.
+// withoutOffsets is the error of offsets that are not part of the transaction. If that is so since somebody else reads
+// there now, it can only be aborted.
 func (tx *transaction) withoutOffsets(err error) error {
 	if !fenced(err) || errors.Is(err, kafka.ErrFenced) {
 		return err
@@ -310,7 +320,8 @@ func (tx *transaction) end(ctx context.Context, commit bool) error {
 	return nil
 }
 
-// explain turns the log's word that a batch comes too late into the coordinator's, who knows why: the transaction has been aborted, or another instance has the id.
+// explain turns the log's word that a batch comes too late into the coordinator's, who knows why: the transaction has
+// been aborted, or another instance has the id.
 func (p *producer) explain(ln *partitionProducer, err error) error {
 	tx := p.txn.Load()
 	if tx == nil || !errors.Is(err, kafka.ErrFenced) && !errors.Is(err, kafka.ErrInvalidTxnState) {
@@ -339,7 +350,8 @@ func (tx *transaction) finish(next txn.Producer) {
 	p.txn.CompareAndSwap(tx, nil)
 }
 
-// closeTxn aborts the transaction that is open when the producer closes, and lets the id go. What of that does not succeed is done by the transaction's timeout, the engine's Close, or whoever has the id next.
+// closeTxn aborts the transaction that is open when the producer closes, and lets the id go. What of that does not
+// succeed is done by the transaction's timeout, the engine's Close, or whoever has the id next.
 func (p *producer) closeTxn(ctx context.Context) error {
 	if p.c.TransactionalID == "" {
 		return nil

@@ -20,7 +20,8 @@ func TestTransactionsAndProducersAreDescribed(t *testing.T) {
 	info := func(id string) stream.TxnInfo {
 		t.Helper()
 		all := testkit.Must(eng.Admin().Transactions(t.Context()))(t)
-		testkit.Eq(t, "ids", []string{all[0].TransactionalID, all[1].TransactionalID, all[len(all)-1].TransactionalID}, []string{"x", "y", "y"})
+		testkit.Eq(t, "ids", []string{all[0].TransactionalID, all[1].TransactionalID, all[len(all)-1].TransactionalID},
+			[]string{"x", "y", "y"})
 		for _, i := range all {
 			if i.TransactionalID == id {
 				return i
@@ -47,7 +48,8 @@ func TestTransactionsAndProducersAreDescribed(t *testing.T) {
 	testkit.Eq(t, "producers", len(ps), 2)
 	for _, p := range ps {
 		if p.ProducerID == i.ProducerID {
-			testkit.Eq(t, "the open one", []any{p.TopicPartition, p.Epoch, p.LastSequence, p.TxnStart}, []any{tp("a", 0), i.ProducerEpoch, 1, 0})
+			testkit.Eq(t, "the open one", []any{p.TopicPartition, p.Epoch, p.LastSequence, p.TxnStart},
+				[]any{tp("a", 0), i.ProducerEpoch, 1, 0})
 		} else {
 			testkit.Eq(t, "the plain one", []any{p.TopicPartition, p.LastSequence, p.TxnStart}, []any{tp("a", 0), 0, -1})
 		}
@@ -63,14 +65,16 @@ func TestTransactionsAndProducersAreDescribed(t *testing.T) {
 	for _, p := range testkit.Must(eng.Admin().Producers(t.Context(), tp("a", 2)))(t) {
 		testkit.Eq(t, "ended", []any{p.TxnStart, p.LastSequence}, []any{-1, -1})
 	}
-	testkit.Eq(t, "of all partitions", testkit.Must(eng.Admin().Producers(t.Context()))(t), testkit.Must(eng.Admin().Producers(t.Context(), partitionsOf("a", 0, 3)...))(t))
+	testkit.Eq(t, "of all partitions", testkit.Must(eng.Admin().Producers(t.Context()))(t),
+		testkit.Must(eng.Admin().Producers(t.Context(), partitionsOf("a", 0, 3)...))(t))
 	testkit.Check(t, begin(t, x).Commit(t.Context()))
 	testkit.Eq(t, "of nothing", info("x").State, "Empty")
 	_, err := eng.Admin().Producers(t.Context(), tp("a", 9))
 	wantErr(t, err, stream.ErrUnknownTopic)
 }
 
-// D4: an operator aborts a transaction in all of its partitions, and lets go of its offsets: its producer hears of it as of a timeout, by whatever it calls, and goes on after an abort. What is not open cannot be aborted.
+// D4: an operator aborts a transaction in all of its partitions, and lets go of its offsets: its producer hears of it
+// as of a timeout, by whatever it calls, and goes on after an abort. What is not open cannot be aborted.
 func TestOperatorAbortsATxn(t *testing.T) {
 	for _, call := range []string{"Commit", "ProduceSync", "SendOffsets", "Abort", "nothing"} {
 		t.Run(call, func(t *testing.T) {
@@ -91,7 +95,9 @@ func TestOperatorAbortsATxn(t *testing.T) {
 			testkit.Check(t, a.AbortTransaction(t.Context(), tp("a", 1), id))
 			testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0), tp("a", 1)), []string{"0", "0"})
 			wantErr(t, a.AbortTransaction(t.Context(), tp("a", 1), id), stream.ErrNoTxn)
-			c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Reset: stream.ResetEarliest, Isolation: stream.ReadCommitted})
+			c := newConsumer(t, eng, stream.ConsumerConfig{
+				Group: "g", Reset: stream.ResetEarliest, Isolation: stream.ReadCommitted,
+			})
 			testkit.Check(t, c.Assign(tp("a", 1)))
 			testkit.Eq(t, "polled", poll(t, c, 9), []string{"0"})
 			testkit.Check(t, c.Close(t.Context()))
@@ -117,13 +123,16 @@ func TestOperatorAbortsATxn(t *testing.T) {
 	}
 }
 
-// Typed records go into a transaction like others: a typed producer over it takes part in it, and a record that cannot be encoded does not break it, since it was never sent.
+// Typed records go into a transaction like others: a typed producer over it takes part in it, and a record that cannot
+// be encoded does not break it, since it was never sent.
 func TestTypedProducerInATxn(t *testing.T) {
 	eng := streamtest.New(t)
 	create(t, eng, "a", 1)
 	p := newProducer(t, eng, stream.ProducerConfig{TransactionalID: "x"})
 	read := func() (ns []int) {
-		c := stream.NewTypedConsumer(newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}, Reset: stream.ResetEarliest, Isolation: stream.ReadCommitted}), stream.StringCodec(), stream.JSONCodec[map[string]any]())
+		c := stream.NewTypedConsumer(newConsumer(t, eng, stream.ConsumerConfig{
+			Topics: []string{"a"}, Reset: stream.ResetEarliest, Isolation: stream.ReadCommitted,
+		}), stream.StringCodec(), stream.JSONCodec[map[string]any]())
 		defer func() { testkit.Check(t, c.Close(t.Context())) }()
 		for _, r := range testkit.Must(c.Poll(t.Context(), 0))(t) {
 			ns = append(ns, int(r.Value["n"].(float64)))
@@ -132,9 +141,13 @@ func TestTypedProducerInATxn(t *testing.T) {
 	}
 	send := func(tx stream.Txn, n int) {
 		typed := stream.NewTypedProducer(tx, stream.StringCodec(), stream.JSONCodec[map[string]any]())
-		testkit.Must(typed.ProduceSync(t.Context(), &stream.TypedRecord[string, map[string]any]{Topic: "a", Key: "k", Value: map[string]any{"n": n}}))(t)
-		typed.Produce(t.Context(), &stream.TypedRecord[string, map[string]any]{Topic: "a", Key: "k", Value: map[string]any{"n": n + 1}}, nil)
-		_, err := typed.ProduceSync(t.Context(), &stream.TypedRecord[string, map[string]any]{Topic: "a", Value: map[string]any{"n": func() {}}})
+		testkit.Must(typed.ProduceSync(t.Context(),
+			&stream.TypedRecord[string, map[string]any]{Topic: "a", Key: "k", Value: map[string]any{"n": n}}))(t)
+		typed.Produce(t.Context(), &stream.TypedRecord[string, map[string]any]{
+			Topic: "a", Key: "k", Value: map[string]any{"n": n + 1},
+		}, nil)
+		_, err := typed.ProduceSync(t.Context(),
+			&stream.TypedRecord[string, map[string]any]{Topic: "a", Value: map[string]any{"n": func() {}}})
 		if err == nil {
 			t.Error("a function is encoded")
 		}

@@ -10,15 +10,19 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// D1, B2: what a transaction sends to several partitions is seen together at Commit by those who read committed records, and never after Abort; who reads everything sees it at once.
+// D1, B2: what a transaction sends to several partitions is seen together at Commit by those who read committed
+// records, and never after Abort; who reads everything sees it at once.
 func TestTransaction(t *testing.T) {
 	eng, err := stream.OpenMemory(nil)
 	testkit.Check(t, err)
 	defer eng.Close()
 	create(t, eng, "a", 3)
-	p, err := eng.NewProducer(t.Context(), stream.ProducerConfig{TransactionalID: "x", Partitioner: stream.ManualPartitioner()})
+	p, err := eng.NewProducer(t.Context(), stream.ProducerConfig{
+		TransactionalID: "x", Partitioner: stream.ManualPartitioner(),
+	})
 	testkit.Check(t, err)
-	if _, err := p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: []byte("outside")}); !errors.Is(err, stream.ErrNoTxn) {
+	if _, err := p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: []byte("outside")}); !errors.Is(err,
+		stream.ErrNoTxn) {
 		t.Fatal(err)
 	}
 	committed, all := reader(t, eng, stream.ReadCommitted), reader(t, eng, stream.ReadUncommitted)
@@ -53,7 +57,9 @@ func TestTransaction(t *testing.T) {
 
 // reader reads all of topic a from its start.
 func reader(t *testing.T, eng *stream.Engine, i stream.Isolation) stream.Consumer {
-	c, err := eng.NewConsumer(t.Context(), stream.ConsumerConfig{Topics: []string{"a"}, Reset: stream.ResetEarliest, Isolation: i, MaxWait: -1})
+	c, err := eng.NewConsumer(t.Context(), stream.ConsumerConfig{
+		Topics: []string{"a"}, Reset: stream.ResetEarliest, Isolation: i, MaxWait: -1,
+	})
 	testkit.Check(t, err)
 	return c
 }

@@ -58,7 +58,8 @@ func TestManyGoroutinesInOneTxn(t *testing.T) {
 	}
 }
 
-// D1: what is sent just when the transaction is committed is either part of it or refused, and each promise says which; of two calls that end it, one does.
+// D1: what is sent just when the transaction is committed is either part of it or refused, and each promise says which;
+// of two calls that end it, one does.
 func TestProduceRacesCommit(t *testing.T) {
 	eng := streamtest.New(t)
 	create(t, eng, "a", 2)
@@ -80,16 +81,18 @@ func TestProduceRacesCommit(t *testing.T) {
 				for n := range each {
 					v := fmt.Sprintf("%d/%d.%d", turn, w, n)
 					told := make(chan struct{})
-					tx.Produce(t.Context(), &stream.Record{Topic: "a", Partition: int32(n % 2), Value: []byte(v)}, func(_ stream.Receipt, err error) {
-						mu.Lock()
-						defer mu.Unlock()
-						defer close(told)
-						if answers++; err == nil {
-							in = append(in, v)
-						} else if !errors.Is(err, stream.ErrInvalidTxnState) && !errors.Is(err, stream.ErrTxnDone) && (commit || !errors.Is(err, stream.ErrTxnAborted)) {
-							t.Error(err)
-						}
-					})
+					tx.Produce(t.Context(), &stream.Record{Topic: "a", Partition: int32(n % 2), Value: []byte(v)},
+						func(_ stream.Receipt, err error) {
+							mu.Lock()
+							defer mu.Unlock()
+							defer close(told)
+							if answers++; err == nil {
+								in = append(in, v)
+							} else if !errors.Is(err, stream.ErrInvalidTxnState) && !errors.Is(err, stream.ErrTxnDone) &&
+								(commit || !errors.Is(err, stream.ErrTxnAborted)) {
+								t.Error(err)
+							}
+						})
 					if n%2 == 0 {
 						<-told
 					}
@@ -129,7 +132,8 @@ func TestProduceRacesCommit(t *testing.T) {
 	testkit.Eq(t, "seen", got, want)
 }
 
-// B2, D1: several transactional producers and readers at once. Who reads committed records, waiting for them, sees the transactions of each producer in their order, in every partition the same ones, whole ones only, and all that were
+// B2, D1: several transactional producers and readers at once. Who reads committed records, waiting for them, sees the
+// transactions of each producer in their order, in every partition the same ones, whole ones only, and all that were
 // committed without anything else having to happen.
 func TestReadersWakeUpAtCommits(t *testing.T) {
 	eng := streamtest.New(t)
@@ -143,7 +147,9 @@ func TestReadersWakeUpAtCommits(t *testing.T) {
 	for m := range makers {
 		seed := r.Uint64()
 		wg.Go(func() {
-			p, err := eng.NewProducer(ctx, stream.ProducerConfig{TransactionalID: fmt.Sprint(m), Partitioner: stream.ManualPartitioner()})
+			p, err := eng.NewProducer(ctx, stream.ProducerConfig{
+				TransactionalID: fmt.Sprint(m), Partitioner: stream.ManualPartitioner(),
+			})
 			if err != nil {
 				t.Error(err)
 				return

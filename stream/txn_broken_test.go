@@ -11,7 +11,8 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// D1: a record that is not written, for whatever reason and by whatever verb, leaves its transaction fit for nothing but Abort: it cannot be committed without it. The producer then goes on.
+// D1: a record that is not written, for whatever reason and by whatever verb, leaves its transaction fit for nothing
+// but Abort: it cannot be committed without it. The producer then goes on.
 func TestTxnWithoutOneOfItsRecordsIsAborted(t *testing.T) {
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -26,9 +27,11 @@ func TestTxnWithoutOneOfItsRecordsIsAborted(t *testing.T) {
 		"unknown topic":              {t.Context(), stream.Record{Topic: "b"}, stream.ErrUnknownTopic},
 		"unknown partition":          {t.Context(), stream.Record{Topic: "a", Partition: 7}, stream.ErrUnknownTopic},
 		"ended context":              {ended, stream.Record{Topic: "a"}, context.Canceled},
-		"time before 1970":           {t.Context(), stream.Record{Topic: "a", Timestamp: time.Unix(-1, 0)}, stream.ErrInvalidRecord},
-		"no key":                     {t.Context(), stream.Record{Topic: "compacted"}, stream.ErrInvalidRecord},
-		"a sequence without a name":  {t.Context(), stream.Record{Topic: "a", Sequence: 3}, stream.ErrInvalidRecord},
+		"time before 1970": {
+			t.Context(), stream.Record{Topic: "a", Timestamp: time.Unix(-1, 0)}, stream.ErrInvalidRecord,
+		},
+		"no key":                    {t.Context(), stream.Record{Topic: "compacted"}, stream.ErrInvalidRecord},
+		"a sequence without a name": {t.Context(), stream.Record{Topic: "a", Sequence: 3}, stream.ErrInvalidRecord},
 	}
 	send := map[string]func(ctx context.Context, tx stream.Txn, r stream.Record) error{
 		"Produce": func(ctx context.Context, tx stream.Txn, r stream.Record) error {
@@ -52,8 +55,11 @@ func TestTxnWithoutOneOfItsRecordsIsAborted(t *testing.T) {
 				t.Run(name+", "+verb, func(t *testing.T) {
 					eng := streamtest.New(t)
 					create(t, eng, "a", 2)
-					testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "small", stream.TopicConfig{Partitions: 1, Config: map[string]string{"max.message.bytes": "300"}}))
-					testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "compacted", stream.TopicConfig{Partitions: 1, Cleanup: stream.CleanupCompact}))
+					testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "small", stream.TopicConfig{
+						Partitions: 1, Config: map[string]string{"max.message.bytes": "300"},
+					}))
+					testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "compacted",
+						stream.TopicConfig{Partitions: 1, Cleanup: stream.CleanupCompact}))
 					p := txnProducer(t, eng, "x", func(c *stream.ProducerConfig) { c.MaxMessageBytes = 1000 })
 					goesOn(t, eng, p, tp("a", 0))
 					tx := begin(t, p)

@@ -12,8 +12,9 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// D1, F4: a partition that fails while a transaction has records in it takes them from under it: the transaction can only be aborted, and nothing of it is seen, nor is an offset moved. When the disk works again the
-// producer does the same again, with success, and readers go on.
+// D1, F4: a partition that fails while a transaction has records in it takes them from under it: the transaction can
+// only be aborted, and nothing of it is seen, nor is an offset moved. When the disk works again the producer does the
+// same again, with success, and readers go on.
 func TestPartitionFailsDuringATxn(t *testing.T) {
 	for _, back := range []bool{false, true} { // before Commit
 		t.Run(fmt.Sprint("back before Commit ", back), func(t *testing.T) {
@@ -36,7 +37,9 @@ func TestPartitionFailsDuringATxn(t *testing.T) {
 				wantAbort(t, tx.Commit(t.Context()), stream.ErrPartitionFailed)
 				wantAbort(t, tx.Commit(t.Context()))
 				testkit.Check(t, tx.Abort(t.Context()))
-				if !back { // the markers have gone with the partition, or are to come: those of both transactions do when it is back. Others are held up by nothing
+				if !back {
+					// the markers have gone with the partition, or are to come: those of both transactions do when it is back.
+					// Others are held up by nothing
 					testkit.Eq(t, "seen in the other one", seen(t, eng, stream.ReadCommitted, tp("a", 1)), []string{"goes on"})
 					sim.Inject(nil)
 					time.Sleep(15 * time.Second)
@@ -48,15 +51,17 @@ func TestPartitionFailsDuringATxn(t *testing.T) {
 				put(t, tx, tp("a", 1), "again")
 				testkit.Check(t, tx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 1), 1)))
 				testkit.Check(t, tx.Commit(t.Context()))
-				testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0), tp("a", 1)), []string{"goes on", "again", "goes on", "again"})
+				testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0), tp("a", 1)),
+					[]string{"goes on", "again", "goes on", "again"})
 				testkit.Eq(t, "offset", offsetOf(t, eng, tp("a", 1)), 1)
 			})
 		})
 	}
 }
 
-// D1: when the metadata store fails in Commit, its error says that the outcome is unknown, or that nothing has happened; calling again when the store works tells, and the transaction is there once. Abort in its place
-// takes effect, or says that the transaction has been committed. Offsets go with the records.
+// D1: when the metadata store fails in Commit, its error says that the outcome is unknown, or that nothing has
+// happened; calling again when the store works tells, and the transaction is there once. Abort in its place takes
+// effect, or says that the transaction has been committed. Offsets go with the records.
 func TestStoreFailsInCommit(t *testing.T) {
 	for _, kind := range []vfs.OpKind{vfs.OpSync, vfs.OpWrite} {
 		for _, then := range []string{"Commit", "Abort", "Commit at once", "new instance", "Close"} {
@@ -70,7 +75,8 @@ func TestStoreFailsInCommit(t *testing.T) {
 					testkit.Check(t, tx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 0), 0)))
 					failing(sim, "/meta/", kind, vfs.OpCreate)
 					err := tx.Commit(t.Context())
-					if !errors.Is(err, stream.ErrOutcomeUnknown) && !errors.Is(err, stream.ErrMetaFailed) || stream.NeedsAbort(err) || stream.IsFatal(err) {
+					if !errors.Is(err, stream.ErrOutcomeUnknown) && !errors.Is(err, stream.ErrMetaFailed) ||
+						stream.NeedsAbort(err) || stream.IsFatal(err) {
 						t.Fatal(err)
 					}
 					if then == "Commit at once" {
@@ -117,7 +123,8 @@ func TestStoreFailsInCommit(t *testing.T) {
 	}
 }
 
-// D1, F2: a record that finds the disk full leaves its transaction to be aborted, which needs no space that appends may use; when there is space again the producer goes on.
+// D1, F2: a record that finds the disk full leaves its transaction to be aborted, which needs no space that appends may
+// use; when there is space again the producer goes on.
 func TestDiskFullDuringATxn(t *testing.T) {
 	const free = 8 << 20
 	inBubble(t, func(o *stream.Options) {
@@ -145,8 +152,9 @@ func TestDiskFullDuringATxn(t *testing.T) {
 	})
 }
 
-// D1: a topic that is deleted during a transaction takes its records with it and keeps nothing else from being committed; a record for it that comes later, or lingers, breaks the transaction. A new topic with the same name
-// has nothing to do with it.
+// D1: a topic that is deleted during a transaction takes its records with it and keeps nothing else from being
+// committed; a record for it that comes later, or lingers, breaks the transaction. A new topic with the same name has
+// nothing to do with it.
 func TestTopicDeletedDuringATxn(t *testing.T) {
 	for _, with := range []string{"nothing", "a record that lingers", "a record later", "a new topic of that name"} {
 		t.Run(with, func(t *testing.T) {
@@ -157,7 +165,9 @@ func TestTopicDeletedDuringATxn(t *testing.T) {
 				tx := begin(t, p)
 				put(t, tx, tp("a", 0), "one")
 				put(t, tx, tp("b", 0), "one")
-				testkit.Check(t, tx.SendOffsets(t.Context(), noMember, stream.Offsets{tp("a", 0): {LeaderEpoch: -1}, tp("b", 0): {LeaderEpoch: -1}}))
+				testkit.Check(t, tx.SendOffsets(t.Context(), noMember, stream.Offsets{
+					tp("a", 0): {LeaderEpoch: -1}, tp("b", 0): {LeaderEpoch: -1},
+				}))
 				if with == "a record that lingers" {
 					tx.Produce(t.Context(), &stream.Record{Topic: "b"}, nil)
 				}

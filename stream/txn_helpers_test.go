@@ -26,7 +26,9 @@ func begin(t testing.TB, p stream.Producer) stream.Txn {
 // put sends a value and waits for it.
 func put(t testing.TB, s stream.Sender, to stream.TopicPartition, value string) {
 	t.Helper()
-	testkit.Must(s.ProduceSync(t.Context(), &stream.Record{Topic: to.Topic, Partition: to.Partition, Value: []byte(value)}))(t)
+	testkit.Must(s.ProduceSync(t.Context(), &stream.Record{
+		Topic: to.Topic, Partition: to.Partition, Value: []byte(value),
+	}))(t)
 }
 
 // seen returns the values that somebody who begins to read now gets of each partition, one partition after the other.
@@ -64,12 +66,14 @@ func offsetAt(p stream.TopicPartition, offset int64) stream.Offsets {
 	return stream.Offsets{p: {Offset: offset, LeaderEpoch: -1}}
 }
 
-// wantAbort fails the test unless err says that the transaction can only be aborted, for this reason, and that neither waiting nor a new producer is needed.
+// wantAbort fails the test unless err says that the transaction can only be aborted, for this reason, and that neither
+// waiting nor a new producer is needed.
 func wantAbort(t testing.TB, err error, why ...error) {
 	t.Helper()
 	wantErr(t, err, append(why, stream.ErrTxnAborted)...)
 	if !stream.NeedsAbort(err) || stream.IsFatal(err) || stream.IsRetriable(err) {
-		t.Fatalf("%v: needs an abort %t, fatal %t, retriable %t", err, stream.NeedsAbort(err), stream.IsFatal(err), stream.IsRetriable(err))
+		t.Fatalf("%v: needs an abort %t, fatal %t, retriable %t",
+			err, stream.NeedsAbort(err), stream.IsFatal(err), stream.IsRetriable(err))
 	}
 }
 

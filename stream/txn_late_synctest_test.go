@@ -13,11 +13,14 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// D4, B2: a record of a transaction that has been aborted is refused also when the log has forgotten its producer: it would hold readers of committed records for ever.
+// D4, B2: a record of a transaction that has been aborted is refused also when the log has forgotten its producer: it
+// would hold readers of committed records for ever.
 func TestRecordOfATxnThatEndedDaysAgo(t *testing.T) {
 	for _, how := range []string{"time is up", "another instance"} {
 		t.Run(how, func(t *testing.T) {
-			inBubble(t, func(o *stream.Options) { o.SyncInterval = 0 }, func(t *testing.T, _ *vfs.Sim, eng *stream.Engine, _ *states) {
+			inBubble(t, func(o *stream.Options) {
+				o.SyncInterval = 0
+			}, func(t *testing.T, _ *vfs.Sim, eng *stream.Engine, _ *states) {
 				create(t, eng, "a", 1)
 				p := txnProducer(t, eng, "x")
 				tx := begin(t, p)
@@ -44,7 +47,8 @@ func TestRecordOfATxnThatEndedDaysAgo(t *testing.T) {
 	}
 }
 
-// D1: when a partition has failed and is up again, a transaction that was committed is there, or not there at all: the marker that the failure has taken is written before anybody reads.
+// D1: when a partition has failed and is up again, a transaction that was committed is there, or not there at all: the
+// marker that the failure has taken is written before anybody reads.
 func TestCommittedTxnIsWholeWhenAPartitionComesBack(t *testing.T) {
 	for _, offline := range []time.Duration{0, time.Second, 7 * time.Second, 17 * time.Second, 37 * time.Second} {
 		inBubble(t, nil, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, _ *states) {
@@ -67,7 +71,8 @@ func TestCommittedTxnIsWholeWhenAPartitionComesBack(t *testing.T) {
 	}
 }
 
-// Whatever keeps a record from being written, its error says that the transaction can only be aborted, by whichever call.
+// Whatever keeps a record from being written, its error says that the transaction can only be aborted, by whichever
+// call.
 func TestErrorsOfRecordsInATxn(t *testing.T) {
 	eng := openMemory(t)
 	create(t, eng, "a", 1)
@@ -103,7 +108,8 @@ func TestErrorsOfRecordsInATxn(t *testing.T) {
 	goesOn(t, eng, p, tp("a", 0))
 }
 
-// A partition whose disk hangs holds the next transaction of the id up for a moment, and those after it, which write elsewhere, not at all.
+// A partition whose disk hangs holds the next transaction of the id up for a moment, and those after it, which write
+// elsewhere, not at all.
 func TestTxnsBesideAPartitionThatHangs(t *testing.T) {
 	onSlowDisk(t, 2, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		p := txnProducer(t, eng, "x")
@@ -203,18 +209,19 @@ func TestProcessIntoATopicThatIsNotThere(t *testing.T) {
 		ins(t, eng, 1, 5)
 		for _, waits := range []bool{true, false} {
 			calls := 0
-			wantErr(t, eng.Process(t.Context(), processConfig("p"), func(ctx context.Context, tx stream.Txn, rs []stream.Record) error {
-				if calls++; calls > 1 {
-					return errors.Join(stream.ErrUnknownTopic, context.Canceled) // ends the retries
-				}
-				r := stream.Record{Topic: "mistyped"}
-				if waits {
-					_, err := tx.ProduceSync(ctx, &r)
-					return err
-				}
-				tx.Produce(ctx, &r, nil)
-				return nil
-			}), stream.ErrUnknownTopic)
+			wantErr(t, eng.Process(t.Context(), processConfig("p"),
+				func(ctx context.Context, tx stream.Txn, rs []stream.Record) error {
+					if calls++; calls > 1 {
+						return errors.Join(stream.ErrUnknownTopic, context.Canceled) // ends the retries
+					}
+					r := stream.Record{Topic: "mistyped"}
+					if waits {
+						_, err := tx.ProduceSync(ctx, &r)
+						return err
+					}
+					tx.Produce(ctx, &r, nil)
+					return nil
+				}), stream.ErrUnknownTopic)
 			if calls != 1 {
 				t.Errorf("%d calls, want 1: Process must not retry when the output topic does not exist", calls)
 			}

@@ -13,7 +13,8 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// D1, D3, D5: an engine that is closed while a transaction is open, with records, offsets and records that linger, aborts it: in its next life nobody sees any of it, the group stands where it stood, and a new producer and a new
+// D1, D3, D5: an engine that is closed while a transaction is open, with records, offsets and records that linger,
+// aborts it: in its next life nobody sees any of it, the group stands where it stood, and a new producer and a new
 // member take the work up.
 func TestEngineClosesWithOpenTxns(t *testing.T) {
 	onGrounds(t, func(t *testing.T, g *ground) {
@@ -51,7 +52,8 @@ func TestEngineClosesWithOpenTxns(t *testing.T) {
 	})
 }
 
-// C1, D1: when Commit has returned, a power cut takes nothing of the transaction away, whatever its records' acks and compression are, and whatever else is not durable.
+// C1, D1: when Commit has returned, a power cut takes nothing of the transaction away, whatever its records' acks and
+// compression are, and whatever else is not durable.
 func TestPowerCutAfterCommit(t *testing.T) {
 	r := testkit.Rand(t)
 	for _, acks := range []stream.Acks{stream.AcksDefault, stream.AcksNone, stream.AcksWritten, stream.AcksSynced} {
@@ -101,7 +103,8 @@ func TestPowerCutAfterCommit(t *testing.T) {
 	}
 }
 
-// B2: of very many transactions that are open at once in one partition, with their records mixed, and end in any order, readers of committed records see the committed ones, never beyond the first that is open.
+// B2: of very many transactions that are open at once in one partition, with their records mixed, and end in any order,
+// readers of committed records see the committed ones, never beyond the first that is open.
 func TestManyInterleavedTxns(t *testing.T) {
 	eng := streamtest.New(t)
 	testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{SegmentBytes: 8 << 10}))
@@ -183,7 +186,8 @@ func TestManyInterleavedTxns(t *testing.T) {
 	testkit.Eq(t, "end", pos, len(log))
 }
 
-// D4: a producer's sequences begin anew with every transaction, in each partition, however many transactions it has stayed idle in, whether they were committed, aborted or of nothing, or written by batches of other sizes.
+// D4: a producer's sequences begin anew with every transaction, in each partition, however many transactions it has
+// stayed idle in, whether they were committed, aborted or of nothing, or written by batches of other sizes.
 func TestSequencesInPartitionsThatStayIdle(t *testing.T) {
 	onGrounds(t, func(t *testing.T, g *ground) {
 		eng := g.open()
@@ -201,11 +205,12 @@ func TestSequencesInPartitionsThatStayIdle(t *testing.T) {
 				}
 				for k := range 1 + r.IntN(4) {
 					v := fmt.Sprint(n, " ", k)
-					if tx.Produce(t.Context(), &stream.Record{Topic: "a", Partition: part, Value: []byte(v)}, func(_ stream.Receipt, err error) {
-						if commit || !errors.Is(err, stream.ErrTxnAborted) {
-							report(t, err)
-						}
-					}); k%2 == 0 {
+					if tx.Produce(t.Context(), &stream.Record{Topic: "a", Partition: part, Value: []byte(v)},
+						func(_ stream.Receipt, err error) {
+							if commit || !errors.Is(err, stream.ErrTxnAborted) {
+								report(t, err)
+							}
+						}); k%2 == 0 {
 						testkit.Check(t, p.Flush(t.Context()))
 					}
 					if commit {
@@ -224,7 +229,8 @@ func TestSequencesInPartitionsThatStayIdle(t *testing.T) {
 			}
 		}
 		for part := range int32(parts) {
-			testkit.Eq(t, fmt.Sprint("partition ", part), seen(t, eng, stream.ReadCommitted, tp("a", part)), append([]string{}, want[part]...))
+			testkit.Eq(t, fmt.Sprint("partition ", part), seen(t, eng, stream.ReadCommitted, tp("a", part)),
+				append([]string{}, want[part]...))
 		}
 	})
 }

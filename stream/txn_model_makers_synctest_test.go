@@ -73,7 +73,10 @@ func (m *txnMaker) step() {
 		m.n++
 		h.tell("%s begins %d (fenced %t)", m.id, m.n, i.fenced)
 		i.tx = testkit.Must(i.p.Begin(h.t.Context()))(h.t)
-		i.st = &txnState{maker: m, n: m.n, open: true, timeout: i.timeout, parts: map[stream.TopicPartition]bool{}, offsets: map[string]map[stream.TopicPartition]int64{}}
+		i.st = &txnState{
+			maker: m, n: m.n, open: true, timeout: i.timeout, parts: map[stream.TopicPartition]bool{},
+			offsets: map[string]map[stream.TopicPartition]int64{},
+		}
 		if i.fenced {
 			i.st.open, i.st.fenced = false, true
 		}
@@ -109,7 +112,8 @@ func (m *txnMaker) take() {
 	h.tell("%s is taken over", m.id)
 	timeout := time.Duration(1+h.r.IntN(20)) * time.Second
 	p := testkit.Must(h.eng.NewProducer(h.t.Context(), stream.ProducerConfig{
-		TransactionalID: m.id, TransactionTimeout: timeout, Partitioner: stream.ManualPartitioner(), Linger: h.linger(), BatchSize: []int{1, 100, 0}[h.r.IntN(3)], Compression: stream.Compression(h.r.IntN(5)),
+		TransactionalID: m.id, TransactionTimeout: timeout, Partitioner: stream.ManualPartitioner(), Linger: h.linger(),
+		BatchSize: []int{1, 100, 0}[h.r.IntN(3)], Compression: stream.Compression(h.r.IntN(5)),
 	}))(h.t)
 	for _, i := range m.all {
 		i.fenced = true

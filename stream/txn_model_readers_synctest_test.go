@@ -82,9 +82,11 @@ func (r *txnReader) take(rs []stream.Record) {
 		case r.paused[p]:
 			r.h.fatal("%v is paused", p)
 		case len(view) == 0:
-			r.h.fatal("%+v: %v offset %d: %q is read, and nothing has to come behind %d", r.c, p, rs[i].Offset, rs[i].Value, r.pos[p])
+			r.h.fatal("%+v: %v offset %d: %q is read, and nothing has to come behind %d",
+				r.c, p, rs[i].Offset, rs[i].Value, r.pos[p])
 		case view[0].offset != rs[i].Offset || view[0].value != string(rs[i].Value):
-			r.h.fatal("%+v: %v offset %d: %q is read, not %q at %d", r.c, p, rs[i].Offset, rs[i].Value, view[0].value, view[0].offset)
+			r.h.fatal("%+v: %v offset %d: %q is read, not %q at %d",
+				r.c, p, rs[i].Offset, rs[i].Value, view[0].value, view[0].offset)
 		}
 		r.pos[p] = rs[i].Offset + 1
 	}
@@ -153,7 +155,8 @@ func (r *txnReader) drain() {
 	r.positions(true)
 }
 
-// positions compares positions: of one who has drained everything they lie where it has to stop, behind markers and what is aborted.
+// positions compares positions: of one who has drained everything they lie where it has to stop, behind markers and
+// what is aborted.
 func (r *txnReader) positions(drained bool) {
 	for _, p := range r.h.tps {
 		l := r.h.logs[p]

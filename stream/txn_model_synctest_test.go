@@ -16,9 +16,11 @@ import (
 
 var txnHistories = testkit.SizeFlag("txnhistories", 20, 300, "random histories of TestTxnsAsAModel")
 
-// B2, D1, D4, D5: whatever transactional producers, several of an id among them, and plain ones do in whatever order, with whatever ends: readers of committed records see exactly what has been committed, in the order of the
-// offsets, up to the first record of a transaction that is open; others see all that is in the log. Positions, lags and ends are right, also behind markers. Committed offsets move if and only if their transaction commits.
-// Every record has one answer, which is right.
+// B2, D1, D4, D5: whatever transactional producers, several of an id among them, and plain ones do in whatever order,
+// with whatever ends: readers of committed records see exactly what has been committed, in the order of the offsets, up
+// to the first record of a transaction that is open; others see all that is in the log. Positions, lags and ends are
+// right, also behind markers. Committed offsets move if and only if their transaction commits. Every record has one
+// answer, which is right.
 func TestTxnsAsAModel(t *testing.T) {
 	first := testkit.Rand(t).Uint64() >> 1
 	if testkit.SeedOr(0) != 0 {
@@ -33,7 +35,10 @@ func TestTxnsAsAModel(t *testing.T) {
 					t.Logf("history %d of %d; repeat with -args -txnhistories=1 -seed=%d", i, n, seed)
 				}
 			}()
-			(&txnHistory{t: t, r: rand.New(rand.NewPCG(seed, 3)), logs: map[stream.TopicPartition]*txnLog{}, offsets: map[string]map[stream.TopicPartition]int64{"g": {}, "h": {}}}).run()
+			(&txnHistory{
+				t: t, r: rand.New(rand.NewPCG(seed, 3)), logs: map[stream.TopicPartition]*txnLog{},
+				offsets: map[string]map[stream.TopicPartition]int64{"g": {}, "h": {}},
+			}).run()
 		})
 		if t.Failed() {
 			return
@@ -101,9 +106,11 @@ func (h *txnHistory) run() {
 		h.makers = append(h.makers, &txnMaker{h: h, id: string(rune('x' + i))})
 	}
 	for range 4 {
-		h.readers = append(h.readers, &txnReader{h: h, pos: map[stream.TopicPartition]int64{}, paused: map[stream.TopicPartition]bool{}, c: stream.ConsumerConfig{
-			Reset: stream.ResetEarliest, MaxWait: -1, Isolation: stream.Isolation(h.r.IntN(2)), Visibility: stream.Visibility(h.r.IntN(2)), Borrow: h.r.IntN(2) == 0,
-		}})
+		h.readers = append(h.readers, &txnReader{h: h, pos: map[stream.TopicPartition]int64{},
+			paused: map[stream.TopicPartition]bool{}, c: stream.ConsumerConfig{
+				Reset: stream.ResetEarliest, MaxWait: -1, Isolation: stream.Isolation(h.r.IntN(2)),
+				Visibility: stream.Visibility(h.r.IntN(2)), Borrow: h.r.IntN(2) == 0,
+			}})
 	}
 	h.live()
 	for range 30 + h.r.IntN(60) {
@@ -223,7 +230,10 @@ func (h *txnHistory) sleep() {
 // produce sends records by one of the verbs; tx is nil for a plain producer.
 func (h *txnHistory) produce(tx *txnState, s stream.Sender) {
 	send := func() (*txnItem, *stream.Record) {
-		it := &txnItem{h: h, tx: tx, tp: h.anyPartition(), value: fmt.Sprintf("%d of %s", len(h.items), tx), offset: -1, acks: stream.Acks(h.r.IntN(4))}
+		it := &txnItem{
+			h: h, tx: tx, tp: h.anyPartition(), value: fmt.Sprintf("%d of %s", len(h.items), tx), offset: -1,
+			acks: stream.Acks(h.r.IntN(4)),
+		}
 		h.items[it.value] = it
 		r := &stream.Record{Topic: it.tp.Topic, Partition: it.tp.Partition, Value: []byte(it.value), Acks: it.acks}
 		n := h.r.IntN(60)

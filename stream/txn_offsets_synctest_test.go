@@ -12,10 +12,12 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// D5, E5: who gets a partition while a transaction is about to commit its offset does not begin to read there, and says why; other partitions it reads. When the transaction is decided, by whomever, the poll that waits goes on
-// by itself: behind the offset if it was committed, at the one before if not.
+// D5, E5: who gets a partition while a transaction is about to commit its offset does not begin to read there, and says
+// why; other partitions it reads. When the transaction is decided, by whomever, the poll that waits goes on by itself:
+// behind the offset if it was committed, at the one before if not.
 func TestReaderWaitsForAPendingOffset(t *testing.T) {
-	for name, decide := range map[string]func(t *testing.T, eng *stream.Engine, p stream.Producer, tx stream.Txn) (committed bool){
+	for name, decide := range map[string]func(t *testing.T, eng *stream.Engine, p stream.Producer,
+		tx stream.Txn) (committed bool){
 		"Commit": func(t *testing.T, _ *stream.Engine, _ stream.Producer, tx stream.Txn) bool {
 			testkit.Check(t, tx.Commit(t.Context()))
 			return true
@@ -113,7 +115,8 @@ func TestPollOfAPendingOffsetReturnsNothing(t *testing.T) {
 	})
 }
 
-// D5, E4: automatic commits of a member and offsets in transactions beside each other: a transaction's offset, once committed, is not gone back behind by an automatic commit of what was polled before it, and one that is aborted
+// D5, E4: automatic commits of a member and offsets in transactions beside each other: a transaction's offset, once
+// committed, is not gone back behind by an automatic commit of what was polled before it, and one that is aborted
 // changes nothing.
 func TestAutomaticCommitsBesideTxns(t *testing.T) {
 	for _, commit := range []bool{true, false} {
@@ -146,7 +149,8 @@ func TestAutomaticCommitsBesideTxns(t *testing.T) {
 	}
 }
 
-// B2: Explain names the transaction that holds a reader of committed records, its producer, its offset and its age; others who read everything are not held.
+// B2: Explain names the transaction that holds a reader of committed records, its producer, its offset and its age;
+// others who read everything are not held.
 func TestExplainHeldReaders(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 1)
@@ -170,7 +174,8 @@ func TestExplainHeldReaders(t *testing.T) {
 		testkit.Eq(t, "polled", values(m.turn(t)), numbers(0, 2))
 		time.Sleep(7 * time.Second)
 		info := testkit.Must(eng.Admin().Transactions(t.Context()))(t)[0]
-		say("held", m, "member m is held at offset 2 by the open transaction payments of producer "+fmt.Sprintf("%d, epoch %d", info.ProducerID, info.ProducerEpoch), "7s old")
+		say("held", m, "member m is held at offset 2 by the open transaction payments of producer "+
+			fmt.Sprintf("%d, epoch %d", info.ProducerID, info.ProducerEpoch), "7s old")
 		testkit.Check(t, m.Close(t.Context()))
 		m = newMember(t, eng, stream.ConsumerConfig{ManualCommit: true})
 		testkit.Eq(t, "polled", len(m.turn(t)), 5)

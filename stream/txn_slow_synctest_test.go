@@ -13,7 +13,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// D1: a Commit whose context ends before the records are durable has done nothing: more can be sent, and a later Commit, or Abort, ends the transaction.
+// D1: a Commit whose context ends before the records are durable has done nothing: more can be sent, and a later
+// Commit, or Abort, ends the transaction.
 func TestCommitAgainAfterItsContextHasEnded(t *testing.T) {
 	for _, then := range []string{"Commit", "Abort"} {
 		for _, acks := range []stream.Acks{stream.AcksNone, stream.AcksWritten, stream.AcksSynced} {
@@ -58,7 +59,8 @@ func TestCommitAgainAfterItsContextHasEnded(t *testing.T) {
 	}
 }
 
-// D1: a promise that sends while Commit waits for it is answered, and holds Commit up neither by that nor by waiting for its turn; what it sends is not part of the transaction.
+// D1: a promise that sends while Commit waits for it is answered, and holds Commit up neither by that nor by waiting
+// for its turn; what it sends is not part of the transaction.
 func TestPromiseProducesDuringCommit(t *testing.T) {
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		p := txnProducer(t, eng, "x")
@@ -67,12 +69,15 @@ func TestPromiseProducesDuringCommit(t *testing.T) {
 			defer release()
 			tx := begin(t, p)
 			var late, other atomic.Pointer[error]
-			tx.Produce(t.Context(), &stream.Record{Topic: "a", Value: []byte("in time"), Acks: stream.AcksSynced}, func(_ stream.Receipt, err error) {
-				report(t, err)
-				tx.Produce(t.Context(), &stream.Record{Topic: "a", Value: []byte("late")}, func(_ stream.Receipt, err error) { late.Store(&err) })
-				err = tx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 0), 0))
-				other.Store(&err)
-			})
+			tx.Produce(t.Context(), &stream.Record{Topic: "a", Value: []byte("in time"), Acks: stream.AcksSynced},
+				func(_ stream.Receipt, err error) {
+					report(t, err)
+					tx.Produce(t.Context(), &stream.Record{Topic: "a", Value: []byte("late")}, func(_ stream.Receipt, err error) {
+						late.Store(&err)
+					})
+					err = tx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 0), 0))
+					other.Store(&err)
+				})
 			ended := make(chan error, 1)
 			synctest.Wait()
 			go func() {
@@ -94,8 +99,8 @@ func TestPromiseProducesDuringCommit(t *testing.T) {
 	})
 }
 
-// D3, D4: Close aborts what is open, as far as its context leaves time: readers go on, offsets are free, what has not been handed over is answered, and the id can be had at once. What it has no time for, whoever has
-// the id next does.
+// D3, D4: Close aborts what is open, as far as its context leaves time: readers go on, offsets are free, what has not
+// been handed over is answered, and the id can be had at once. What it has no time for, whoever has the id next does.
 func TestCloseWithAnOpenTxn(t *testing.T) {
 	for _, hung := range []bool{false, true} {
 		t.Run(fmt.Sprint("disk hangs ", hung), func(t *testing.T) {
@@ -137,7 +142,9 @@ func TestCloseWithAnOpenTxn(t *testing.T) {
 				release()
 				next := txnProducer(t, eng, "x")
 				testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), numbers(0, 1))
-				c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Reset: stream.ResetEarliest, Isolation: stream.ReadCommitted})
+				c := newConsumer(t, eng, stream.ConsumerConfig{
+					Group: "g", Reset: stream.ResetEarliest, Isolation: stream.ReadCommitted,
+				})
 				testkit.Check(t, c.Assign(tp("a", 0)))
 				testkit.Eq(t, "polled", poll(t, c, 9), numbers(0, 1))
 				testkit.Eq(t, "offset", committed(t, c, tp("a", 0)), -1)
@@ -149,7 +156,8 @@ func TestCloseWithAnOpenTxn(t *testing.T) {
 	}
 }
 
-// D4: a Commit that waits for a disk that hangs ends when the transaction's time is up, and so does an abort by the timeout: readers of other partitions are not held up for ever, and the producer hears that it can only abort.
+// D4: a Commit that waits for a disk that hangs ends when the transaction's time is up, and so does an abort by the
+// timeout: readers of other partitions are not held up for ever, and the producer hears that it can only abort.
 func TestCommitOnAHungDiskEndsWithTheTimeout(t *testing.T) {
 	onSlowDisk(t, 2, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		p := txnProducer(t, eng, "x", func(c *stream.ProducerConfig) { c.TransactionTimeout = 10 * time.Second })

@@ -12,7 +12,8 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// A transactional producer has one transaction at a time, and produces in it only; a plain one has none. Whatever is refused leaves what is open as it is.
+// A transactional producer has one transaction at a time, and produces in it only; a plain one has none. Whatever is
+// refused leaves what is open as it is.
 func TestBeginAndWhatIsOutside(t *testing.T) {
 	eng := streamtest.New(t)
 	create(t, eng, "a", 1)
@@ -142,7 +143,8 @@ func TestTxnOfNothing(t *testing.T) {
 	goesOn(t, eng, p, tp("a", 0))
 }
 
-// D5: offsets that are refused, without the group's refusing the member, are not part of the transaction and no harm to it: it can be committed, with and without records and other offsets.
+// D5: offsets that are refused, without the group's refusing the member, are not part of the transaction and no harm to
+// it: it can be committed, with and without records and other offsets.
 func TestRefusedOffsetsLeaveTheTxnAsItIs(t *testing.T) {
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -152,11 +154,14 @@ func TestRefusedOffsetsLeaveTheTxnAsItIs(t *testing.T) {
 		o    stream.Offsets
 		want error
 	}{
-		"behind the end":  {t.Context(), noMember, offsetAt(tp("a", 0), 99), stream.ErrOffsetOutOfRange},
-		"negative":        {t.Context(), noMember, offsetAt(tp("a", 0), -1), stream.ErrOffsetOutOfRange},
-		"unknown topic":   {t.Context(), noMember, offsetAt(tp("b", 0), 0), stream.ErrUnknownTopic},
-		"no group":        {t.Context(), stream.GroupMetadata{Generation: -1}, offsetAt(tp("a", 0), 0), stream.ErrInvalidGroup},
-		"much metadata":   {t.Context(), noMember, stream.Offsets{tp("a", 0): {LeaderEpoch: -1, Metadata: string(make([]byte, 5000))}}, stream.ErrMetadataTooLarge},
+		"behind the end": {t.Context(), noMember, offsetAt(tp("a", 0), 99), stream.ErrOffsetOutOfRange},
+		"negative":       {t.Context(), noMember, offsetAt(tp("a", 0), -1), stream.ErrOffsetOutOfRange},
+		"unknown topic":  {t.Context(), noMember, offsetAt(tp("b", 0), 0), stream.ErrUnknownTopic},
+		"no group":       {t.Context(), stream.GroupMetadata{Generation: -1}, offsetAt(tp("a", 0), 0), stream.ErrInvalidGroup},
+		"much metadata": {
+			t.Context(), noMember, stream.Offsets{tp("a", 0): {LeaderEpoch: -1, Metadata: string(make([]byte, 5000))}},
+			stream.ErrMetadataTooLarge,
+		},
 		"ended context":   {ended, noMember, offsetAt(tp("a", 0), 1), context.Canceled},
 		"no group at all": {t.Context(), stream.GroupMetadata{}, offsetAt(tp("a", 0), 0), stream.ErrInvalidGroup},
 	} {
@@ -186,7 +191,8 @@ func TestRefusedOffsetsLeaveTheTxnAsItIs(t *testing.T) {
 	}
 }
 
-// D1, D5: a member that the group does not know, or that has missed a rebalance, does not get its offsets into a transaction; it can only be aborted then, and nothing of it is seen.
+// D1, D5: a member that the group does not know, or that has missed a rebalance, does not get its offsets into a
+// transaction; it can only be aborted then, and nothing of it is seen.
 func TestOffsetsOfAStrangerAbortTheTxn(t *testing.T) {
 	eng := streamtest.New(t)
 	create(t, eng, "a", 1)

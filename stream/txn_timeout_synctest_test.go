@@ -12,8 +12,9 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// D4: a transaction that has been open for longer than TransactionTimeout, counted from its first record or offsets, is aborted at that moment: readers that it held go on by themselves, and its offsets are free. Whatever its
-// producer asks it for then is ErrTxnAborted, which needs an abort and is not fatal; Abort works, and the producer goes on.
+// D4: a transaction that has been open for longer than TransactionTimeout, counted from its first record or offsets, is
+// aborted at that moment: readers that it held go on by themselves, and its offsets are free. Whatever its producer
+// asks it for then is ErrTxnAborted, which needs an abort and is not fatal; Abort works, and the producer goes on.
 func TestTxnThatTakesTooLong(t *testing.T) {
 	calls := map[string]func(ctx context.Context, tx stream.Txn) error{
 		"Commit": func(ctx context.Context, tx stream.Txn) error { return tx.Commit(ctx) },
@@ -53,7 +54,9 @@ func TestTxnThatTakesTooLong(t *testing.T) {
 						testkit.Check(t, tx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 0), 0)))
 					}
 					fill(t, eng, tp("a", 0), 0, 1)
-					c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Reset: stream.ResetEarliest, Isolation: stream.ReadCommitted, MaxWait: time.Hour})
+					c := newConsumer(t, eng, stream.ConsumerConfig{
+						Group: "g", Reset: stream.ResetEarliest, Isolation: stream.ReadCommitted, MaxWait: time.Hour,
+					})
 					testkit.Check(t, c.Assign(tp("a", 0)))
 					testkit.Eq(t, "read", poll(t, c, 9), numbers(0, 1))
 					if waited := time.Since(began); waited < 10*time.Second || waited > 10*time.Second+5*time.Millisecond {
@@ -73,7 +76,8 @@ func TestTxnThatTakesTooLong(t *testing.T) {
 	}
 }
 
-// D4: a transaction that is aborted before its end is known to have passed, or left without one, does not come back: its producer can abort it at once, or after others have had the id.
+// D4: a transaction that is aborted before its end is known to have passed, or left without one, does not come back:
+// its producer can abort it at once, or after others have had the id.
 func TestTimeoutThenAbortOrNothing(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 1)
@@ -95,7 +99,8 @@ func TestTimeoutThenAbortOrNothing(t *testing.T) {
 	})
 }
 
-// D4: what comes within a few milliseconds of the timeout is either in time or refused: a transaction whose Commit was nil is seen as a whole, and of every other one nothing is, whatever was being sent just then.
+// D4: what comes within a few milliseconds of the timeout is either in time or refused: a transaction whose Commit was
+// nil is seen as a whole, and of every other one nothing is, whatever was being sent just then.
 func TestLateSendsRaceTheTimeout(t *testing.T) {
 	const timeout = time.Second
 	for _, before := range []time.Duration{-1500, -1000, -500, -1, 0, 1, 500, 1000, 1500} { // µs

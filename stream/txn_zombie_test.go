@@ -11,8 +11,9 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// D1, D4: when a newer producer has a transactional id, whatever the older one tries is ErrFenced, which is fatal, whatever it had open; nothing that it does is seen, or moves an offset, or holds readers up, then or after
-// the newer one's transactions. Flush and Close end.
+// D1, D4: when a newer producer has a transactional id, whatever the older one tries is ErrFenced, which is fatal,
+// whatever it had open; nothing that it does is seen, or moves an offset, or holds readers up, then or after the newer
+// one's transactions. Flush and Close end.
 func TestZombieDoesNothing(t *testing.T) {
 	for name, had := range map[string]func(t *testing.T, p stream.Producer) stream.Txn{
 		"a transaction of nothing": func(t *testing.T, p stream.Producer) stream.Txn { return begin(t, p) },
@@ -100,7 +101,8 @@ func TestZombieDoesNothing(t *testing.T) {
 	}
 }
 
-// D4: of many instances of an id only the last one lives, also when each has closed before the next one comes, and in the next life of the engine.
+// D4: of many instances of an id only the last one lives, also when each has closed before the next one comes, and in
+// the next life of the engine.
 func TestOnlyTheLastInstanceLives(t *testing.T) {
 	onGrounds(t, func(t *testing.T, g *ground) {
 		eng := g.open()
@@ -144,7 +146,8 @@ func TestOnlyTheLastInstanceLives(t *testing.T) {
 	})
 }
 
-// D1: producers that take an id from each other all the time, each with records and offsets in transactions: a transaction is seen exactly if its Commit was nil, as a whole, and the offset is that of the last one.
+// D1: producers that take an id from each other all the time, each with records and offsets in transactions: a
+// transaction is seen exactly if its Commit was nil, as a whole, and the offset is that of the last one.
 func TestInstancesThatFenceEachOther(t *testing.T) {
 	eng := streamtest.New(t)
 	create(t, eng, "a", 2)
@@ -176,7 +179,8 @@ func TestInstancesThatFenceEachOther(t *testing.T) {
 							return err
 						}
 						for part := range int32(2) {
-							if _, err := tx.ProduceSync(ctx, &stream.Record{Topic: "a", Partition: part, Value: []byte(d.value)}); err != nil {
+							if _, err := tx.ProduceSync(ctx,
+								&stream.Record{Topic: "a", Partition: part, Value: []byte(d.value)}); err != nil {
 								return err
 							}
 						}

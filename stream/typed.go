@@ -31,7 +31,8 @@ type TypedRecord[K, V any] struct {
 	LeaderEpoch int32
 }
 
-// TypedProducer sends typed records through a Sender. It is as safe for concurrent use as the Sender and the codecs are.
+// TypedProducer sends typed records through a Sender. It is as safe for concurrent use as the Sender and the codecs
+// are.
 type TypedProducer[K, V any] struct {
 	s Sender
 	k Codec[K]
@@ -164,7 +165,8 @@ func (c *TypedConsumer[K, V]) decode(r Record) (TypedRecord[K, V], error) {
 	return out, nil
 }
 
-// Poll is Consumer.Poll. If a record cannot be decoded, the records before it are returned with its *DecodeError; the next poll goes on behind it.
+// Poll is Consumer.Poll. If a record cannot be decoded, the records before it are returned with its *DecodeError; the
+// next poll goes on behind it.
 func (c *TypedConsumer[K, V]) Poll(ctx context.Context, max int) ([]TypedRecord[K, V], error) {
 	rs, err := c.Consumer.Poll(ctx, max)
 	if err != nil {
@@ -215,8 +217,11 @@ func (c *TypedConsumer[K, V]) CommitRecords(ctx context.Context, rs ...TypedReco
 	return c.Consumer.CommitRecords(ctx, raw...)
 }
 
-// Batches is Consumer.Batches. What cannot be decoded is left out of its slice, and yielded after it, each as a *DecodeError.
-func (c *TypedConsumer[K, V]) Batches(ctx context.Context, max int, wait time.Duration) iter.Seq2[[]TypedRecord[K, V], error] {
+// Batches is Consumer.Batches. What cannot be decoded is left out of its slice, and yielded after it, each as a
+// *DecodeError.
+func (c *TypedConsumer[K, V]) Batches(
+	ctx context.Context, max int, wait time.Duration,
+) iter.Seq2[[]TypedRecord[K, V], error] {
 	return func(yield func([]TypedRecord[K, V], error) bool) {
 		for rs, err := range c.Consumer.Batches(ctx, max, wait) {
 			if err != nil {

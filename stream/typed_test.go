@@ -55,7 +55,8 @@ func typedPair(t *testing.T, eng *stream.Engine) (*stream.TypedProducer[int, str
 	t.Helper()
 	p := newProducer(t, eng, stream.ProducerConfig{})
 	c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest})
-	return stream.NewTypedProducer[int, string](p, decimal{}, text{}), stream.NewTypedConsumer[int, string](c, decimal{}, text{})
+	return stream.NewTypedProducer[int, string](p, decimal{}, text{}), stream.NewTypedConsumer[int, string](c, decimal{},
+		text{})
 }
 
 func TestTypedRecordsComeBackAsTheyWere(t *testing.T) {
@@ -158,8 +159,8 @@ func TestTypedLoopYieldsWhatItCannotDecodeAndGoesOn(t *testing.T) {
 	testkit.Eq(t, "yielded", got, []string{"x", "error at 1", "y", "error at 3"})
 }
 
-// DecodeError says that the position lies behind its record. So the next poll goes on with the record after it, and no commit covers records that
-// nobody has seen.
+// DecodeError says that the position lies behind its record. So the next poll goes on with the record after it, and no
+// commit covers records that nobody has seen.
 func TestTypedPollGoesOnBehindWhatItCannotDecode(t *testing.T) {
 	eng := streamtest.New(t)
 	create(t, eng, "a", 1)

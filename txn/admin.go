@@ -50,7 +50,10 @@ func (t *txn) describe() Description {
 }
 
 func describe(id string, r meta.Txn) Description {
-	return Description{ID: id, State: State(r.State), Producer: Producer{r.ProducerID, r.Epoch}, Timeout: time.Duration(r.Timeout) * time.Millisecond, Started: r.Started, Partitions: slices.Clone(r.Partitions)}
+	return Description{
+		ID: id, State: State(r.State), Producer: Producer{r.ProducerID, r.Epoch},
+		Timeout: time.Duration(r.Timeout) * time.Millisecond, Started: r.Started, Partitions: slices.Clone(r.Partitions),
+	}
 }
 
 // List describes all ids, in order.
@@ -76,7 +79,8 @@ func (c *Coordinator) List() ([]Description, error) {
 	return ds, nil
 }
 
-// Stored describes all ids as the store has them, in order. The store does not hear of a transaction that a producer of the engine's own process has open.
+// Stored describes all ids as the store has them, in order. The store does not hear of a transaction that a producer of
+// the engine's own process has open.
 func Stored(s *meta.Store) (ds []Description, err error) {
 	err = s.Txns(func(id string, r meta.Txn) error {
 		ds = append(ds, describe(id, r))
@@ -85,7 +89,8 @@ func Stored(s *meta.Store) (ds []Description, err error) {
 	return ds, err
 }
 
-// AddOpenPartition adds to a description from the store that a log has an open transaction of d's producer, whose first record there has this timestamp in ms.
+// AddOpenPartition adds to a description from the store that a log has an open transaction of d's producer, whose first
+// record there has this timestamp in ms.
 func (d *Description) AddOpenPartition(in meta.PartitionID, time int64) {
 	if d.State.deciding() {
 		return
@@ -99,7 +104,8 @@ func (d *Description) AddOpenPartition(in meta.PartitionID, time int64) {
 	}
 }
 
-// owner returns the id whose transaction, which is open or has markers to come, has batches of this producer and epoch; nil: nobody knows it.
+// owner returns the id whose transaction, which is open or has markers to come, has batches of this producer and epoch;
+// nil: nobody knows it.
 func (c *Coordinator) owner(p Producer) *txn {
 	c.mu.Lock()
 	t := c.mu.owners[p.ID]
@@ -122,7 +128,8 @@ func (c *Coordinator) owner(p Producer) *txn {
 	return nil
 }
 
-// Verify reports whether a partition is part of the open transaction of a producer. It may be called with the log locked. Errors: kafka.ErrInvalidTxnState.
+// Verify reports whether a partition is part of the open transaction of a producer. It may be called with the log
+// locked. Errors: kafka.ErrInvalidTxnState.
 func (c *Coordinator) Verify(part meta.PartitionID, p Producer) error {
 	if t := c.owner(p); t != nil {
 		t.mu.Lock()
@@ -134,7 +141,8 @@ func (c *Coordinator) Verify(part meta.PartitionID, p Producer) error {
 	return fmt.Errorf("%w: the partition is not part of an open transaction of %v", kafka.ErrInvalidTxnState, p)
 }
 
-// Decided returns how the transaction that a producer has open in a partition's log was ended, if it was, and the marker is not known to be durable.
+// Decided returns how the transaction that a producer has open in a partition's log was ended, if it was, and the
+// marker is not known to be durable.
 func (c *Coordinator) Decided(part meta.PartitionID, p Producer) (e Marker, ok bool) {
 	t := c.owner(p)
 	if t == nil {
@@ -153,7 +161,8 @@ func (c *Coordinator) Decided(part meta.PartitionID, p Producer) (e Marker, ok b
 	return e, false
 }
 
-// Abort aborts the open transaction of a producer, whose instance hears of it as if it had taken too long. known is false if no id has one: what is open in a log then is Stray.
+// Abort aborts the open transaction of a producer, whose instance hears of it as if it had taken too long. known is
+// false if no id has one: what is open in a log then is Stray.
 func (c *Coordinator) Abort(ctx context.Context, p Producer) (known bool, err error) {
 	t := c.owner(p)
 	if t == nil {
@@ -173,7 +182,8 @@ type stray struct {
 	e Marker
 }
 
-// Owner is the id whose transaction, which a producer has open in a log, is open, or has markers to come; "" if nobody knows it.
+// Owner is the id whose transaction, which a producer has open in a log, is open, or has markers to come; "" if nobody
+// knows it.
 func (c *Coordinator) Owner(p Producer) string {
 	if t := c.owner(p); t != nil {
 		return t.name
@@ -181,7 +191,8 @@ func (c *Coordinator) Owner(p Producer) string {
 	return ""
 }
 
-// AbortOrphan aborts a transaction that is open in a log and has no Owner: the process that could have decided it is gone. It is done at once, or as soon as the log can take the marker.
+// AbortOrphan aborts a transaction that is open in a log and has no Owner: the process that could have decided it is
+// gone. It is done at once, or as soon as the log can take the marker.
 func (c *Coordinator) AbortOrphan(part meta.PartitionID, p Producer) {
 	s := stray{part, Marker{ProducerID: p.ID, Epoch: p.Epoch, MarkerEpoch: p.Epoch, CoordinatorEpoch: c.o.Epoch()}}
 	c.mu.Lock()
@@ -210,7 +221,8 @@ func (c *Coordinator) markStrays() {
 			c.dropStray(s)
 			continue
 		}
-		if _, err := c.o.Logs.AppendMarker(s.p, s.e); err != nil && !errors.Is(err, kafka.ErrFenced) { // the producer has gone on, and so has the log
+		if _, err := c.o.Logs.AppendMarker(s.p, s.e); err != nil && !errors.Is(err, kafka.ErrFenced) {
+			// the producer has gone on, and so has the log
 			c.o.Logger.Warn("marker is written later", "producer", s.e.ProducerID, "error", err)
 			left = true
 			continue

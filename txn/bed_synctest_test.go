@@ -266,7 +266,8 @@ func (p *producer) wrote(value string, parts ...meta.PartitionID) {
 
 // offset has it commit an offset of a group.
 func (p *producer) offset(group string, x meta.PartitionID, o int64) error {
-	return p.b.c.CommitOffsets(bg, p.id, p.now, group, map[meta.PartitionID]meta.Offset{x: {Offset: o}}, func(_ bool, hold func() error) error { return hold() })
+	return p.b.c.CommitOffsets(bg, p.id, p.now, group, map[meta.PartitionID]meta.Offset{x: {Offset: o}},
+		func(_ bool, hold func() error) error { return hold() })
 }
 
 func (p *producer) offsets(group string, x meta.PartitionID, o int64) {

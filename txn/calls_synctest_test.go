@@ -30,7 +30,8 @@ func (p *producer) next() Producer {
 	return p.now.later(1)
 }
 
-// D4: every Init has an epoch of its own. It aborts what the instance before it has left open, with a marker that fences that one in the log, and refuses all that it still says.
+// D4: every Init has an epoch of its own. It aborts what the instance before it has left open, with a marker that
+// fences that one in the log, and refuses all that it still says.
 func TestInit(t *testing.T) {
 	each(t, func(b *bed, p *producer) {
 		p.began()
@@ -65,7 +66,8 @@ func TestInit(t *testing.T) {
 	})
 }
 
-// D4: an instance that goes on (KIP-360) says what it has. If that is current it gets the next epoch, and the same answer if it asks once more, having heard none; if it has been fenced it gets nothing.
+// D4: an instance that goes on (KIP-360) says what it has. If that is current it gets the next epoch, and the same
+// answer if it asks once more, having heard none; if it has been fenced it gets nothing.
 func TestInitOfWhoGoesOn(t *testing.T) {
 	each(t, func(b *bed, p *producer) {
 		p.began()
@@ -131,7 +133,8 @@ func TestInitOfWhoGoesOnWithATransaction(t *testing.T) {
 func TestInitTimeouts(t *testing.T) {
 	bubble(t, func(b *bed) {
 		for d, want := range map[time.Duration]error{
-			time.Millisecond: nil, MaxTimeout: nil, time.Microsecond: kafka.ErrTxnTimeout, -time.Second: kafka.ErrTxnTimeout, MaxTimeout + 1: kafka.ErrTxnTimeout,
+			time.Millisecond: nil, MaxTimeout: nil, time.Microsecond: kafka.ErrTxnTimeout, -time.Second: kafka.ErrTxnTimeout,
+			MaxTimeout + 1: kafka.ErrTxnTimeout,
 		} {
 			p := b.native(d.String())
 			p.timeout = d
@@ -150,7 +153,8 @@ func TestInitTimeouts(t *testing.T) {
 	})
 }
 
-// D4: whoever is not the one that may go on changes nothing: not of an id that was never there, nor one of another producer id, nor of an epoch that is to come.
+// D4: whoever is not the one that may go on changes nothing: not of an id that was never there, nor one of another
+// producer id, nor of an epoch that is to come.
 func TestStrangers(t *testing.T) {
 	each(t, func(b *bed, p *producer) {
 		other := b.foreign("y").began()
@@ -182,7 +186,9 @@ func TestStrangers(t *testing.T) {
 	})
 }
 
-// A commit needs a transaction; so does an abort of the older protocols, and else to abort what nothing has come to be part of only takes an epoch. The same End again has the same answer, one of the other kind is refused, and neither changes anything.
+// A commit needs a transaction; so does an abort of the older protocols, and else to abort what nothing has come to be
+// part of only takes an epoch. The same End again has the same answer, one of the other kind is refused, and neither
+// changes anything.
 func TestEnd(t *testing.T) {
 	each(t, func(b *bed, p *producer) {
 		p.began()
@@ -256,7 +262,8 @@ func TestEndOfNothing(t *testing.T) {
 	})
 }
 
-// D4: an End that comes when the next transaction has begun leaves that one alone. Kafka's older protocols, whose epoch stays, cannot tell: there it ends the next one.
+// D4: an End that comes when the next transaction has begun leaves that one alone. Kafka's older protocols, whose epoch
+// stays, cannot tell: there it ends the next one.
 func TestEndComesLate(t *testing.T) {
 	for _, first := range []bool{true, false} {
 		for _, late := range []bool{true, false} {

@@ -41,9 +41,11 @@ type Options struct {
 
 // Logs are the partitions' logs.
 type Logs interface {
-	// Log returns the log of a partition as it is open now. Two are equal if nothing that was appended can have been lost between them.
+	// Log returns the log of a partition as it is open now. Two are equal if nothing that was appended can have been lost
+	// between them.
 	Log(p meta.PartitionID) (Log, error)
-	// AppendMarker appends the end of a transaction, whatever life the log is in; wait returns when it is durable. An error means that it has to be tried again. A partition that is gone needs none.
+	// AppendMarker appends the end of a transaction, whatever life the log is in; wait returns when it is durable. An
+	// error means that it has to be tried again. A partition that is gone needs none.
 	AppendMarker(p meta.PartitionID, e Marker) (wait func(ctx context.Context) error, err error)
 }
 
@@ -69,7 +71,8 @@ type Producer struct {
 
 func (p Producer) String() string { return fmt.Sprintf("producer %d epoch %d", p.ID, p.Epoch) }
 
-// Coordinator keeps the transactional ids. Its methods are safe for concurrent use; those with a context wait for the disk, and for other calls for the same id.
+// Coordinator keeps the transactional ids. Its methods are safe for concurrent use; those with a context wait for the
+// disk, and for other calls for the same id.
 type Coordinator struct {
 	o  Options
 	mu struct {
@@ -107,7 +110,8 @@ func New(o Options) (*Coordinator, error) {
 	})
 }
 
-// Recover writes the markers of what was decided before the last stop; those that cannot be written yet come later, by themselves. It is called once, when logs can be opened.
+// Recover writes the markers of what was decided before the last stop; those that cannot be written yet come later, by
+// themselves. It is called once, when logs can be opened.
 func (c *Coordinator) Recover() {
 	for _, t := range c.all() {
 		_ = t.take(context.Background(), func() error {
@@ -167,7 +171,8 @@ func (c *Coordinator) add(id string) *txn {
 	return t
 }
 
-// find returns the txn of an id, read from the store if it is not in memory. One that is not there either is made if make is set.
+// find returns the txn of an id, read from the store if it is not in memory. One that is not there either is made if
+// make is set.
 func (c *Coordinator) find(id string, make bool) (*txn, error) {
 	if id == "" {
 		return nil, fmt.Errorf("%w: the transactional id is empty", kafka.ErrUnknownTxnID)
@@ -244,7 +249,8 @@ type InitRequest struct {
 	Local bool
 }
 
-// Init makes the caller the only instance of an id: it gets the producer id and an epoch that nobody has had, earlier ones are fenced, and what they left open is aborted, what was decided finished.
+// Init makes the caller the only instance of an id: it gets the producer id and an epoch that nobody has had, earlier
+// ones are fenced, and what they left open is aborted, what was decided finished.
 //
 // Errors: kafka.ErrUnknownTxnID for an empty id, ErrTxnTimeout, ErrFenced, ErrMetaFailed, ctx's, ErrClosed.
 func (c *Coordinator) Init(ctx context.Context, r InitRequest) (p Producer, err error) {

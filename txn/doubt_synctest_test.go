@@ -42,8 +42,9 @@ func eachDoubt(t *testing.T, fn func(b *bed, p *producer, h how)) {
 	}
 }
 
-// D2, D5: a commit of which the store cannot say whether it was written has no marker before that is known, and the offsets are held until then. The next call tells, or it
-// settles by itself; both partitions and the offset have one outcome.
+// D2, D5: a commit of which the store cannot say whether it was written has no marker before that is known, and the
+// offsets are held until then. The next call tells, or it settles by itself; both partitions and the offset have one
+// outcome.
 func TestCommitInDoubt(t *testing.T) {
 	for _, again := range []string{"commit", "abort", "nothing", "begin", "init", "close"} {
 		t.Run(again, func(t *testing.T) {
@@ -138,7 +139,8 @@ func TestAnswerOfCommitInDoubt(t *testing.T) {
 	})
 }
 
-// D4: a first Init that failed, whichever way, has made nobody: the id is unknown, or there with an epoch that nobody has got. The next Init is the first that anybody hears of.
+// D4: a first Init that failed, whichever way, has made nobody: the id is unknown, or there with an epoch that nobody
+// has got. The next Init is the first that anybody hears of.
 func TestFirstInitInDoubt(t *testing.T) {
 	eachDoubt(t, func(b *bed, p *producer, h how) {
 		other := b.native("other").began() // the first of all producer ids
@@ -196,8 +198,8 @@ func TestInitInDoubt(t *testing.T) {
 	})
 }
 
-// D1: partitions of a foreign producer's transaction that could not be written down are not part of it: the call fails as often as it takes, and once it has not, the transaction ends in them
-// also after a restart.
+// D1: partitions of a foreign producer's transaction that could not be written down are not part of it: the call fails
+// as often as it takes, and once it has not, the transaction ends in them also after a restart.
 func TestPartitionsInDoubt(t *testing.T) {
 	eachDoubt(t, func(b *bed, p *producer, h how) {
 		if p.native {
@@ -217,7 +219,8 @@ func TestPartitionsInDoubt(t *testing.T) {
 	})
 }
 
-// D5: a commit of offsets alone, of a protocol that keeps its epoch, is not taken for the commit before, whose record the store has come back to.
+// D5: a commit of offsets alone, of a protocol that keeps its epoch, is not taken for the commit before, whose record
+// the store has come back to.
 func TestCommitInDoubtIsNotTheOneBefore(t *testing.T) {
 	bubble(t, func(b *bed) {
 		p := b.foreign("x").keeping().began()
@@ -238,8 +241,8 @@ func TestCommitInDoubtIsNotTheOneBefore(t *testing.T) {
 	})
 }
 
-// D2: each storage operation of a commit fails, once or until the disk is mended: never is there a marker that is not of the decision, and all that was written has one outcome, which is a commit if
-// anybody was told so.
+// D2: each storage operation of a commit fails, once or until the disk is mended: never is there a marker that is not
+// of the decision, and all that was written has one outcome, which is a commit if anybody was told so.
 func TestEachOperationFails(t *testing.T) {
 	for _, always := range []bool{false, true} {
 		for _, soft := range []bool{false, true} {

@@ -26,16 +26,20 @@ type EndRequest struct {
 	KeepEpoch bool
 }
 
-// End commits or aborts a transaction, and returns the producer that the next one is of. When it returns nil the end is decided, durably, and the markers are in the logs, but for partitions that are
-// offline, which get them later. A second call for the same end is answered like the first.
+// End commits or aborts a transaction, and returns the producer that the next one is of. When it returns nil the end is
+// decided, durably, and the markers are in the logs, but for partitions that are offline, which get them later. A
+// second call for the same end is answered like the first.
 //
-// To abort what nothing has come to be part of is no error. An error of a commit leaves the transaction open, to be tried again or aborted, unless it matches ErrTxnAborted (then it can only be aborted) or ErrFenced. With ErrOutcomeUnknown it may have been decided: calling
-// again tells.
+// To abort what nothing has come to be part of is no error. An error of a commit leaves the transaction open, to be
+// tried again or aborted, unless it matches ErrTxnAborted (then it can only be aborted) or ErrFenced. With
+// ErrOutcomeUnknown it may have been decided: calling again tells.
 //
-// Errors: kafka.ErrFenced; ErrTxnAborted; ErrInvalidTxnState, none is open, or it has been ended the other way (then the next producer is returned too); ErrMetaFailed; ctx's, before the decision; ErrClosed.
+// Errors: kafka.ErrFenced; ErrTxnAborted; ErrInvalidTxnState, none is open, or it has been ended the other way (then
+// the next producer is returned too); ErrMetaFailed; ctx's, before the decision; ErrClosed.
 func (c *Coordinator) End(ctx context.Context, r EndRequest) (next Producer, err error) {
 	err = c.with(ctx, r.ID, false, func(t *txn) error {
-		if last, commit, ok := t.last(); ok && r.Producer == last && (r.Producer != t.now() || t.state() != Ongoing) { // once more
+		if last, commit, ok := t.last(); ok && r.Producer == last && (r.Producer != t.now() || t.state() != Ongoing) {
+			// once more
 			if commit != r.Commit {
 				if err := t.owned(r.Producer); err != nil && !commit {
 					return err
@@ -73,7 +77,8 @@ func (t *txn) end(ctx context.Context, commit, bump bool) error {
 			return err
 		}
 	}
-	if err := t.settle(ctx); err != nil { // the markers of the transaction before: the store is to know of those that are not durable
+	if err := t.settle(ctx); err != nil {
+		// the markers of the transaction before: the store is to know of those that are not durable
 		return err
 	}
 	next, err := t.decision(commit, bump)
@@ -98,7 +103,8 @@ func (t *txn) end(ctx context.Context, commit, bump bool) error {
 	return nil
 }
 
-// prepare makes sure that the transaction can be committed. A disk that hangs does not keep the transaction from being aborted when its time is up.
+// prepare makes sure that the transaction can be committed. A disk that hangs does not keep the transaction from being
+// aborted when its time is up.
 func (t *txn) prepare(ctx context.Context) error {
 	t.mu.Lock()
 	left := t.timeout() - time.Since(t.mu.began)
@@ -174,7 +180,8 @@ func (t *txn) decided() {
 	t.mark()
 }
 
-// makeDurable makes what the transaction has appended durable. What a failure has taken meanwhile is not there any more.
+// makeDurable makes what the transaction has appended durable. What a failure has taken meanwhile is not there any
+// more.
 func (t *txn) makeDurable(ctx context.Context) error {
 	t.mu.Lock()
 	parts := t.mu.parts

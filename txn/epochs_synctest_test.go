@@ -25,7 +25,8 @@ func (b *bed) at(id string, epoch int16) Producer {
 	return Producer{r.ProducerID, epoch}
 }
 
-// D4: the last epoch of a producer id is its marker's. What comes after that has another producer id, and what is late is refused as ever.
+// D4: the last epoch of a producer id is its marker's. What comes after that has another producer id, and what is late
+// is refused as ever.
 func TestEpochsRunOut(t *testing.T) {
 	for _, commit := range []bool{true, false} {
 		bubble(t, func(b *bed) {
@@ -38,7 +39,8 @@ func TestEpochsRunOut(t *testing.T) {
 			p.wrote("a", p0, p1)
 			p.offsets("g", p2, 7)
 			testkit.Check(b, p.end(commit))
-			b.marked(p0, Producer{old.ID, math.MaxInt16}.String()+map[bool]string{true: " commit=true", false: " commit=false"}[commit])
+			b.marked(p0, Producer{old.ID, math.MaxInt16}.String()+
+				map[bool]string{true: " commit=true", false: " commit=false"}[commit])
 			if p.now.ID == old.ID || p.now.Epoch != 0 {
 				b.Fatalf("%v after %v", p.now, old)
 			}
@@ -82,7 +84,10 @@ func TestEpochsRunOutOtherwise(t *testing.T) {
 				p := b.native("x").began()
 				old := p.now
 				p.wrote("a", p0)
-				testkit.Check(b, b.logs.hookless(func() error { life, _ := b.logs.Log(p0); return life.WaitDurable(bg, life.EndOffset()) }))
+				testkit.Check(b, b.logs.hookless(func() error {
+					life, _ := b.logs.Log(p0)
+					return life.WaitDurable(bg, life.EndOffset())
+				}))
 				end(p)
 				b.reads("a", aborted, p0)
 				if p.now.ID == old.ID {
@@ -106,7 +111,9 @@ func (f *fakeLogs) hookless(fn func() error) error {
 
 // An Init takes another producer id when the next epoch would be the last one, which is a marker's.
 func TestEpochsRunOutOfInit(t *testing.T) {
-	for epoch, same := range map[int16]bool{math.MaxInt16 - 3: true, math.MaxInt16 - 2: true, math.MaxInt16 - 1: false, math.MaxInt16: false} {
+	for epoch, same := range map[int16]bool{
+		math.MaxInt16 - 3: true, math.MaxInt16 - 2: true, math.MaxInt16 - 1: false, math.MaxInt16: false,
+	} {
 		bubble(t, func(b *bed) {
 			last := b.at("x", epoch)
 			p := b.foreign("x").keeping().began()
@@ -140,7 +147,8 @@ func (b *bed) expire(left bool, want ...string) {
 	}
 }
 
-// An id that nobody has used for Expiry is forgotten, and not a moment before: a transaction is a use. One that a native producer has is not, nor one with a transaction.
+// An id that nobody has used for Expiry is forgotten, and not a moment before: a transaction is a use. One that a
+// native producer has is not, nor one with a transaction.
 func TestExpire(t *testing.T) {
 	bubble(t, func(b *bed) {
 		b.expire(false)
@@ -186,7 +194,8 @@ func TestExpireInUse(t *testing.T) {
 	})
 }
 
-// One with a transaction stays, also if that has only offsets so far, of which nothing is written yet; and they are released when it ends.
+// One with a transaction stays, also if that has only offsets so far, of which nothing is written yet; and they are
+// released when it ends.
 func TestExpireWithOffsets(t *testing.T) {
 	bubble(t, func(b *bed) {
 		p := b.foreign("x").began()
@@ -254,7 +263,8 @@ func TestLeave(t *testing.T) {
 	})
 }
 
-// F1: Close aborts what native producers have open, leaves what foreign ones have, and finishes what has been decided. After it every call is refused.
+// F1: Close aborts what native producers have open, leaves what foreign ones have, and finishes what has been decided.
+// After it every call is refused.
 func TestClose(t *testing.T) {
 	bubble(t, func(b *bed) {
 		n, f, d := b.native("n").began(), b.foreign("f").began(), b.native("d").began()

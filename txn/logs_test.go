@@ -142,11 +142,14 @@ func (l *fakeLog) mark(e Marker) (upto int64, err error) {
 	case epoch > e.MarkerEpoch || coordinator > e.CoordinatorEpoch:
 		return 0, kafka.ErrFenced
 	}
-	l.entries = append(l.entries, entry{Producer: Producer{e.ProducerID, e.MarkerEpoch}, marker: true, commit: e.Commit, coordinator: e.CoordinatorEpoch})
+	l.entries = append(l.entries, entry{
+		Producer: Producer{e.ProducerID, e.MarkerEpoch}, marker: true, commit: e.Commit, coordinator: e.CoordinatorEpoch,
+	})
 	return int64(len(l.entries)), nil
 }
 
-// producer is what the log knows of a producer: its epoch, -1 if nothing, its coordinator's, and whether it has a transaction open.
+// producer is what the log knows of a producer: its epoch, -1 if nothing, its coordinator's, and whether it has a
+// transaction open.
 func (l *fakeLog) producer(id int64) (epoch int16, coordinator int32, open bool) {
 	epoch, coordinator = -1, -1
 	for _, e := range l.entries {

@@ -41,7 +41,8 @@ func unfinished(ms []marker) (us []meta.TxnUnfinished) {
 	return us
 }
 
-// mark writes the markers that are missing, in each partition in the order of the decisions. What cannot be written now is tried again later.
+// mark writes the markers that are missing, in each partition in the order of the decisions. What cannot be written now
+// is tried again later.
 func (t *txn) mark() {
 	missing := map[meta.PartitionID]bool{}
 	left := t.markers[:0]
@@ -68,10 +69,13 @@ func (t *txn) mark() {
 }
 
 func (t *txn) ending(e meta.TxnEnd) Marker {
-	return Marker{ProducerID: e.ProducerID, Epoch: e.Epoch, MarkerEpoch: e.MarkerEpoch, Commit: e.Commit, CoordinatorEpoch: t.c.o.Epoch()}
+	return Marker{
+		ProducerID: e.ProducerID, Epoch: e.Epoch, MarkerEpoch: e.MarkerEpoch, Commit: e.Commit, CoordinatorEpoch: t.c.o.Epoch(),
+	}
 }
 
-// flush waits until the markers that have been written are durable, as long as ctx lasts; for those that have been waited for in vain as long as slow does, nil: not at all. What a failure has taken is to be written again.
+// flush waits until the markers that have been written are durable, as long as ctx lasts; for those that have been
+// waited for in vain as long as slow does, nil: not at all. What a failure has taken is to be written again.
 func (t *txn) flush(ctx, slow context.Context) {
 	done := make([]bool, len(t.markers))
 	at := make([]int, len(t.markers))
@@ -107,7 +111,8 @@ func (t *txn) flush(ctx, slow context.Context) {
 	t.markers = left
 }
 
-// settle brings the markers as far as they come in a moment: partitions that are offline hold nothing else up, and one that hangs does so once.
+// settle brings the markers as far as they come in a moment: partitions that are offline hold nothing else up, and one
+// that hangs does so once.
 func (t *txn) settle(ctx context.Context) error {
 	if len(t.markers) == 0 {
 		return nil
@@ -129,7 +134,8 @@ func (t *txn) settle(ctx context.Context) error {
 	return nil
 }
 
-// clearFor makes sure that a partition has the markers of earlier transactions before it becomes part of another. Of a producer whose epoch stays they have to be durable: written again, they would end that one.
+// clearFor makes sure that a partition has the markers of earlier transactions before it becomes part of another. Of a
+// producer whose epoch stays they have to be durable: written again, they would end that one.
 func (t *txn) clearFor(ctx context.Context, p meta.PartitionID) error {
 	waits := func(m marker) bool {
 		return m.p == p && (m.wait == nil || t.foreign || m.end.MarkerEpoch == m.end.Epoch)

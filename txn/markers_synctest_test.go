@@ -13,7 +13,8 @@ import (
 	"github.com/runnelmq/runnel/internal/testkit"
 )
 
-// D3: a marker that is lost with the life of its log is written again: when the next transaction ends, or before, and the transaction has one outcome in all of its partitions.
+// D3: a marker that is lost with the life of its log is written again: when the next transaction ends, or before, and
+// the transaction has one outcome in all of its partitions.
 func TestMarkerIsLost(t *testing.T) {
 	for _, next := range []string{"none", "begun before", "begun after", "goes on for long", "times out"} {
 		t.Run(next, func(t *testing.T) {
@@ -92,7 +93,8 @@ func (b *bed) offline(p meta.PartitionID) (tries *atomic.Int32) {
 	return tries
 }
 
-// A partition that is offline gets its marker later, by itself, with a backoff. It cannot be part of another transaction before; the other partitions can, for this instance and the next.
+// A partition that is offline gets its marker later, by itself, with a backoff. It cannot be part of another
+// transaction before; the other partitions can, for this instance and the next.
 func TestMarkerCannotBeWritten(t *testing.T) {
 	for _, commit := range []bool{true, false} {
 		each(t, func(b *bed, p *producer) {
@@ -133,14 +135,18 @@ func TestMarkerCannotBeWritten(t *testing.T) {
 	}
 }
 
-// D3: what could not be marked is not forgotten for the transactions, and the instances, that have come after it: the next process knows of it.
+// D3: what could not be marked is not forgotten for the transactions, and the instances, that have come after it: the
+// next process knows of it.
 func TestMarkerCannotBeWrittenInThisLife(t *testing.T) {
 	for _, commit := range []bool{true, false} {
 		for _, how := range losses {
 			each(t, func(b *bed, p *producer) {
 				p.began()
 				p.wrote("a", p0, p1)
-				testkit.Check(b, b.logs.hookless(func() error { life, _ := b.logs.Log(p0); return life.WaitDurable(bg, life.EndOffset()) }))
+				testkit.Check(b, b.logs.hookless(func() error {
+					life, _ := b.logs.Log(p0)
+					return life.WaitDurable(bg, life.EndOffset())
+				}))
 				b.offline(p0)
 				testkit.Check(b, p.end(commit))
 				p.wrote("b", p1)
@@ -163,7 +169,8 @@ func TestMarkerCannotBeWrittenInThisLife(t *testing.T) {
 	}
 }
 
-// A log that hangs holds a commit of others up for no longer than a moment, and the marker that it has not made durable is written again if it is lost.
+// A log that hangs holds a commit of others up for no longer than a moment, and the marker that it has not made durable
+// is written again if it is lost.
 func TestMarkerIsNotDurable(t *testing.T) {
 	for _, power := range []bool{false, true} {
 		bubble(t, func(b *bed) {
@@ -192,7 +199,8 @@ func TestMarkerIsNotDurable(t *testing.T) {
 	}
 }
 
-// A partition that was deleted needs no marker, and does not keep the others from being committed; nor does one that was deleted between the decision and its marker.
+// A partition that was deleted needs no marker, and does not keep the others from being committed; nor does one that
+// was deleted between the decision and its marker.
 func TestPartitionIsDeleted(t *testing.T) {
 	each(t, func(b *bed, p *producer) {
 		p.began()
@@ -214,7 +222,8 @@ func TestPartitionIsDeleted(t *testing.T) {
 	})
 }
 
-// D1: when a log has failed since the transaction wrote to it, something may be missing: a commit is refused, as often as it is tried, and aborted is all that it can be.
+// D1: when a log has failed since the transaction wrote to it, something may be missing: a commit is refused, as often
+// as it is tried, and aborted is all that it can be.
 func TestLifeHasChanged(t *testing.T) {
 	for _, asked := range []bool{false, true} { // while it was offline
 		each(t, func(b *bed, p *producer) {
@@ -240,7 +249,8 @@ func TestLifeHasChanged(t *testing.T) {
 	}
 }
 
-// D1, F4: a log that has once failed to make the transaction durable is not asked again: a second try may say what is not so.
+// D1, F4: a log that has once failed to make the transaction durable is not asked again: a second try may say what is
+// not so.
 func TestCommitIsNotTriedAgain(t *testing.T) {
 	each(t, func(b *bed, p *producer) {
 		p.began()
@@ -262,7 +272,8 @@ func TestCommitIsNotTriedAgain(t *testing.T) {
 	})
 }
 
-// D1: the same of a foreign producer's transaction that was there when the process began, of a partition that fails after that.
+// D1: the same of a foreign producer's transaction that was there when the process began, of a partition that fails
+// after that.
 func TestLifeHasChangedSinceTheRestart(t *testing.T) {
 	for _, again := range []bool{false, true} {
 		bubble(t, func(b *bed) {
@@ -334,7 +345,8 @@ func TestStrayIsSomebodysAgain(t *testing.T) {
 	})
 }
 
-// D3: a marker that leaves the producer's epoch as it is has to be durable before the id's next producer writes to that partition: written again, it would come too late, and hold the next one up for ever.
+// D3: a marker that leaves the producer's epoch as it is has to be durable before the id's next producer writes to that
+// partition: written again, it would come too late, and hold the next one up for ever.
 func TestMarkerThatKeepsTheEpochIsWaitedFor(t *testing.T) {
 	bubble(t, func(b *bed) {
 		old := b.foreign("x").keeping().began()

@@ -11,7 +11,8 @@ import (
 	"github.com/runnelmq/runnel/internal/testkit"
 )
 
-// D5: offsets are there with the commit, all of them, and not before. Until it is decided they are pending; whoever waits is told when.
+// D5: offsets are there with the commit, all of them, and not before. Until it is decided they are pending; whoever
+// waits is told when.
 func TestOffsets(t *testing.T) {
 	each(t, func(b *bed, p *producer) {
 		p.began()
@@ -94,17 +95,19 @@ func TestOffsetsAreFenced(t *testing.T) {
 	each(t, func(b *bed, p *producer) {
 		p.began()
 		refused := errors.New("another generation")
-		err := b.c.CommitOffsets(bg, "x", p.now, "g", map[meta.PartitionID]meta.Offset{p2: {Offset: 1}}, func(_ bool, hold func() error) error {
-			b.pending("g", p2, "")
-			return refused
-		})
+		err := b.c.CommitOffsets(bg, "x", p.now, "g", map[meta.PartitionID]meta.Offset{p2: {Offset: 1}},
+			func(_ bool, hold func() error) error {
+				b.pending("g", p2, "")
+				return refused
+			})
 		is(b, err, refused)
 		b.pending("g", p2, "")
-		testkit.Check(b, b.c.CommitOffsets(bg, "x", p.now, "g", map[meta.PartitionID]meta.Offset{p1: {Offset: 2}}, func(_ bool, hold func() error) error {
-			err := hold()
-			b.pending("g", p1, "x")
-			return err
-		}))
+		testkit.Check(b, b.c.CommitOffsets(bg, "x", p.now, "g", map[meta.PartitionID]meta.Offset{p1: {Offset: 2}},
+			func(_ bool, hold func() error) error {
+				err := hold()
+				b.pending("g", p1, "x")
+				return err
+			}))
 		p.commit()
 		b.committedOffset("g", p2, -1)
 		b.committedOffset("g", p1, 2)
@@ -159,7 +162,8 @@ func TestOffsetOfPartitionThatFailed(t *testing.T) {
 	})
 }
 
-// D5: offsets of a native producer end with its process; those of a foreign one are pending in the next one, until it goes on.
+// D5: offsets of a native producer end with its process; those of a foreign one are pending in the next one, until it
+// goes on.
 func TestOffsetsAfterRestart(t *testing.T) {
 	for _, how := range losses {
 		each(t, func(b *bed, p *producer) {
@@ -177,7 +181,8 @@ func TestOffsetsAfterRestart(t *testing.T) {
 	}
 }
 
-// D5: a foreign producer's transaction that outlives the process has its offsets still, or cannot be committed: what was added to it is not left behind.
+// D5: a foreign producer's transaction that outlives the process has its offsets still, or cannot be committed: what
+// was added to it is not left behind.
 func TestOffsetsOutliveTheProcess(t *testing.T) {
 	for _, how := range losses {
 		for _, records := range []bool{false, true} {

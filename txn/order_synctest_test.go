@@ -13,7 +13,8 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// A trace is what is done to the store and to the logs, in order. Logs are waited for beside each other: those waits are sorted.
+// A trace is what is done to the store and to the logs, in order. Logs are waited for beside each other: those waits
+// are sorted.
 type trace struct {
 	mu    sync.Mutex
 	steps []string
@@ -65,7 +66,8 @@ func (tr *trace) took() string {
 	return strings.Join(steps, "\n")
 }
 
-// D2: what is done for a transaction over three partitions, with offsets, and in which order: data durable, decision durable, markers; the end of it comes with the next one, or later.
+// D2: what is done for a transaction over three partitions, with offsets, and in which order: data durable, decision
+// durable, markers; the end of it comes with the next one, or later.
 func TestOrder(t *testing.T) {
 	for _, tc := range []struct {
 		name                                 string
@@ -150,7 +152,8 @@ mark p1 producer 0 epoch 1 commit=false as 2`,
 	}
 }
 
-// D2: no marker is written as long as any log is not durable, nor when that fails: neither of the partitions has an outcome then.
+// D2: no marker is written as long as any log is not durable, nor when that fails: neither of the partitions has an
+// outcome then.
 func TestNoMarkerBeforeData(t *testing.T) {
 	for _, last := range []meta.PartitionID{p0, p1, p2} {
 		each(t, func(b *bed, p *producer) {
@@ -183,7 +186,8 @@ func TestNoMarkerBeforeData(t *testing.T) {
 	}
 }
 
-// D2: at each marker the store has the decision, durably, with the offsets: a loss of power at that moment changes nothing any more.
+// D2: at each marker the store has the decision, durably, with the offsets: a loss of power at that moment changes
+// nothing any more.
 func TestDecisionIsDurableBeforeMarkers(t *testing.T) {
 	each(t, func(b *bed, p *producer) {
 		p.began()
@@ -201,7 +205,8 @@ func TestDecisionIsDurableBeforeMarkers(t *testing.T) {
 				defer s.Close()
 				r, _, err := s.Txn("x")
 				testkit.Check(b, err)
-				if !State(r.State).deciding() || r.Last.ProducerID != who.ID || r.Last.Epoch != who.Epoch || r.Last.Commit != commit {
+				if !State(r.State).deciding() || r.Last.ProducerID != who.ID || r.Last.Epoch != who.Epoch ||
+					r.Last.Commit != commit {
 					b.Errorf("%s: the store has %+v", step, r)
 				}
 				if o, _, err := s.Offset(p2, "g"); err != nil || commit && o.Offset != int64(i) || !commit && o.Offset == int64(i) {

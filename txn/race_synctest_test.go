@@ -53,7 +53,8 @@ func (c *crowd) work(p *producer, rng *rand.Rand, rounds int) {
 		commit := rng.IntN(4) > 0
 		if err == nil {
 			err = p.end(commit)
-			for i := 0; errors.Is(err, kafka.ErrConcurrentTxns) && i < 100 || errors.Is(err, kafka.ErrMetaFailed) && i < 100; i++ {
+			for i := 0; errors.Is(err, kafka.ErrConcurrentTxns) && i < 100 || errors.Is(err, kafka.ErrMetaFailed) &&
+				i < 100; i++ {
 				c.rest(rng)
 				err = p.end(commit)
 			}
@@ -106,8 +107,9 @@ func (c *crowd) may(err error, kinds ...error) {
 	c.Error(err)
 }
 
-// D2, D4, D5: whatever many instances of some ids do at the same time, and whatever fails meanwhile, each transaction has one outcome, in all of its partitions, which is the one that its producer was told, and no producer and
-// epoch is handed out twice. In the end nothing is open or pending.
+// D2, D4, D5: whatever many instances of some ids do at the same time, and whatever fails meanwhile, each transaction
+// has one outcome, in all of its partitions, which is the one that its producer was told, and no producer and epoch is
+// handed out twice. In the end nothing is open or pending.
 func TestCrowd(t *testing.T) {
 	first := testkit.Seed(t)
 	for name, trouble := range map[string]func(c *crowd, rng *rand.Rand){

@@ -16,7 +16,9 @@ type message struct {
 	txn  int16  // 0, 1
 }
 
-var messages = []message{{"add", 0}, {"append", 0}, {"offset", 0}, {"end", 0}, {"add", 1}, {"append", 1}, {"offset", 1}, {"end", 1}}
+var messages = []message{
+	{"add", 0}, {"append", 0}, {"offset", 0}, {"end", 0}, {"add", 1}, {"append", 1}, {"offset", 1}, {"end", 1},
+}
 
 // A model says what each message is answered, and what becomes of what was accepted.
 type model struct {
@@ -144,7 +146,8 @@ func (m *model) deliver(b *bed, p *producer, x message, n int) {
 	}
 }
 
-// sent returns an order in which messages arrive: each is sent when the one before has been answered, and may come again at any time after that. wild: they come in any order.
+// sent returns an order in which messages arrive: each is sent when the one before has been answered, and may come
+// again at any time after that. wild: they come in any order.
 func sent(rng *rand.Rand, wild bool) (order []message) {
 	order = append(order, messages...)
 	if wild {
@@ -160,7 +163,8 @@ func sent(rng *rand.Rand, wild bool) (order []message) {
 	return order
 }
 
-// D4: messages of two transactions come late, twice, and in any order, and time passes between them: whatever is accepted is part of the one transaction that it was sent for, and ends with it; the rest is refused. Of a producer
+// D4: messages of two transactions come late, twice, and in any order, and time passes between them: whatever is
+// accepted is part of the one transaction that it was sent for, and ends with it; the rest is refused. Of a producer
 // that keeps its epoch, whatever is accepted is part of the one that is open, and ends with that.
 func TestReorderedMessages(t *testing.T) {
 	first := testkit.Seed(t)

@@ -142,7 +142,9 @@ func record(t *testing.T, sc script, share float64, seed uint64) (images []image
 		s := &play{b: b, notes: newNotes()}
 		take := func(after string) {
 			s.note(func() { // one at a time: pebble has goroutines of its own
-				images = append(images, image{s.clone(), after, b.disk.Cut(vfs.Cut{Seed: seed + uint64(len(images)), Keep: share}), b.logs.cut(share)})
+				images = append(images, image{
+					s.clone(), after, b.disk.Cut(vfs.Cut{Seed: seed + uint64(len(images)), Keep: share}), b.logs.cut(share),
+				})
 			})
 		}
 		b.disk.OnOp(func(op vfs.Op) { take(op.String()) })
@@ -154,8 +156,10 @@ func record(t *testing.T, sc script, share float64, seed uint64) (images []image
 	return images
 }
 
-// D1, D3, D5: a process may stop after any operation, with any share of what was not synced. In the next one each transaction has one outcome in all of its partitions and for its offsets, which is the one that its
-// producer has been told; what was decided is brought to its end by itself, what a native producer has left open is aborted at once, and a foreign one goes on. Nobody is handed an epoch that somebody has had.
+// D1, D3, D5: a process may stop after any operation, with any share of what was not synced. In the next one each
+// transaction has one outcome in all of its partitions and for its offsets, which is the one that its producer has been
+// told; what was decided is brought to its end by itself, what a native producer has left open is aborted at once, and
+// a foreign one goes on. Nobody is handed an epoch that somebody has had.
 func TestStopAnywhere(t *testing.T) {
 	first := testkit.Seed(t)
 	for _, sc := range scripts {
@@ -256,7 +260,8 @@ func (b *bed) recovers(im image) {
 	}
 }
 
-// D3: a thousand transactions that are decided, without a marker in any of their partitions, are brought to their end when the process begins.
+// D3: a thousand transactions that are decided, without a marker in any of their partitions, are brought to their end
+// when the process begins.
 func TestManyAreFinished(t *testing.T) {
 	const n = 1000
 	var disk *vfs.Sim
@@ -327,7 +332,8 @@ func TestDecidedIsMarkedLater(t *testing.T) {
 	})
 }
 
-// D1, D3, D5: the same as TestStopAnywhere for random work of several producers, with stops at random moments, over many lives.
+// D1, D3, D5: the same as TestStopAnywhere for random work of several producers, with stops at random moments, over
+// many lives.
 func TestStopOftenAtRandom(t *testing.T) {
 	first := testkit.Seed(t)
 	for s := range testkit.Size[uint64](4, 20) {

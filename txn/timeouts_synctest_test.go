@@ -11,8 +11,9 @@ import (
 	"github.com/runnelmq/runnel/internal/testkit"
 )
 
-// D4: a transaction is aborted when its timeout has passed since it began, and not a tick before, whatever it has done meanwhile. The epoch rises: its batches that come late are refused, a commit of it is told
-// that it was aborted, an abort is answered, with the epoch that goes on.
+// D4: a transaction is aborted when its timeout has passed since it began, and not a tick before, whatever it has done
+// meanwhile. The epoch rises: its batches that come late are refused, a commit of it is told that it was aborted, an
+// abort is answered, with the epoch that goes on.
 func TestTimeout(t *testing.T) {
 	each(t, func(b *bed, p *producer) {
 		p.began()
@@ -78,7 +79,8 @@ func TestTimeoutOfTheNext(t *testing.T) {
 	})
 }
 
-// D4: a commit that waits for the disk when the time is up is told so, and is no commit: the transaction is aborted. One that has waited for less is.
+// D4: a commit that waits for the disk when the time is up is told so, and is no commit: the transaction is aborted.
+// One that has waited for less is.
 func TestTimeoutWhileACommitWaits(t *testing.T) {
 	each(t, func(b *bed, p *producer) {
 		p.began()
@@ -148,7 +150,8 @@ func TestTimeoutRacesEnd(t *testing.T) {
 	})
 }
 
-// D4: a transaction whose time is up while the store is down is aborted when it works again, and nothing is decided before. Its producer may come first: then it has been committed, or it is told so, as ever.
+// D4: a transaction whose time is up while the store is down is aborted when it works again, and nothing is decided
+// before. Its producer may come first: then it has been committed, or it is told so, as ever.
 func TestTimeoutWhileTheStoreIsDown(t *testing.T) {
 	for _, commits := range []bool{false, true} {
 		each(t, func(b *bed, p *producer) {
@@ -196,7 +199,8 @@ func TestTimeoutIsLongerThanTheStoresFailure(t *testing.T) {
 	})
 }
 
-// D4: the time is up, and the marker of the transaction before is not durable yet, since a log hangs: a moment later it is aborted all the same.
+// D4: the time is up, and the marker of the transaction before is not durable yet, since a log hangs: a moment later it
+// is aborted all the same.
 func TestTimeoutBehindAMarker(t *testing.T) {
 	bubble(t, func(b *bed) {
 		p := b.native("x").began()

@@ -46,7 +46,8 @@ type txn struct {
 	inUse    bool      // a native producer has it
 	foreign  bool      // the producer may outlive the process
 	backoff  time.Duration
-	// lives are the logs that the transaction writes to, as they were when it began to; nil: of a transaction that was there when the store was opened.
+	// lives are the logs that the transaction writes to, as they were when it began to; nil: of a transaction that was
+	// there when the store was opened.
 	lives   map[meta.PartitionID]Log
 	markers []marker // that are not known to be durable, in the order of the decisions
 	broken  error    // why the transaction can only be aborted
@@ -196,9 +197,11 @@ func (t *txn) begin() {
 	t.c.o.Wheel.Schedule(&t.timer, t.timeout())
 }
 
-// AddPartitions makes partitions part of the id's transaction, which begins with that if none is open. It comes before the first append to each.
+// AddPartitions makes partitions part of the id's transaction, which begins with that if none is open. It comes before
+// the first append to each.
 //
-// Errors: kafka.ErrFenced; ErrTxnAborted, the transaction took too long; ErrConcurrentTxns, a partition has not got the marker of an earlier one; ErrUnknownTopic; ErrMetaFailed; ctx's; ErrClosed.
+// Errors: kafka.ErrFenced; ErrTxnAborted, the transaction took too long; ErrConcurrentTxns, a partition has not got the
+// marker of an earlier one; ErrUnknownTopic; ErrMetaFailed; ctx's; ErrClosed.
 func (c *Coordinator) AddPartitions(ctx context.Context, id string, p Producer, parts ...meta.PartitionID) error {
 	return c.with(ctx, id, false, func(t *txn) error {
 		if err := t.owned(p); err != nil {
@@ -243,7 +246,9 @@ func (t *txn) note(parts []meta.PartitionID) error {
 		r.Last = nil // it could be taken for this one
 	}
 	for k, o := range t.mu.offsets {
-		r.Offsets = append(r.Offsets, meta.TxnOffset{Group: k.Group, Partition: k.Partition, Offset: o.Offset, Epoch: o.LeaderEpoch, Time: o.Time, Metadata: o.Metadata})
+		r.Offsets = append(r.Offsets, meta.TxnOffset{
+			Group: k.Group, Partition: k.Partition, Offset: o.Offset, Epoch: o.LeaderEpoch, Time: o.Time, Metadata: o.Metadata,
+		})
 	}
 	return t.write(r, nil, true)
 }
@@ -252,7 +257,9 @@ func (t *txn) note(parts []meta.PartitionID) error {
 func (t *txn) goOn() {
 	t.lives = map[meta.PartitionID]Log{}
 	for _, o := range t.record().Offsets {
-		t.hold(o.Group, map[meta.PartitionID]meta.Offset{o.Partition: {Offset: o.Offset, LeaderEpoch: o.Epoch, Time: o.Time, Metadata: o.Metadata}})
+		t.hold(o.Group, map[meta.PartitionID]meta.Offset{
+			o.Partition: {Offset: o.Offset, LeaderEpoch: o.Epoch, Time: o.Time, Metadata: o.Metadata},
+		})
 	}
 	if t.c.o.Unclean {
 		t.broken = errors.New("the engine was stopped while it was open, and what it had written may be lost")
@@ -266,11 +273,15 @@ func (t *txn) goOn() {
 	}
 }
 
-// CommitOffsets makes offsets of a group part of the transaction. fence calls hold if the caller may commit for the group at that moment (see group.Coordinator.Fence); from then on until the transaction is
-// decided the offsets are Pending. foreign: the producer is outside this process. The logs are durable up to the offsets.
+// CommitOffsets makes offsets of a group part of the transaction. fence calls hold if the caller may commit for the
+// group at that moment (see group.Coordinator.Fence); from then on until the transaction is decided the offsets are
+// Pending. foreign: the producer is outside this process. The logs are durable up to the offsets.
 //
 // Errors: those of AddPartitions; fence's.
-func (c *Coordinator) CommitOffsets(ctx context.Context, id string, p Producer, group string, offsets map[meta.PartitionID]meta.Offset, fence func(foreign bool, hold func() error) error) error {
+func (c *Coordinator) CommitOffsets(
+	ctx context.Context, id string, p Producer, group string, offsets map[meta.PartitionID]meta.Offset,
+	fence func(foreign bool, hold func() error) error,
+) error {
 	return c.with(ctx, id, false, func(t *txn) error {
 		if err := t.owned(p); err != nil {
 			return err

@@ -43,8 +43,8 @@ type books struct {
 	committed map[int32]int64 // how far the group has come in each partition of transfers
 }
 
-// audit replays all outcomes in their order, and compares every balance with what it has to be behind every single transfer. So no moment is left out at which the sum
-// could have been another one.
+// audit replays all outcomes in their order, and compares every balance with what it has to be behind every single
+// transfer. So no moment is left out at which the sum could have been another one.
 func audit(ctx context.Context, client stream.Client) (report, error) {
 	b, err := readBooks(ctx, client)
 	if err != nil {
@@ -134,7 +134,8 @@ func (b *books) replay() (r report, err error) {
 			return r, err
 		}
 		if next := decided[n.partition]; n.offset != next {
-			return r, fmt.Errorf("the outcome of %v where that of offset %d has to come: one was lost, or has come twice", n, next)
+			return r, fmt.Errorf("the outcome of %v where that of offset %d has to come: one was lost, or has come twice",
+				n, next)
 		}
 		decided[n.partition]++
 		t, ok := b.transfers[n]
@@ -146,7 +147,8 @@ func (b *books) replay() (r report, err error) {
 			outcome = applied
 		}
 		if string(o.Value) != outcome {
-			return r, fmt.Errorf("%v was %s, and should be %s: %v has %v, the amount is %v", n, o.Value, outcome, t.From, balances[t.From], t.Amount)
+			return r, fmt.Errorf("%v was %s, and should be %s: %v has %v, the amount is %v",
+				n, o.Value, outcome, t.From, balances[t.From], t.Amount)
 		}
 		if outcome == refused {
 			r.refused++
@@ -163,13 +165,15 @@ func (b *books) replay() (r report, err error) {
 	}
 	for a, left := range b.accounts {
 		if len(left) > 0 {
-			return r, fmt.Errorf("%v has a balance of %v after %q, which no outcome is there for", a, left[0].balance, left[0].after)
+			return r, fmt.Errorf("%v has a balance of %v after %q, which no outcome is there for",
+				a, left[0].balance, left[0].after)
 		}
 		r.sum += balances[a]
 	}
 	for p := range int32(partitions[transfers]) {
 		if b.committed[p] != decided[p] {
-			return r, fmt.Errorf("the group has come to offset %d of partition %d, and there are outcomes of %d transfers", b.committed[p], p, decided[p])
+			return r, fmt.Errorf("the group has come to offset %d of partition %d, and there are outcomes of %d transfers",
+				b.committed[p], p, decided[p])
 		}
 	}
 	r.accounts, r.waiting = len(balances), len(b.transfers)-len(b.outcomes)
@@ -186,7 +190,8 @@ func (b *books) next(a account, want statement) error {
 		return fmt.Errorf("the balance of %v after %q is missing: %v", a, want.after, want.balance)
 	}
 	if left[0] != want {
-		return fmt.Errorf("%v has %v after %q, and should have %v after %q", a, left[0].balance, left[0].after, want.balance, want.after)
+		return fmt.Errorf("%v has %v after %q, and should have %v after %q",
+			a, left[0].balance, left[0].after, want.balance, want.after)
 	}
 	b.accounts[a] = left[1:]
 	return nil

@@ -18,7 +18,8 @@ const opening cents = 100_00
 // perTransaction is how many transfers are applied together at most.
 const perTransaction = 100
 
-// A bank applies transfers. It keeps nothing that a kill could take: its table is what a reader of committed records has seen.
+// A bank applies transfers. It keeps nothing that a kill could take: its table is what a reader of committed records
+// has seen.
 type bank struct {
 	balances map[account]cents
 	reader   stream.Consumer // of checking and savings, from their beginning on
@@ -65,7 +66,9 @@ func open(ctx context.Context, p stream.Producer, accounts int) error {
 
 // reader returns a consumer at the beginning of topics that sees what is committed and waits for nothing.
 func reader(ctx context.Context, client stream.Client, topics ...string) (stream.Consumer, error) {
-	return client.NewConsumer(ctx, stream.ConsumerConfig{Topics: topics, Reset: stream.ResetEarliest, Isolation: stream.ReadCommitted, MaxWait: -1})
+	return client.NewConsumer(ctx, stream.ConsumerConfig{
+		Topics: topics, Reset: stream.ResetEarliest, Isolation: stream.ReadCommitted, MaxWait: -1,
+	})
 }
 
 // drain reads until there is nothing more.
@@ -105,10 +108,12 @@ func (b *bank) run(ctx context.Context, client stream.Client) error {
 
 // apply decides on transfers, as part of tx.
 //
-// The balances have to be those after all transfers before rs, and no others. They are: this process is the only member of the group, so it reads all partitions of the topic;
-// every transaction commits balances together with how far the group has come; and Process begins a transaction when the one before has ended. So at this moment what readers of committed
-// records see is what the transfers before rs have made of the balances, in the first call of a run as in every other. It is as right after a transaction that
-// was aborted, whose transfers come again: its balances have never been in the table.
+// The balances have to be those after all transfers before rs, and no others. They are: this process is the only member
+// of the group, so it reads all partitions of the topic; every transaction commits balances together with how far the
+// group has come; and Process begins a transaction when the one before has ended. So at this moment what readers of
+// committed records see is what the transfers before rs have made of the balances, in the first call of a run as in
+// every other. It is as right after a transaction that was aborted, whose transfers come again: its balances have never
+// been in the table.
 func (b *bank) apply(ctx context.Context, tx stream.Txn, rs []stream.Record) error {
 	if err := b.refresh(ctx); err != nil {
 		return fmt.Errorf("reading balances: %w", err)

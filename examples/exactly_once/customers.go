@@ -41,13 +41,14 @@ func newCustomers(ctx context.Context, client stream.Client, accounts int, rnd *
 	for _, end := range ends {
 		c.sent += end.Offset
 	}
-	// A transfer that was sent is there after a kill; one that was not is nobody's loss. A power cut takes no transfer that was applied: a group does not commit more than
-	// what is durable.
+	// A transfer that was sent is there after a kill; one that was not is nobody's loss. A power cut takes no transfer
+	// that was applied: a group does not commit more than what is durable.
 	if c.producer, err = client.NewProducer(ctx, stream.ProducerConfig{Acks: stream.AcksWritten}); err != nil {
 		return nil, err
 	}
 	c.reader, err = client.NewConsumer(ctx, stream.ConsumerConfig{
-		Topics: []string{outcomes}, Reset: stream.ResetEarliest, Isolation: stream.ReadCommitted, // it sees outcomes when they are final
+		// it sees outcomes when they are final
+		Topics: []string{outcomes}, Reset: stream.ResetEarliest, Isolation: stream.ReadCommitted,
 	})
 	return c, err
 }

@@ -17,13 +17,15 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// Runs that are killed make transfers without end, and live up to firstLimit. When one has got nowhere, since there is so much to read before the first transfer, later ones may live longer.
+// Runs that are killed make transfers without end, and live up to firstLimit. When one has got nowhere, since there is
+// so much to read before the first transfer, later ones may live longer.
 const (
 	endless    = math.MaxInt32
 	firstLimit = 400 * time.Millisecond
 )
 
-// killed runs the program again and again in a process of its own, kills that at a random moment, and audits what is there. The last run, in this process, decides on what is waiting.
+// killed runs the program again and again in a process of its own, kills that at a random moment, and audits what is
+// there. The last run, in this process, decides on what is waiting.
 func (c *config) killed(ctx context.Context, stdout io.Writer) error {
 	rnd := rand.New(rand.NewPCG(c.seed, 1))
 	limit := firstLimit
@@ -59,7 +61,8 @@ func (c *config) child(ctx context.Context, life time.Duration, seed uint64) err
 	if err != nil {
 		return err
 	}
-	cmd := exec.CommandContext(ctx, self, "-dir", c.dir, "-accounts", strconv.Itoa(c.accounts), "-transfers", strconv.Itoa(endless), "-seed", strconv.FormatUint(seed, 10))
+	cmd := exec.CommandContext(ctx, self, "-dir", c.dir, "-accounts", strconv.Itoa(c.accounts), "-transfers",
+		strconv.Itoa(endless), "-seed", strconv.FormatUint(seed, 10))
 	var said bytes.Buffer // by somebody who fails
 	cmd.Stderr = &said
 	if err := cmd.Start(); err != nil {

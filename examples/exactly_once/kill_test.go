@@ -39,11 +39,12 @@ func program(args ...string) (cmd *exec.Cmd, stdout, stderr *bytes.Buffer) {
 	return cmd, stdout, stderr
 }
 
-// D1, D5: whenever it is killed, what readers of committed records see is what the transfers that the group has committed make of the opening balances, behind every single one of them; and the run
-// after that goes on from there.
+// D1, D5: whenever it is killed, what readers of committed records see is what the transfers that the group has
+// committed make of the opening balances, behind every single one of them; and the run after that goes on from there.
 func TestKilledRunsApplyEachTransferOnce(t *testing.T) {
 	kills := testkit.Size(4, 12)
-	cmd, stdout, stderr := program("-dir", filepath.Join(t.TempDir(), "bank"), "-kills", fmt.Sprint(kills), "-seed", fmt.Sprint(testkit.Rand(t).Uint64()))
+	cmd, stdout, stderr := program("-dir", filepath.Join(t.TempDir(), "bank"), "-kills", fmt.Sprint(kills), "-seed",
+		fmt.Sprint(testkit.Rand(t).Uint64()))
 	err := cmd.Run()
 	t.Logf("%v, standard error %q, standard output:\n%s", err, stderr, stdout)
 	if err != nil {
@@ -83,7 +84,8 @@ func TestInterrupt(t *testing.T) {
 		})
 		cmd.Wait()
 		timer.Stop()
-		if code := cmd.ProcessState.ExitCode(); !sent.Load() || code != interrupted || !strings.Contains(stderr.String(), "goes on from here") {
+		if code := cmd.ProcessState.ExitCode(); !sent.Load() || code != interrupted ||
+			!strings.Contains(stderr.String(), "goes on from here") {
 			t.Errorf("%q: exit code %d, standard output %q, standard error %q", args, code, stdout, stderr)
 		}
 		if r := serve(t, dir, 0); r.waiting != 0 {
@@ -98,7 +100,8 @@ func TestFlagErrors(t *testing.T) {
 	for _, args := range [][]string{{"-accounts", "1"}, {"-transfers", "-1"}, {"-kills", "-1"}, {"something"}, {"-nosuch"}} {
 		cmd, stdout, stderr := program(append([]string{"-dir", dir}, args...)...)
 		cmd.Run()
-		if code := cmd.ProcessState.ExitCode(); code != 2 || stdout.Len() > 0 || !strings.Contains(stderr.String(), "-accounts") {
+		if code := cmd.ProcessState.ExitCode(); code != 2 || stdout.Len() > 0 ||
+			!strings.Contains(stderr.String(), "-accounts") {
 			t.Errorf("%q: exit code %d, standard output %q, standard error %q", args, code, stdout, stderr)
 		}
 		if _, err := os.Stat(dir); err == nil {
@@ -107,7 +110,8 @@ func TestFlagErrors(t *testing.T) {
 	}
 }
 
-// The directory that nobody asked for is gone afterwards, unless there is something to be looked into; a bank that is wrong is not called right, whether runs are killed or not.
+// The directory that nobody asked for is gone afterwards, unless there is something to be looked into; a bank that is
+// wrong is not called right, whether runs are killed or not.
 func TestVerdictAndDirectory(t *testing.T) {
 	testkit.LongOnly(t, "runs the program at its full size")
 	tmp := t.TempDir()
@@ -126,7 +130,8 @@ func TestVerdictAndDirectory(t *testing.T) {
 	for _, args := range [][]string{nil, {"-kills", "1"}} {
 		cmd, stdout, stderr := program(append(args, "-dir", dir)...)
 		cmd.Run()
-		if code := cmd.ProcessState.ExitCode(); code != 1 || !strings.Contains(stdout.String(), "NOT exactly once") || !strings.Contains(stderr.String(), string(accountOf(0))) {
+		if code := cmd.ProcessState.ExitCode(); code != 1 || !strings.Contains(stdout.String(), "NOT exactly once") ||
+			!strings.Contains(stderr.String(), string(accountOf(0))) {
 			t.Errorf("%q: exit code %d, standard output %q, standard error %q", args, code, stdout, stderr)
 		}
 	}

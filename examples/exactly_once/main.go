@@ -3,8 +3,9 @@
 //	go run ./examples/exactly_once              one run, and an audit
 //	go run ./examples/exactly_once -kills 20    runs that are killed (kill -9) at random moments, and an audit after each
 //
-// Transfers come in a topic of that name. Client.Process decides on each: it is applied, which changes the balances of two accounts in the topics
-// checking and savings, or refused, since there is too little money. The decision goes into the topic outcomes.
+// Transfers come in a topic of that name. Client.Process decides on each: it is applied, which changes the balances of
+// two accounts in the topics checking and savings, or refused, since there is too little money. The decision goes into
+// the topic outcomes.
 //
 //  1. opens the bank: all opening balances in one transaction, or none       (bank.go)
 //  2. customers send transfers, and wait until they are decided on           (customers.go)
@@ -15,9 +16,10 @@
 //
 // # Why no transfer is lost or applied twice
 //
-// A transaction has both balances of each of its transfers, the outcomes, and the place up to which the group has read transfers. After a kill
-// either all of that is there or nothing: then the next run reads the same transfers again. Balances are kept by the engine and nothing by this program; bank.go says
-// why what it reads there belongs to the transfers that it gets.
+// A transaction has both balances of each of its transfers, the outcomes, and the place up to which the group has read
+// transfers. After a kill either all of that is there or nothing: then the next run reads the same transfers again.
+// Balances are kept by the engine and nothing by this program; bank.go says why what it reads there belongs to the
+// transfers that it gets.
 package main
 
 import (
@@ -51,7 +53,8 @@ type config struct {
 
 func main() {
 	c := config{}
-	flag.StringVar(&c.dir, "dir", "", "`directory` of the bank; made if it is missing (default: a temporary one that is removed)")
+	flag.StringVar(&c.dir, "dir", "",
+		"`directory` of the bank; made if it is missing (default: a temporary one that is removed)")
 	flag.IntVar(&c.accounts, "accounts", 20, "accounts of a new bank; one that is there keeps its own")
 	flag.IntVar(&c.transfers, "transfers", 5000, "transfers that a run makes; one that will be killed makes them without end")
 	flag.IntVar(&c.kills, "kills", 0, "run until so many runs have been killed, and then once to the end")

@@ -67,7 +67,8 @@ func wantAuditFails(t *testing.T, dir string) {
 	})
 }
 
-// A run makes its transfers and decides on all; the next one adds to that; one of none changes nothing. Some are refused, so balances matter.
+// A run makes its transfers and decides on all; the next one adds to that; one of none changes nothing. Some are
+// refused, so balances matter.
 func TestRuns(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "bank")
 	total := 0
@@ -85,7 +86,9 @@ func TestRuns(t *testing.T) {
 	if err := bankIn(dir, 10).run(t.Context(), &out); err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{dir, "-seed 1", "10 more transfers took ", "exactly once: ", "5 accounts have 500.00 in all"} {
+	for _, want := range []string{
+		dir, "-seed 1", "10 more transfers took ", "exactly once: ", "5 accounts have 500.00 in all",
+	} {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("%q is not in %q", want, out.String())
 		}
@@ -109,7 +112,9 @@ type flakyClient struct {
 	calls, failed int
 }
 
-func (c *flakyClient) Process(ctx context.Context, pc stream.ProcessConfig, fn func(context.Context, stream.Txn, []stream.Record) error) error {
+func (c *flakyClient) Process(
+	ctx context.Context, pc stream.ProcessConfig, fn func(context.Context, stream.Txn, []stream.Record) error,
+) error {
 	return c.Client.Process(ctx, pc, func(ctx context.Context, tx stream.Txn, rs []stream.Record) error {
 		err := fn(ctx, tx, rs)
 		if c.calls++; err == nil && c.calls%3 == 1 {

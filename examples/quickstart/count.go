@@ -28,8 +28,8 @@ func count(ctx context.Context, c stream.Consumer, produced <-chan error, pr *pr
 		if n == 0 {
 			continue
 		}
-		// Here a program would work on rs[:n]. Counting is done by the commit: all of it or nothing, and durable. It waits for the log
-		// to be durable up to there.
+		// Here a program would work on rs[:n]. Counting is done by the commit: all of it or nothing, and durable. It waits
+		// for the log to be durable up to there.
 		if err := c.Commit(ctx); err != nil {
 			return err
 		}

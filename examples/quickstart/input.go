@@ -10,7 +10,8 @@ import (
 	"os"
 )
 
-// maxLine is the length of the longest line. With its key and headers it still fits into a batch, which holds 1 MiB unless configured.
+// maxLine is the length of the longest line. With its key and headers it still fits into a batch, which holds 1 MiB
+// unless configured.
 const maxLine = 1_000_000
 
 // input reads the lines of files, one file after the other, or of standard input.
@@ -34,8 +35,8 @@ func newInput(files []string, stdin io.Reader) *input {
 	return in
 }
 
-// next returns the next line, without its line break and valid until the next call, or io.EOF after the last one. A last line without a line
-// break is a line.
+// next returns the next line, without its line break and valid until the next call, or io.EOF after the last one. A
+// last line without a line break is a line.
 func (in *input) next() ([]byte, error) {
 	for {
 		if in.name == "" {

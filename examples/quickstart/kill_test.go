@@ -66,7 +66,8 @@ func TestKilledRunsLoseNothingAndCountNothingTwice(t *testing.T) {
 	t.Logf("%d runs stopped", kills)
 }
 
-// runUntil runs the program and sends it a signal after d. It returns its standard output and whether it ended before that.
+// runUntil runs the program and sends it a signal after d. It returns its standard output and whether it ended before
+// that.
 func runUntil(t *testing.T, d time.Duration, signal os.Signal, args ...string) (string, bool) {
 	t.Helper()
 	cmd := child(args...)
@@ -130,7 +131,8 @@ func TestInterruptEndsInOrder(t *testing.T) {
 	}
 	cmd.Wait()
 	var n, all int
-	if _, err := fmt.Sscanf(stdout.String(), "%d lines counted\n", &n); err != nil || n == 0 || cmd.ProcessState.ExitCode() != interrupted {
+	if _, err := fmt.Sscanf(stdout.String(), "%d lines counted\n", &n); err != nil || n == 0 ||
+		cmd.ProcessState.ExitCode() != interrupted {
 		t.Fatalf("%v, standard output %q, standard error %q", cmd.ProcessState, stdout.String(), said.String())
 	}
 	// What was stored but not counted is counted by the next run.

@@ -10,18 +10,21 @@
 //  3. produces the others, in batches; its first word is a line's key         (produce.go)
 //  4. meanwhile consumes them and commits how far it has come                 (count.go)
 //
-// The last line on standard output is "N lines counted", where N is the sum of the committed positions. Progress goes to standard error.
+// The last line on standard output is "N lines counted", where N is the sum of the committed positions. Progress goes
+// to standard error.
 //
 // # Why no line is lost or counted twice
 //
 // Two numbers are kept by the engine, and nothing by this program. The producer has a name, and every record carries
-// the number of its line as its Sequence; a record whose Sequence is not above the last one of that name in its partition
-// is refused. So the program reads its files from the start again, and LastSequence tells it which lines to pass over. The consumer's
-// group has a committed offset in each partition. Offsets have no gaps, so the offset of the next record to be counted is how many have been.
+// the number of its line as its Sequence; a record whose Sequence is not above the last one of that name in its
+// partition is refused. So the program reads its files from the start again, and LastSequence tells it which lines to
+// pass over. The consumer's group has a committed offset in each partition. Offsets have no gaps, so the offset of the
+// next record to be counted is how many have been.
 //
-// That needs input which can be read again and has not changed; lines added at its end are welcome. Every record carries a checksum of the input
-// up to its line, so a change is noticed and refused. Standard input cannot be read again: each run adds its lines to those
-// of earlier runs, and lines that a killed run had read but not stored are gone.
+// That needs input which can be read again and has not changed; lines added at its end are welcome. Every record
+// carries a checksum of the input up to its line, so a change is noticed and refused. Standard input cannot be read
+// again: each run adds its lines to those of earlier runs, and lines that a killed run had read but not stored are
+// gone.
 package main
 
 import (

@@ -53,7 +53,9 @@ func contents(t *testing.T, dir, topic string) (lines [partitions][]string) {
 		t.Fatal(err)
 	}
 	defer eng.Close()
-	c, err := eng.NewConsumer(t.Context(), stream.ConsumerConfig{Topics: []string{topic}, Reset: stream.ResetEarliest, MaxWait: -1})
+	c, err := eng.NewConsumer(t.Context(), stream.ConsumerConfig{
+		Topics: []string{topic}, Reset: stream.ResetEarliest, MaxWait: -1,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -10,9 +10,9 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A call of ProduceAll sends at most this many lines, and this many bytes of them unless it is a single line. Whatever goes wrong, a partition
-// never has a line without those before it, since a record of a named producer that fails holds back those behind it: LastSequence tells
-// the truth.
+// A call of ProduceAll sends at most this many lines, and this many bytes of them unless it is a single line. Whatever
+// goes wrong, a partition never has a line without those before it, since a record of a named producer that fails holds
+// back those behind it: LastSequence tells the truth.
 const (
 	callLines = 2000
 	callBytes = 200_000
@@ -79,8 +79,8 @@ func record(topic string, text []byte, in *input) stream.Record {
 	return r
 }
 
-// key returns a line up to its first space, so lines that begin alike are in one partition, in order. It may be empty but is never nil:
-// a record without a key goes to any partition, and not to the same one next time.
+// key returns a line up to its first space, so lines that begin alike are in one partition, in order. It may be empty
+// but is never nil: a record without a key goes to any partition, and not to the same one next time.
 func key(text []byte) []byte {
 	if i := bytes.IndexByte(text, ' '); i >= 0 {
 		text = text[:i]

@@ -50,10 +50,12 @@ func (p *progress) counted(n int) {
 	p.last = time.Now()
 	rate := float64(p.now-p.before) / time.Since(p.begun).Seconds()
 	stored := max(p.now, p.stored.Load()) // what is counted may be part of a call that has not returned
-	fmt.Fprintf(p.w, "%s lines stored, %s counted, %s lines/s\n", humanize.Comma(stored), humanize.Comma(p.now), humanize.Comma(int64(rate)))
+	fmt.Fprintf(p.w, "%s lines stored, %s counted, %s lines/s\n",
+		humanize.Comma(stored), humanize.Comma(p.now), humanize.Comma(int64(rate)))
 }
 
 // end tells what the run has done; n lines are counted.
 func (p *progress) end(n int64) {
-	fmt.Fprintf(p.w, "%s lines counted by this run in %v\n", humanize.Comma(n-p.before), time.Since(p.begun).Round(time.Millisecond))
+	fmt.Fprintf(p.w, "%s lines counted by this run in %v\n",
+		humanize.Comma(n-p.before), time.Since(p.begun).Round(time.Millisecond))
 }

@@ -15,7 +15,8 @@ const (
 	name       = "quickstart" // of the producer and of the consumer's group
 )
 
-// run produces and counts lines. At its end, and when ctx ends, it writes to stdout how many lines have been counted in dir.
+// run produces and counts lines. At its end, and when ctx ends, it writes to stdout how many lines have been counted in
+// dir.
 func run(ctx context.Context, dir string, files []string, stdin io.Reader, stdout, stderr io.Writer) (err error) {
 	eng, err := stream.Open(dir, nil)
 	if err != nil {
@@ -24,14 +25,15 @@ func run(ctx context.Context, dir string, files []string, stdin io.Reader, stdou
 	// Close ends the producer and the consumer too, and makes everything durable.
 	defer func() { err = errors.Join(err, eng.Close()) }()
 
-	// What survives a power cut? Lines of files may be lost from the topic, because they can be read again: AcksWritten survives kill -9, and
-	// LastSequence falls back together with the log. Nobody can give the lines of standard input back: AcksSynced, the
-	// default, has them on the disk before more is read.
+	// What survives a power cut? Lines of files may be lost from the topic, because they can be read again: AcksWritten
+	// survives kill -9, and LastSequence falls back together with the log. Nobody can give the lines of standard input
+	// back: AcksSynced, the default, has them on the disk before more is read.
 	topic, acks := "lines", stream.AcksWritten
 	if len(files) == 0 {
 		topic, acks = "stdin", stream.AcksSynced
-		fmt.Fprintln(stderr, "reading standard input, which cannot be read again: its lines are added to those of earlier runs, "+
-			"and lines that a killed run had read but not stored are lost")
+		fmt.Fprintln(stderr,
+			"reading standard input, which cannot be read again: its lines are added to those of earlier runs, "+
+				"and lines that a killed run had read but not stored are lost")
 	}
 	err = eng.Admin().CreateTopic(ctx, topic, stream.TopicConfig{Partitions: partitions})
 	if err != nil && !errors.Is(err, stream.ErrTopicExists) {

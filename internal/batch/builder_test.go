@@ -37,7 +37,10 @@ func TestBuilderSizes(t *testing.T) {
 // TestBuilderRoomDoesNotMatter builds the same records into buffers of every size, so that each way of writing a record
 // meets each amount of room, and compares with a buffer that never runs out.
 func TestBuilderRoomDoesNotMatter(t *testing.T) {
-	recs := []rec{{1000, []byte("k"), bytes.Repeat([]byte("v"), 100), nil}, {900, nil, bytes.Repeat([]byte("w"), 64), nil}, {1100, nil, nil, []kafka.Header{{Key: "h"}}}}
+	recs := []rec{
+		{1000, []byte("k"), bytes.Repeat([]byte("v"), 100), nil}, {900, nil, bytes.Repeat([]byte("w"), 64), nil},
+		{1100, nil, nil, []kafka.Header{{Key: "h"}}},
+	}
 	var b Builder
 	b.Reset(make([]byte, 0, 4096))
 	for _, r := range recs {
@@ -68,7 +71,9 @@ func TestBuilderUsesTheBuffer(t *testing.T) {
 // TestBuilderSealsAgain: with another stamp, and after more records.
 func TestBuilderSealsAgain(t *testing.T) {
 	one, two := rec{5, []byte("a"), []byte("b"), nil}, rec{9, nil, []byte("c"), nil}
-	retried := Stamp{ProducerID: 1, ProducerEpoch: 2, BaseSequence: 3, Attributes: AttrTransactional, BaseOffset: 4, LeaderEpoch: 5}
+	retried := Stamp{
+		ProducerID: 1, ProducerEpoch: 2, BaseSequence: 3, Attributes: AttrTransactional, BaseOffset: 4, LeaderEpoch: 5,
+	}
 	var b Builder
 	b.Reset(nil)
 	b.Append(one.ts, one.key, one.value, nil)
@@ -94,7 +99,10 @@ func TestBuilderLargeRecords(t *testing.T) {
 		for i := range value {
 			value[i] = byte(i * 7)
 		}
-		recs := []rec{{5, []byte("before"), nil, nil}, {6, nil, value, nil}, {7, value, nil, nil}, {8, nil, nil, []kafka.Header{{Key: "h", Value: value}}}, {9, []byte("after"), nil, nil}}
+		recs := []rec{
+			{5, []byte("before"), nil, nil}, {6, nil, value, nil}, {7, value, nil, nil},
+			{8, nil, nil, []kafka.Header{{Key: "h", Value: value}}}, {9, []byte("after"), nil, nil},
+		}
 		b := build(NoProducer(), recs...)
 		if err := validate(b); err != nil {
 			t.Fatalf("%d bytes: %v", n, err)

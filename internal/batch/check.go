@@ -52,7 +52,8 @@ func Check(b []byte) error {
 	case h.LastOffsetDelta() < 0:
 		return fmt.Errorf("%w: last offset delta %d", ErrHeader, h.LastOffsetDelta())
 	case h.LastOffset() < 0:
-		return fmt.Errorf("%w: base offset %d and last offset delta %d overflow", ErrHeader, h.BaseOffset(), h.LastOffsetDelta())
+		return fmt.Errorf("%w: base offset %d and last offset delta %d overflow",
+			ErrHeader, h.BaseOffset(), h.LastOffsetDelta())
 	case h.Count() < 0:
 		return fmt.Errorf("%w: %d records", ErrHeader, h.Count())
 	}
@@ -61,8 +62,8 @@ func Check(b []byte) error {
 
 // Validate returns an error unless b is a batch that a client may append: it passes Check, it uses no bit that is the
 // broker's to set, it has at least one record, its producer fields agree, and each record parses, has the offset of its
-// place and a timestamp that the header knows. Every byte is read. buf and limit are Plain's, and so is the batch that is
-// returned: its records can be read.
+// place and a timestamp that the header knows. Every byte is read. buf and limit are Plain's, and so is the batch that
+// is returned: its records can be read.
 //
 // As in Kafka, a base sequence without a producer id means nothing and may be anything: clients do send 0 there.
 func Validate(b []byte, buf *[]byte, limit int) (plain Batch, err error) {

@@ -84,7 +84,8 @@ func (c *Compressor) appendGzip(dst, src []byte) (_ []byte, err error) {
 func (c *Compressor) appendLZ4(dst, src []byte) (_ []byte, err error) {
 	if c.lz4 == nil {
 		c.lz4 = lz4.NewWriter(&c.sink)
-		if err = c.lz4.Apply(lz4.BlockSizeOption(lz4.Block64Kb), lz4.ChecksumOption(false), lz4.CompressionLevelOption(lz4Level(c.level))); err != nil {
+		if err = c.lz4.Apply(lz4.BlockSizeOption(lz4.Block64Kb), lz4.ChecksumOption(false),
+			lz4.CompressionLevelOption(lz4Level(c.level))); err != nil {
 			return nil, err
 		}
 	}
@@ -97,7 +98,9 @@ func lz4Level(level int) lz4.CompressionLevel {
 	if level == 0 || level == 9 {
 		return lz4.Fast
 	}
-	levels := [...]lz4.CompressionLevel{lz4.Level1, lz4.Level2, lz4.Level3, lz4.Level4, lz4.Level5, lz4.Level6, lz4.Level7, lz4.Level8, lz4.Level9}
+	levels := [...]lz4.CompressionLevel{
+		lz4.Level1, lz4.Level2, lz4.Level3, lz4.Level4, lz4.Level5, lz4.Level6, lz4.Level7, lz4.Level8, lz4.Level9,
+	}
 	return levels[min(max(level, 1), len(levels))-1]
 }
 
@@ -111,7 +114,8 @@ func (c *Compressor) appendZstd(dst, src []byte) (_ []byte, err error) {
 			level = 3
 		}
 		c.zstd, err = zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithEncoderCRC(false),
-			zstd.WithEncoderLevel(zstd.EncoderLevelFromZstd(level)), zstd.WithWindowSize(zstdWindow), zstd.WithLowerEncoderMem(true))
+			zstd.WithEncoderLevel(zstd.EncoderLevelFromZstd(level)), zstd.WithWindowSize(zstdWindow),
+			zstd.WithLowerEncoderMem(true))
 		if err != nil {
 			return nil, err
 		}

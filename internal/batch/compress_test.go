@@ -35,10 +35,13 @@ func eachSeed(t *testing.T, f func(t *testing.T, rng *rand.Rand)) {
 	}
 }
 
-// What is compressed comes back, whatever codec and level it was: the records byte for byte, and every field of the header
-// but codec, length and checksum. Compressors and buffers are used again and again, as a log does.
+// What is compressed comes back, whatever codec and level it was: the records byte for byte, and every field of the
+// header but codec, length and checksum. Compressors and buffers are used again and again, as a log does.
 func TestCompressedComesBack(t *testing.T) {
-	levels := map[Codec][]int{None: {0}, Gzip: {-5, 0, 1, 6, 9, 99}, Snappy: {0}, LZ4: {-5, 0, 1, 2, 9, 10, 17}, Zstd: {-131072, -1, 0, 1, 3, 6, 10, 22}}
+	levels := map[Codec][]int{
+		None: {0}, Gzip: {-5, 0, 1, 6, 9, 99}, Snappy: {0}, LZ4: {-5, 0, 1, 2, 9, 10, 17},
+		Zstd: {-131072, -1, 0, 1, 3, 6, 10, 22},
+	}
 	var compressors []*Compressor
 	for _, c := range codecs {
 		for _, level := range levels[c] {
@@ -91,7 +94,8 @@ func TestLevels(t *testing.T) {
 		}
 	}
 	for codec, best := range map[Codec]int{Gzip: 9, LZ4: 17, Zstd: 22} {
-		if fast, best := len(packed(t, NewCompressor(codec, 1), b)), len(packed(t, NewCompressor(codec, best), b)); best >= fast {
+		if fast, best := len(packed(t, NewCompressor(codec, 1), b)), len(packed(t, NewCompressor(codec, best),
+			b)); best >= fast {
 			t.Errorf("%s: the best level gives %d bytes, the fastest %d", codec, best, fast)
 		}
 	}
@@ -99,10 +103,12 @@ func TestLevels(t *testing.T) {
 
 func TestCompressRefuses(t *testing.T) {
 	b := packed(t, NewCompressor(Gzip, 0), sample())
-	if _, err := NewCompressor(Zstd, 0).Compress(nil, b); !errors.Is(err, ErrCodec) || !strings.Contains(err.Error(), "gzip already") {
+	if _, err := NewCompressor(Zstd, 0).Compress(nil, b); !errors.Is(err, ErrCodec) ||
+		!strings.Contains(err.Error(), "gzip already") {
 		t.Errorf("a compressed batch: %v", err)
 	}
-	if _, err := NewCompressor(5, 0).Compress(nil, sample()); !errors.Is(err, ErrCodec) || !strings.Contains(err.Error(), "Codec(5)") {
+	if _, err := NewCompressor(5, 0).Compress(nil, sample()); !errors.Is(err, ErrCodec) ||
+		!strings.Contains(err.Error(), "Codec(5)") {
 		t.Errorf("an unknown codec: %v", err)
 	}
 }
@@ -177,7 +183,10 @@ func TestReadsWhatOtherClientsWrite(t *testing.T) {
 		codec   Codec
 		records []byte
 	}{
-		{"lz4 of large blocks with all checksums", LZ4, lz4Frame(records, lz4.BlockChecksumOption(true), lz4.SizeOption(uint64(len(records))))},
+		{
+			"lz4 of large blocks with all checksums", LZ4,
+			lz4Frame(records, lz4.BlockChecksumOption(true), lz4.SizeOption(uint64(len(records)))),
+		},
 		{"lz4 of two frames", LZ4, append(lz4Frame(records[:half]), lz4Frame(records[half:])...)},
 		{"gzip of two members", Gzip, append(gzipMember(records[:half]), gzipMember(records[half:])...)},
 		{"zstd as a stream", Zstd, zstdFrame(records)},
@@ -195,7 +204,8 @@ func TestReadsWhatOtherClientsWrite(t *testing.T) {
 			}
 		}
 		var buf []byte
-		if _, err := new(Decompressor).Decompress(withRecords(b, c.codec, c.records), &buf, len(records)-1); !errors.Is(err, ErrTooLarge) {
+		if _, err := new(Decompressor).Decompress(withRecords(b, c.codec, c.records), &buf, len(records)-1); !errors.Is(err,
+			ErrTooLarge) {
 			t.Errorf("%s, room for a byte less: %v", c.name, err)
 		}
 	}

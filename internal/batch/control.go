@@ -54,7 +54,8 @@ func (m Marker) Seal(dst []byte, producerID int64, producerEpoch int16, timestam
 // and ErrRecord if that is not the end of a transaction.
 func (b Batch) Marker() (Marker, error) {
 	if !b.Control() || b.Count() != 1 {
-		return Marker{}, fmt.Errorf("%w: attributes %#04x and %d records are not a marker's", ErrHeader, uint16(b.Attributes()), b.Count())
+		return Marker{}, fmt.Errorf("%w: attributes %#04x and %d records are not a marker's",
+			ErrHeader, uint16(b.Attributes()), b.Count())
 	}
 	var r Record
 	it := b.Iter()
@@ -67,7 +68,8 @@ func (b Batch) Marker() (Marker, error) {
 		return Marker{}, fmt.Errorf("%w: control record of %d and %d bytes", ErrRecord, len(r.Key), len(r.Value))
 	}
 	kind := int16(binary.BigEndian.Uint16(r.Key[2:]))
-	if int16(binary.BigEndian.Uint16(r.Key)) < 0 || int16(binary.BigEndian.Uint16(r.Value)) < 0 || kind != controlAbort && kind != controlCommit {
+	if int16(binary.BigEndian.Uint16(r.Key)) < 0 || int16(binary.BigEndian.Uint16(r.Value)) < 0 ||
+		kind != controlAbort && kind != controlCommit {
 		return Marker{}, fmt.Errorf("%w: control record of type %d with key %x and value %x", ErrRecord, kind, r.Key, r.Value)
 	}
 	return Marker{Commit: kind == controlCommit, CoordinatorEpoch: int32(binary.BigEndian.Uint32(r.Value[2:]))}, nil

@@ -10,8 +10,8 @@
 //   - The records that an Iter yields have strictly rising offsets between BaseOffset and LastOffset.
 //   - Base offset and leader epoch lie outside the checksum: SetOffset changes them in place and the batch stays valid.
 //   - Decompressing never gives or allocates much more than the caller's limit, whatever the bytes are or say.
-//   - What Filter makes of a batch has the records that were kept, at their offsets and with their timestamps, and takes
-//     the same offsets as before; Filler takes the place of batches that are gone. Both pass Check.
+//   - What Filter makes of a batch has the records that were kept, at their offsets and with their timestamps, and
+//     takes the same offsets as before; Filler takes the place of batches that are gone. Both pass Check.
 //   - No function keeps a slice that it was given, except Builder.Reset (until the next Reset) and Batch.Iter (the
 //     records alias the batch). What Plain returns aliases its buffer, what Filter.Apply returns the filter.
 //

@@ -24,8 +24,8 @@ type Filter struct {
 // the call and must not be changed.
 //
 // What stays is as it was: the offsets that the batch takes, those of its records (so that there are gaps), their
-// timestamps, keys, values and headers, leader epoch, producer, sequence, attributes and codec. The max timestamp is the
-// greatest one of a record that stays; with log append time it is unchanged.
+// timestamps, keys, values and headers, leader epoch, producer, sequence, attributes and codec. The max timestamp is
+// the greatest one of a record that stays; with log append time it is unchanged.
 //
 // A horizon of 0 or more is set as the batch's delete horizon, unless it has one: that one stays. A batch of which no
 // record stays has no delete horizon, the codec none, base timestamp -1, and the max timestamp of b: Kafka keeps such a

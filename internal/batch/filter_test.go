@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// A12: what Filter leaves is what decoding, dropping records and reading the header's description by hand leave: for all
-// codecs, with gaps from before, log append time, and every combination of horizons.
+// A12: what Filter leaves is what decoding, dropping records and reading the header's description by hand leave: for
+// all codecs, with gaps from before, log append time, and every combination of horizons.
 func TestFilterAgainstAModel(t *testing.T) {
 	var f Filter // its memory is used again and again, whatever the codec
 	eachSeed(t, func(t *testing.T, rng *rand.Rand) {
@@ -79,7 +79,8 @@ func checkFiltered(t *testing.T, b, out Batch, want []got, horizon int64) {
 		}
 	}
 	if out.BaseOffset() != b.BaseOffset() || out.LastOffset() != b.LastOffset() || out.LeaderEpoch() != b.LeaderEpoch() ||
-		out.ProducerID() != b.ProducerID() || out.ProducerEpoch() != b.ProducerEpoch() || out.BaseSequence() != b.BaseSequence() {
+		out.ProducerID() != b.ProducerID() || out.ProducerEpoch() != b.ProducerEpoch() ||
+		out.BaseSequence() != b.BaseSequence() {
 		t.Fatalf("got %x, of %x", out[:HeaderSize], b[:HeaderSize])
 	}
 	kind := int16(AttrLogAppendTime | AttrTransactional | AttrControl)
@@ -89,7 +90,8 @@ func checkFiltered(t *testing.T, b, out Batch, want []got, horizon int64) {
 	ms, ok := out.DeleteHorizon()
 	old, had := b.DeleteHorizon()
 	if len(want) == 0 {
-		if ok || out.Codec() != None || out.BaseTimestamp() != -1 || out.MaxTimestamp() != b.MaxTimestamp() || len(out) != HeaderSize {
+		if ok || out.Codec() != None || out.BaseTimestamp() != -1 || out.MaxTimestamp() != b.MaxTimestamp() ||
+			len(out) != HeaderSize {
 			t.Fatalf("the empty batch is %x, of %x", out, b[:HeaderSize])
 		}
 		return
@@ -99,7 +101,8 @@ func checkFiltered(t *testing.T, b, out Batch, want []got, horizon int64) {
 		greatest = max(greatest, g.ts)
 	}
 	if out.MaxTimestamp() != greatest || out.Codec() != b.Codec() || int(out.Count()) != len(want) {
-		t.Fatalf("max timestamp %d, want %d; codec %s, want %s; %d records of %d", out.MaxTimestamp(), greatest, out.Codec(), b.Codec(), out.Count(), len(want))
+		t.Fatalf("max timestamp %d, want %d; codec %s, want %s; %d records of %d",
+			out.MaxTimestamp(), greatest, out.Codec(), b.Codec(), out.Count(), len(want))
 	}
 	switch {
 	case had && (!ok || ms != old), !had && horizon >= 0 && (!ok || ms != horizon), !had && horizon < 0 && ok:
@@ -155,7 +158,8 @@ func TestFiller(t *testing.T) {
 			t.Error("the memory is not used")
 		}
 		if b.BaseOffset() != c.from || b.LastOffset() != c.to-1 || b.LeaderEpoch() != 9 || !b.Empty() || b.Attributes() != 0 ||
-			b.BaseTimestamp() != -1 || b.MaxTimestamp() != -1 || b.ProducerID() != -1 || b.ProducerEpoch() != -1 || b.BaseSequence() != -1 {
+			b.BaseTimestamp() != -1 || b.MaxTimestamp() != -1 || b.ProducerID() != -1 || b.ProducerEpoch() != -1 ||
+			b.BaseSequence() != -1 {
 			t.Errorf("from %d to %d: %x", c.from, c.to, b)
 		}
 		wantRecords(t, b, nil)
@@ -201,7 +205,10 @@ func TestMarkers(t *testing.T) {
 		{"of a later version", control("\x00\x01\x00\x01more", "\x00\x05\x00\x00\x00\x07more", 1), nil},
 		{"no record", control(commit, value, 0), ErrHeader},
 		{"two records", control(commit, value, 2), ErrHeader},
-		{"a user's", build(Stamp{ProducerID: 1, Attributes: AttrTransactional}, rec{5, []byte(commit), []byte(value), nil}), ErrHeader},
+		{
+			"a user's", build(Stamp{ProducerID: 1, Attributes: AttrTransactional},
+				rec{5, []byte(commit), []byte(value), nil}), ErrHeader,
+		},
 		{"short key", control(commit[:3], value, 1), ErrRecord},
 		{"short value", control(commit, value[:5], 1), ErrRecord},
 		{"negative version of the key", control("\xff\xff\x00\x01", value, 1), ErrRecord},

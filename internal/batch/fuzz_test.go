@@ -85,7 +85,9 @@ func FuzzValidate(f *testing.F) {
 		if greatest != b.MaxTimestamp() {
 			t.Fatalf("max timestamp is %d, want %d", b.MaxTimestamp(), greatest)
 		}
-		again := build(Stamp{b.ProducerID(), b.ProducerEpoch(), b.BaseSequence(), b.Attributes(), b.BaseOffset(), b.LeaderEpoch()}, recs...)
+		again := build(Stamp{
+			b.ProducerID(), b.ProducerEpoch(), b.BaseSequence(), b.Attributes(), b.BaseOffset(), b.LeaderEpoch(),
+		}, recs...)
 		// Deltas are relative to the first record's timestamp; those of another base may have been shorter.
 		if all[0].ts == b.BaseTimestamp() && len(again) > len(b) {
 			t.Fatalf("%d bytes, written anew %d", len(b), len(again))
@@ -99,8 +101,8 @@ func FuzzValidate(f *testing.F) {
 	})
 }
 
-// F9, F16: whatever stands where compressed records should, Plain gives records that can be read, within the limit, or an
-// error of its kinds, in memory that the limit bounds. The first byte chooses codec and limit.
+// F9, F16: whatever stands where compressed records should, Plain gives records that can be read, within the limit, or
+// an error of its kinds, in memory that the limit bounds. The first byte chooses codec and limit.
 func FuzzPlain(f *testing.F) {
 	for _, v := range vectors() {
 		for _, c := range codecs[1:] {

@@ -25,7 +25,10 @@ type vector struct {
 func vectors() []vector {
 	const ts = 1_700_000_000_000
 	long := []byte(strings.Repeat("runnel ", 20))
-	producer := Stamp{ProducerID: 0x0102030405060708, ProducerEpoch: 0x090a, BaseSequence: 0x0b0c0d0e, BaseOffset: 0x1112131415161718, LeaderEpoch: 0x191a1b1c}
+	producer := Stamp{
+		ProducerID: 0x0102030405060708, ProducerEpoch: 0x090a, BaseSequence: 0x0b0c0d0e, BaseOffset: 0x1112131415161718,
+		LeaderEpoch: 0x191a1b1c,
+	}
 	txn, wrap := producer, producer
 	txn.Attributes = AttrTransactional
 	wrap.BaseSequence = math.MaxInt32 - 1
@@ -39,8 +42,14 @@ func vectors() []vector {
 		{"null", NoProducer(), []rec{{ts, nil, nil, nil}}},
 		{"empty_key_null_value", NoProducer(), []rec{{ts, []byte{}, nil, nil}, {ts, nil, []byte{}, nil}}},
 		{"headers", NoProducer(), []rec{{ts, []byte("k"), []byte("v"), []kafka.Header{
-			{Key: "a", Value: []byte("1")}, {Key: "null", Value: nil}, {Key: "empty", Value: []byte{}}, {Key: "", Value: []byte("no key")}, {Key: "a", Value: long}}}}},
-		{"falling_time", NoProducer(), []rec{{ts, nil, []byte("a"), nil}, {ts - 1, nil, []byte("b"), nil}, {ts - 1_000_000, nil, []byte("c"), nil}, {ts + 1, nil, []byte("d"), nil}}},
+			{Key: "a", Value: []byte("1")}, {Key: "null", Value: nil}, {Key: "empty", Value: []byte{}},
+			{Key: "", Value: []byte("no key")}, {Key: "a", Value: long}}}}},
+		{
+			"falling_time", NoProducer(), []rec{
+				{ts, nil, []byte("a"), nil}, {ts - 1, nil, []byte("b"), nil}, {ts - 1_000_000, nil, []byte("c"), nil},
+				{ts + 1, nil, []byte("d"), nil},
+			},
+		},
 		{"no_time", NoProducer(), []rec{{-1, nil, []byte("a"), nil}, {-1, nil, []byte("b"), nil}}},
 		{"wide_time", NoProducer(), []rec{{0, nil, []byte("a"), nil}, {math.MaxInt64, nil, []byte("b"), nil}}},
 		{"producer", producer, []rec{{ts, []byte("k"), []byte("v"), nil}, {ts, []byte("k"), []byte("w"), nil}}},
@@ -103,7 +112,10 @@ func TestKnownBytes(t *testing.T) {
 }
 
 func TestFields(t *testing.T) {
-	s := Stamp{ProducerID: 1 << 40, ProducerEpoch: 12, BaseSequence: math.MaxInt32 - 1, Attributes: AttrTransactional, BaseOffset: 1 << 41, LeaderEpoch: 77}
+	s := Stamp{
+		ProducerID: 1 << 40, ProducerEpoch: 12, BaseSequence: math.MaxInt32 - 1, Attributes: AttrTransactional,
+		BaseOffset: 1 << 41, LeaderEpoch: 77,
+	}
 	b := build(s, rec{ts: 5}, rec{ts: 9}, rec{ts: 7})
 	for _, f := range []struct {
 		name      string

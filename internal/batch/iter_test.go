@@ -51,7 +51,9 @@ func TestIterBothPathsAgree(t *testing.T) {
 
 // TestIterEveryByteOfARecord puts every value into every byte of a small batch's records, and cuts it everywhere.
 func TestIterEveryByteOfARecord(t *testing.T) {
-	b := build(NoProducer(), rec{1000, []byte("key"), []byte("value"), []kafka.Header{{Key: "a", Value: []byte("b")}, {Key: "c"}}}, rec{ts: 2000, value: []byte("0123456789")})
+	b := build(NoProducer(), rec{
+		1000, []byte("key"), []byte("value"), []kafka.Header{{Key: "a", Value: []byte("b")}, {Key: "c"}},
+	}, rec{ts: 2000, value: []byte("0123456789")})
 	for i := HeaderSize; i < len(b); i++ {
 		was := b[i]
 		for v := range 256 {
@@ -68,7 +70,9 @@ func TestIterEveryByteOfARecord(t *testing.T) {
 }
 
 func TestIterNullAndEmpty(t *testing.T) {
-	b := build(NoProducer(), rec{key: []byte{}, value: nil, headers: []kafka.Header{{Key: "n"}, {Key: "e", Value: []byte{}}}}, rec{key: nil, value: []byte{}})
+	b := build(NoProducer(), rec{
+		key: []byte{}, value: nil, headers: []kafka.Header{{Key: "n"}, {Key: "e", Value: []byte{}}},
+	}, rec{key: nil, value: []byte{}})
 	it := b.Iter()
 	var r Record
 	if !it.Next(&r) || r.Key == nil || len(r.Key) != 0 || r.Value != nil {
@@ -86,7 +90,9 @@ func TestIterNullAndEmpty(t *testing.T) {
 }
 
 func TestRecordHeaders(t *testing.T) {
-	headers := []kafka.Header{{Key: "a", Value: []byte("1")}, {Key: "b", Value: nil}, {Key: "a", Value: []byte("2")}, {Key: "", Value: []byte("3")}}
+	headers := []kafka.Header{
+		{Key: "a", Value: []byte("1")}, {Key: "b", Value: nil}, {Key: "a", Value: []byte("2")}, {Key: "", Value: []byte("3")},
+	}
 	b := build(NoProducer(), rec{headers: headers})
 	it := b.Iter()
 	var r Record
@@ -123,7 +129,9 @@ func TestRecordHeaders(t *testing.T) {
 
 // TestRecordFieldsEndWithTheirCapacity: an append to a field must not write into the batch.
 func TestRecordFieldsEndWithTheirCapacity(t *testing.T) {
-	b := build(NoProducer(), rec{key: []byte("key"), value: []byte("value"), headers: []kafka.Header{{Key: "h", Value: []byte("v")}}}, rec{value: make([]byte, 100)})
+	b := build(NoProducer(), rec{
+		key: []byte("key"), value: []byte("value"), headers: []kafka.Header{{Key: "h", Value: []byte("v")}},
+	}, rec{value: make([]byte, 100)})
 	for _, next := range []func(*Iter, *Record) bool{(*Iter).Next, nextWide} {
 		it := b.Iter()
 		var r Record

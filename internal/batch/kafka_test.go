@@ -38,7 +38,8 @@ func describe(t testing.TB, b Batch) string {
 	t.Helper()
 	var s strings.Builder
 	fmt.Fprintf(&s, "offsets %d to %d epoch %d\n", b.BaseOffset(), b.LastOffset(), b.LeaderEpoch())
-	fmt.Fprintf(&s, "producer %d epoch %d sequences %d to %d\n", b.ProducerID(), b.ProducerEpoch(), b.BaseSequence(), b.LastSequence())
+	fmt.Fprintf(&s, "producer %d epoch %d sequences %d to %d\n",
+		b.ProducerID(), b.ProducerEpoch(), b.BaseSequence(), b.LastSequence())
 	fmt.Fprintf(&s, "codec %s", b.Codec())
 	for _, bit := range []struct {
 		set  bool
@@ -246,5 +247,7 @@ func randomBatch(rng *rand.Rand) Batch {
 			recs[i].value = recs[i].value[:min(len(recs[i].value), 150_000)]
 		}
 	}
-	return build(Stamp{ProducerID: 1 << 35, ProducerEpoch: 4, BaseSequence: math.MaxInt32 - 3, BaseOffset: rng.Int64N(1 << 40), LeaderEpoch: 5}, recs...)
+	return build(Stamp{
+		ProducerID: 1 << 35, ProducerEpoch: 4, BaseSequence: math.MaxInt32 - 3, BaseOffset: rng.Int64N(1 << 40), LeaderEpoch: 5,
+	}, recs...)
 }

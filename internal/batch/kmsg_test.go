@@ -21,7 +21,8 @@ func kmsgRead(t testing.TB, b Batch) []got {
 	if err := k.ReadFrom(b); err != nil {
 		t.Fatal(err)
 	}
-	theirs := []any{k.FirstOffset, int(k.Length) + lengthEnd, k.PartitionLeaderEpoch, k.Magic, uint32(k.CRC), k.Attributes, k.LastOffsetDelta,
+	theirs := []any{k.FirstOffset, int(k.Length) + lengthEnd, k.PartitionLeaderEpoch, k.Magic, uint32(k.CRC),
+		k.Attributes, k.LastOffsetDelta,
 		k.FirstTimestamp, k.MaxTimestamp, k.ProducerID, k.ProducerEpoch, k.FirstSequence, k.NumRecords}
 	ours := []any{b.BaseOffset(), b.Size(), b.LeaderEpoch(), int8(magic), b.CRC(), b.Attributes(), b.LastOffsetDelta(),
 		b.BaseTimestamp(), b.MaxTimestamp(), b.ProducerID(), b.ProducerEpoch(), b.BaseSequence(), b.Count()}
@@ -49,7 +50,8 @@ func kmsgRead(t testing.TB, b Batch) []got {
 
 // kmsgBuild encodes recs with kmsg; lengths and the checksum, which kmsg leaves to its caller, are filled in.
 func kmsgBuild(s Stamp, recs []rec) Batch {
-	k := kmsg.RecordBatch{FirstOffset: s.BaseOffset, PartitionLeaderEpoch: s.LeaderEpoch, Magic: magic, Attributes: s.Attributes,
+	k := kmsg.RecordBatch{FirstOffset: s.BaseOffset, PartitionLeaderEpoch: s.LeaderEpoch, Magic: magic,
+		Attributes:      s.Attributes,
 		LastOffsetDelta: int32(len(recs) - 1), FirstTimestamp: recs[0].ts, MaxTimestamp: math.MinInt64,
 		ProducerID: s.ProducerID, ProducerEpoch: s.ProducerEpoch, FirstSequence: s.BaseSequence, NumRecords: int32(len(recs))}
 	for i, r := range recs {
@@ -92,7 +94,10 @@ func TestKmsgWritesTheSame(t *testing.T) {
 		for i := range recs {
 			recs[i] = randomRec(rng)
 		}
-		compareWithKmsg(t, Stamp{ProducerID: rng.Int64(), ProducerEpoch: int16(rng.IntN(1 << 15)), BaseSequence: rng.Int32(), BaseOffset: rng.Int64() >> 1, LeaderEpoch: rng.Int32()}, recs)
+		compareWithKmsg(t, Stamp{
+			ProducerID: rng.Int64(), ProducerEpoch: int16(rng.IntN(1 << 15)), BaseSequence: rng.Int32(),
+			BaseOffset: rng.Int64() >> 1, LeaderEpoch: rng.Int32(),
+		}, recs)
 		if t.Failed() {
 			t.Fatalf("seed %d", seed)
 		}

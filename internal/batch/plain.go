@@ -23,7 +23,8 @@ type Decompressor struct {
 	zstd *zstd.Decoder
 }
 
-// Decompress returns b with its records as they are without compression. A batch whose codec is none is returned as it is, and buf and limit mean nothing. Any other is decompressed into *buf, which is grown as needed and keeps the
+// Decompress returns b with its records as they are without compression. A batch whose codec is none is returned as it
+// is, and buf and limit mean nothing. Any other is decompressed into *buf, which is grown as needed and keeps the
 // memory for the next call; *buf must not overlap b. What is returned aliases it: header and records, codec none, the
 // length field right and the checksum that of the compressed batch, so that it can be read but does not pass Check.
 //
@@ -123,7 +124,8 @@ func unlz4(dst, src []byte, limit int) ([]byte, error) {
 // newZstdDecoder returns a decoder that goes no further than the capacity of what it appends to. The window lies in
 // there too, so it may be as large as it likes; the decoder's limit on memory would limit the window.
 func newZstdDecoder() *zstd.Decoder {
-	dec, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecodeAllCapLimit(true), zstd.WithDecoderMaxWindow(1<<31))
+	dec, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecodeAllCapLimit(true),
+		zstd.WithDecoderMaxWindow(1<<31))
 	if err != nil {
 		panic(err) // the options are constant
 	}
@@ -137,8 +139,8 @@ const zstdBlock = 128 << 10
 // more.
 //
 // The decoder does not always tell a lack of room from damage: it may be a lack of room if a whole block would not have
-// had enough, and the next attempt has that. There is room for one block beyond the limit: where that is not enough, what
-// has been produced is beyond the limit already.
+// had enough, and the next attempt has that. There is room for one block beyond the limit: where that is not enough,
+// what has been produced is beyond the limit already.
 func (d *Decompressor) unzstd(dst, src []byte, limit int) ([]byte, error) {
 	if d.zstd == nil {
 		d.zstd = newZstdDecoder()

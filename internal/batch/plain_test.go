@@ -36,8 +36,8 @@ func TestPlainLimit(t *testing.T) {
 	}
 }
 
-// F16: compressed bytes that are cut, or have a changed bit, give an error that can be told or records that parse; never
-// a panic, and never an error of another kind.
+// F16: compressed bytes that are cut, or have a changed bit, give an error that can be told or records that parse;
+// never a panic, and never an error of another kind.
 func TestDamagedCompression(t *testing.T) {
 	recs := []rec{{1000, []byte("key"), bytes.Repeat([]byte("value "), 30), nil}, {1001, nil, []byte("another"), nil}}
 	b := build(NoProducer(), recs...)
@@ -103,7 +103,8 @@ func TestBatchesDoNotSeeEachOther(t *testing.T) {
 			records := lz4Magic + "\x40\x40" + string([]byte{byte(sum)}) + block + "\x00\x00\x00\x00"
 			packed = withRecords(sample(), LZ4, []byte(records))
 			var buf []byte
-			if _, err = new(Decompressor).Decompress(packed, &buf, 1<<20); err == nil || !strings.Contains(err.Error(), "header checksum") {
+			if _, err = new(Decompressor).Decompress(packed, &buf, 1<<20); err == nil ||
+				!strings.Contains(err.Error(), "header checksum") {
 				return packed, err
 			}
 		}
@@ -113,7 +114,8 @@ func TestBatchesDoNotSeeEachOther(t *testing.T) {
 		t.Fatal(err)
 	}
 	// No literal, and 4 bytes from 6 back; then 5 literals.
-	if packed, err := frame("\x09\x00\x00\x00\x00\x06\x00\x50AAAAA"); !errors.Is(err, ErrCodec) || strings.Contains(err.Error(), "header checksum") {
+	if packed, err := frame("\x09\x00\x00\x00\x00\x06\x00\x50AAAAA"); !errors.Is(err, ErrCodec) ||
+		strings.Contains(err.Error(), "header checksum") {
 		t.Errorf("%q: %v", packed[HeaderSize:], err)
 	}
 }

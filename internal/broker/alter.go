@@ -9,8 +9,9 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// AlterTopic changes settings of a topic, by Kafka's names, durably: those in set get these values, those in unset, which need not be set, their defaults again. They hold from now on. All faults
-// are reported at once, and then nothing changes.
+// AlterTopic changes settings of a topic, by Kafka's names, durably: those in set get these values, those in unset,
+// which need not be set, their defaults again. They hold from now on. All faults are reported at once, and then nothing
+// changes.
 func (b *Broker) AlterTopic(name string, set map[string]string, unset []string) error {
 	return b.change(name, func(t *Topic) error { return b.alterTopic(t, set, unset) })
 }
@@ -63,7 +64,8 @@ func (t *Topic) configure(given map[string]string) error {
 	return nil
 }
 
-// DeleteRecords makes offset, or the log end if it is -1, the partition's log start offset, durably, and removes what lies before it. See log.Log.TrimTo.
+// DeleteRecords makes offset, or the log end if it is -1, the partition's log start offset, durably, and removes what
+// lies before it. See log.Log.TrimTo.
 func (p *Partition) DeleteRecords(ctx context.Context, offset int64) error {
 	f, err := p.Log()
 	if err != nil {

@@ -1,28 +1,31 @@
-// Package broker is the server half of Runnel, in the process: it plugs logs, groups, transactions and metadata together behind one struct that
-// speaks raw batches. Topics are made and deleted here, appends and reads find their partition here, long polls wait
-// here, and in the background what has been written is synced, and old records are removed and compacted, from here.
+// Package broker is the server half of Runnel, in the process: it plugs logs, groups, transactions and metadata
+// together behind one struct that speaks raw batches. Topics are made and deleted here, appends and reads find their
+// partition here, long polls wait here, and in the background what has been written is synced, and old records are
+// removed and compacted, from here.
 //
 // Invariants
 //
-//   - One engine owns a directory: LOCK is held from the first byte read to the last byte written. One that is read only
-//     (readonly.go) takes no lock and writes no byte.
-//   - A topic that a call of CreateTopic has reported is there after a crash; one that DeleteTopic has reported is gone,
-//     and so are its records and everybody's offsets in it, also if the same name is made again.
+//   - One engine owns a directory: LOCK is held from the first byte read to the last byte written. One that is read
+//     only (readonly.go) takes no lock and writes no byte.
+//   - A topic that a call of CreateTopic has reported is there after a crash; one that DeleteTopic has reported is
+//     gone, and so are its records and everybody's offsets in it, also if the same name is made again.
 //   - A directory is removed only for a deletion that the metadata store knows of (delete.go). A directory that cannot
 //     be removed or set aside is reported and retried, and never fails Open.
 //   - A committed offset is durable only after the log is durable up to it.
 //   - A transaction that nobody can decide any more is aborted when its log is opened, before anybody appends.
 //   - A partition that fails, or is damaged, takes no other partition and no host process with it.
-//   - A partition that has failed, and the metadata store, are opened again in the same process, by a repair that is tried
-//     until it succeeds (healer). What was durable is there again. The partition's leader epoch has risen by then.
+//   - A partition that has failed, and the metadata store, are opened again in the same process, by a repair that is
+//     tried until it succeeds (healer). What was durable is there again. The partition's leader epoch has risen by
+//     then.
 //   - Before records go that may be the only ones to say where a named producer stands, that is checkpointed, durably.
 //   - Whoever appends, waits or reads does so in one Life of a partition, and is never answered by another.
 //
 // What happens at open, in order: lock, RUNNEL, metadata, clean mark removed, interrupted deletions finished, foreign
-// directories set aside, partitions that were not closed in order recovered. Other partitions are opened when they are first used.
+// directories set aside, partitions that were not closed in order recovered. Other partitions are opened when they are
+// first used.
 //
-// Goroutines: the wheel's clock and the workers that it makes for timers and repairs, the flusher and its helpers while several partitions are flushed, the cleaner, and the
-// leaders of syncs whose callers may leave; Close waits for all.
+// Goroutines: the wheel's clock and the workers that it makes for timers and repairs, the flusher and its helpers while
+// several partitions are flushed, the cleaner, and the leaders of syncs whose callers may leave; Close waits for all.
 package broker
 
 import (
@@ -84,7 +87,8 @@ type Broker struct {
 	// raising is held to raise the epoch, in meta and here.
 	raising sync.Mutex
 	heal    *healer // of meta
-	// Only heal looks at these: whether the failure of meta has been reported, and whether topics have to be brought in line with it.
+	// Only heal looks at these: whether the failure of meta has been reported, and whether topics have to be brought in
+	// line with it.
 	metaFailed, resync bool
 	clock              clock
 	syncs              chan struct{}
@@ -118,7 +122,10 @@ type Broker struct {
 }
 
 func newBroker(o Options) *Broker {
-	b := &Broker{o: o, syncs: make(chan struct{}, maxSyncs), files: log.NewFileBudget(maxFiles(o.FS.MaxOpen())), logEvents: o.logEvents()}
+	b := &Broker{
+		o: o, syncs: make(chan struct{}, maxSyncs), files: log.NewFileBudget(maxFiles(o.FS.MaxOpen())),
+		logEvents: o.logEvents(),
+	}
 	b.clock.wall = o.WallClock
 	return b
 }
@@ -207,8 +214,8 @@ func (b *Broker) stop() {
 	}
 }
 
-// Close makes everything durable and lets go of the directory. It waits for calls that are running; a second one does nothing. An error
-// means that something could not be made durable: the next Open recovers.
+// Close makes everything durable and lets go of the directory. It waits for calls that are running; a second one does
+// nothing. An error means that something could not be made durable: the next Open recovers.
 func (b *Broker) Close() error {
 	b.clean.stop() // it may be in the middle of something long
 	b.life.Lock()

@@ -63,7 +63,8 @@ func end(t testing.TB, b *Broker, tp kafka.TopicPartition) int64 {
 	return end
 }
 
-// images runs fn and returns what a power cut after each of its storage operations may leave, with how many steps fn had reported.
+// images runs fn and returns what a power cut after each of its storage operations may leave, with how many steps fn
+// had reported.
 type image struct {
 	sim  *vfs.Sim
 	op   vfs.Op
@@ -128,7 +129,8 @@ func TestCutAtEveryOperationOfADeletion(t *testing.T) {
 	put(t, b, kafka.TopicPartition{Topic: "b"}, 3)
 	p, err := b.Partition(kafka.TopicPartition{Topic: "a"})
 	testkit.Check(t, err)
-	testkit.Check(t, b.CommitOffsets(context.Background(), group.Identity{Group: "g", Generation: -1}, []Commit{{Partition: p, Offset: 2}}))
+	testkit.Check(t, b.CommitOffsets(context.Background(), group.Identity{Group: "g", Generation: -1},
+		[]Commit{{Partition: p, Offset: 2}}))
 	all := images(sim, func(step func()) {
 		testkit.Check(t, b.DeleteTopic("a"))
 		step()
@@ -290,7 +292,8 @@ func TestStrayDirectories(t *testing.T) {
 	}
 }
 
-// E3: a committed offset that lies behind the log's end when that is opened is taken as the end, and reported, also if the log has grown past it before anybody asks.
+// E3: a committed offset that lies behind the log's end when that is opened is taken as the end, and reported, also if
+// the log has grown past it before anybody asks.
 func TestCommittedOffsetBehindTheEnd(t *testing.T) {
 	sim := vfs.NewSim(5)
 	b := open(t, sim)
@@ -299,7 +302,8 @@ func TestCommittedOffsetBehindTheEnd(t *testing.T) {
 	put(t, b, tp, 5)
 	p, err := b.Partition(tp)
 	testkit.Check(t, err)
-	testkit.Check(t, b.CommitOffsets(context.Background(), group.Identity{Group: "g", Generation: -1}, []Commit{{Partition: p, Offset: 5, Metadata: "m"}}))
+	testkit.Check(t, b.CommitOffsets(context.Background(), group.Identity{Group: "g", Generation: -1},
+		[]Commit{{Partition: p, Offset: 5, Metadata: "m"}}))
 	testkit.Check(t, b.Close())
 	testkit.Check(t, b2(t, sim, func(b *Broker, p *Partition) error { return b.meta.SetRecoveryPoint(p.id, 0, true) }))
 	name := path.Join(root, dirTopics, "a-0", strings.Repeat("0", 20)+".log")
@@ -336,7 +340,9 @@ func b2(t *testing.T, sim *vfs.Sim, fn func(b *Broker, p *Partition) error) erro
 }
 
 func TestConfigFaultsAreReportedTogether(t *testing.T) {
-	_, err := ParseConfig(map[string]string{"segment.bytes": "1", "cleanup.policy": "compress", "no.such": "x", "segment.ms": "-1"})
+	_, err := ParseConfig(map[string]string{
+		"segment.bytes": "1", "cleanup.policy": "compress", "no.such": "x", "segment.ms": "-1",
+	})
 	if !errors.Is(err, kafka.ErrInvalidConfig) {
 		t.Fatal(err)
 	}
@@ -345,7 +351,9 @@ func TestConfigFaultsAreReportedTogether(t *testing.T) {
 			t.Errorf("%s is missing in %v", name, err)
 		}
 	}
-	if _, err := ParseConfig(map[string]string{"segment.bytes": "4096", "cleanup.policy": "delete", "retention.ms": "-1"}); err != nil {
+	if _, err := ParseConfig(map[string]string{
+		"segment.bytes": "4096", "cleanup.policy": "delete", "retention.ms": "-1",
+	}); err != nil {
 		t.Fatal(err)
 	}
 }

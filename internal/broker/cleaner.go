@@ -13,15 +13,17 @@ import (
 // CleanOptions says how old records are removed.
 type CleanOptions struct {
 	Interval time.Duration // between two looks (log.retention.check.interval.ms, log.cleaner.backoff.ms)
-	Rate     int64         // bytes that compaction reads and writes a second; 0: no limit (log.cleaner.io.max.bytes.per.second)
-	Memory   int64         // bytes for the keys of a compaction (log.cleaner.dedupe.buffer.size)
+	// bytes that compaction reads and writes a second; 0: no limit (log.cleaner.io.max.bytes.per.second)
+	Rate   int64
+	Memory int64 // bytes for the keys of a compaction (log.cleaner.dedupe.buffer.size)
 }
 
 // slowly is the time between two removals of segments that only a clock in doubt calls too old.
 const slowly = 5 * time.Minute
 
-// cleaner removes and compacts old records in the background: one goroutine, which looks when a segment has been sealed, when settings change, and every Interval while a topic has
-// a policy. Retention goes on in between while it compacts.
+// cleaner removes and compacts old records in the background: one goroutine, which looks when a segment has been
+// sealed, when settings change, and every Interval while a topic has a policy. Retention goes on in between while it
+// compacts.
 type cleaner struct {
 	b     *Broker
 	timer wheel.Timer
@@ -116,8 +118,8 @@ func (c *cleaner) look() bool {
 	return offsets || txns || expires || compacts
 }
 
-// each calls fn with the partitions of topics that have a policy, until the cleaner is stopped. It reports whether there is something
-// to do later.
+// each calls fn with the partitions of topics that have a policy, until the cleaner is stopped. It reports whether
+// there is something to do later.
 func (c *cleaner) each(policy func(cfg *topicConfig) bool, fn func(p *Partition)) (any bool) {
 	for _, t := range c.b.list() {
 		has := policy(t.config.Load())

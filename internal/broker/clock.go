@@ -6,7 +6,8 @@ import (
 )
 
 // clock gives the wall clock in milliseconds, for timestamps. It reads the monotonic clock, which is half the cost, and
-// the wall clock anew when that has gone on by a millisecond: what it gives is behind a step of the wall clock by no more.
+// the wall clock anew when that has gone on by a millisecond: what it gives is behind a step of the wall clock by no
+// more.
 type clock struct {
 	wall func() time.Time // nil: time.Now
 	last atomic.Pointer[reading]

@@ -10,7 +10,10 @@ import (
 func TestClockFollowsTheWallClock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var c clock
-		for _, d := range []time.Duration{0, 300 * time.Microsecond, 600 * time.Microsecond, time.Microsecond, 5 * time.Millisecond, time.Hour, 999 * time.Microsecond, time.Nanosecond} {
+		for _, d := range []time.Duration{
+			0, 300 * time.Microsecond, 600 * time.Microsecond, time.Microsecond, 5 * time.Millisecond, time.Hour,
+			999 * time.Microsecond, time.Nanosecond,
+		} {
 			time.Sleep(d)
 			for range 3 {
 				if got, want := c.millis(), time.Now().UnixMilli(); got != want {

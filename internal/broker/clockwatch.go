@@ -11,12 +11,13 @@ const (
 	jump = time.Hour
 	// absence is how long no engine may have been open: nobody can tell a longer time from a clock that has jumped.
 	absence = 7 * 24 * time.Hour
-	// believeAfter is for how long of the engine's time, in all its lives, a clock has to go on as it does to be believed.
+	// believeAfter is for how long of the engine's time, in all its lives, a clock has to go on as it does to be
+	// believed.
 	believeAfter = 24 * time.Hour
 )
 
-// clockWatch compares the wall clock with the time that passes, so that a clock that jumps forward does not make a year's records too old in a moment. Its state is kept, as of the
-// last look, for the next life of the engine.
+// clockWatch compares the wall clock with the time that passes, so that a clock that jumps forward does not make a
+// year's records too old in a moment. Its state is kept, as of the last look, for the next life of the engine.
 type clockWatch struct {
 	meta.Clock           // Wall 0: nobody has looked yet
 	at         time.Time // of the last look

@@ -21,7 +21,8 @@ type soiled struct {
 	ratio float64
 }
 
-// compact makes a pass over every partition that is worth one, the dirtiest first, and reports whether any topic is compacted.
+// compact makes a pass over every partition that is worth one, the dirtiest first, and reports whether any topic is
+// compacted.
 func (c *cleaner) compact() bool {
 	var work []soiled
 	now := c.surely()
@@ -94,7 +95,8 @@ func (c *cleaner) report(w soiled, done log.Compacted) {
 	if done.Segments == 0 {
 		return
 	}
-	c.b.o.Logger.Info("compacted", "partition", w.p.tp, "from", done.From, "to", done.To, "before", done.Read, "after", done.Written, "records", done.Records, "kept", done.Kept)
+	c.b.o.Logger.Info("compacted", "partition", w.p.tp, "from", done.From, "to", done.To, "before", done.Read, "after",
+		done.Written, "records", done.Records, "kept", done.Kept)
 	if c.b.o.Events.Compacted != nil {
 		c.b.o.Events.Compacted(w.p.tp, done.From, done.To, done.Read, done.Written)
 	}
@@ -108,7 +110,8 @@ func (c *cleaner) failed(w soiled, err error) {
 	c.b.o.Logger.Warn("compaction", "partition", w.p.tp, "error", err)
 }
 
-// ready is called before a segment is swapped: the records that go may be the only ones that tell where a named producer stands.
+// ready is called before a segment is swapped: the records that go may be the only ones that tell where a named
+// producer stands.
 func (c *cleaner) ready(p *Partition) error {
 	if !p.t.config.Load().Compact {
 		return errUnwanted

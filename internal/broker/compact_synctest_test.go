@@ -41,7 +41,8 @@ func whileCompacted(t *testing.T, fn func(c *compacted)) {
 		testkit.Check(t, err)
 		defer func() { testkit.Check(t, b.Close()) }()
 		testkit.Check(t, b.CreateTopic("a", 1, map[string]string{
-			"cleanup.policy": "compact", "segment.bytes": "1024", "min.cleanable.dirty.ratio": "0", "delete.retention.ms": "3600000",
+			"cleanup.policy": "compact", "segment.bytes": "1024", "min.cleanable.dirty.ratio": "0",
+			"delete.retention.ms": "3600000",
 		}))
 		c.Partition, err = b.Partition(kafka.TopicPartition{Topic: "a"})
 		testkit.Check(t, err)

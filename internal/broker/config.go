@@ -66,7 +66,8 @@ func ParseConfig(m map[string]string) (Config, error) {
 		number := func(least, most int64) int64 {
 			n, err := strconv.ParseInt(v, 10, 64)
 			if err != nil || n < least || n > most {
-				errs = append(errs, fmt.Errorf("%w: %s=%s is not a number from %d to %d", kafka.ErrInvalidConfig, name, v, least, most))
+				errs = append(errs, fmt.Errorf("%w: %s=%s is not a number from %d to %d",
+					kafka.ErrInvalidConfig, name, v, least, most))
 			}
 			return n
 		}
@@ -109,7 +110,8 @@ func ParseConfig(m map[string]string) (Config, error) {
 		case "message.timestamp.type":
 			c.AppendTime = v == "LogAppendTime"
 			if !c.AppendTime && v != "CreateTime" {
-				errs = append(errs, fmt.Errorf("%w: %s=%s is neither CreateTime nor LogAppendTime", kafka.ErrInvalidConfig, name, v))
+				errs = append(errs, fmt.Errorf("%w: %s=%s is neither CreateTime nor LogAppendTime",
+					kafka.ErrInvalidConfig, name, v))
 			}
 		case "cleanup.policy":
 			c.Delete, c.Compact = false, false
@@ -128,7 +130,8 @@ func ParseConfig(m map[string]string) (Config, error) {
 		}
 	}
 	if c.MinLag > c.MaxLag {
-		errs = append(errs, fmt.Errorf("%w: min.compaction.lag.ms is greater than max.compaction.lag.ms", kafka.ErrInvalidConfig))
+		errs = append(errs, fmt.Errorf("%w: min.compaction.lag.ms is greater than max.compaction.lag.ms",
+			kafka.ErrInvalidConfig))
 	}
 	if c.Compact {
 		// What is older than that has to be in a segment that can be compacted.

@@ -48,7 +48,8 @@ func (c *cleaner) inDoubt(now int64) time.Duration {
 	}
 	doubt := c.clock.doubt(now)
 	if doubt > 0 && !c.jumped {
-		c.b.o.Logger.Warn("wall clock is ahead of the time that has passed: what only it calls too old goes slowly", "ahead", doubt)
+		c.b.o.Logger.Warn("wall clock is ahead of the time that has passed: what only it calls too old goes slowly",
+			"ahead", doubt)
 		if c.b.o.Events.ClockJumped != nil {
 			c.b.o.Events.ClockJumped(doubt)
 		}
@@ -64,7 +65,8 @@ func (c *cleaner) inDoubt(now int64) time.Duration {
 }
 
 func (c *cleaner) expirePartition(p *Partition, now int64, doubt time.Duration) {
-	if wait := p.clean.due - now; !p.clean.pending.Swap(false) && wait > 0 && wait <= lookAgainAfter.Milliseconds() { // longer, if the clock has been put back
+	if wait := p.clean.due - now; !p.clean.pending.Swap(false) && wait > 0 && wait <= lookAgainAfter.Milliseconds() {
+		// longer, if the clock has been put back
 		return
 	}
 	f, err := p.Log()
@@ -90,7 +92,8 @@ func (c *cleaner) expirePartition(p *Partition, now int64, doubt time.Duration) 
 	gone, err := c.retain(f, r)
 	p.clean.due = min(gone.Next, now+lookAgainAfter.Milliseconds())
 	if gone.Held > 0 {
-		c.b.o.Logger.Warn("segments that only a clock in doubt calls too old are kept for now", "partition", p.tp, "segments", gone.Held, "ahead", doubt)
+		c.b.o.Logger.Warn("segments that only a clock in doubt calls too old are kept for now", "partition", p.tp,
+			"segments", gone.Held, "ahead", doubt)
 	}
 	if err != nil {
 		p.clean.pending.Store(true)
@@ -99,7 +102,8 @@ func (c *cleaner) expirePartition(p *Partition, now int64, doubt time.Duration) 
 		}
 	}
 	if gone.Segments > 0 {
-		c.b.o.Logger.Info("old segments removed", "partition", p.tp, "segments", gone.Segments, "bytes", gone.Bytes, "start", gone.LogStart)
+		c.b.o.Logger.Info("old segments removed", "partition", p.tp, "segments", gone.Segments, "bytes", gone.Bytes,
+			"start", gone.LogStart)
 		if c.b.o.Events.Expired != nil {
 			c.b.o.Events.Expired(p.tp, gone.Segments, gone.Bytes, gone.LogStart)
 		}

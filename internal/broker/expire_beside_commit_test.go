@@ -30,7 +30,10 @@ const (
 func newDated(t *testing.T) *dated {
 	t.Helper()
 	d := &dated{T: t}
-	b, err := Open(Options{FS: vfs.NewMemory(), Dir: root, SyncInterval: time.Hour, SyncBytes: 1 << 30, WallClock: func() time.Time { return time.UnixMilli(d.now.Load()) }})
+	b, err := Open(Options{
+		FS: vfs.NewMemory(), Dir: root, SyncInterval: time.Hour, SyncBytes: 1 << 30,
+		WallClock: func() time.Time { return time.UnixMilli(d.now.Load()) },
+	})
 	testkit.Check(t, err)
 	t.Cleanup(func() { testkit.Check(t, b.Close()) })
 	d.Broker = b
@@ -62,7 +65,8 @@ func (d *dated) join() group.Identity {
 	s := group.NewSubscription(group.Range(), []string{"a"}, nil, -1)
 	joined, synced := make(chan group.Joined, 1), make(chan error, 1)
 	d.JoinGroup(group.JoinRequest{
-		Group: "g", SessionTimeout: time.Hour, RebalanceTimeout: time.Hour, ProtocolType: group.ConsumerProtocol, Notify: func() {},
+		Group: "g", SessionTimeout: time.Hour, RebalanceTimeout: time.Hour, ProtocolType: group.ConsumerProtocol,
+		Notify:    func() {},
 		Protocols: []group.Protocol{{Name: "range", Metadata: s.Append(nil)}},
 	}, func(j group.Joined) { joined <- j })
 	j := <-joined

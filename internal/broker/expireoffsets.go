@@ -13,15 +13,18 @@ import (
 // offsetsLook is the time between two looks for offsets that are too old (offsets.retention.check.interval.ms).
 const offsetsLook = 10 * time.Minute
 
-// expireOffsets removes committed offsets that are older than OffsetRetention: of a group without members, counted from when it lost its last one, or from the commit if it never had any; of a group that has members, those in
-// topics that none of them subscribes to, counted from the commit. A group without members and offsets is gone itself. It reports whether there will be something to do later.
+// expireOffsets removes committed offsets that are older than OffsetRetention: of a group without members, counted from
+// when it lost its last one, or from the commit if it never had any; of a group that has members, those in topics that
+// none of them subscribes to, counted from the commit. A group without members and offsets is gone itself. It reports
+// whether there will be something to do later.
 func (c *cleaner) expireOffsets() bool {
 	if c.b.o.OffsetRetention <= 0 {
 		return false
 	}
 	if now := time.Now(); c.offsets.IsZero() || now.Sub(c.offsets) >= offsetsLook {
 		c.offsets = now
-		if err := c.b.expireOffsets(c.b.clock.millis() - c.b.o.OffsetRetention.Milliseconds()); err != nil && !errors.Is(err, kafka.ErrClosed) {
+		if err := c.b.expireOffsets(c.b.clock.millis() - c.b.o.OffsetRetention.Milliseconds()); err != nil &&
+			!errors.Is(err, kafka.ErrClosed) {
 			c.b.o.Logger.Warn("offsets that are too old", "error", err)
 		}
 	}
@@ -75,7 +78,8 @@ type oldOffset struct {
 	topic *Topic // nil: it is gone
 }
 
-// expireGroup removes offsets of a group, which had so many in all, that were too old a moment ago, unless they are still needed.
+// expireGroup removes offsets of a group, which had so many in all, that were too old a moment ago, unless they are
+// still needed.
 func (b *Broker) expireGroup(d group.Description, old []oldOffset, all int, before int64) (removed bool, err error) {
 	subscribed := map[string]bool{}
 	if len(d.Members) > 0 {

@@ -26,13 +26,16 @@ type aging struct {
 func whileAging(t *testing.T, fn func(a *aging)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		b, err := Open(Options{FS: vfs.NewSim(1), Dir: root, Logger: slog.New(slog.DiscardHandler), SyncInterval: time.Hour, SyncBytes: 1 << 30})
+		b, err := Open(Options{
+			FS: vfs.NewSim(1), Dir: root, Logger: slog.New(slog.DiscardHandler), SyncInterval: time.Hour, SyncBytes: 1 << 30,
+		})
 		testkit.Check(t, err)
 		defer func() { testkit.Check(t, b.Close()) }()
 		a := &aging{t, b, []string{"a", "b", "other"}}
 		for _, topic := range a.topics {
 			testkit.Check(t, b.CreateTopic(topic, 1, nil))
-			testkit.Check(t, b.CommitOffsets(t.Context(), group.Identity{Group: "g", Generation: -1}, []Commit{{Partition: a.partition(topic), LeaderEpoch: -1}}))
+			testkit.Check(t, b.CommitOffsets(t.Context(), group.Identity{Group: "g", Generation: -1},
+				[]Commit{{Partition: a.partition(topic), LeaderEpoch: -1}}))
 		}
 		fn(a)
 	})
@@ -79,7 +82,12 @@ type joiner struct {
 
 // member returns one that subscribes to a topic, and has not joined.
 func (a *aging) member(topic string, assignors ...group.Assignor) *joiner {
-	m := &joiner{a: a, r: group.JoinRequest{Group: "g", SessionTimeout: 10 * time.Second, RebalanceTimeout: time.Minute, ProtocolType: group.ConsumerProtocol, Notify: func() {}}}
+	m := &joiner{
+		a: a, r: group.JoinRequest{
+			Group: "g", SessionTimeout: 10 * time.Second, RebalanceTimeout: time.Minute, ProtocolType: group.ConsumerProtocol,
+			Notify: func() {},
+		},
+	}
 	for _, x := range assignors {
 		s := group.NewSubscription(x, []string{topic}, nil, -1)
 		m.r.Protocols = append(m.r.Protocols, group.Protocol{Name: x.Name(), Metadata: s.Append(nil)})
@@ -136,7 +144,8 @@ func TestOffsetsDoNotExpireWhileMembersJoin(t *testing.T) {
 	}
 }
 
-// In a stable group the offsets go that no member needs. When it has become empty the time begins anew for the others, to the millisecond; then the group is gone with them.
+// In a stable group the offsets go that no member needs. When it has become empty the time begins anew for the others,
+// to the millisecond; then the group is gone with them.
 func TestOffsetsExpireInAStableAndInAnEmptyGroup(t *testing.T) {
 	whileAging(t, func(a *aging) {
 		m := a.member("a", group.Range()).join()

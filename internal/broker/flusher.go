@@ -8,8 +8,8 @@ import (
 	"github.com/runnelmq/runnel/internal/wheel"
 )
 
-// flusher syncs in the background what nobody waits for: a while after the first unsynced append, or when a partition has many unsynced
-// bytes. One goroutine, asleep on kick while nothing is unsynced.
+// flusher syncs in the background what nobody waits for: a while after the first unsynced append, or when a partition
+// has many unsynced bytes. One goroutine, asleep on kick while nothing is unsynced.
 type flusher struct {
 	b     *Broker
 	timer wheel.Timer
@@ -90,7 +90,8 @@ func (f *flusher) flushAll(queue []*Partition) {
 			moved.Store(true)
 		}
 	})
-	// The recovery points of all of them, with one sync: left in the store's buffer, the end of the process would lose them, and recovery read what is long durable.
+	// The recovery points of all of them, with one sync: left in the store's buffer, the end of the process would lose
+	// them, and recovery read what is long durable.
 	if moved.Load() {
 		if err := f.b.meta.Sync(); err != nil {
 			f.b.o.Logger.Warn("recovery points", "error", err)
@@ -98,7 +99,8 @@ func (f *flusher) flushAll(queue []*Partition) {
 	}
 }
 
-// flush makes a partition durable and moves its checkpoints; it reports whether it has. Errors have taken the partition offline, or will show at the next append.
+// flush makes a partition durable and moves its checkpoints; it reports whether it has. Errors have taken the partition
+// offline, or will show at the next append.
 func (f *flusher) flush(p *Partition) bool {
 	life := p.life.Load()
 	if life == nil || p.t.Deleted() {

@@ -48,7 +48,9 @@ func whileFlushing(t *testing.T, fn func(t *testing.T, d *syncHook, p *Partition
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		d := &syncHook{Sim: vfs.NewSim(1)}
-		b, err := Open(Options{FS: d, Dir: root, Logger: slog.New(slog.DiscardHandler), SyncInterval: time.Second, SyncBytes: 1 << 30})
+		b, err := Open(Options{
+			FS: d, Dir: root, Logger: slog.New(slog.DiscardHandler), SyncInterval: time.Second, SyncBytes: 1 << 30,
+		})
 		testkit.Check(t, err)
 		defer func() { testkit.Check(t, b.Close()) }()
 		testkit.Check(t, b.CreateTopic("a", 1, nil))
@@ -77,7 +79,8 @@ func TestAppendBesideTheBackgroundSync(t *testing.T) {
 		write()
 		pass(1100 * time.Millisecond)
 		if _, end, durable, err := p.Bounds(); err != nil || end != 2 || durable != 1 {
-			t.Fatalf("the log ends at %d and is durable up to %d, %v: this test needs an append beside the first sync", end, durable, err)
+			t.Fatalf("the log ends at %d and is durable up to %d, %v: this test needs an append beside the first sync",
+				end, durable, err)
 		}
 		pass(time.Minute)
 		if _, end, durable, _ := p.Bounds(); durable != end {
@@ -96,7 +99,8 @@ func TestBackgroundSyncMakesRecoveryPointsDurable(t *testing.T) {
 		testkit.Check(t, err)
 		defer func() { testkit.Check(t, s.Close()) }()
 		if st, err := s.Partition(p.id); err != nil || st.RecoveryPoint != 1 {
-			t.Fatalf("A9: the log was synced up to offset 1 a minute before the power cut, recovery begins at %d, %v", st.RecoveryPoint, err)
+			t.Fatalf("A9: the log was synced up to offset 1 a minute before the power cut, recovery begins at %d, %v",
+				st.RecoveryPoint, err)
 		}
 	})
 }

@@ -25,8 +25,9 @@ type DescribedGroup struct {
 	Offsets []GroupOffset
 }
 
-// DescribeGroups describes groups in the order of their names: all that have members, a past or offsets if none is named. A named one that has none of these is kafka.ErrUnknownGroup.
-// Offsets that damage has taken are left out; a named group of which nothing else is left is kafka.ErrCorrupt.
+// DescribeGroups describes groups in the order of their names: all that have members, a past or offsets if none is
+// named. A named one that has none of these is kafka.ErrUnknownGroup. Offsets that damage has taken are left out; a
+// named group of which nothing else is left is kafka.ErrCorrupt.
 func (b *Broker) DescribeGroups(names ...string) ([]DescribedGroup, error) {
 	if err := b.enterToRead(); err != nil {
 		return nil, err
@@ -96,7 +97,8 @@ func (b *Broker) enterToRead() error {
 	return nil
 }
 
-// DeleteGroup removes a group without members and all its offsets, durably. Errors: kafka.ErrUnknownGroup, ErrGroupNotEmpty.
+// DeleteGroup removes a group without members and all its offsets, durably. Errors: kafka.ErrUnknownGroup,
+// ErrGroupNotEmpty.
 func (b *Broker) DeleteGroup(name string) error {
 	if err := b.enterToChange(); err != nil {
 		return err
@@ -145,7 +147,8 @@ func notEmpty(name string, err error) error {
 	return err
 }
 
-// DeleteOffsets removes committed offsets, durably. Of a topic that a member subscribes to it is kafka.ErrGroupSubscribed.
+// DeleteOffsets removes committed offsets, durably. Of a topic that a member subscribes to it is
+// kafka.ErrGroupSubscribed.
 func (b *Broker) DeleteOffsets(name string, ps []*Partition) error {
 	if _, err := b.DescribeGroup(name); err != nil && !isMetaDamage(err) {
 		return err

@@ -14,7 +14,9 @@ import (
 
 // newCoordinator returns the coordinator of the groups that meta keeps.
 func (b *Broker) newCoordinator() (*group.Coordinator, error) {
-	return group.New(group.Options{Store: b.meta, Wheel: b.wheel, Logger: b.o.Logger, Now: b.clock.millis, Since: b.Changes(), InitialDelay: initialDelay})
+	return group.New(group.Options{
+		Store: b.meta, Wheel: b.wheel, Logger: b.o.Logger, Now: b.clock.millis, Since: b.Changes(), InitialDelay: initialDelay,
+	})
 }
 
 // initialDelay is how long a group whose first member is foreign waits for more (group.initial.rebalance.delay.ms).
@@ -49,7 +51,8 @@ func (b *Broker) Heartbeat(id group.Identity) error {
 	return b.groups.Heartbeat(id)
 }
 
-// LeaveGroup takes a member out of its group at once; a static one that is detached keeps its place for its session timeout.
+// LeaveGroup takes a member out of its group at once; a static one that is detached keeps its place for its session
+// timeout.
 func (b *Broker) LeaveGroup(id group.Identity, detach bool) error {
 	if err := b.enter(); err != nil {
 		return err
@@ -74,8 +77,9 @@ type Commit struct {
 // MaxMetadata is the greatest length of an offset's metadata in bytes (offset.metadata.max.bytes).
 const MaxMetadata = 4096
 
-// CommitOffsets records where a group stands, durably and together: the logs are made durable up to the offsets first, so that a committed
-// offset never leads its log. Offsets outside the log are kafka.ErrOffsetOutOfRange. Who is not of the group's generation, or no member of a group that has some, is refused; see group.Coordinator.Fence.
+// CommitOffsets records where a group stands, durably and together: the logs are made durable up to the offsets first,
+// so that a committed offset never leads its log. Offsets outside the log are kafka.ErrOffsetOutOfRange. Who is not of
+// the group's generation, or no member of a group that has some, is refused; see group.Coordinator.Fence.
 func (b *Broker) CommitOffsets(ctx context.Context, id group.Identity, cs []Commit) error {
 	if err := checkCommits(ctx, id, cs); err != nil || len(cs) == 0 {
 		return err
@@ -122,7 +126,8 @@ func checkCommits(ctx context.Context, id group.Identity, cs []Commit) error {
 	return nil
 }
 
-// commitFenced commits a batch if the member may: it is visible before the group's generation can change, and durable in the end. The group is not held while the disk syncs.
+// commitFenced commits a batch if the member may: it is visible before the group's generation can change, and durable
+// in the end. The group is not held while the disk syncs.
 func (b *Broker) commitFenced(id group.Identity, batch *meta.Batch) error {
 	var wait func() error
 	if err := b.groups.Fence(id, func() (err error) {
@@ -134,7 +139,8 @@ func (b *Broker) commitFenced(id group.Identity, batch *meta.Batch) error {
 	return wait()
 }
 
-// WaitDurable waits until the logs are durable up to the offsets, beside each other, and returns an error or nil for each.
+// WaitDurable waits until the logs are durable up to the offsets, beside each other, and returns an error or nil for
+// each.
 func WaitDurable(ctx context.Context, cs []Commit) []error {
 	errs := make([]error, len(cs))
 	var wait sync.WaitGroup
@@ -181,10 +187,12 @@ func (c *Commit) check() error {
 	}
 	// Epoch 0 is what those say who do not know it.
 	if kept := c.Life.keptOf(c.LeaderEpoch); !bound && c.LeaderEpoch > 0 && c.Offset > kept {
-		return fmt.Errorf("%s: %w: offset %d of epoch %d, of which %d is the end", c.Partition.tp, kafka.ErrOffsetOutOfRange, c.Offset, c.LeaderEpoch, kept)
+		return fmt.Errorf("%s: %w: offset %d of epoch %d, of which %d is the end",
+			c.Partition.tp, kafka.ErrOffsetOutOfRange, c.Offset, c.LeaderEpoch, kept)
 	}
 	if len(c.Metadata) > MaxMetadata {
-		return fmt.Errorf("%s: %w: metadata of %d bytes, the limit is %d", c.Partition.tp, kafka.ErrMetadataTooLarge, len(c.Metadata), MaxMetadata)
+		return fmt.Errorf("%s: %w: metadata of %d bytes, the limit is %d",
+			c.Partition.tp, kafka.ErrMetadataTooLarge, len(c.Metadata), MaxMetadata)
 	}
 	return nil
 }
@@ -208,8 +216,9 @@ func (b *Broker) CommittedOffset(group string, p *Partition) (o meta.Offset, ok 
 	return b.meta.Offset(p.id, group)
 }
 
-// clampOffsets brings committed offsets behind the end of a log that is being opened back to the end, durably: the log would grow past them, and the records up to there be passed over. There are some in a directory that was
-// put together from copies of different age.
+// clampOffsets brings committed offsets behind the end of a log that is being opened back to the end, durably: the log
+// would grow past them, and the records up to there be passed over. There are some in a directory that was put together
+// from copies of different age.
 func (p *Partition) clampOffsets(end int64) error {
 	behind := map[string]int64{}
 	batch := p.b.meta.NewBatch()

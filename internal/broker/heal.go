@@ -72,7 +72,8 @@ func (h *healer) run() {
 	h.schedule()
 }
 
-// healMeta brings the metadata store back after a storage error, and takes back the space that was given away on a full disk.
+// healMeta brings the metadata store back after a storage error, and takes back the space that was given away on a full
+// disk.
 func (b *Broker) healMeta() error {
 	if err := b.enter(); err != nil {
 		return nil // the next Open opens it
@@ -109,7 +110,8 @@ func (b *Broker) healMeta() error {
 	return err
 }
 
-// resyncTopics learns the outcome of changes of topics that failed with the store: one that was made is there, one that was deleted is gone.
+// resyncTopics learns the outcome of changes of topics that failed with the store: one that was made is there, one that
+// was deleted is gone.
 func (b *Broker) resyncTopics() error {
 	b.admin.Lock()
 	defer b.admin.Unlock()

@@ -11,8 +11,9 @@ import (
 // health is a partition's state as it was last reported.
 type health struct {
 	sync.Mutex
-	err    error
-	damage error          // the first damage that was found since the engine was opened: a failure that passes does not mend it
+	err error
+	// the first damage that was found since the engine was opened: a failure that passes does not mend it
+	damage error
 	places map[place]bool // of damage that has been reported
 	healer *healer        // made when it is first needed
 }
@@ -137,8 +138,8 @@ func (p *Partition) heal() error {
 	return err
 }
 
-// reopen begins another life of a partition that has failed, through recovery: what was durable is there again, of the rest a prefix or nothing.
-// The leader epoch rises, so that a reader can tell.
+// reopen begins another life of a partition that has failed, through recovery: what was durable is there again, of the
+// rest a prefix or nothing. The leader epoch rises, so that a reader can tell.
 func (p *Partition) reopen() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()

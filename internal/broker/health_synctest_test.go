@@ -12,8 +12,8 @@ import (
 	"github.com/runnelmq/runnel/internal/testkit"
 )
 
-// A8: damage that has been found stays the partition's state until it is given up: a failure that comes and passes, before
-// or after it is found, does not mend it.
+// A8: damage that has been found stays the partition's state until it is given up: a failure that comes and passes,
+// before or after it is found, does not mend it.
 func TestDamageOutlastsAFailure(t *testing.T) {
 	for _, tc := range []struct {
 		name   string

@@ -29,9 +29,9 @@ const (
 	suffixStray  = "-stray"
 )
 
-// RUNNEL is three lines of text: the format and its version, a random id of the engine, and whether the metadata store has been made. It is
-// written with "meta new" before the store is made and replaced by "meta made" after, so that a store that is missing later is known to be
-// lost, while a crash in between only means to begin again.
+// RUNNEL is three lines of text: the format and its version, a random id of the engine, and whether the metadata store
+// has been made. It is written with "meta new" before the store is made and replaced by "meta made" after, so that a
+// store that is missing later is known to be lost, while a crash in between only means to begin again.
 const (
 	formatLine = "runnel 1\n"
 	metaNew    = "meta new\n"
@@ -152,7 +152,8 @@ func parseRunnel(text string) (made, known bool, err error) {
 		return false, true, nil
 	case !ours && strings.HasPrefix(text, "runnel "):
 		line, _, _ := strings.Cut(text, "\n")
-		return false, false, fmt.Errorf("%w: the directory has format %q, this version reads %q", kafka.ErrUnsupported, line, strings.TrimSpace(formatLine))
+		return false, false, fmt.Errorf("%w: the directory has format %q, this version reads %q",
+			kafka.ErrUnsupported, line, strings.TrimSpace(formatLine))
 	}
 	return false, false, nil
 }

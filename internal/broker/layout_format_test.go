@@ -39,7 +39,10 @@ func TestReadOnlyStoreOfANewerPebble(t *testing.T) {
 		}
 	}
 	for _, readOnly := range []bool{true, false} {
-		_, err := Open(Options{FS: sim, Dir: root, Logger: slog.New(slog.DiscardHandler), SyncInterval: time.Hour, SyncBytes: 1 << 30, ReadOnly: readOnly})
+		_, err := Open(Options{
+			FS: sim, Dir: root, Logger: slog.New(slog.DiscardHandler), SyncInterval: time.Hour, SyncBytes: 1 << 30,
+			ReadOnly: readOnly,
+		})
 		if !errors.Is(err, kafka.ErrUnsupported) || errors.Is(err, kafka.ErrCorrupt) {
 			t.Errorf("read only %v: error %v", readOnly, err)
 		}

@@ -40,7 +40,10 @@ func whileLedger(t *testing.T, fn func(l *ledger)) {
 
 func openLedger(t testing.TB, sim *vfs.Sim) *ledger {
 	t.Helper()
-	b, err := Open(Options{FS: sim, Dir: root, Logger: slog.New(slog.DiscardHandler), SyncInterval: time.Second, SyncBytes: 1 << 30, Clean: CleanOptions{Interval: time.Hour}})
+	b, err := Open(Options{
+		FS: sim, Dir: root, Logger: slog.New(slog.DiscardHandler), SyncInterval: time.Second, SyncBytes: 1 << 30,
+		Clean: CleanOptions{Interval: time.Hour},
+	})
 	testkit.Check(t, err)
 	return &ledger{t, b, sim, map[string]int32{}}
 }
@@ -118,7 +121,8 @@ func (w *writer) append(value string, p *Partition) error {
 	bt.Reset(nil)
 	bt.Append(1, nil, []byte(value), nil)
 	_, err = f.Append(bt.Seal(batch.Stamp{
-		ProducerID: w.who.ID, ProducerEpoch: w.who.Epoch, BaseSequence: f.NextSequence(w.who.ID, w.who.Epoch), Attributes: batch.AttrTransactional,
+		ProducerID: w.who.ID, ProducerEpoch: w.who.Epoch, BaseSequence: f.NextSequence(w.who.ID, w.who.Epoch),
+		Attributes: batch.AttrTransactional,
 	}))
 	return err
 }

@@ -15,8 +15,9 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// LogHandle is a partition's log from one opening to the next. A partition that has failed and is opened again begins another one, whose end may lie before that of the last:
-// offsets, sequences and cursors of one life mean nothing in another, so whoever appends or reads holds on to a Life.
+// LogHandle is a partition's log from one opening to the next. A partition that has failed and is opened again begins
+// another one, whose end may lie before that of the last: offsets, sequences and cursors of one life mean nothing in
+// another, so whoever appends or reads holds on to a Life.
 type LogHandle struct {
 	p     *Partition
 	l     *log.Log
@@ -33,8 +34,8 @@ type begin struct {
 	offset int64
 }
 
-// ValidUpTo is the offset up to which the log is what it was in an earlier life: what was read behind it may be gone, and other records stand in its place.
-// The lives are different ones.
+// ValidUpTo is the offset up to which the log is what it was in an earlier life: what was read behind it may be gone,
+// and other records stand in its place. The lives are different ones.
 func (f *LogHandle) ValidUpTo(old *LogHandle) int64 {
 	return leastOffset(f.begins[len(old.begins):])
 }
@@ -143,7 +144,8 @@ func (f *LogHandle) AtFileLimit() bool { return f.p.b.files.AtLimit() }
 // NewCursor returns a cursor at offset, which the caller closes.
 func (f *LogHandle) NewCursor(offset int64) *log.Cursor { return f.l.NewCursor(offset) }
 
-// ReadError is what a reader of the life is told of an error of its cursor. Damage that he has found is the partition's state from then on.
+// ReadError is what a reader of the life is told of an error of its cursor. Damage that he has found is the partition's
+// state from then on.
 func (f *LogHandle) ReadError(err error) error {
 	if errors.Is(err, kafka.ErrCorrupt) && f.p.life.Load() == f && f.l.Err() == nil {
 		f.p.damaged(err)

@@ -25,8 +25,8 @@ type names struct {
 	byName map[string]*NamedProducer
 }
 
-// NamedProducer is a producer that lives on across restarts: one producer id, an epoch for each of its instances, and the last
-// sequence of its source in each partition.
+// NamedProducer is a producer that lives on across restarts: one producer id, an epoch for each of its instances, and
+// the last sequence of its source in each partition.
 type NamedProducer struct {
 	b    *Broker
 	name string
@@ -45,7 +45,8 @@ func (n *NamedProducer) set(id int64, epoch int16) {
 	n.mu.id, n.mu.epoch = id, epoch
 }
 
-// OpenNamedProducer makes the caller the only live instance of the named producer: earlier ones get kafka.ErrFenced from now on.
+// OpenNamedProducer makes the caller the only live instance of the named producer: earlier ones get kafka.ErrFenced
+// from now on.
 func (b *Broker) OpenNamedProducer(name string) (n *NamedProducer, id int64, epoch int16, err error) {
 	if err := b.enterToChange(); err != nil {
 		return nil, 0, 0, err
@@ -63,7 +64,8 @@ func (b *Broker) OpenNamedProducer(name string) (n *NamedProducer, id int64, epo
 	}
 	next := meta.ProducerIdentity{ProducerID: last.ProducerID, Epoch: last.Epoch + 1}
 	if known && last.Epoch == math.MaxInt16 {
-		// The records of the old id are found by it, so what they say has to be known first; nobody adds to them from here on.
+		// The records of the old id are found by it, so what they say has to be known first; nobody adds to them from here
+		// on.
 		n.set(last.ProducerID, kafka.NoEpoch)
 		if err := b.settleName(name, last.ProducerID); err != nil {
 			return nil, 0, 0, err
@@ -113,7 +115,8 @@ func (p *Partition) settleName(name string, id int64) error {
 	return p.saveNamed([]savedState{{name, meta.Sequence{Sequence: st.last, Next: st.next}}})
 }
 
-// settleNames checkpoints every named producer that has written to the partition, durably, before records that say so are taken away.
+// settleNames checkpoints every named producer that has written to the partition, durably, before records that say so
+// are taken away.
 func (p *Partition) settleNames() error {
 	f := p.life.Load()
 	if f == nil {
@@ -143,8 +146,10 @@ func (p *Partition) settleNames() error {
 	if len(states) == 0 {
 		return nil
 	}
-	// The recovery point too: what lies behind it may be taken for a torn tail, and the checkpoints must not know more than the log.
-	if err := f.l.Flush(context.Background()); err != nil && !errors.Is(err, kafka.ErrDiskFull) { // for index files, which can wait
+	// The recovery point too: what lies behind it may be taken for a torn tail, and the checkpoints must not know more
+	// than the log.
+	if err := f.l.Flush(context.Background()); err != nil && !errors.Is(err, kafka.ErrDiskFull) {
+		// for index files, which can wait
 		return err
 	}
 	if err := p.saveNamed(states); err != nil {
@@ -163,8 +168,9 @@ func (n *NamedProducer) CheckEpoch(epoch int16) (id int64, err error) {
 	return n.mu.id, nil
 }
 
-// NamedProducerState is where a named producer stands in one partition. It is locked while a batch of it is appended, so that the sequence is looked at,
-// the batch appended and the sequence moved as one step. It is of one life of the partition.
+// NamedProducerState is where a named producer stands in one partition. It is locked while a batch of it is appended,
+// so that the sequence is looked at, the batch appended and the sequence moved as one step. It is of one life of the
+// partition.
 type NamedProducerState struct {
 	sync.Mutex
 	f    *LogHandle
@@ -196,11 +202,12 @@ func (s *NamedProducerState) Log() *LogHandle { return s.f }
 // LastSequence is the sequence of the producer's last record in the partition, 0 if there is none. The state is locked.
 func (s *NamedProducerState) LastSequence() int64 { return s.last }
 
-// NextOffset is the offset behind the producer's last record, or one at which that record is known to lie below. The state is locked.
+// NextOffset is the offset behind the producer's last record, or one at which that record is known to lie below. The
+// state is locked.
 func (s *NamedProducerState) NextOffset() int64 { return s.next }
 
-// Append appends a batch of the instance with this epoch, whose last record with a sequence has this one (0: none has). The
-// state is locked.
+// Append appends a batch of the instance with this epoch, whose last record with a sequence has this one (0: none has).
+// The state is locked.
 func (n *NamedProducer) Append(s *NamedProducerState, epoch int16, b batch.Batch, sequence int64) (log.Appended, error) {
 	if _, err := n.CheckEpoch(epoch); err != nil {
 		return log.Appended{}, err
@@ -265,8 +272,9 @@ func (p *Partition) readState(f *LogHandle, name string, id int64, passOver func
 	return st, nil
 }
 
-// settleBehindDamage reads where a name stands. Damage on the way must not keep records for ever: it is reported, and what is known behind it is checkpointed, since the records that
-// tell the rest are lost, and those that tell this much are about to go.
+// settleBehindDamage reads where a name stands. Damage on the way must not keep records for ever: it is reported, and
+// what is known behind it is checkpointed, since the records that tell the rest are lost, and those that tell this much
+// are about to go.
 func (p *Partition) settleBehindDamage(name string, id int64) error {
 	_, err := p.namedState(name, id)
 	f := p.life.Load()
@@ -283,7 +291,8 @@ func (p *Partition) settleBehindDamage(name string, id int64) error {
 	return p.saveNamed([]savedState{{name, meta.Sequence{Sequence: st.last, Next: st.next}}})
 }
 
-// replay reads the records behind the checkpoint, up to the producer's last one. passOver, if there is one, is told of damage, which is an error otherwise.
+// replay reads the records behind the checkpoint, up to the producer's last one. passOver, if there is one, is told of
+// damage, which is an error otherwise.
 func (s *NamedProducerState) replay(l *log.Log, id, end int64, passOver func(err error)) error {
 	c := l.NewCursor(s.next)
 	defer c.Close()
@@ -338,7 +347,8 @@ type savedState struct {
 	seq  meta.Sequence
 }
 
-// snapshot copies the states before a sync that will cover them. A state that is locked has nothing in flight, so it is known up to the log's end.
+// snapshot copies the states before a sync that will cover them. A state that is locked has nothing in flight, so it is
+// known up to the log's end.
 func (ns *namedStates) snapshot(f *LogHandle) []savedState {
 	ns.Lock()
 	defer ns.Unlock()

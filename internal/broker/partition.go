@@ -14,7 +14,8 @@ import (
 	"github.com/runnelmq/runnel/internal/meta"
 )
 
-// Partition is one partition of one life of a topic. Its log is opened when it is first used. All methods are safe for concurrent use.
+// Partition is one partition of one life of a topic. Its log is opened when it is first used. All methods are safe for
+// concurrent use.
 type Partition struct {
 	b    *Broker
 	t    *Topic
@@ -60,8 +61,8 @@ func (p *Partition) CreatedAtChange() int64 { return p.born }
 // Topic is the life of the topic that the partition belongs to.
 func (p *Partition) Topic() *Topic { return p.t }
 
-// opened returns the partition's log, opening it if nobody has, for a caller that has entered the broker. A partition whose log has lost records stays closed until the
-// engine is opened again.
+// opened returns the partition's log, opening it if nobody has, for a caller that has entered the broker. A partition
+// whose log has lost records stays closed until the engine is opened again.
 func (p *Partition) opened() (*LogHandle, error) {
 	if f := p.life.Load(); f != nil {
 		return f, nil
@@ -132,7 +133,8 @@ func (p *Partition) begin(f *LogHandle) {
 	}
 }
 
-// open opens the log. The life before it, if there was one, knows better than meta what is durable, and what of the rest is to be believed.
+// open opens the log. The life before it, if there was one, knows better than meta what is durable, and what of the
+// rest is to be believed.
 func (p *Partition) open(last *LogHandle) (*LogHandle, error) {
 	b := p.b
 	st, err := b.meta.Partition(p.id)
@@ -276,7 +278,8 @@ func (p *Partition) txnIndexes() (map[int64]log.TxnIndex, error) {
 	return m, nil
 }
 
-// certain takes the doubt out of an error of meta: whether a mark has become durable is all the same to the record that asked for it.
+// certain takes the doubt out of an error of meta: whether a mark has become durable is all the same to the record that
+// asked for it.
 func certain(err error) error {
 	if errors.Is(err, kafka.ErrOutcomeUnknown) {
 		return fmt.Errorf("%w: %s", kafka.ErrMetaFailed, err)

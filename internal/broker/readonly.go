@@ -17,8 +17,9 @@ import (
 	"github.com/runnelmq/runnel/internal/wheel"
 )
 
-// A broker that is read only takes no lock and writes no byte. The metadata store is a copy in memory, so that opening it changes nothing; beside somebody who has the directory
-// locked there is no such copy, and the topics are what their directories say.
+// A broker that is read only takes no lock and writes no byte. The metadata store is a copy in memory, so that opening
+// it changes nothing; beside somebody who has the directory locked there is no such copy, and the topics are what their
+// directories say.
 
 // anyEpoch is the leader epoch up to which a log that is read only believes its batches.
 const anyEpoch = math.MaxInt32
@@ -93,7 +94,9 @@ func emptyMeta(ground vfs.FS, trouble func()) (*meta.Store, error) {
 	if err := ground.Mkdir(dirCopy + ".empty"); err != nil {
 		return nil, err
 	}
-	return meta.Open(meta.Options{FS: ground, Dir: dirCopy + ".empty", Create: true, Ballast: "/" + fileBallast, NeedsRecovery: trouble})
+	return meta.Open(meta.Options{
+		FS: ground, Dir: dirCopy + ".empty", Create: true, Ballast: "/" + fileBallast, NeedsRecovery: trouble,
+	})
 }
 
 // copyMeta opens a copy of the metadata store; kafka.ErrLocked if somebody has the directory locked.
@@ -196,7 +199,8 @@ func (b *Broker) findTopics() error {
 	return nil
 }
 
-// txnsOnDisk describes all transactional ids, in order, from the store and the logs. An open transaction that the next engine will abort is Ongoing here.
+// txnsOnDisk describes all transactional ids, in order, from the store and the logs. An open transaction that the next
+// engine will abort is Ongoing here.
 func (b *Broker) txnsOnDisk() ([]txn.Description, error) {
 	if b.foreign {
 		return nil, fmt.Errorf("transactions: %w", kafka.ErrLocked)

@@ -11,8 +11,9 @@ import (
 	"github.com/runnelmq/runnel/internal/meta"
 )
 
-// SkipCorrupt gives up what is damaged in offsets [from, to) of the partition, durably: its readers pass over it in silence. A partition that cannot be opened since its end is
-// lost can be again, if all that is lost is given up; offsets are not used twice.
+// SkipCorrupt gives up what is damaged in offsets [from, to) of the partition, durably: its readers pass over it in
+// silence. A partition that cannot be opened since its end is lost can be again, if all that is lost is given up;
+// offsets are not used twice.
 func (p *Partition) SkipCorrupt(from, to int64) error {
 	if from < 0 || to <= from {
 		return fmt.Errorf("%s: %w: [%d,%d) is no range of offsets", p.tp, kafka.ErrOffsetOutOfRange, from, to)
@@ -56,8 +57,9 @@ func (p *Partition) skips() ([]log.Range, error) {
 	return out, err
 }
 
-// Verify reads everything and reports all damage, one call at a time. What it returns is why it did not come to the end; beside an engine that has the directory locked that
-// is kafka.ErrLocked in any case, since the metadata cannot be read.
+// Verify reads everything and reports all damage, one call at a time. What it returns is why it did not come to the
+// end; beside an engine that has the directory locked that is kafka.ErrLocked in any case, since the metadata cannot be
+// read.
 func (b *Broker) Verify(ctx context.Context, report func(*kafka.CorruptError)) error {
 	var locked error
 	if b.foreign {

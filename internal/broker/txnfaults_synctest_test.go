@@ -69,7 +69,8 @@ func (f *faults) work(id string, native bool, rng *rand.Rand) {
 				commit = false
 				continue
 			}
-			if !errors.Is(err, kafka.ErrConcurrentTxns) && !errors.Is(err, kafka.ErrMetaFailed) && !errors.Is(err, kafka.ErrTimeout) {
+			if !errors.Is(err, kafka.ErrConcurrentTxns) && !errors.Is(err, kafka.ErrMetaFailed) &&
+				!errors.Is(err, kafka.ErrTimeout) {
 				break
 			}
 			f.rest(rng)
@@ -106,7 +107,8 @@ func (f *faults) fail(rng *rand.Rand) {
 	f.sim.Inject(nil)
 }
 
-// judge requires that every value has one outcome, in all partitions and for its offset, which is the one that was told.
+// judge requires that every value has one outcome, in all partitions and for its offset, which is the one that was
+// told.
 func (f *faults) judge(seed uint64) {
 	f.Helper()
 	shown := [3][]string{}
@@ -131,7 +133,8 @@ func (f *faults) judge(seed uint64) {
 	}
 }
 
-// D1, D2, D5: producers are at work while logs and the metadata store fail and come back, and the power is cut in the end: all of each transaction is there, or nothing of it.
+// D1, D2, D5: producers are at work while logs and the metadata store fail and come back, and the power is cut in the
+// end: all of each transaction is there, or nothing of it.
 func TestTransactionsAmongFailures(t *testing.T) {
 	first := *txnSeed
 	if first == 0 {

@@ -18,11 +18,13 @@ import (
 // newTxnCoordinator returns the coordinator of the transactions that meta knows.
 func (b *Broker) newTxnCoordinator(unclean bool) (*txn.Coordinator, error) {
 	return txn.New(txn.Options{
-		Store: b.meta, Wheel: b.wheel, Logger: b.o.Logger, Logs: txnLogs{b}, Now: b.clock.millis, NewProducerID: b.ids.Next, Epoch: b.epoch.Load, Unclean: unclean, Decided: b.topics.watchers.wake,
+		Store: b.meta, Wheel: b.wheel, Logger: b.o.Logger, Logs: txnLogs{b}, Now: b.clock.millis, NewProducerID: b.ids.Next,
+		Epoch: b.epoch.Load, Unclean: unclean, Decided: b.topics.watchers.wake,
 	})
 }
 
-// txnLogs are the partitions as the coordinator sees them. Whoever calls it has entered the broker, or is waited for by Close.
+// txnLogs are the partitions as the coordinator sees them. Whoever calls it has entered the broker, or is waited for by
+// Close.
 type txnLogs struct{ b *Broker }
 
 // Log implements txn.Logs.
@@ -70,12 +72,14 @@ func (f *LogHandle) mark(e txn.Marker) (log.Appended, error) {
 // markerBytes is about the size of a marker.
 const markerBytes = 80
 
-// mayBegin reports whether a producer may begin a transaction in the log: the coordinator has to know that it is part of one. What comes after the end of a transaction would hold readers for ever.
+// mayBegin reports whether a producer may begin a transaction in the log: the coordinator has to know that it is part
+// of one. What comes after the end of a transaction would hold readers for ever.
 func (p *Partition) mayBegin(producerID int64, epoch int16) error {
 	return p.b.txns.Verify(p.id, txn.Producer{ID: producerID, Epoch: epoch})
 }
 
-// endStrays ends what is open in a log that has just been opened, before anybody reads or appends: what was decided, and has lost its marker with the end of the log, as it was decided; what nobody can decide any more is aborted.
+// endStrays ends what is open in a log that has just been opened, before anybody reads or appends: what was decided,
+// and has lost its marker with the end of the log, as it was decided; what nobody can decide any more is aborted.
 func (p *Partition) endStrays(f *LogHandle) {
 	if p.b.txns == nil {
 		return
@@ -94,7 +98,9 @@ func (p *Partition) endStrays(f *LogHandle) {
 			continue
 		}
 		p.b.o.Logger.Info("transaction is aborted: its producer is gone", "partition", p.tp, "producer", who, "offset", t.First)
-		if _, err := f.mark(txn.Marker{ProducerID: t.ProducerID, Epoch: t.Epoch, MarkerEpoch: t.Epoch, CoordinatorEpoch: p.b.epoch.Load()}); err != nil {
+		if _, err := f.mark(txn.Marker{
+			ProducerID: t.ProducerID, Epoch: t.Epoch, MarkerEpoch: t.Epoch, CoordinatorEpoch: p.b.epoch.Load(),
+		}); err != nil {
 			p.b.txns.AbortOrphan(p.id, who)
 		}
 	}
@@ -122,8 +128,11 @@ func (b *Broker) AddToTxn(ctx context.Context, id string, who txn.Producer, ps .
 	return b.txns.AddPartitions(ctx, id, who, ids...)
 }
 
-// CommitOffsetsInTxn makes offsets part of a transaction, as CommitOffsets would commit them; see txn.Coordinator.CommitOffsets.
-func (b *Broker) CommitOffsetsInTxn(ctx context.Context, id string, who txn.Producer, member group.Identity, cs []Commit) error {
+// CommitOffsetsInTxn makes offsets part of a transaction, as CommitOffsets would commit them; see
+// txn.Coordinator.CommitOffsets.
+func (b *Broker) CommitOffsetsInTxn(
+	ctx context.Context, id string, who txn.Producer, member group.Identity, cs []Commit,
+) error {
 	if err := checkCommits(ctx, member, cs); err != nil {
 		return err
 	}
@@ -164,7 +173,8 @@ func (b *Broker) LeaveTxn(ctx context.Context, id string, who txn.Producer) erro
 	return b.txns.Leave(ctx, id, who)
 }
 
-// Txns describes all transactional ids, in order. Errors: kafka.ErrLocked of a broker that is read only, beside an engine that has the directory locked.
+// Txns describes all transactional ids, in order. Errors: kafka.ErrLocked of a broker that is read only, beside an
+// engine that has the directory locked.
 func (b *Broker) Txns() ([]txn.Description, error) {
 	if err := b.enter(); err != nil {
 		return nil, err
@@ -208,7 +218,8 @@ func (b *Broker) OldestTxn(p *Partition) (t log.OpenTxn, id string, ok bool) {
 	return t, id, true
 }
 
-// AbortTxn aborts the transaction that a producer has open in p, whoever has begun it. Errors: kafka.ErrNoTxn; ErrInvalidTxnState, it has been decided.
+// AbortTxn aborts the transaction that a producer has open in p, whoever has begun it. Errors: kafka.ErrNoTxn;
+// ErrInvalidTxnState, it has been decided.
 func (b *Broker) AbortTxn(ctx context.Context, p *Partition, producerID int64) error {
 	if err := b.enterToChange(); err != nil {
 		return err
@@ -226,7 +237,9 @@ func (b *Broker) AbortTxn(ctx context.Context, p *Partition, producerID int64) e
 		if known, err := b.txns.Abort(ctx, who); known || err != nil {
 			return err
 		}
-		a, err := f.mark(txn.Marker{ProducerID: t.ProducerID, Epoch: t.Epoch, MarkerEpoch: t.Epoch, CoordinatorEpoch: b.epoch.Load()})
+		a, err := f.mark(txn.Marker{
+			ProducerID: t.ProducerID, Epoch: t.Epoch, MarkerEpoch: t.Epoch, CoordinatorEpoch: b.epoch.Load(),
+		})
 		if err != nil {
 			return err
 		}
@@ -249,7 +262,8 @@ func (p *Partition) Producers() ([]log.ProducerState, error) {
 	return f.l.Producers(), nil
 }
 
-// expireTxns forgets transactional ids that nobody has used for long. It reports whether there will be something to do later.
+// expireTxns forgets transactional ids that nobody has used for long. It reports whether there will be something to do
+// later.
 func (c *cleaner) expireTxns() bool {
 	now := time.Now()
 	if !c.txns.IsZero() && now.Sub(c.txns) < offsetsLook || c.b.enterToChange() != nil {

@@ -17,7 +17,8 @@ import (
 	"github.com/runnelmq/runnel/txn"
 )
 
-// D1, D5: records in three partitions and an offset are there with the commit, and not before; of an abort none, and no epoch but the last can write.
+// D1, D5: records in three partitions and an offset are there with the commit, and not before; of an abort none, and no
+// epoch but the last can write.
 func TestTransaction(t *testing.T) {
 	for _, native := range []bool{true, false} {
 		whileLedger(t, func(l *ledger) {
@@ -88,7 +89,8 @@ func (l *ledger) failing(p *Partition) {
 	})
 }
 
-// D1: a log that fails before the commit takes the transaction with it; when it works again, the next one is as good as any.
+// D1: a log that fails before the commit takes the transaction with it; when it works again, the next one is as good as
+// any.
 func TestPartitionFailsInATransaction(t *testing.T) {
 	whileLedger(t, func(l *ledger) {
 		w := l.writer("x", true)
@@ -114,7 +116,8 @@ func TestPartitionFailsInATransaction(t *testing.T) {
 	})
 }
 
-// D1, D3: a log that fails after the commit, with a marker that was not durable, has it when it works again, whether the next transaction has begun or not, and keeps it.
+// D1, D3: a log that fails after the commit, with a marker that was not durable, has it when it works again, whether
+// the next transaction has begun or not, and keeps it.
 func TestMarkerIsLost(t *testing.T) {
 	for _, next := range []bool{false, true} {
 		whileLedger(t, func(l *ledger) {
@@ -220,7 +223,8 @@ func TestCloseInATransaction(t *testing.T) {
 	})
 }
 
-// D1: a foreign producer goes on behind a loss of power that has taken some of what it had been told was there: that is not committed.
+// D1: a foreign producer goes on behind a loss of power that has taken some of what it had been told was there: that is
+// not committed.
 func TestTransactionLosesRecordsWithThePower(t *testing.T) {
 	whileLedger(t, func(l *ledger) {
 		w := l.writer("f", false)
@@ -242,8 +246,9 @@ func TestTransactionLosesRecordsWithThePower(t *testing.T) {
 	})
 }
 
-// D1, D3, D5: the power is cut after any storage operation of transactions over three partitions, with an offset: in the next process each is there whole or not at all, its offset with it, as its producer was told, and
-// no reader has to wait.
+// D1, D3, D5: the power is cut after any storage operation of transactions over three partitions, with an offset: in
+// the next process each is there whole or not at all, its offset with it, as its producer was told, and no reader has
+// to wait.
 func TestCutAtEveryOperationOfATransaction(t *testing.T) {
 	for _, native := range []bool{true, false} {
 		var all []image
@@ -320,7 +325,8 @@ func (l *ledger) settled(im image, told map[string]string) {
 	}
 }
 
-// F1: Close comes in the middle of transactions of many producers: each is answered, and in the next process each is there whole, or not at all.
+// F1: Close comes in the middle of transactions of many producers: each is answered, and in the next process each is
+// there whole, or not at all.
 func TestCloseBesideTransactions(t *testing.T) {
 	whileLedger(t, func(l *ledger) {
 		told := make(chan string, 1000)
@@ -363,11 +369,15 @@ func TestCloseBesideTransactions(t *testing.T) {
 	})
 }
 
-// Clients of older protocols do not say for which member offsets in a transaction are; a producer in this process can, and must.
+// Clients of older protocols do not say for which member offsets in a transaction are; a producer in this process can,
+// and must.
 func TestOffsetsOfNoMemberInATransaction(t *testing.T) {
 	whileLedger(t, func(l *ledger) {
 		joined := make(chan group.Joined, 1)
-		l.JoinGroup(group.JoinRequest{Group: "g", SessionTimeout: time.Minute, RebalanceTimeout: time.Minute, ProtocolType: group.ConsumerProtocol, Protocols: []group.Protocol{{Name: "range"}}, Notify: func() {}},
+		l.JoinGroup(group.JoinRequest{
+			Group: "g", SessionTimeout: time.Minute, RebalanceTimeout: time.Minute, ProtocolType: group.ConsumerProtocol,
+			Protocols: []group.Protocol{{Name: "range"}}, Notify: func() {},
+		},
 			func(j group.Joined) { joined <- j })
 		testkit.Check(l, (<-joined).Err)
 		if err := l.writer("native", true).offsetOf("g", 5); !errors.Is(err, kafka.ErrUnknownMember) {

@@ -6,8 +6,8 @@ import (
 	"sync/atomic"
 )
 
-// Waiter is how a reader waits for partitions: it watches them, looks at each once more, and receives from C. A Waiter may be
-// used again.
+// Waiter is how a reader waits for partitions: it watches them, looks at each once more, and receives from C. A Waiter
+// may be used again.
 type Waiter struct {
 	C chan struct{} // has room for one
 }
@@ -23,9 +23,9 @@ func (w *Waiter) Wake() {
 	}
 }
 
-// watchers are those who wait for something to move: a partition's end, its durable end, or the topics. An append that nobody waits for pays one
-// atomic load: a watcher counts itself before it looks at the end for the last time, an append publishes the end before it looks at the
-// count, so one of the two sees the other.
+// watchers are those who wait for something to move: a partition's end, its durable end, or the topics. An append that
+// nobody waits for pays one atomic load: a watcher counts itself before it looks at the end for the last time, an
+// append publishes the end before it looks at the count, so one of the two sees the other.
 type watchers struct {
 	n  atomic.Int32
 	mu struct {

@@ -15,7 +15,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// The bank has branches, each a partition of three topics: transfers between a checking and a savings account, and the balances of both kinds.
+// The bank has branches, each a partition of three topics: transfers between a checking and a savings account, and the
+// balances of both kinds.
 const (
 	bankBranches  = 2
 	bankAccounts  = 4 // of each kind in a branch
@@ -30,8 +31,8 @@ const (
 
 var bankTopics = []string{bankTransfers, bankChecking, bankSavings}
 
-// A transfer moves an amount, which may be negative, from a checking to a savings account of a branch. Its number, from 1 on, decides everything; it is one more than its
-// offset.
+// A transfer moves an amount, which may be negative, from a checking to a savings account of a branch. Its number, from
+// 1 on, decides everything; it is one more than its offset.
 type transfer struct {
 	branch   int32
 	number   int64
@@ -70,7 +71,10 @@ func (b *branch) apply(t transfer) (checking, savings *stream.Record) {
 	b.checking[t.from] -= t.amount
 	b.savings[t.to] += t.amount
 	record := func(topic string, account int, balance int64) *stream.Record {
-		return &stream.Record{Topic: topic, Partition: t.branch, Key: []byte(strconv.Itoa(account)), Value: fmt.Appendf(nil, "%d/%d", balance, t.number)}
+		return &stream.Record{
+			Topic: topic, Partition: t.branch, Key: []byte(strconv.Itoa(account)),
+			Value: fmt.Appendf(nil, "%d/%d", balance, t.number),
+		}
 	}
 	return record(bankChecking, t.from, b.checking[t.from]), record(bankSavings, t.to, b.savings[t.to])
 }
@@ -86,7 +90,8 @@ func parseBalance(r *stream.Record) (account int, balance, number int64, err err
 	return account, balance, number, nil
 }
 
-// A bankChild is the process that is killed: it opens a directory, asks for transfers and makes them, and writes a line about what it knows to be committed:
+// A bankChild is the process that is killed: it opens a directory, asks for transfers and makes them, and writes a line
+// about what it knows to be committed:
 //
 //	ready                      the engine is open
 //	commit BRANCH OFFSET       the transfers before this offset have been made
@@ -183,7 +188,9 @@ func (c *bankChild) ask(ctx context.Context, count int) error {
 		b := int32(c.intN(bankBranches))
 		c.asked[b]++
 		t := newTransfer(b, c.asked[b])
-		rs = append(rs, stream.Record{Topic: bankTransfers, Partition: b, Value: t.value(), Sequence: t.number, Acks: stream.AcksWritten})
+		rs = append(rs, stream.Record{
+			Topic: bankTransfers, Partition: b, Value: t.value(), Sequence: t.number, Acks: stream.AcksWritten,
+		})
 	}
 	if _, err := p.ProduceAll(ctx, rs, nil); err != nil {
 		return fmt.Errorf("C1: transfers: %w", err)
@@ -295,7 +302,9 @@ func (c *bankChild) load(ctx context.Context, b int32) (_ *branch, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("B2: end offsets: %w", err)
 	}
-	co, err := c.eng.NewConsumer(ctx, stream.ConsumerConfig{Isolation: stream.ReadCommitted, Reset: stream.ResetEarliest, MaxWait: 10 * time.Millisecond})
+	co, err := c.eng.NewConsumer(ctx, stream.ConsumerConfig{
+		Isolation: stream.ReadCommitted, Reset: stream.ResetEarliest, MaxWait: 10 * time.Millisecond,
+	})
 	if err != nil {
 		return nil, fmt.Errorf("B2: consumer: %w", err)
 	}

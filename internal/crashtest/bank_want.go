@@ -11,7 +11,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A BankLoop is a KillLoop of a child that moves money between accounts in transactions: no money comes or goes, and every transfer is made once. (D1, D5, E5)
+// A BankLoop is a KillLoop of a child that moves money between accounts in transactions: no money comes or goes, and
+// every transfer is made once. (D1, D5, E5)
 type BankLoop struct {
 	Dir   string
 	Seed  uint64
@@ -63,7 +64,9 @@ func (l BankLoop) Run() (BankStats, error) {
 			err = w.check(l.Dir, r, true)
 		}
 		if err != nil {
-			return w.stats, &Failure{Seed: l.Seed, Where: fmt.Sprintf("kill %d of %d, directory %s", round, l.Kills, l.Dir), Err: err}
+			return w.stats, &Failure{
+				Seed: l.Seed, Where: fmt.Sprintf("kill %d of %d, directory %s", round, l.Kills, l.Dir), Err: err,
+			}
 		}
 	}
 	return w.stats, nil
@@ -95,7 +98,9 @@ func (w *bankWant) check(dir string, _ *rand.Rand, _ bool) (err error) {
 }
 
 func (w *bankWant) checkBranch(ctx context.Context, eng *stream.Engine, b int32) error {
-	asked, checking, savings := stream.TopicPartition{Topic: bankTransfers, Partition: b}, stream.TopicPartition{Topic: bankChecking, Partition: b}, stream.TopicPartition{Topic: bankSavings, Partition: b}
+	asked, checking, savings := stream.TopicPartition{
+		Topic: bankTransfers, Partition: b,
+	}, stream.TopicPartition{Topic: bankChecking, Partition: b}, stream.TopicPartition{Topic: bankSavings, Partition: b}
 	tps := []stream.TopicPartition{asked, checking, savings}
 	ends, err := eng.Admin().EndOffsets(ctx, tps...)
 	if err != nil {
@@ -140,7 +145,8 @@ func (w *bankWant) checkBranch(ctx context.Context, eng *stream.Engine, b int32)
 	return nil
 }
 
-// boundary takes the balances that transfer number n has left, the next of each kind, and looks whether money has come or gone, and whether it was that transfer.
+// boundary takes the balances that transfer number n has left, the next of each kind, and looks whether money has come
+// or gone, and whether it was that transfer.
 func (is *branch) boundary(n int64, checking, savings []stream.Record) error {
 	if n > int64(len(checking)) || n > int64(len(savings)) {
 		return fmt.Errorf("D1: there are %d balances of checking and %d of savings accounts, where each transfer leaves one of both", len(checking), len(savings))

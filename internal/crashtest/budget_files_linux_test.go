@@ -8,8 +8,9 @@ import (
 	"github.com/runnelmq/runnel/internal/testkit"
 )
 
-// F11: a process that may have 256 open files works with 500 partitions, each with several segments, by closing what nobody uses: nobody is told that there are too many open
-// files, be it the producers, consumers of owned and of borrowed records, retention, compaction or the metadata store, which keeps files of its own.
+// F11: a process that may have 256 open files works with 500 partitions, each with several segments, by closing what
+// nobody uses: nobody is told that there are too many open files, be it the producers, consumers of owned and of
+// borrowed records, retention, compaction or the metadata store, which keeps files of its own.
 func TestFewFiles(t *testing.T) {
 	testkit.LongOnly(t, "opens hundreds of partitions on disk")
 	args := childArgs()

@@ -14,9 +14,10 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A budgetLoad is an engine with more partitions and segments than it may have files open or mapped, and everything that goes on in one: four producers, a consumer of owned
-// records that commits and one of borrowed records, both of all partitions, small segments, retention, compaction and deletion of records. Of each partition one
-// producer sends all records, one after the other, so that a record's number is its offset.
+// A budgetLoad is an engine with more partitions and segments than it may have files open or mapped, and everything
+// that goes on in one: four producers, a consumer of owned records that commits and one of borrowed records, both of
+// all partitions, small segments, retention, compaction and deletion of records. Of each partition one producer sends
+// all records, one after the other, so that a record's number is its offset.
 type budgetLoad struct {
 	t   *testing.T
 	dir string
@@ -47,7 +48,11 @@ func newBudgetLoad(t *testing.T, dir string) *budgetLoad {
 	}{
 		{budgetKept, stream.TopicConfig{Partitions: 200, SegmentBytes: 2 << 10}},
 		{budgetAged, stream.TopicConfig{Partitions: 150, SegmentBytes: 2 << 10, RetentionBytes: 4 << 10}},
-		{budgetCompacted, stream.TopicConfig{Partitions: 150, SegmentBytes: 2 << 10, Cleanup: stream.CleanupCompact, Config: config}},
+		{
+			budgetCompacted, stream.TopicConfig{
+				Partitions: 150, SegmentBytes: 2 << 10, Cleanup: stream.CleanupCompact, Config: config,
+			},
+		},
 	} {
 		createTopic(t, b.eng, topic.name, topic.c)
 		for i := range int32(topic.c.Partitions) {
@@ -59,16 +64,17 @@ func newBudgetLoad(t *testing.T, dir string) *budgetLoad {
 }
 
 func (b *budgetLoad) open() {
-	b.eng = openAt(b.t, b.dir, stream.Options{MinFree: -1, CleanInterval: 10 * time.Millisecond, CleanRate: -1, Events: stream.Events{
-		PartitionState: func(tp stream.TopicPartition, s stream.PartitionState, err error) {
-			b.t.Errorf("%v is %v: %v", tp, s, err)
-		},
-		MetaFailed: func(err error) { b.t.Errorf("metadata: %v", err) },
-		Corrupt:    func(err *stream.CorruptError) { b.t.Errorf("damage: %v", err) },
-		IndexRebuilt: func(tp stream.TopicPartition, base int64, reason error) {
-			b.t.Errorf("%v, segment %d: index rebuilt: %v", tp, base, reason)
-		},
-	}})
+	b.eng = openAt(b.t, b.dir, stream.Options{MinFree: -1, CleanInterval: 10 * time.Millisecond, CleanRate: -1,
+		Events: stream.Events{
+			PartitionState: func(tp stream.TopicPartition, s stream.PartitionState, err error) {
+				b.t.Errorf("%v is %v: %v", tp, s, err)
+			},
+			MetaFailed: func(err error) { b.t.Errorf("metadata: %v", err) },
+			Corrupt:    func(err *stream.CorruptError) { b.t.Errorf("damage: %v", err) },
+			IndexRebuilt: func(tp stream.TopicPartition, base int64, reason error) {
+				b.t.Errorf("%v, segment %d: index rebuilt: %v", tp, base, reason)
+			},
+		}})
 }
 
 // run does it all and returns how many files and mappings of segments there were, at most.
@@ -125,7 +131,10 @@ func (b *budgetLoad) produce(ctx context.Context, quarter int) {
 			if i%4 != quarter {
 				continue
 			}
-			r := stream.Record{Topic: tp.Topic, Partition: tp.Partition, Key: fmt.Appendf(nil, "%d", round%budgetKeys), Value: budgetValue(tp, round)}
+			r := stream.Record{
+				Topic: tp.Topic, Partition: tp.Partition, Key: fmt.Appendf(nil, "%d", round%budgetKeys),
+				Value: budgetValue(tp, round),
+			}
 			if i%20 == quarter {
 				r.Acks = stream.AcksSynced
 			}

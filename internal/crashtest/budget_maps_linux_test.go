@@ -17,11 +17,13 @@ import (
 
 const (
 	maxMapCount = "/proc/sys/vm/max_map_count"
-	// fewMaps is what the kernel allows each process in TestFewMappings, and crowd what makes another process too dear for that.
+	// fewMaps is what the kernel allows each process in TestFewMappings, and crowd what makes another process too dear
+	// for that.
 	fewMaps, crowd = 2000, 1500
 )
 
-// F12: where the kernel allows a process 2000 mappings, the engine takes a quarter of them, and reads and writes the segments beyond those without.
+// F12: where the kernel allows a process 2000 mappings, the engine takes a quarter of them, and reads and writes the
+// segments beyond those without.
 func TestFewMappings(t *testing.T) {
 	testkit.LongOnly(t, "needs root")
 	if args := childArgs(); args != nil {
@@ -63,7 +65,8 @@ func TestFewMappings(t *testing.T) {
 	}
 }
 
-// setFewMaps sets the kernel's limit until the test ends, be it by a kill. It skips the test where it cannot, or where that might harm another process.
+// setFewMaps sets the kernel's limit until the test ends, be it by a kill. It skips the test where it cannot, or where
+// that might harm another process.
 func setFewMaps(t *testing.T) {
 	old, err := os.ReadFile(maxMapCount)
 	if err != nil {

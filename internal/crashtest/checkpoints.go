@@ -18,8 +18,8 @@ type marks struct {
 }
 
 // A store is log.Checkpoints as the metadata store behaves: one sequence of writes, of which those before the last
-// synced one survive anything, and of those after it a prefix. Also the end of the process can lose them, because pebble
-// buffers what is not synced.
+// synced one survive anything, and of those after it a prefix. Also the end of the process can lose them, because
+// pebble buffers what is not synced.
 type store struct {
 	Durable marks
 	Pending []marks // after each write since, in order

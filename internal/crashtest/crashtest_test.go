@@ -43,8 +43,8 @@ func TestMain(m *testing.M) {
 	if env := os.Getenv(bankChildEnv); env != "" {
 		beKilled(env, RunBankChild)
 	}
-	// Campaigns allocate little at a time from ever new stacks: the heap profile's table of these grows without end, and every
-	// collection walks it. With a heap of a few MB there would be a hundred of them a second.
+	// Campaigns allocate little at a time from ever new stacks: the heap profile's table of these grows without end, and
+	// every collection walks it. With a heap of a few MB there would be a hundred of them a second.
 	runtime.MemProfileRate = 0
 	debug.SetGCPercent(800)
 	goleak.VerifyTestMain(m)
@@ -75,7 +75,8 @@ func TestKill(t *testing.T) {
 	}
 }
 
-// D1, D5, E5: money that is moved between accounts in transactions is neither lost nor made by kill -9 at any moment, and every transfer is made once.
+// D1, D5, E5: money that is moved between accounts in transactions is neither lost nor made by kill -9 at any moment,
+// and every transfer is made once.
 func TestBankKill(t *testing.T) {
 	l := BankLoop{Dir: killDir(t), Seed: testkit.Seed(t), Kills: *bankKills}
 	l.Child = func(round int) *exec.Cmd { return killedCommand(t, bankChildEnv, l.Seed, round, l.Dir) }
@@ -124,8 +125,8 @@ func TestLogSurvivesEveryCut(t *testing.T) {
 	}
 }
 
-// A1 to A7, A9, A10, C1, E3: whatever the engine has acknowledged, topics, records, offsets and sequences, is there after a
-// kill or a loss of power at any operation.
+// A1 to A7, A9, A10, C1, E3: whatever the engine has acknowledged, topics, records, offsets and sequences, is there
+// after a kill or a loss of power at any operation.
 func TestEngineSurvivesEveryCut(t *testing.T) {
 	c := EngineCampaign{Seed: testkit.Seed(t), Cuts: *engineCuts, Images: *images}
 	begin := time.Now()

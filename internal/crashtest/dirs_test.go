@@ -19,9 +19,11 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-var newDirs = flag.String("newdirs", "", "name of a version of the format, such as v2: TestOldDirectories first makes its directories anew in testdata/dirs")
+var newDirs = flag.String("newdirs", "",
+	"name of a version of the format, such as v2: TestOldDirectories first makes its directories anew in testdata/dirs")
 
-// oldDirs is where archives of directories lie, one for each version of the format: those of viewDirs, with more in them, and oldWant.
+// oldDirs is where archives of directories lie, one for each version of the format: those of viewDirs, with more in
+// them, and oldWant.
 const (
 	oldDirs = "testdata/dirs"
 	oldWant = "want.json"
@@ -45,7 +47,8 @@ type oldRecord struct {
 	Key, Hash         string // the hash is that of key, value and headers
 }
 
-// compacted reports whether got is what compaction may have left of p: some of its records, the last of each key among them.
+// compacted reports whether got is what compaction may have left of p: some of its records, the last of each key among
+// them.
 func (p oldPart) compacted(got oldPart) bool {
 	last := map[string]oldRecord{}
 	for _, r := range p.Records {
@@ -66,8 +69,9 @@ func oldTPs() []stream.TopicPartition {
 	return append(viewTPs(), part(oldNamed, 0), part(oldPacked, 0), part(viewEmpty, 2))
 }
 
-// F15: directories that earlier versions have left, whatever way they ended, open: read only, and for writing. Records, log starts, committed offsets and sequences are those that were there
-// when they were made, and everything goes on behind them.
+// F15: directories that earlier versions have left, whatever way they ended, open: read only, and for writing. Records,
+// log starts, committed offsets and sequences are those that were there when they were made, and everything goes on
+// behind them.
 func TestOldDirectories(t *testing.T) {
 	if *newDirs != "" {
 		makeOldDirs(t, filepath.Join(oldDirs, *newDirs+archiveExt))
@@ -109,7 +113,8 @@ func openOld(t *testing.T, dir string, want map[string]oldPart) {
 			t.Errorf("F15: read only %t: %v", o.ReadOnly, err)
 		}
 		for tp := range want {
-			if same := fmt.Sprint(got[tp]) == fmt.Sprint(want[tp]); !same && (tp != viewCompacted+"-0" || o.ReadOnly || !want[tp].compacted(got[tp])) {
+			if same := fmt.Sprint(got[tp]) == fmt.Sprint(want[tp]); !same &&
+				(tp != viewCompacted+"-0" || o.ReadOnly || !want[tp].compacted(got[tp])) {
 				t.Errorf("F15: read only %t: %s holds\n%v\nwant\n%v", o.ReadOnly, tp, got[tp], want[tp])
 			}
 		}
@@ -170,7 +175,9 @@ func goOnInOld(t *testing.T, eng *stream.Engine, want map[string]oldPart) {
 		if rs := want[tp.String()].Records; len(rs) > 0 {
 			next = rs[len(rs)-1].Offset + 1
 		}
-		rc, err := p.ProduceSync(ctx, &stream.Record{Topic: tp.Topic, Partition: tp.Partition, Key: []byte("new"), Value: []byte("new")})
+		rc, err := p.ProduceSync(ctx, &stream.Record{
+			Topic: tp.Topic, Partition: tp.Partition, Key: []byte("new"), Value: []byte("new"),
+		})
 		if err != nil || rc.Offset != next {
 			t.Errorf("F15: a new record of %v got %+v, %v, want offset %d", tp, rc, err, next)
 		}
@@ -277,8 +284,9 @@ func fillOld(t *testing.T, eng *stream.Engine) {
 	}
 	for n := int64(1); n <= oldLast; n++ {
 		r := stream.Record{
-			Topic: oldNamed, Value: fmt.Appendf(nil, "number %d", n), Sequence: n, Timestamp: time.UnixMilli(1_800_000_000_000 + n),
-			Headers: []stream.Header{{Key: "h", Value: []byte{byte(n)}}},
+			Topic: oldNamed, Value: fmt.Appendf(nil, "number %d", n), Sequence: n,
+			Timestamp: time.UnixMilli(1_800_000_000_000 + n),
+			Headers:   []stream.Header{{Key: "h", Value: []byte{byte(n)}}},
 		}
 		if _, err := p.ProduceSync(ctx, &r); err != nil {
 			t.Fatal(err)
@@ -300,7 +308,8 @@ func fillOld(t *testing.T, eng *stream.Engine) {
 		var b batch.Builder
 		b.Reset(nil)
 		for i := range int64(5) {
-			b.Append(1_800_000_000_000+i, fmt.Appendf(nil, "key %d", i), fmt.Appendf(nil, "%v %s", codec, strings.Repeat("value ", 50)), nil)
+			b.Append(1_800_000_000_000+i, fmt.Appendf(nil, "key %d", i), fmt.Appendf(nil, "%v %s",
+				codec, strings.Repeat("value ", 50)), nil)
 		}
 		packed, err := batch.NewCompressor(codec, 0).Compress(nil, b.Seal(batch.NoProducer()))
 		if err != nil || packed.Codec() != codec {

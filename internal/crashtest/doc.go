@@ -1,15 +1,18 @@
 // Package crashtest attacks Runnel from outside and holds what is left against what was promised: simulated losses of
-// power and ends of the process after every storage operation, real kills of a child process, real losses of power on file
-// systems of its own, operations, disks and devices that fail, damage to every kind of file, and concurrent histories that
-// have to be linearizable. It knows the engine by its documentation only.
+// power and ends of the process after every storage operation, real kills of a child process, real losses of power on
+// file systems of its own, operations, disks and devices that fail, damage to every kind of file, and concurrent
+// histories that have to be linearizable. It knows the engine by its documentation only.
 //
 // # What is checked
 //
-// Drivers (LogCampaign, EngineCampaign, TxnCampaign, KillLoop, BankLoop, PowerCutLoop) run histories that follow from a seed, keep beside the engine a model of
-// what was sent and what was acknowledged, and return a *Failure that names the seed and the invariant. Tests run them in
-// a short form; flags make them long. Recovery is stopped inside, operations of the disk fail, and concurrent histories go on
-// across stops in tests of their own. Transactions have a campaign (TxnCampaign), a bank whose money is counted (BankLoop, and PowerCutLoop with Bank), and runs with failing operations. Old records are removed and compacted in the histories, under readers and beside failing operations; golden traces
-// hold the order of what the disk is asked for; a soak does everything at once. MutationCampaign and HintCampaign damage directories that an engine or a log has left.
+// Drivers (LogCampaign, EngineCampaign, TxnCampaign, KillLoop, BankLoop, PowerCutLoop) run histories that follow from a
+// seed, keep beside the engine a model of what was sent and what was acknowledged, and return a *Failure that names the
+// seed and the invariant. Tests run them in a short form; flags make them long. Recovery is stopped inside, operations
+// of the disk fail, and concurrent histories go on across stops in tests of their own. Transactions have a campaign
+// (TxnCampaign), a bank whose money is counted (BankLoop, and PowerCutLoop with Bank), and runs with failing
+// operations. Old records are removed and compacted in the histories, under readers and beside failing operations;
+// golden traces hold the order of what the disk is asked for; a soak does everything at once. MutationCampaign and
+// HintCampaign damage directories that an engine or a log has left.
 //
 //	A1  acknowledged as written: there after the end of the process      log, engine, kill, faults, linear
 //	A2  acknowledged as synced: there after a loss of power              log, engine, power, faults, linear
@@ -54,13 +57,14 @@
 //
 // # How an image is checked
 //
-//  1. The disk is imaged in the middle of the history: by vfs.Sim.Cut with none, all or any subset of what was not synced,
-//     or by vfs.Sim.Crash. What keeps the log's marks (package meta, or a stand-in) loses a suffix of its unsynced writes.
+//  1. The disk is imaged in the middle of the history: by vfs.Sim.Cut with none, all or any subset of what was not
+//     synced, or by vfs.Sim.Crash. What keeps the log's marks (package meta, or a stand-in) loses a suffix of its
+//     unsynced writes.
 //  2. The log or engine is opened on the image. Its end must lie between what was acknowledged and what was sent; every
 //     record up to there is compared byte for byte.
 //  3. Retries, gaps and old epochs are tried.
-//  4. Some images live on: lost batches are sent again, or others of the same sizes; then the disk is imaged again, also
-//     while recovery is running, up to three deep.
+//  4. Some images live on: lost batches are sent again, or others of the same sizes; then the disk is imaged again,
+//     also while recovery is running, up to three deep.
 //
 // # How to run it
 //
@@ -73,15 +77,15 @@
 //	go test ./internal/crashtest -run TestReplay -args -replay FILE                 a failing image, as often as one likes
 //	go test ./internal/crashtest -run FailingOp -args -seed 4711 -faultrun 42       one run with a failing operation
 //
-// Repeat a seed with the flags of the run that failed, -long included. A seed of the log's campaign repeats
-// exactly; in the engine's the metadata store writes beside the driver, so the image repeats and the seed nearly does; in
-// the kill loop and in losses of power a seed repeats what is done, not when it is stopped. Of a run with a failing operation
+// Repeat a seed with the flags of the run that failed, -long included. A seed of the log's campaign repeats exactly; in
+// the engine's the metadata store writes beside the driver, so the image repeats and the seed nearly does; in the kill
+// loop and in losses of power a seed repeats what is done, not when it is stopped. Of a run with a failing operation
 // the seed is the one that the test began with. What needs root, a loop device, mkfs or strace runs only with -long,
 // and is skipped where there is none.
 //
 // # Not covered
 //
-// In the log's campaign concurrent appends are simulated only where one can be placed exactly: while a sync of the log is running.
-// Operations that fail in simulation are those of Sim.Inject: opening, listing and describing files always succeeds there.
-// A loss of power stops a file system, not a machine: its drive goes on.
+// In the log's campaign concurrent appends are simulated only where one can be placed exactly: while a sync of the log
+// is running. Operations that fail in simulation are those of Sim.Inject: opening, listing and describing files always
+// succeeds there. A loss of power stops a file system, not a machine: its drive goes on.
 package crashtest

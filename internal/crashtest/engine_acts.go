@@ -152,7 +152,9 @@ func (h *engineHistory) produce(ctx context.Context, tp stream.TopicPartition) e
 	return h.received(tp, offset, acks, rc)
 }
 
-func (h *engineHistory) several(tps []stream.TopicPartition) (at []stream.TopicPartition, ss []sentRecord, rs []stream.Record, acks []stream.Acks, offsets []int64) {
+func (h *engineHistory) several(
+	tps []stream.TopicPartition,
+) (at []stream.TopicPartition, ss []sentRecord, rs []stream.Record, acks []stream.Acks, offsets []int64) {
 	for range between(h.r, 1, 30) {
 		tp, a := tps[h.r.IntN(len(tps))], h.drawAcks()
 		s := h.draw(tp, 400)
@@ -234,7 +236,8 @@ func (h *engineHistory) produceNamed(ctx context.Context, tp stream.TopicPartiti
 			s := sentRecord{Name: name, Sequence: 1 + h.r.Int64N(last), Key: []byte("k")}
 			rc, err := p.ProduceSync(ctx, s.record(tp, acks))
 			if err != nil || !rc.Duplicate {
-				return fmt.Errorf("C1: sequence %d of %s in %v, which is at %d, got %+v, error %v", s.Sequence, name, tp, last, rc, err)
+				return fmt.Errorf("C1: sequence %d of %s in %v, which is at %d, got %+v, error %v",
+					s.Sequence, name, tp, last, rc, err)
 			}
 			if acks == stream.AcksSynced {
 				// The answer that it is there already has the strength of an acknowledgement.
@@ -268,7 +271,9 @@ func (h *engineHistory) produceNamed(ctx context.Context, tp stream.TopicPartiti
 
 // consume reads on from the committed offsets and commits. (E3)
 func (h *engineHistory) consume(ctx context.Context, tps []stream.TopicPartition) (err error) {
-	c, err := h.life.eng.NewConsumer(ctx, stream.ConsumerConfig{Group: engineGroup, ManualCommit: true, Reset: stream.ResetEarliest, MaxWait: -1})
+	c, err := h.life.eng.NewConsumer(ctx, stream.ConsumerConfig{
+		Group: engineGroup, ManualCommit: true, Reset: stream.ResetEarliest, MaxWait: -1,
+	})
 	if err != nil {
 		return err
 	}

@@ -191,7 +191,8 @@ func (h *engineHistory) reached(disk *vfs.Sim, op vfs.Op) {
 	h.mu.Unlock()
 }
 
-// drain checks the images that have been taken, as many at a time as there are processors: each is a disk and an engine of its own.
+// drain checks the images that have been taken, as many at a time as there are processors: each is a disk and an engine
+// of its own.
 func (h *engineHistory) drain() error {
 	h.mu.Lock()
 	ims := h.mu.images

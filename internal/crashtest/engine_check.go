@@ -78,7 +78,9 @@ func (w *engineWant) partitions() []stream.TopicPartition {
 	return tps
 }
 
-func (w *engineWant) verifyRecords(ctx context.Context, eng *stream.Engine, tps []stream.TopicPartition, cut bool) (err error) {
+func (w *engineWant) verifyRecords(
+	ctx context.Context, eng *stream.Engine, tps []stream.TopicPartition, cut bool,
+) (err error) {
 	ends, err := eng.Admin().EndOffsets(ctx, tps...)
 	if err != nil {
 		return fmt.Errorf("A1/A2: end offsets: %w", err)
@@ -127,7 +129,9 @@ func (w *engineWant) verifyRecords(ctx context.Context, eng *stream.Engine, tps 
 }
 
 // readAll reads n records from the start of partitions, which must be all there are.
-func readAll(ctx context.Context, eng *stream.Engine, tps []stream.TopicPartition, n int) (got map[stream.TopicPartition][]stream.Record, err error) {
+func readAll(
+	ctx context.Context, eng *stream.Engine, tps []stream.TopicPartition, n int,
+) (got map[stream.TopicPartition][]stream.Record, err error) {
 	c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{Reset: stream.ResetNone, MaxWait: -1})
 	if err != nil {
 		return nil, fmt.Errorf("A1/A2: consumer: %w", err)
@@ -190,7 +194,9 @@ func (w *engineWant) verifyOffsets(ctx context.Context, eng *stream.Engine, tps 
 }
 
 // verifySequences checks that a named producer's state is that of the log.
-func (w *engineWant) verifySequences(ctx context.Context, eng *stream.Engine, name string, tps []stream.TopicPartition) (err error) {
+func (w *engineWant) verifySequences(
+	ctx context.Context, eng *stream.Engine, name string, tps []stream.TopicPartition,
+) (err error) {
 	p, err := eng.NewProducer(ctx, stream.ProducerConfig{Name: name})
 	if err != nil {
 		return fmt.Errorf("C1: producer %s: %w", name, err)

@@ -11,7 +11,9 @@ import (
 )
 
 func (x *engineFaultRun) drawAcks(r *rand.Rand) stream.Acks {
-	return []stream.Acks{stream.AcksSynced, stream.AcksSynced, stream.AcksWritten, stream.AcksWritten, stream.AcksNone}[r.IntN(5)]
+	return []stream.Acks{
+		stream.AcksSynced, stream.AcksSynced, stream.AcksWritten, stream.AcksWritten, stream.AcksNone,
+	}[r.IntN(5)]
 }
 
 func (x *engineFaultRun) producer(ctx context.Context) (stream.Producer, error) {
@@ -69,7 +71,9 @@ func (x *engineFaultRun) produceAll(ctx context.Context) error {
 	for range between(x.r, 2, 12) {
 		rec := x.led.sending(0, "", faultParts[x.r.IntN(len(faultParts))], x.drawAcks(x.r))
 		recs = append(recs, rec)
-		rs = append(rs, stream.Record{Topic: rec.tp.Topic, Partition: rec.tp.Partition, Value: ledgerValue(rec.id), Acks: rec.acks})
+		rs = append(rs, stream.Record{
+			Topic: rec.tp.Topic, Partition: rec.tp.Partition, Value: ledgerValue(rec.id), Acks: rec.acks,
+		})
 	}
 	out, err := p.ProduceAll(ctx, rs, nil)
 	if len(out) != len(rs) {
@@ -84,9 +88,11 @@ func (x *engineFaultRun) produceAll(ctx context.Context) error {
 	return x.told("produce all", err)
 }
 
-// produceNamed sends a record with a sequence. One that was not acknowledged has to be sent again before the next of its name, or
-// to be given up. (C1)
-func (x *engineFaultRun) produceNamed(ctx context.Context, client int, r *rand.Rand, tp stream.TopicPartition, name string) error {
+// produceNamed sends a record with a sequence. One that was not acknowledged has to be sent again before the next of
+// its name, or to be given up. (C1)
+func (x *engineFaultRun) produceNamed(
+	ctx context.Context, client int, r *rand.Rand, tp stream.TopicPartition, name string,
+) error {
 	p, err := x.named(ctx, name)
 	if err != nil {
 		return x.told("producer by name", err)
@@ -130,7 +136,9 @@ func (x *engineFaultRun) produceNamed(ctx context.Context, client int, r *rand.R
 
 // consume reads on from the committed offsets and commits. (E3)
 func (x *engineFaultRun) consume(ctx context.Context, r *rand.Rand) (err error) {
-	c, err := x.eng.NewConsumer(ctx, stream.ConsumerConfig{Group: faultGroup, ManualCommit: true, Reset: stream.ResetEarliest, MaxWait: -1})
+	c, err := x.eng.NewConsumer(ctx, stream.ConsumerConfig{
+		Group: faultGroup, ManualCommit: true, Reset: stream.ResetEarliest, MaxWait: -1,
+	})
 	if err != nil {
 		return x.told("consumer", err)
 	}

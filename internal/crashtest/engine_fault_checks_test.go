@@ -41,7 +41,8 @@ func (x *engineFaultRun) check(ctx context.Context, cut bool) error {
 	for _, info := range infos {
 		there[info.Name] = info.Partitions
 	}
-	if b := there[faultTopicB]; there[faultTopicA] != 2 || b != 1 && !(x.grown && b == 2) || x.third == 2 && there[faultTopicC] != 1 || x.third == 0 && there[faultTopicC] != 0 {
+	if b := there[faultTopicB]; there[faultTopicA] != 2 || b != 1 && !(x.grown && b == 2) ||
+		x.third == 2 && there[faultTopicC] != 1 || x.third == 0 && there[faultTopicC] != 0 {
 		return fmt.Errorf("A10: there are %v (%t, %d)", there, x.grown, x.third)
 	}
 	ends, err := x.eng.Admin().EndOffsets(ctx, faultParts...)
@@ -66,7 +67,9 @@ func (x *engineFaultRun) check(ctx context.Context, cut bool) error {
 }
 
 // checkState checks the offsets of the group and the sequences of the names.
-func (x *engineFaultRun) checkState(ctx context.Context, got map[stream.TopicPartition][]stream.Record, ends stream.Offsets) (err error) {
+func (x *engineFaultRun) checkState(
+	ctx context.Context, got map[stream.TopicPartition][]stream.Record, ends stream.Offsets,
+) (err error) {
 	c, err := x.eng.NewConsumer(ctx, stream.ConsumerConfig{Group: faultGroup, ManualCommit: true, MaxWait: -1})
 	if err != nil {
 		return err

@@ -24,9 +24,9 @@ var (
 	loadFaults = testkit.SizeFlag("loadfaults", 15, 1000, "the same with five clients at once")
 )
 
-// F2 to F4, A1 to A5, A10, C1, E3: every operation of an engine's history fails, in its metadata store alone and anywhere, once
-// and for ever. Nothing that was acknowledged is lost, errors are those that a program can decide on, and when the disk works again so does the
-// engine, in the same process and by itself.
+// F2 to F4, A1 to A5, A10, C1, E3: every operation of an engine's history fails, in its metadata store alone and
+// anywhere, once and for ever. Nothing that was acknowledged is lost, errors are those that a program can decide on,
+// and when the disk works again so does the engine, in the same process and by itself.
 func TestEngineSurvivesFailingOperations(t *testing.T) {
 	runEngineFaults(t, *engineFaults, false)
 }
@@ -406,7 +406,8 @@ func (x *engineFaultRun) well(ctx context.Context) error {
 	return fmt.Errorf("F4: the disk has worked for %v, but (metadata store down: %t) %+v", faultPatience, x.mu.metaDown, hs)
 }
 
-// healed has the disk work again: so does the engine, and everything is there, now, after a loss of power, and after Close and Open.
+// healed has the disk work again: so does the engine, and everything is there, now, after a loss of power, and after
+// Close and Open.
 func (x *engineFaultRun) healed(ctx context.Context) error {
 	x.fault.heal()
 	x.step = "healed"

@@ -101,7 +101,9 @@ type engineImage struct {
 }
 
 // takeEngine makes an image; want is called before and after, and keep is as for take.
-func takeEngine(disk *vfs.Sim, want func() engineWant, s engineShape, keep float64, r *rand.Rand, depth int, place string) *engineImage {
+func takeEngine(
+	disk *vfs.Sim, want func() engineWant, s engineShape, keep float64, r *rand.Rand, depth int, place string,
+) *engineImage {
 	im := &engineImage{Shape: s, Depth: depth, Seed: r.Uint64()}
 	before := want()
 	if keep > 1 {
@@ -152,7 +154,8 @@ func (im *engineImage) recover(inner *[]*engineImage) (err error) {
 		return nil
 	}
 
-	// The engine lives on, and stops again. Everything is the driver's own here: no image is taken in the middle of a call.
+	// The engine lives on, and stops again. Everything is the driver's own here: no image is taken in the middle of a
+	// call.
 	e := &engineLife{eng: eng, w: &w, names: map[string]stream.Producer{}}
 	if err := e.resend(ctx, im.Want.image(), r); err != nil {
 		return err
@@ -281,7 +284,9 @@ func (e *engineLife) send(ctx context.Context, tp stream.TopicPartition, s sentR
 }
 
 func (s *sentRecord) record(tp stream.TopicPartition, acks stream.Acks) *stream.Record {
-	return &stream.Record{Topic: tp.Topic, Partition: tp.Partition, Key: s.Key, Value: s.Value, Sequence: s.Sequence, Acks: acks}
+	return &stream.Record{
+		Topic: tp.Topic, Partition: tp.Partition, Key: s.Key, Value: s.Value, Sequence: s.Sequence, Acks: acks,
+	}
 }
 
 // resend does what a source does after a crash: it sends again what lies above LastSequence, and gets it in once. (C1)

@@ -10,7 +10,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// Settings with which old records go, by a topic's configuration. Segments are small, passes are made whatever there is to do.
+// Settings with which old records go, by a topic's configuration. Segments are small, passes are made whatever there is
+// to do.
 var policies = []map[string]string{
 	{},
 	{},
@@ -22,13 +23,16 @@ var policies = []map[string]string{
 }
 
 // policyNames are the settings that policies have.
-var policyNames = []string{"retention.bytes", "retention.ms", "cleanup.policy", "min.cleanable.dirty.ratio", "delete.retention.ms"}
+var policyNames = []string{
+	"retention.bytes", "retention.ms", "cleanup.policy", "min.cleanable.dirty.ratio", "delete.retention.ms",
+}
 
 // follow notes a configuration that a topic may have from now on.
 func (t *topicWant) follow(config map[string]string) {
 	policy := config["cleanup.policy"]
 	t.Compacts = t.Compacts || strings.Contains(policy, "compact")
-	t.Expires = t.Expires || (policy == "" || strings.Contains(policy, "delete")) && (config["retention.bytes"] != "" || config["retention.ms"] != "")
+	t.Expires = t.Expires || (policy == "" || strings.Contains(policy, "delete")) &&
+		(config["retention.bytes"] != "" || config["retention.ms"] != "")
 	if s := fmt.Sprint(config); !slices.Contains(t.Configs, s) {
 		t.Configs = append(slices.Clone(t.Configs), s)
 	}
@@ -137,7 +141,8 @@ func (s sentRecord) keyed() sentRecord {
 	return s
 }
 
-// holds checks the records that a reader has seen of a partition, from its start to its end. The log starts at start, perhaps since the reader began.
+// holds checks the records that a reader has seen of a partition, from its start to its end. The log starts at start,
+// perhaps since the reader began.
 func (p *partitionWant) holds(tp stream.TopicPartition, rs []stream.Record, start, end int64, compacts bool) error {
 	next := int64(0)
 	for i := range rs {
@@ -179,16 +184,20 @@ func (p *partitionWant) holdsKeys(tp stream.TopicPartition, rs []stream.Record, 
 		at, there := is[k]
 		switch {
 		case there && at != o && o >= start:
-			return fmt.Errorf("A12: key %.20x of %v is at offset %d, its last record is %d (a value %t)", k, tp, at, o, p.Sent[o].Value != nil)
+			return fmt.Errorf("A12: key %.20x of %v is at offset %d, its last record is %d (a value %t)",
+				k, tp, at, o, p.Sent[o].Value != nil)
 		case !there && o >= start && p.Sent[o].Value != nil:
-			return fmt.Errorf("A12: the last value of key %.20x of %v, at offset %d, is not there; the log is [%d,%d)", k, tp, o, start, end)
+			return fmt.Errorf("A12: the last value of key %.20x of %v, at offset %d, is not there; the log is [%d,%d)",
+				k, tp, o, start, end)
 		}
 	}
 	return nil
 }
 
 // readToEnds reads partitions to their ends. Where the log start moves meanwhile it goes on from there.
-func readToEnds(ctx context.Context, eng *stream.Engine, tps []stream.TopicPartition, ends stream.Offsets) (got map[stream.TopicPartition][]stream.Record, err error) {
+func readToEnds(
+	ctx context.Context, eng *stream.Engine, tps []stream.TopicPartition, ends stream.Offsets,
+) (got map[stream.TopicPartition][]stream.Record, err error) {
 	c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{Reset: stream.ResetEarliest, MaxWait: -1})
 	if err != nil {
 		return nil, fmt.Errorf("A1/A2: consumer: %w", err)
@@ -213,7 +222,8 @@ func readToEnds(ctx context.Context, eng *stream.Engine, tps []stream.TopicParti
 	}
 	for _, tp := range tps {
 		if at, err := c.Position(tp); err != nil || at != ends[tp].Offset {
-			return nil, fmt.Errorf("A3: nothing comes of %v any more at %d, which ends at %d, error %v", tp, at, ends[tp].Offset, err)
+			return nil, fmt.Errorf("A3: nothing comes of %v any more at %d, which ends at %d, error %v",
+				tp, at, ends[tp].Offset, err)
 		}
 	}
 	return got, nil

@@ -125,7 +125,8 @@ const sequenceHeader = "runnel.seq"
 
 // matches says whether a record is the one that was sent, byte for byte.
 func (s *sentRecord) matches(r *stream.Record) error {
-	if !bytes.Equal(r.Key, s.Key) || !bytes.Equal(r.Value, s.Value) || (r.Key == nil) != (s.Key == nil) || (r.Value == nil) != (s.Value == nil) {
+	if !bytes.Equal(r.Key, s.Key) || !bytes.Equal(r.Value, s.Value) || (r.Key == nil) != (s.Key == nil) ||
+		(r.Value == nil) != (s.Value == nil) {
 		return fmt.Errorf("it has key %.20x and %d bytes of value %.20x, sent were key %.20x and %d bytes %.20x",
 			r.Key, len(r.Value), r.Value, s.Key, len(s.Value), s.Value)
 	}
@@ -167,10 +168,12 @@ func (w *engineWant) String() string {
 	fmt.Fprintf(&b, "epoch %d used %t", w.Epoch, w.Used)
 	for _, name := range w.names() {
 		t := w.Topics[name]
-		fmt.Fprintf(&b, "; %s %d→%d deleting %t expires %t compacts %t", name, t.Partitions, t.Asked, t.Deleting, t.Expires, t.Compacts)
+		fmt.Fprintf(&b, "; %s %d→%d deleting %t expires %t compacts %t",
+			name, t.Partitions, t.Asked, t.Deleting, t.Expires, t.Compacts)
 		for i := range t.Parts {
 			p := &t.Parts[i]
-			fmt.Fprintf(&b, " [%d sent %d written %d synced %d start %d trim %d commit %d→%d]", i, len(p.Sent), p.Written, p.Synced, p.Start, p.Trim, p.Commit, p.Asked)
+			fmt.Fprintf(&b, " [%d sent %d written %d synced %d start %d trim %d commit %d→%d]",
+				i, len(p.Sent), p.Written, p.Synced, p.Start, p.Trim, p.Commit, p.Asked)
 		}
 	}
 	return b.String()

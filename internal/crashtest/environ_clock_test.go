@@ -25,8 +25,8 @@ func (c *wallClock) now() time.Time { return time.UnixMilli(c.ms.Load()) }
 
 const hour = int64(time.Hour / time.Millisecond)
 
-// F8, A13: while the wall clock steps back and forth, timestamps follow it, offsets and their order stay, and a lookup by time
-// finds what a scan finds, also among timestamps of clients that lie in the far future.
+// F8, A13: while the wall clock steps back and forth, timestamps follow it, offsets and their order stay, and a lookup
+// by time finds what a scan finds, also among timestamps of clients that lie in the far future.
 func TestClockSteps(t *testing.T) {
 	r := random(testkit.Seed(t), 20)
 	dir, tp, clock := t.TempDir(), part("t", 0), newWallClock()
@@ -102,13 +102,15 @@ func checkTimes(t *testing.T, r *rand.Rand, eng *stream.Engine, tp stream.TopicP
 	}
 }
 
-// F8: a clock that swings by an hour with every record, and a client whose clock is a year ahead, do not roll a segment for
-// each record.
+// F8: a clock that swings by an hour with every record, and a client whose clock is a year ahead, do not roll a segment
+// for each record.
 func TestClockSwingsRollNoSegmentPerRecord(t *testing.T) {
 	dir, clock := t.TempDir(), newWallClock()
 	eng := openAt(t, dir, stream.Options{WallClock: clock.now, MinFree: -1})
 	createTopic(t, eng, "t", stream.TopicConfig{Partitions: 2, Config: map[string]string{"segment.ms": "60000"}})
-	p, err := eng.NewProducer(atOnce(t), stream.ProducerConfig{Acks: stream.AcksWritten, Partitioner: stream.ManualPartitioner()})
+	p, err := eng.NewProducer(atOnce(t), stream.ProducerConfig{
+		Acks: stream.AcksWritten, Partitioner: stream.ManualPartitioner(),
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -135,8 +137,8 @@ func TestClockSwingsRollNoSegmentPerRecord(t *testing.T) {
 	}
 }
 
-// F8: timers do not look at the wall clock: polls end, and the background sync comes, while it goes back an hour with every
-// reading.
+// F8: timers do not look at the wall clock: polls end, and the background sync comes, while it goes back an hour with
+// every reading.
 func TestTimersDoNotFollowTheWallClock(t *testing.T) {
 	clock := newWallClock()
 	back := func() time.Time { return time.UnixMilli(clock.ms.Add(-hour) + 100_000*hour) }

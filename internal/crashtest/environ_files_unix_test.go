@@ -22,8 +22,8 @@ func firstSegment(dir string, tp stream.TopicPartition) string {
 	return filepath.Join(dir, "topics", tp.String(), "00000000000000000000.log")
 }
 
-// B1, A8: somebody shortens a live segment file under readers of owned records and a writer. No signal and no wrong byte
-// reaches anybody; errors are typed; the other partition goes on; the next Open says what is damaged, and works.
+// B1, A8: somebody shortens a live segment file under readers of owned records and a writer. No signal and no wrong
+// byte reaches anybody; errors are typed; the other partition goes on; the next Open says what is damaged, and works.
 func TestTruncatedSegment(t *testing.T) {
 	for _, reopened := range []bool{false, true} {
 		for _, half := range []bool{false, true} {
@@ -188,8 +188,8 @@ func readPass(ctx context.Context, c stream.Consumer, tp stream.TopicPartition) 
 	}
 }
 
-// F1: the directory is removed under a running engine. Everything ends, with an error where there has to be one, that of the
-// metadata store's next write-ahead log included; the place can be used again.
+// F1: the directory is removed under a running engine. Everything ends, with an error where there has to be one, that
+// of the metadata store's next write-ahead log included; the place can be used again.
 func TestRemovedDirectory(t *testing.T) {
 	args := childArgs()
 	if args == nil {

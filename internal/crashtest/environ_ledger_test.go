@@ -103,7 +103,8 @@ func (l *ledger) claim(t *testing.T, rs []stream.Record) {
 }
 
 // verify reads a partition from its start and compares. With lossy, what was not acknowledged as synced may be lost: a
-// suffix, whose offsets later incarnations may have given again; and a partition that has failed is read up to its durable end.
+// suffix, whose offsets later incarnations may have given again; and a partition that has failed is read up to its
+// durable end.
 func (l *ledger) verify(t *testing.T, eng *stream.Engine, lossy bool, tps ...stream.TopicPartition) {
 	t.Helper()
 	for _, tp := range tps {
@@ -152,14 +153,18 @@ func (l *ledger) compare(tp stream.TopicPartition, got []stream.Record, lossy bo
 		}
 		r := &got[offset]
 		if hashRecord(r.Key, r.Value) != e.Hash && !(mayGo && r.LeaderEpoch > e.Epoch) {
-			return fmt.Errorf("A1/A5: offset %d (synced %t, epoch %d) holds another record, of epoch %d", offset, e.Synced, e.Epoch, r.LeaderEpoch)
+			return fmt.Errorf("A1/A5: offset %d (synced %t, epoch %d) holds another record, of epoch %d",
+				offset, e.Synced, e.Epoch, r.LeaderEpoch)
 		}
 	}
 	return nil
 }
 
-// readFrom reads a partition from an offset to its end, which is looked up first. What was read is returned beside an error.
-func readFrom(ctx context.Context, eng *stream.Engine, tp stream.TopicPartition, from int64) (got []stream.Record, err error) {
+// readFrom reads a partition from an offset to its end, which is looked up first. What was read is returned beside an
+// error.
+func readFrom(
+	ctx context.Context, eng *stream.Engine, tp stream.TopicPartition, from int64,
+) (got []stream.Record, err error) {
 	ends, err := eng.Admin().EndOffsets(ctx, tp)
 	if err != nil {
 		return nil, fmt.Errorf("end: %w", err)

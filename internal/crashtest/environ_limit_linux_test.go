@@ -9,8 +9,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// F13: a limit on the size of files (ulimit -f) is a full disk and no signal: reads, commits and the other partition go on,
-// and appends too when the limit is raised.
+// F13: a limit on the size of files (ulimit -f) is a full disk and no signal: reads, commits and the other partition go
+// on, and appends too when the limit is raised.
 func TestFileSizeLimit(t *testing.T) {
 	args := childArgs()
 	if args == nil {

@@ -13,8 +13,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// F6: whoever holds the directory in another process keeps everybody out, with its process id, at once; so also when somebody
-// empties, removes or replaces the file LOCK. When the holder is killed, the directory is free.
+// F6: whoever holds the directory in another process keeps everybody out, with its process id, at once; so also when
+// somebody empties, removes or replaces the file LOCK. When the holder is killed, the directory is free.
 func TestLockOfAnotherProcess(t *testing.T) {
 	for _, tc := range []struct {
 		name   string
@@ -110,8 +110,8 @@ func startHolder(t *testing.T, dir string) (pid int, kill func()) {
 	return 0, nil
 }
 
-// F6: a second opener in the same process is kept out too, whatever the path to the directory is called and even if LOCK was
-// removed, and the first engine does not notice.
+// F6: a second opener in the same process is kept out too, whatever the path to the directory is called and even if
+// LOCK was removed, and the first engine does not notice.
 func TestLockInThisProcess(t *testing.T) {
 	dir := t.TempDir()
 	link := filepath.Join(t.TempDir(), "link")

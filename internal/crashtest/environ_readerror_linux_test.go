@@ -17,8 +17,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// F3, B1: where the device cannot be read, the fetch fails and says where; no other partition notices, and no signal ends the
-// process, although readers look at mapped files.
+// F3, B1: where the device cannot be read, the fetch fails and says where; no other partition notices, and no signal
+// ends the process, although readers look at mapped files.
 func TestUnreadableDevice(t *testing.T) {
 	testkit.LongOnly(t, "mounts file systems")
 	const partitions = 4
@@ -88,7 +88,8 @@ func readCutDevice(t *testing.T, dir, name, image string) {
 	for range 2 {
 		got, err := readFrom(atOnce(t), eng, victim, 0)
 		var where *stream.PartitionError
-		if !errors.Is(err, stream.ErrStorage) || !errors.As(err, &where) || where.TopicPartition != victim || !strings.Contains(err.Error(), ".log") {
+		if !errors.Is(err, stream.ErrStorage) || !errors.As(err, &where) || where.TopicPartition != victim ||
+			!strings.Contains(err.Error(), ".log") {
 			t.Errorf("F3: reading what is not there, after %d records: %v", len(got), err)
 		}
 		for _, r := range got {

@@ -12,8 +12,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// F5: a directory that cannot be written to, be it there or still to be made, is a clear error of Open, and a good directory
-// again when it can be.
+// F5: a directory that cannot be written to, be it there or still to be made, is a clear error of Open, and a good
+// directory again when it can be.
 func TestReadOnlyDirectory(t *testing.T) {
 	testkit.LongOnly(t, "mounts file systems")
 	m := NewMount(t, fastDir(), FileSystems()[0])
@@ -66,8 +66,8 @@ func TestReadOnlyDirectory(t *testing.T) {
 	opens("third")
 }
 
-// F5, F4: a file system that turns read-only under a running engine: appends and commits fail, with typed errors; reads go on;
-// the process lives, Close returns, and what was acknowledged is there when the file system is mounted again.
+// F5, F4: a file system that turns read-only under a running engine: appends and commits fail, with typed errors; reads
+// go on; the process lives, Close returns, and what was acknowledged is there when the file system is mounted again.
 func TestFileSystemTurnsReadOnly(t *testing.T) {
 	testkit.LongOnly(t, "mounts file systems")
 	if args := childArgs(); args != nil {
@@ -141,8 +141,8 @@ func turnReadOnly(t *testing.T, dir, name, trigger string) {
 	book.save(t, name)
 }
 
-// afterFailure opens what a failed file system has left, when that works again: everything that was durable is there, and
-// everything goes on.
+// afterFailure opens what a failed file system has left, when that works again: everything that was durable is there,
+// and everything goes on.
 func afterFailure(t *testing.T, dir, name string) {
 	book := loadLedger(t, name)
 	eng := openAt(t, dir, stream.Options{})

@@ -11,8 +11,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// F4: syncs of one partition's file fail, from the first one on: nothing of it is acknowledged as synced, its error says so,
-// and the other partition goes on. When syncs work again, everything from before is there.
+// F4: syncs of one partition's file fail, from the first one on: nothing of it is acknowledged as synced, its error
+// says so, and the other partition goes on. When syncs work again, everything from before is there.
 func TestSyncsOfAPartitionFail(t *testing.T) {
 	testkit.LongOnly(t, "needs strace")
 	if args := childArgs(); args != nil {
@@ -67,8 +67,8 @@ func failSyncs(t *testing.T, dir, name string) {
 	book.save(t, name)
 }
 
-// F4: every sync fails from some moment on, those of the metadata store and of directories too, and while opening and closing:
-// errors are typed, the process lives, and what was acknowledged before is there afterwards.
+// F4: every sync fails from some moment on, those of the metadata store and of directories too, and while opening and
+// closing: errors are typed, the process lives, and what was acknowledged before is there afterwards.
 func TestAllSyncsFail(t *testing.T) {
 	testkit.LongOnly(t, "needs strace")
 	if args := childArgs(); args != nil {

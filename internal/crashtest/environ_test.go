@@ -33,7 +33,8 @@ func childArgs() []string {
 	return nil
 }
 
-// childCommand is the command of a child that runs the calling test again with arguments. wrap is what stands in front of it.
+// childCommand is the command of a child that runs the calling test again with arguments. wrap is what stands in front
+// of it.
 func childCommand(t *testing.T, wrap []string, args ...string) *exec.Cmd {
 	t.Helper()
 	self, err := os.Executable()
@@ -52,8 +53,8 @@ func childCommand(t *testing.T, wrap []string, args ...string) *exec.Cmd {
 	return cmd
 }
 
-// alive runs the calling test again in a process of its own, where childArgs returns args, and fails unless that process
-// lives to its end and the test succeeds there: no environment may end the host of an engine.
+// alive runs the calling test again in a process of its own, where childArgs returns args, and fails unless that
+// process lives to its end and the test succeeds there: no environment may end the host of an engine.
 func alive(t *testing.T, args ...string) { aliveUnder(t, nil, args...) }
 
 // aliveUnder is alive with something in front of the child's command.

@@ -20,10 +20,11 @@ import (
 // A device of a file system is a file that has room for so many bytes, and later for these.
 const smallDevice, grownDevice = 12 << 20, 192 << 20
 
-// F4, A2: a file system whose device has no room for what was promised: syncs fail, and a sync that is tried again may say nil
-// although bytes are lost. Nothing is acknowledged then that is not on the device, nothing is shown as durable, errors are
-// typed, and the process lives. When the device has grown, the engine comes back by itself or, at the latest, when the file
-// system has been mounted and the directory opened again, with everything that was acknowledged as synced, byte for byte.
+// F4, A2: a file system whose device has no room for what was promised: syncs fail, and a sync that is tried again may
+// say nil although bytes are lost. Nothing is acknowledged then that is not on the device, nothing is shown as durable,
+// errors are typed, and the process lives. When the device has grown, the engine comes back by itself or, at the
+// latest, when the file system has been mounted and the directory opened again, with everything that was acknowledged
+// as synced, byte for byte.
 func TestFailingDevice(t *testing.T) {
 	testkit.LongOnly(t, "mounts file systems")
 	for _, fs := range []FileSystem{
@@ -75,8 +76,8 @@ func failDevice(t *testing.T, fs FileSystem, seed uint64) {
 	}
 }
 
-// honest makes a loop device ask for one page at a time. Of a longer write it reports success when its file has taken the
-// beginning and is full then, and the sync behind it says nil although the rest is lost.
+// honest makes a loop device ask for one page at a time. Of a longer write it reports success when its file has taken
+// the beginning and is full then, and the sync behind it says nil although the rest is lost.
 func honest(t *testing.T, device string) {
 	name := filepath.Join("/sys/block", filepath.Base(device), "queue", "max_sectors_kb")
 	old, err := os.ReadFile(name)
@@ -102,7 +103,9 @@ func exhaustDevice(t *testing.T, dir, name, ground string, r *rand.Rand) {
 	createTopic(t, eng, "t", stream.TopicConfig{Partitions: 3, SegmentBytes: int64(between(r, 1, 16)) << 20})
 	book := newLedger()
 	tps := []stream.TopicPartition{part("t", 0), part("t", 1), part("t", 2)}
-	durable, err := eng.NewConsumer(ctx, stream.ConsumerConfig{Reset: stream.ResetEarliest, Visibility: stream.Durable, MaxWait: -1})
+	durable, err := eng.NewConsumer(ctx, stream.ConsumerConfig{
+		Reset: stream.ResetEarliest, Visibility: stream.Durable, MaxWait: -1,
+	})
 	if err == nil {
 		err = durable.Assign(tps...)
 	}

@@ -35,8 +35,8 @@ type ledgerRecord struct {
 	doubt  bool  // an earlier answer left it open
 }
 
-// A faultLedger is what some clients were told of an engine whose disk fails now and then. Partitions that fail may lose what was
-// not synced, so that offsets are given again: it goes by what is in the records.
+// A faultLedger is what some clients were told of an engine whose disk fails now and then. Partitions that fail may
+// lose what was not synced, so that offsets are given again: it goes by what is in the records.
 type faultLedger struct {
 	mu struct {
 		sync.Mutex
@@ -97,7 +97,9 @@ func (l *faultLedger) failed(tp stream.TopicPartition) {
 func (l *faultLedger) sending(client int, name string, tp stream.TopicPartition, acks stream.Acks) *ledgerRecord {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	r := &ledgerRecord{id: uint64(len(l.mu.records) + 1), client: client, name: name, tp: tp, acks: acks, fails: l.mu.fails[tp]}
+	r := &ledgerRecord{
+		id: uint64(len(l.mu.records) + 1), client: client, name: name, tp: tp, acks: acks, fails: l.mu.fails[tp],
+	}
 	l.mu.records[r.id] = r
 	return r
 }
@@ -174,7 +176,8 @@ func (l *faultLedger) checkCommits(got stream.Offsets, ends stream.Offsets) erro
 	return nil
 }
 
-// checkRecords compares what is in partitions with what was acknowledged; after a loss of power what was only written may be gone.
+// checkRecords compares what is in partitions with what was acknowledged; after a loss of power what was only written
+// may be gone.
 func (l *faultLedger) checkRecords(got map[stream.TopicPartition][]stream.Record, cut bool) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -203,7 +206,8 @@ func (l *faultLedger) checkRecords(got map[stream.TopicPartition][]stream.Record
 			case sent.fate == fateKept && sent.offset >= 0 && sent.offset != r.Offset:
 				return fmt.Errorf("A1: record %d of %v was acknowledged otherwise: %+v", i, tp, *sent)
 			case id < last[sent.client] && !sent.again:
-				return fmt.Errorf("A3: record %d of %v, %+v, comes after number %d of the same client", i, tp, *sent, last[sent.client])
+				return fmt.Errorf("A3: record %d of %v, %+v, comes after number %d of the same client",
+					i, tp, *sent, last[sent.client])
 			}
 			seen[id] = true
 			if !sent.again {
@@ -219,7 +223,8 @@ func (l *faultLedger) checkRecords(got map[stream.TopicPartition][]stream.Record
 				return fmt.Errorf("A2: of %d records in %v this one is missing: %+v", len(rs), tp, *r)
 			}
 			if !cut && r.fails == l.mu.fails[tp] {
-				return fmt.Errorf("A1: of %d records in %v, which has failed %d times, this one is missing: %+v", len(rs), tp, r.fails, *r)
+				return fmt.Errorf("A1: of %d records in %v, which has failed %d times, this one is missing: %+v",
+					len(rs), tp, r.fails, *r)
 			}
 		}
 	}

@@ -19,9 +19,10 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// F2: while something fills and frees the disk at random, appends are refused before there is damage, reads, commits, new and
-// deleted topics go on, appends succeed again by themselves, and nothing that was acknowledged is lost. Without a reserve
-// (MinFree negative) the disk is full to its last block: then also the metadata store may fail, and comes back by itself.
+// F2: while something fills and frees the disk at random, appends are refused before there is damage, reads, commits,
+// new and deleted topics go on, appends succeed again by themselves, and nothing that was acknowledged is lost. Without
+// a reserve (MinFree negative) the disk is full to its last block: then also the metadata store may fail, and comes
+// back by itself.
 func TestFullDisk(t *testing.T) {
 	testkit.LongOnly(t, "mounts file systems")
 	ext4 := FileSystems()[0]
@@ -72,7 +73,9 @@ func fillAtRandom(t *testing.T, dir string, r *rand.Rand, reserve bool) {
 	if err := os.Mkdir(dir, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	d := &fullDisk{t: t, dir: filepath.Join(dir, "data"), reserve: reserve, book: newLedger(), commits: map[stream.TopicPartition]int64{}}
+	d := &fullDisk{
+		t: t, dir: filepath.Join(dir, "data"), reserve: reserve, book: newLedger(), commits: map[stream.TopicPartition]int64{},
+	}
 	d.open()
 	createTopic(t, d.eng, "t", stream.TopicConfig{Partitions: fullDiskPartitions, SegmentBytes: 128 << 10})
 	for p := range int32(fullDiskPartitions) {
@@ -182,7 +185,9 @@ func (d *fullDisk) commitSome(ctx context.Context, r *rand.Rand) {
 			continue
 		}
 		to := ends[tp].Offset
-		err = d.group.CommitOffsets(ctx, stream.Offsets{tp: {Offset: to, LeaderEpoch: -1, Metadata: strings.Repeat("x", r.IntN(4096))}})
+		err = d.group.CommitOffsets(ctx, stream.Offsets{
+			tp: {Offset: to, LeaderEpoch: -1, Metadata: strings.Repeat("x", r.IntN(4096))},
+		})
 		d.allowed("commit", err)
 		if err == nil {
 			d.commits[tp] = to
@@ -226,7 +231,8 @@ func (d *fullDisk) readSome(ctx context.Context, r *rand.Rand) {
 	}
 }
 
-// goOn checks that everything works again: with a reserve at the first call, without one as soon as the store has come back.
+// goOn checks that everything works again: with a reserve at the first call, without one as soon as the store has come
+// back.
 func (d *fullDisk) goOn() {
 	ctx := atOnce(d.t)
 	works := func(what string, try func() error) {

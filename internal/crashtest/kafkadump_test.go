@@ -19,9 +19,11 @@ import (
 )
 
 var (
-	kafkaDump        = flag.Bool("kafkadump", false, "have Kafka's DumpLogSegments read directories that the engine has left; needs Maven and Java")
+	kafkaDump = flag.Bool("kafkadump", false,
+		"have Kafka's DumpLogSegments read directories that the engine has left; needs Maven and Java")
 	kafkaDumpVersion = flag.String("kafkadumpversion", "", "Kafka's version for -kafkadump; default: that of kafkadump/run")
-	kafkaDumpKeep    = flag.String("kafkadumpkeep", "", "directory to put the engine's directory into, to be kept; default: a temporary one")
+	kafkaDumpKeep    = flag.String("kafkadumpkeep", "",
+		"directory to put the engine's directory into, to be kept; default: a temporary one")
 )
 
 // A dumpTopic is a topic for Kafka to read.
@@ -44,23 +46,35 @@ func smallSegments(partitions int, more map[string]string) stream.TopicConfig {
 
 var dumpTopics = []dumpTopic{
 	{name: "mixed", config: smallSegments(3, nil), records: 12000, batchSize: 2000, single: 0.05, record: mixedRecord},
-	{name: "single", config: smallSegments(1, map[string]string{"index.interval.bytes": "1"}), records: 800, single: 1, record: mixedRecord},
-	{name: "large", config: smallSegments(2, nil), records: 60, batchSize: 1 << 20, single: 0.3, record: func(r *rand.Rand, i int) stream.Record {
-		return stream.Record{Value: randomBytes(r, r.IntN(100_000))} // most are greater than a segment
-	}},
-	{name: "late", config: smallSegments(1, nil), records: 2000, batchSize: 1000, single: 0.1, record: func(r *rand.Rand, i int) stream.Record {
-		rec := mixedRecord(r, i)
-		rec.Timestamp = time.UnixMilli(1_700_000_000_000 + int64(i) - r.Int64N(500)) // neither rising nor falling
-		return rec
-	}},
-	{name: "ancient", config: smallSegments(1, nil), records: 1000, batchSize: 1000, record: func(r *rand.Rand, i int) stream.Record {
-		rec := mixedRecord(r, i)
-		rec.Timestamp = time.UnixMilli(int64(i / 700)) // 0 and 1
-		return rec
-	}},
-	{name: "full-index", config: smallSegments(1, map[string]string{"segment.bytes": "1048576", "segment.index.bytes": "1024"}), records: 2000, batchSize: 600, record: mixedRecord},
+	{
+		name: "single", config: smallSegments(1, map[string]string{"index.interval.bytes": "1"}), records: 800, single: 1,
+		record: mixedRecord,
+	},
+	{name: "large", config: smallSegments(2, nil), records: 60, batchSize: 1 << 20, single: 0.3,
+		record: func(r *rand.Rand, i int) stream.Record {
+			return stream.Record{Value: randomBytes(r, r.IntN(100_000))} // most are greater than a segment
+		}},
+	{name: "late", config: smallSegments(1, nil), records: 2000, batchSize: 1000, single: 0.1,
+		record: func(r *rand.Rand, i int) stream.Record {
+			rec := mixedRecord(r, i)
+			rec.Timestamp = time.UnixMilli(1_700_000_000_000 + int64(i) - r.Int64N(500)) // neither rising nor falling
+			return rec
+		}},
+	{name: "ancient", config: smallSegments(1, nil), records: 1000, batchSize: 1000,
+		record: func(r *rand.Rand, i int) stream.Record {
+			rec := mixedRecord(r, i)
+			rec.Timestamp = time.UnixMilli(int64(i / 700)) // 0 and 1
+			return rec
+		}},
+	{
+		name: "full-index", config: smallSegments(1, map[string]string{
+			"segment.bytes": "1048576", "segment.index.bytes": "1024",
+		}), records: 2000, batchSize: 600, record: mixedRecord,
+	},
 	{name: "one.large_segment", config: stream.TopicConfig{Partitions: 2}, records: 5000, record: mixedRecord},
-	{name: "compacted", config: smallSegments(1, map[string]string{"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0.01"}), records: 4000, batchSize: 1000, single: 0.1,
+	{name: "compacted", config: smallSegments(1, map[string]string{
+		"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0.01",
+	}), records: 4000, batchSize: 1000, single: 0.1,
 		record: func(r *rand.Rand, i int) stream.Record {
 			rec := mixedRecord(r, i)
 			rec.Key = fmt.Appendf(nil, "key %d", r.IntN(100))
@@ -97,7 +111,8 @@ func randomBytes(r *rand.Rand, n int) []byte {
 	return b
 }
 
-// FORMAT.md, "Kafka's and ours": what is Kafka's in the format is read by Kafka: segments, indexes and producer state after a close in order.
+// FORMAT.md, "Kafka's and ours": what is Kafka's in the format is read by Kafka: segments, indexes and producer state
+// after a close in order.
 func TestKafkaDump(t *testing.T) {
 	needKafkaDump(t)
 	r := random(testkit.Seed(t), 77)
@@ -133,7 +148,10 @@ func TestKafkaDumpAfterKills(t *testing.T) {
 func TestKafkaDumpNoticesDamage(t *testing.T) {
 	needKafkaDump(t)
 	dir := dumpDir(t, "damaged")
-	topic := dumpTopic{name: "t", config: smallSegments(1, map[string]string{"index.interval.bytes": "1"}), records: 200, single: 1, record: mixedRecord}
+	topic := dumpTopic{
+		name: "t", config: smallSegments(1, map[string]string{"index.interval.bytes": "1"}), records: 200, single: 1,
+		record: mixedRecord,
+	}
 	writeDumpTopics(t, random(testkit.Seed(t), 78), dir, 0, topic)
 	for _, d := range []struct {
 		name, suffix, says string
@@ -142,7 +160,9 @@ func TestKafkaDumpNoticesDamage(t *testing.T) {
 		{"record", ".log", "isvalid: false", flip(62)},
 		{"base offset", ".log", "was to come", flip(7)},
 		{"length", ".log", "WRONG: log:", flip(10)},
-		{"zeros behind the end", ".log", "WRONG: log: exit status", func(b []byte) []byte { return append(b, make([]byte, 512)...) }},
+		{"zeros behind the end", ".log", "WRONG: log: exit status", func(b []byte) []byte {
+			return append(b, make([]byte, 512)...)
+		}},
 		{"offset in an index", ".index", "Mismatches in", flip(3)},
 		{"position in an index", ".index", "WRONG: index: exit status", flip(7)},
 		{"zeroed entry", ".index", "were read", func(b []byte) []byte { clear(b[8:16]); return b }},

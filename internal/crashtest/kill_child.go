@@ -25,9 +25,9 @@ const (
 // killAsync is how many records the child gives to an asynchronous producer between two flushes.
 const killAsync = 20
 
-// A killID says who sent a record: worker w of round n its number i to partition p. The value begins with it and follows
-// from it, so that whoever reads a record knows what it has to be. A named worker has one life in all rounds: its round is
-// 0 and its number the sequence in the partition.
+// A killID says who sent a record: worker w of round n its number i to partition p. The value begins with it and
+// follows from it, so that whoever reads a record knows what it has to be. A named worker has one life in all rounds:
+// its round is 0 and its number the sequence in the partition.
 type killID struct {
 	worker    string
 	round     int
@@ -279,7 +279,9 @@ func (c *killChild) named(ctx context.Context, r *rand.Rand, name string, acks s
 	for range c.count {
 		i := int32(r.IntN(killPartitions))
 		id := killID{name, 0, next[i], i}
-		rec := &stream.Record{Topic: killTopic, Partition: i, Key: []byte(name), Value: id.value(), Acks: acks, Sequence: next[i]}
+		rec := &stream.Record{
+			Topic: killTopic, Partition: i, Key: []byte(name), Value: id.value(), Acks: acks, Sequence: next[i],
+		}
 		rc, err := p.ProduceSync(ctx, rec)
 		if err != nil {
 			return fmt.Errorf("C1: %s: %w", name, err)

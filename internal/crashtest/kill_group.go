@@ -21,7 +21,8 @@ func (c *killChild) consume(ctx context.Context, r *rand.Rand) (err error) {
 		if co == nil {
 			manual = chance(r, 0.5)
 			co, err = c.eng.NewConsumer(ctx, stream.ConsumerConfig{
-				Group: killGroup, Topics: []string{killTopic}, ManualCommit: manual, CommitInterval: time.Millisecond, Reset: stream.ResetEarliest, MaxWait: -1,
+				Group: killGroup, Topics: []string{killTopic}, ManualCommit: manual, CommitInterval: time.Millisecond,
+				Reset: stream.ResetEarliest, MaxWait: -1,
 			})
 			if err != nil {
 				return fmt.Errorf("E5: join: %w", err)
@@ -89,7 +90,8 @@ func (c *killChild) commit(ctx context.Context, co stream.Consumer) error {
 	return nil
 }
 
-// given checks that the group's members are given every record, and again only those that were not known to be committed.
+// given checks that the group's members are given every record, and again only those that were not known to be
+// committed.
 func (p *killPartition) given(from, to int64) error {
 	if from > p.delivered {
 		return fmt.Errorf("E5: nobody was given the records from %d to %d", p.delivered, from)

@@ -12,14 +12,14 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A KillLoop starts a child process on a directory again and again, kills it at a random moment, opens the directory and
-// holds against it what the child has said.
+// A KillLoop starts a child process on a directory again and again, kills it at a random moment, opens the directory
+// and holds against it what the child has said.
 type KillLoop struct {
 	Dir   string
 	Seed  uint64
 	Kills int
-	// Child returns the command of a child of a round. It has to run RunKillChild with its standard output, then wait for the
-	// end of its standard input, so that no child outlives its parent.
+	// Child returns the command of a child of a round. It has to run RunKillChild with its standard output, then wait for
+	// the end of its standard input, so that no child outlives its parent.
 	Child func(round int) *exec.Cmd
 }
 
@@ -60,7 +60,9 @@ func (l KillLoop) Run() (KillStats, error) {
 			err = s.check(round%25 == 0 || round == l.Kills)
 		}
 		if err != nil {
-			return s.stats, &Failure{Seed: l.Seed, Where: fmt.Sprintf("kill %d of %d, directory %s", round, l.Kills, l.Dir), Err: err}
+			return s.stats, &Failure{
+				Seed: l.Seed, Where: fmt.Sprintf("kill %d of %d, directory %s", round, l.Kills, l.Dir), Err: err,
+			}
 		}
 	}
 	return s.stats, nil
@@ -103,7 +105,8 @@ func (s *killState) heard(l killLine) error {
 	return nil
 }
 
-// runKilled runs a child until it is killed: some time after the start, which may be before the engine is open, or after some lines, less than most.
+// runKilled runs a child until it is killed: some time after the start, which may be before the engine is open, or
+// after some lines, less than most.
 func runKilled(cmd *exec.Cmd, r *rand.Rand, most int, heard func(killLine) error) (ready bool, err error) {
 	stdin, err := cmd.StdinPipe()
 	if err != nil {
@@ -119,7 +122,9 @@ func runKilled(cmd *exec.Cmd, r *rand.Rand, most int, heard func(killLine) error
 	}
 	lines := r.IntN(most)
 	if chance(r, 0.3) {
-		kill := time.AfterFunc(time.Duration(r.IntN([]int{8_000, 40_000}[r.IntN(2)]))*time.Microsecond, func() { cmd.Process.Kill() })
+		kill := time.AfterFunc(time.Duration(r.IntN([]int{8_000, 40_000}[r.IntN(2)]))*time.Microsecond, func() {
+			cmd.Process.Kill()
+		})
 		defer kill.Stop()
 	} else if chance(r, 0.2) {
 		lines = 1
@@ -160,7 +165,9 @@ func (s *killState) check(full bool) (err error) {
 	if len(infos) != 1 || infos[0].Name != killTopic || infos[0].Partitions != killPartitions {
 		return fmt.Errorf("A10: topics are %+v", infos)
 	}
-	c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{Group: killGroup, ManualCommit: true, Reset: stream.ResetNone, MaxWait: -1})
+	c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{
+		Group: killGroup, ManualCommit: true, Reset: stream.ResetNone, MaxWait: -1,
+	})
 	if err != nil {
 		return fmt.Errorf("A1: consumer: %w", err)
 	}
@@ -234,7 +241,9 @@ func (s *killState) checkPartition(ctx context.Context, eng *stream.Engine, c st
 }
 
 // checkKillSequence checks that a named producer knows the last record of its in the log. (C1)
-func checkKillSequence(ctx context.Context, eng *stream.Engine, name string, tp stream.TopicPartition, want int64) (err error) {
+func checkKillSequence(
+	ctx context.Context, eng *stream.Engine, name string, tp stream.TopicPartition, want int64,
+) (err error) {
 	p, err := eng.NewProducer(ctx, stream.ProducerConfig{Name: name})
 	if err != nil {
 		return fmt.Errorf("C1: producer: %w", err)

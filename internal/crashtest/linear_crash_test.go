@@ -22,8 +22,9 @@ var crashHistories = testkit.SizeFlag("crashhistories", 10, 1000,
 // linearLives is how often the engine is opened in a history with stops.
 const linearLives = 4
 
-// B3, A1 to A4: append, read and end offset of a partition are linearizable also if the process ends or the power goes in between: an operation
-// without an answer may have happened, and a loss of power may take a suffix of what was not acknowledged as synced.
+// B3, A1 to A4: append, read and end offset of a partition are linearizable also if the process ends or the power goes
+// in between: an operation without an answer may have happened, and a loss of power may take a suffix of what was not
+// acknowledged as synced.
 func TestPartitionIsLinearizableAcrossStops(t *testing.T) {
 	start := testkit.Seed(t)
 	begin := time.Now()
@@ -41,7 +42,8 @@ func TestPartitionIsLinearizableAcrossStops(t *testing.T) {
 		}
 		h.check(t, s)
 	}
-	t.Logf("%d histories, %d operations, %d of them appends without an answer, in %.1f s", *crashHistories, ops, open, time.Since(begin).Seconds())
+	t.Logf("%d histories, %d operations, %d of them appends without an answer, in %.1f s",
+		*crashHistories, ops, open, time.Since(begin).Seconds())
 }
 
 // A linearStop is how a life ends.

@@ -57,8 +57,9 @@ type linearState struct {
 	life   int
 }
 
-// appendOnlyList allows a loss of power to take a suffix that was not acknowledged as synced, and the end of a process nothing. An append
-// without an answer has happened if it comes before the stop of its life, and never will if it comes after.
+// appendOnlyList allows a loss of power to take a suffix that was not acknowledged as synced, and the end of a process
+// nothing. An append without an answer has happened if it comes before the stop of its life, and never will if it comes
+// after.
 var appendOnlyList = porcupine.Model{
 	Init: func() any { return linearState{} },
 	Step: func(state, input, output any) (bool, any) {
@@ -173,7 +174,8 @@ func runLinear(ctx context.Context, seed uint64) (h *linearHistory, err error) {
 	}
 	defer func() { err = errors.Join(err, eng.Close()) }()
 	h = &linearHistory{eng: eng, tp: stream.TopicPartition{Topic: "t"}}
-	if err := eng.Admin().CreateTopic(ctx, "t", stream.TopicConfig{SegmentBytes: int64(between(r, 1, 16)) << 10}); err != nil {
+	if err := eng.Admin().CreateTopic(ctx, "t",
+		stream.TopicConfig{SegmentBytes: int64(between(r, 1, 16)) << 10}); err != nil {
 		return nil, err
 	}
 	return h, h.clients(ctx, seed, linearOps)
@@ -276,7 +278,9 @@ func (h *linearHistory) record(r *rand.Rand) (*stream.Record, linearInput) {
 	if chance(r, 0.3) {
 		acks = stream.AcksSynced
 	}
-	return &stream.Record{Topic: h.tp.Topic, Value: linearValue(id), Acks: acks}, linearInput{kind: linearAppend, id: id, life: h.life}
+	return &stream.Record{Topic: h.tp.Topic, Value: linearValue(id), Acks: acks}, linearInput{
+		kind: linearAppend, id: id, life: h.life,
+	}
 }
 
 func linearValue(id uint32) []byte {

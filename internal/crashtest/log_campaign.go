@@ -12,7 +12,8 @@ import (
 )
 
 // A LogCampaign runs random histories of one log on a simulated disk. After every operation of disk and checkpoints the
-// disk is imaged as a loss of power or the end of the process would leave it; every image is recovered from and checked.
+// disk is imaged as a loss of power or the end of the process would leave it; every image is recovered from and
+// checked.
 type LogCampaign struct {
 	Seed   uint64 // of the first history; the next ones count up
 	Cuts   int    // how many images to check

@@ -18,8 +18,9 @@ import (
 var cleanFaults = testkit.SizeFlag("cleanfaults", 1, 4,
 	"seeds of the logs of whose retention, trimming and compaction every operation fails")
 
-// A10 to A12, F2 to F4: every operation of disk and checkpoints that compaction, trimming or retention asks for fails, once and for ever, with an I/O error and for want of
-// space. Nothing that was acknowledged is lost, the error says what it is, and when the log is opened again, everything is as it was or as it should be.
+// A10 to A12, F2 to F4: every operation of disk and checkpoints that compaction, trimming or retention asks for fails,
+// once and for ever, with an I/O error and for want of space. Nothing that was acknowledged is lost, the error says
+// what it is, and when the log is opened again, everything is as it was or as it should be.
 func TestCleaningSurvivesFailingOperations(t *testing.T) {
 	start := testkit.Seed(t)
 	begin := time.Now()
@@ -121,7 +122,9 @@ func (p *cleanPlan) stopHalfway(r *rand.Rand) error {
 			p.half = disk.Crash()
 		}
 	})
-	_, err = l.Compact(context.Background(), log.Compaction{Now: earliest + 1000, DeleteRetention: time.Hour, MapBytes: 1 << 20})
+	_, err = l.Compact(context.Background(), log.Compaction{
+		Now: earliest + 1000, DeleteRetention: time.Hour, MapBytes: 1 << 20,
+	})
 	disk.OnOp(nil)
 	if p.half == nil {
 		p.half = disk.Crash()
@@ -144,7 +147,9 @@ type cleanFaultRun struct {
 }
 
 func (p *cleanPlan) run(what string, at int, mode faultMode, errno syscall.Errno) *cleanFaultRun {
-	x := &cleanFaultRun{cleanPlan: p, what: what, r: random(p.seed, uint64(21+at)), disk: p.disk.Crash(), want: p.want.image()}
+	x := &cleanFaultRun{
+		cleanPlan: p, what: what, r: random(p.seed, uint64(21+at)), disk: p.disk.Crash(), want: p.want.image(),
+	}
 	x.fault = fault{At: at, Mode: mode, Err: errno, Free: int64(at * 97 % 3000)}
 	if what == "open" {
 		x.disk = p.half.Crash()
@@ -275,7 +280,8 @@ func (x *cleanFaultRun) told(err error) error {
 	if failed && !errors.Is(err, kafka.ErrPartitionFailed) {
 		return fmt.Errorf("F4: the log failed, and the error is: %w", err)
 	}
-	if x.what != "open" && !failed && errors.Is(err, vfs.ErrNoSpace) && !errors.Is(err, kafka.ErrDiskFull) && !errors.Is(err, kafka.ErrMetaFailed) {
+	if x.what != "open" && !failed && errors.Is(err, vfs.ErrNoSpace) && !errors.Is(err, kafka.ErrDiskFull) &&
+		!errors.Is(err, kafka.ErrMetaFailed) {
 		return fmt.Errorf("F2: the disk is full, and the error is: %w", err)
 	}
 	return nil
@@ -291,7 +297,8 @@ func (x *cleanFaultRun) live() error {
 	if x.fault.syncLost() {
 		lower, x.want.Written = x.want.Synced, x.want.Synced
 	}
-	if _, err := x.want.verify(x.log, lower, x.want.end()); err != nil && !(x.log.Err() != nil && errors.Is(err, kafka.ErrPartitionFailed)) {
+	if _, err := x.want.verify(x.log, lower, x.want.end()); err != nil &&
+		!(x.log.Err() != nil && errors.Is(err, kafka.ErrPartitionFailed)) {
 		return err
 	}
 	if x.log.Err() == nil {

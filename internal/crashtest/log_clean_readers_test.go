@@ -75,8 +75,8 @@ func ownRecord(o int64) record {
 	return r
 }
 
-// B1: readers of a log whose segments are compacted, retained, trimmed and closed under them meet no fault and no wrong byte: on a real disk, where what is gone is
-// unmapped, and in memory, which the race detector sees.
+// B1: readers of a log whose segments are compacted, retained, trimmed and closed under them meet no fault and no wrong
+// byte: on a real disk, where what is gone is unmapped, and in memory, which the race detector sees.
 func TestReadersOfSegmentsThatAreTakenAway(t *testing.T) {
 	start := testkit.Seed(t)
 	for _, ground := range []struct {
@@ -263,7 +263,8 @@ func (x *takenAway) readOne(c *log.Cursor, r *rand.Rand) (err error) {
 	it := plain.Iter()
 	for rec := (batch.Record{}); it.Next(&rec); {
 		own := ownRecord(rec.Offset)
-		if !bytes.Equal(rec.Key, own.key) || !bytes.Equal(rec.Value, own.value) || (rec.Value == nil) != (own.value == nil) || rec.Timestamp != own.timestamp {
+		if !bytes.Equal(rec.Key, own.key) || !bytes.Equal(rec.Value, own.value) ||
+			(rec.Value == nil) != (own.value == nil) || rec.Timestamp != own.timestamp {
 			return fmt.Errorf("the record at %d is %q %q", rec.Offset, rec.Key, rec.Value)
 		}
 	}

@@ -49,7 +49,9 @@ func (x *tracer) open(t *testing.T) {
 func (x *tracer) append(t *testing.T, n int) {
 	for range n {
 		end := x.log.EndOffset()
-		b := build(record{key: []byte{byte('a' + end%3)}, value: make([]byte, 300), timestamp: earliest + end}, batch.NoProducer())
+		b := build(record{
+			key: []byte{byte('a' + end%3)}, value: make([]byte, 300), timestamp: earliest + end,
+		}, batch.NoProducer())
 		if _, err := x.log.Append(b); err != nil {
 			t.Fatal(err)
 		}
@@ -67,7 +69,8 @@ func (x *tracer) trace(t *testing.T, fn func() error) {
 			if len(x.st.Pending) == 0 {
 				how = "checkpoint, synced: "
 			}
-			x.lines = append(x.lines, how+op+fmt.Sprintf(" (recovery point %d, log start %d, cleaned %d)", m.RecoveryPoint, m.LogStart, m.Cleaned))
+			x.lines = append(x.lines, how+op+fmt.Sprintf(" (recovery point %d, log start %d, cleaned %d)",
+				m.RecoveryPoint, m.LogStart, m.Cleaned))
 		}
 	}
 	err := fn()
@@ -78,7 +81,8 @@ func (x *tracer) trace(t *testing.T, fn func() error) {
 	}
 }
 
-// A10: the order in which the disk is asked for things, step by step: what makes a change durable stands between the change and what relies on it.
+// A10: the order in which the disk is asked for things, step by step: what makes a change durable stands between the
+// change and what relies on it.
 func TestTraces(t *testing.T) {
 	ctx := context.Background()
 	for name, play := range map[string]func(t *testing.T, x *tracer){
@@ -184,13 +188,15 @@ func goldenTrace(t *testing.T, name string, lines []string) {
 	g := strings.Split(got, "\n")
 	for i := range g {
 		if i >= len(w) || g[i] != w[i] {
-			t.Fatalf("A10: line %d of the trace is %q, in %s it is %q:\n%s", i+1, g[i], file, slices.Concat(w, []string{"missing"})[min(i, len(w))], got)
+			t.Fatalf("A10: line %d of the trace is %q, in %s it is %q:\n%s",
+				i+1, g[i], file, slices.Concat(w, []string{"missing"})[min(i, len(w))], got)
 		}
 	}
 	t.Fatalf("A10: the trace ends before %s:\n%s", file, got)
 }
 
-// A10: a topic's deletion is durable in the metadata store before the first of its files goes, and its directories are gone when it returns.
+// A10: a topic's deletion is durable in the metadata store before the first of its files goes, and its directories are
+// gone when it returns.
 func TestTraceOfADeletion(t *testing.T) {
 	ctx := t.Context()
 	disk := vfs.NewSim(1)

@@ -30,8 +30,10 @@ type logPass struct {
 
 // successors say of the records below an offset what compaction may make of them.
 type successors struct {
-	to   int64
-	next []int64 // the next one of the same key; its own offset if it has no key; -1 if it is the last one, -2 if that is a tombstone
+	to int64
+	// the next one of the same key; its own offset if it has no key; -1 if it is the last one, -2 if that is a
+	// tombstone
+	next []int64
 }
 
 const (
@@ -230,7 +232,8 @@ func (c *cleanScan) take(b batch.Batch, i int) (n int, err error) {
 	sent := w.Sent[i]
 	if sent.BaseOffset() >= begun {
 		if !bytes.Equal(b, sent) {
-			return 0, fmt.Errorf("A4/A6: batch %d, at offset %d, is not what was sent: %s, want %s", i, sent.BaseOffset(), describe(b), describe(sent))
+			return 0, fmt.Errorf("A4/A6: batch %d, at offset %d, is not what was sent: %s, want %s",
+				i, sent.BaseOffset(), describe(b), describe(sent))
 		}
 		return 1, nil
 	}
@@ -244,7 +247,8 @@ func (c *cleanScan) take(b batch.Batch, i int) (n int, err error) {
 		b.ProducerEpoch() != sent.ProducerEpoch() || b.BaseSequence() != sent.BaseSequence()) {
 		return 0, fmt.Errorf("A12: %s stands where %s was sent", describe(b), describe(sent))
 	}
-	if at, dated := b.DeleteHorizon(); dated && !slices.ContainsFunc(w.Passes, func(p logPass) bool { return p.Horizon == at }) {
+	if at, dated := b.DeleteHorizon(); dated &&
+		!slices.ContainsFunc(w.Passes, func(p logPass) bool { return p.Horizon == at }) {
 		return 0, fmt.Errorf("A12: %s has the horizon %d, which no pass gave", describe(b), at)
 	}
 	return n, c.records(b, w.Sent[i:i+n])
@@ -267,7 +271,8 @@ func (c *cleanScan) records(b batch.Batch, sent []batch.Batch) error {
 				}
 				continue
 			}
-			if !bytes.Equal(have.Key, r.Key) || !bytes.Equal(have.Value, r.Value) || (have.Value == nil) != (r.Value == nil) || have.Timestamp != r.Timestamp {
+			if !bytes.Equal(have.Key, r.Key) || !bytes.Equal(have.Value, r.Value) ||
+				(have.Value == nil) != (r.Value == nil) || have.Timestamp != r.Timestamp {
 				return fmt.Errorf("A12: record %d is not what was sent", r.Offset)
 			}
 			if err := c.present(&r); err != nil {
@@ -284,7 +289,8 @@ func (c *cleanScan) records(b batch.Batch, sent []batch.Batch) error {
 
 func (c *cleanScan) present(r *batch.Record) error {
 	if _, must := c.w.fate(r.Offset); must {
-		return fmt.Errorf("A12: record %d of %s is there, though passes %+v took it", r.Offset, strconv.Quote(string(r.Key)), c.w.Passes)
+		return fmt.Errorf("A12: record %d of %s is there, though passes %+v took it",
+			r.Offset, strconv.Quote(string(r.Key)), c.w.Passes)
 	}
 	if r.Offset >= c.w.Start && r.Key != nil {
 		c.found[string(r.Key)] = r.Offset
@@ -294,7 +300,8 @@ func (c *cleanScan) present(r *batch.Record) error {
 
 func (c *cleanScan) absent(r *batch.Record) error {
 	if may, _ := c.w.fate(r.Offset); !may {
-		return fmt.Errorf("A12: record %d of %s is gone, with the log start at %d and passes %+v", r.Offset, strconv.Quote(string(r.Key)), c.w.Start, c.w.Passes)
+		return fmt.Errorf("A12: record %d of %s is gone, with the log start at %d and passes %+v",
+			r.Offset, strconv.Quote(string(r.Key)), c.w.Start, c.w.Passes)
 	}
 	if r.Offset < c.w.Start {
 		return nil
@@ -334,7 +341,8 @@ func checkFiles(fsys vfs.FS, dir string, start int64) error {
 		switch known := slices.Contains(bases, base); {
 		case suffix == "snapshot" && !known:
 			extra++
-		case suffix == "log" || suffix == "metadata" || known && (suffix == "index" || suffix == "timeindex" || suffix == "snapshot"):
+		case suffix == "log" || suffix == "metadata" ||
+			known && (suffix == "index" || suffix == "timeindex" || suffix == "snapshot"):
 			continue
 		default:
 			return fmt.Errorf("A10: %s belongs to none of the segments %v", i.Name, bases)

@@ -19,8 +19,9 @@ import (
 var logFaults = testkit.SizeFlag("logfaults", 1, 30,
 	"seeds of the histories of a log of which every operation fails")
 
-// F2 to F4, A1 to A5, C1: every operation of a log's history fails, once and for ever, with an I/O error and for want of space. An append that
-// fails has no effect unless it says that nobody knows, what was acknowledged is there afterwards, and a sync that failed is not believed.
+// F2 to F4, A1 to A5, C1: every operation of a log's history fails, once and for ever, with an I/O error and for want
+// of space. An append that fails has no effect unless it says that nobody knows, what was acknowledged is there
+// afterwards, and a sync that failed is not believed.
 func TestLogSurvivesFailingOperations(t *testing.T) {
 	start := testkit.Seed(t)
 	begin := time.Now()
@@ -254,8 +255,8 @@ func (x *logFaultRun) open() error {
 	return nil
 }
 
-// unreadable reports whether an error of a read is that of the disk, or of a log that shows no more than what is durable, and no
-// wrong alarm about the data.
+// unreadable reports whether an error of a read is that of the disk, or of a log that shows no more than what is
+// durable, and no wrong alarm about the data.
 func (x *logFaultRun) unreadable(err error) bool {
 	if x.log != nil && x.log.Err() != nil && errors.Is(err, kafka.ErrPartitionFailed) {
 		return true
@@ -379,7 +380,8 @@ func (x *logFaultRun) close() error {
 	return nil
 }
 
-// healed ends the fault: the log is read as it is, opened again after the end of the process and of the power, and appended to.
+// healed ends the fault: the log is read as it is, opened again after the end of the process and of the power, and
+// appended to.
 func (x *logFaultRun) healed() error {
 	x.fault.heal()
 	if x.log != nil {

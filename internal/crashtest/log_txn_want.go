@@ -23,7 +23,10 @@ type logTxns struct {
 
 // append sends a batch of a transaction of producer i.
 func (x *logTxns) append(l *log.Log, w *logWant, i int, rs []record) error {
-	stamp := batch.Stamp{ProducerID: txnProducers[i], ProducerEpoch: x.epochs[i], BaseSequence: x.sequences[i], Attributes: batch.AttrTransactional}
+	stamp := batch.Stamp{
+		ProducerID: txnProducers[i], ProducerEpoch: x.epochs[i], BaseSequence: x.sequences[i],
+		Attributes: batch.AttrTransactional,
+	}
 	x.sequences[i] += int32(len(rs))
 	x.open[i] = true
 	return appendTo(l, w, buildAll(rs, stamp), 0)
@@ -31,7 +34,9 @@ func (x *logTxns) append(l *log.Log, w *logWant, i int, rs []record) error {
 
 // mark ends the transaction of producer i.
 func (x *logTxns) mark(l *log.Log, w *logWant, i int, commit bool) error {
-	e := log.TxnEnd{ProducerID: txnProducers[i], Epoch: x.epochs[i], MarkerEpoch: x.epochs[i] + 1, Marker: batch.Marker{Commit: commit}}
+	e := log.TxnEnd{
+		ProducerID: txnProducers[i], Epoch: x.epochs[i], MarkerEpoch: x.epochs[i] + 1, Marker: batch.Marker{Commit: commit},
+	}
 	x.epochs[i]++
 	x.sequences[i], x.open[i] = 0, false
 	a, err := l.AppendMarker(e)
@@ -53,7 +58,8 @@ func (x *logTxns) mark(l *log.Log, w *logWant, i int, commit bool) error {
 	return nil
 }
 
-// aborted are the aborted transactions, in the order of their markers, and the last stable offset, as they follow from the batches.
+// aborted are the aborted transactions, in the order of their markers, and the last stable offset, as they follow from
+// the batches.
 func (w *logWant) aborted() (all []index.AbortedTxn, stable int64) {
 	open := map[int64]int64{}
 	for _, b := range w.Sent {

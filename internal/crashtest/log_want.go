@@ -50,7 +50,8 @@ func (w *logWant) cut(n int) logWant {
 
 func (w *logWant) claim(durable int64) { w.Synced = max(w.Synced, durable) }
 
-// verify reads the whole log, compares it with what was sent, and returns how many batches, from the first offset on, it holds or has held.
+// verify reads the whole log, compares it with what was sent, and returns how many batches, from the first offset on,
+// it holds or has held.
 func (w *logWant) verify(l *log.Log, lower, upper int64) (n int, err error) {
 	start, end := l.StartOffset(), l.EndOffset()
 	if start < w.Start || start > w.end() {
@@ -107,7 +108,9 @@ func (w *logWant) verify(l *log.Log, lower, upper int64) (n int, err error) {
 
 // index is the number of the batch that holds an offset; at the end, how many there are.
 func (w *logWant) index(offset int64) int {
-	i, _ := slices.BinarySearchFunc(w.Sent, offset, func(b batch.Batch, o int64) int { return cmp.Compare(b.LastOffset(), o) })
+	i, _ := slices.BinarySearchFunc(w.Sent, offset, func(b batch.Batch, o int64) int {
+		return cmp.Compare(b.LastOffset(), o)
+	})
 	return i
 }
 
@@ -228,19 +231,26 @@ func (w *logWant) checkProducers(l *log.Log, ids []int64) error {
 			a, err := l.Append(again(b))
 			switch recent := i >= len(p.last)-remembered; {
 			case recent && (err != nil || !a.Duplicate || a.Base != b.BaseOffset() || a.Last != b.LastOffset()):
-				return fmt.Errorf("C1: the retry of %s, number %d of %d, was answered %+v, error %v", describe(b), i, len(p.last), a, err)
+				return fmt.Errorf("C1: the retry of %s, number %d of %d, was answered %+v, error %v",
+					describe(b), i, len(p.last), a, err)
 			case !recent && err == nil && !a.Duplicate:
 				return fmt.Errorf("C1: the late retry of %s was appended: %+v", describe(b), a)
 			}
 		}
-		gap := build(record{value: []byte("gap")}, batch.Stamp{ProducerID: id, ProducerEpoch: p.epoch, BaseSequence: after(p.next, 1)})
+		gap := build(record{value: []byte("gap")}, batch.Stamp{
+			ProducerID: id, ProducerEpoch: p.epoch, BaseSequence: after(p.next, 1),
+		})
 		if a, err := l.Append(gap); !errors.Is(err, kafka.ErrOutOfOrderSequence) {
-			return fmt.Errorf("C2: producer %d, after sequence %d, sent %d and got %+v, error %v", id, p.next, after(p.next, 1), a, err)
+			return fmt.Errorf("C2: producer %d, after sequence %d, sent %d and got %+v, error %v",
+				id, p.next, after(p.next, 1), a, err)
 		}
 		if p.epoch > 0 {
-			old := build(record{value: []byte("old")}, batch.Stamp{ProducerID: id, ProducerEpoch: p.epoch - 1, BaseSequence: p.next})
+			old := build(record{value: []byte("old")}, batch.Stamp{
+				ProducerID: id, ProducerEpoch: p.epoch - 1, BaseSequence: p.next,
+			})
 			if a, err := l.Append(old); !errors.Is(err, kafka.ErrFenced) {
-				return fmt.Errorf("C2: producer %d of epoch %d sent in epoch %d and got %+v, error %v", id, p.epoch, p.epoch-1, a, err)
+				return fmt.Errorf("C2: producer %d of epoch %d sent in epoch %d and got %+v, error %v",
+					id, p.epoch, p.epoch-1, a, err)
 			}
 		}
 	}
@@ -285,7 +295,9 @@ func twin(b batch.Batch, noise func(n int) []byte) (batch.Batch, error) {
 	if err := it.Err(); err != nil {
 		return nil, err
 	}
-	t := buildAll(rs, batch.Stamp{ProducerID: b.ProducerID(), ProducerEpoch: b.ProducerEpoch(), BaseSequence: b.BaseSequence()})
+	t := buildAll(rs, batch.Stamp{
+		ProducerID: b.ProducerID(), ProducerEpoch: b.ProducerEpoch(), BaseSequence: b.BaseSequence(),
+	})
 	if len(t) != len(b) {
 		return nil, fmt.Errorf("the twin of %s is %s", describe(b), describe(t))
 	}

@@ -26,9 +26,9 @@ type FileSystem struct {
 	Bytes   int64    // size; XFS takes no less than 300 MiB. The image is sparse
 	Make    []string // options of mkfs
 	Options string   // of the mount, as after -o
-	// Repair makes Mount run e2fsck -fy first: there is no journal to replay. Of such a file system a cut loses data and no
-	// metadata, since that is in buffers of the device, which unmounting writes. Nor could one live on what is left without
-	// them: a synced directory may name inodes that have never been written, or are something else by now.
+	// Repair makes Mount run e2fsck -fy first: there is no journal to replay. Of such a file system a cut loses data and
+	// no metadata, since that is in buffers of the device, which unmounting writes. Nor could one live on what is left
+	// without them: a synced directory may name inodes that have never been written, or are something else by now.
 	Repair bool
 }
 
@@ -58,9 +58,9 @@ type Mount struct {
 	mounted bool
 }
 
-// NewMount makes a file system, with its image in dir ("": the system's temporary directory), and mounts it. The test is
-// skipped without -long, or if that is impossible here. Nothing is left when the test has ended;
-// files of it must be closed by then.
+// NewMount makes a file system, with its image in dir ("": the system's temporary directory), and mounts it. The test
+// is skipped without -long, or if that is impossible here. Nothing is left when the test has ended; files of it must be
+// closed by then.
 func NewMount(t testing.TB, dir string, fs FileSystem) *Mount {
 	t.Helper()
 	testkit.LongOnly(t, "mounts file systems")
@@ -223,8 +223,8 @@ func run(tool string, args ...string) (string, error) {
 	return out.String(), nil
 }
 
-// Reboot mounts what Cut has stopped. Files of it must be closed by then. The image as the cut has left it is kept until the
-// next time.
+// Reboot mounts what Cut has stopped. Files of it must be closed by then. The image as the cut has left it is kept
+// until the next time.
 func (m *Mount) Reboot() error {
 	_, err := run("cp", m.Image, m.snapshotName())
 	return errors.Join(err, m.Unmount(), m.Mount())

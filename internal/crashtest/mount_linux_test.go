@@ -13,8 +13,8 @@ import (
 	"github.com/runnelmq/runnel/internal/testkit"
 )
 
-// Every file system keeps its files over an unmount in order, loses what was not synced in a loss of power, and keeps what
-// was. Nothing of it is left afterwards.
+// Every file system keeps its files over an unmount in order, loses what was not synced in a loss of power, and keeps
+// what was. Nothing of it is left afterwards.
 func TestMountsLoseWhatIsNotSynced(t *testing.T) {
 	testkit.LongOnly(t, "mounts file systems")
 	for _, fs := range FileSystems() {

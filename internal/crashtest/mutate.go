@@ -13,8 +13,8 @@ import (
 )
 
 // A mutation is damage to one file, or to one name, of a directory. It follows from its fields and from what the disk
-// holds, so that an image of a failure needs no more than the disk before it. Exported fields, because images are written
-// with gob.
+// holds, so that an image of a failure needs no more than the disk before it. Exported fields, because images are
+// written with gob.
 type mutation struct {
 	Op    mutationOp
 	Name  string // path of the file or directory
@@ -104,7 +104,9 @@ func (m mutation) change(b []byte) []byte {
 // drawMutation draws damage to a file or directory of a tree.
 func drawMutation(r *rand.Rand, tree []treeFile, f treeFile) mutation {
 	m := mutation{Name: f.Name, Seed: r.Uint64()}
-	ops := []mutationOp{opFlipBit, opFlipByte, opNoise, opTruncate, opTruncate, opZero, opZero, opAppend, opDelete, opCopy, opSwap}
+	ops := []mutationOp{
+		opFlipBit, opFlipByte, opNoise, opTruncate, opTruncate, opZero, opZero, opAppend, opDelete, opCopy, opSwap,
+	}
 	switch {
 	case f.Dir:
 		ops = []mutationOp{opDelete, opCopy, opSwap}
@@ -122,7 +124,9 @@ func drawMutation(r *rand.Rand, tree []treeFile, f treeFile) mutation {
 	case opNoise:
 		m.Off, m.Len = r.Int64N(used)&^511, 512
 	case opTruncate:
-		m.Off = []int64{0, r.Int64N(f.Size), r.Int64N(used), max(0, used-1-r.Int64N(16)), max(0, f.Size-1-r.Int64N(16))}[r.IntN(5)]
+		m.Off = []int64{
+			0, r.Int64N(f.Size), r.Int64N(used), max(0, used-1-r.Int64N(16)), max(0, f.Size-1-r.Int64N(16)),
+		}[r.IntN(5)]
 	case opZero:
 		m.Off, m.Len = r.Int64N(used), 1+r.Int64N(600)
 		if chance(r, 0.3) {

@@ -12,15 +12,16 @@ import (
 	"time"
 )
 
-// A MutationCampaign damages files of directories that an engine has left, one at a time, and holds what the engine makes of them
-// against what they held.
+// A MutationCampaign damages files of directories that an engine has left, one at a time, and holds what the engine
+// makes of them against what they held.
 type MutationCampaign struct {
 	Seed      uint64
 	Mutations int    // how many directories to damage
 	Images    string // directory for the image of a failure; "": the system's
 }
 
-// MutationStats says what a campaign has done: for each kind of file how many mutations had which outcome, and what was seen of them.
+// MutationStats says what a campaign has done: for each kind of file how many mutations had which outcome, and what was
+// seen of them.
 type MutationStats struct {
 	Mutations int
 	Outcomes  map[string]map[string]int
@@ -112,7 +113,8 @@ func allocated() uint64 {
 	return s[0].Value.Uint64()
 }
 
-// draw draws what is damaged: a segment, or first a kind, so that the many files of one kind do not hide the few of another.
+// draw draws what is damaged: a segment, or first a kind, so that the many files of one kind do not hide the few of
+// another.
 func (g *golden) draw(r *rand.Rand) treeFile {
 	kinds := map[string][]treeFile{}
 	for _, f := range g.tree {

@@ -17,7 +17,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A golden is a directory before it is damaged, and what it holds. Exported fields, because images are written with gob.
+// A golden is a directory before it is damaged, and what it holds. Exported fields, because images are written with
+// gob.
 type golden struct {
 	Name  string
 	Clean bool // the engine had been closed in order
@@ -81,7 +82,8 @@ const (
 	trimmedTopic = "events"
 )
 
-// makeGoldens makes the directories of a seed: closed in order, killed, cut off its power, and killed in the middle of a compaction, before and after its segment is complete.
+// makeGoldens makes the directories of a seed: closed in order, killed, cut off its power, and killed in the middle of
+// a compaction, before and after its segment is complete.
 func makeGoldens(ctx context.Context, seed uint64) ([]*golden, error) {
 	g := &goldenMaker{r: random(seed, 20), commits: map[stream.TopicPartition][]int64{}, times: goldenTime}
 	g.disk = vfs.NewSim(g.r.Uint64())
@@ -133,7 +135,9 @@ func makeGoldens(ctx context.Context, seed uint64) ([]*golden, error) {
 // life opens the engine, writes, calls stop and closes the engine.
 func (g *goldenMaker) life(ctx context.Context, stop func(*stream.Engine) error) error {
 	g.passed = make(chan struct{}, 100)
-	eng, err := openAtRate(g.disk, -1, stream.Events{Compacted: func(stream.TopicPartition, int64, int64, int64, int64) { g.passed <- struct{}{} }})
+	eng, err := openAtRate(g.disk, -1, stream.Events{
+		Compacted: func(stream.TopicPartition, int64, int64, int64, int64) { g.passed <- struct{}{} },
+	})
 	if err != nil {
 		return err
 	}
@@ -153,7 +157,9 @@ func (g *goldenMaker) act(ctx context.Context, e *engineLife) error {
 			continue
 		}
 		n := []int{2, 1, 1, 1, 1}[i]
-		c := stream.TopicConfig{Partitions: n, Config: map[string]string{"segment.bytes": "2048", "index.interval.bytes": "256"}}
+		c := stream.TopicConfig{
+			Partitions: n, Config: map[string]string{"segment.bytes": "2048", "index.interval.bytes": "256"},
+		}
 		if err := e.eng.Admin().CreateTopic(ctx, name, c); err != nil {
 			return err
 		}
@@ -253,10 +259,13 @@ func (g *goldenMaker) trim(ctx context.Context, eng *stream.Engine, tp stream.To
 	return nil
 }
 
-// compact has the keyed topic compacted, and returns the disk as it was when the first new segment was being written, and when its name said that it was complete.
+// compact has the keyed topic compacted, and returns the disk as it was when the first new segment was being written,
+// and when its name said that it was complete.
 func (g *goldenMaker) compact(ctx context.Context, eng *stream.Engine) (cleaned, swapped *vfs.Sim, err error) {
 	t := g.want.Topics[keyedTopic]
-	config := map[string]string{"segment.bytes": "2048", "index.interval.bytes": "256", "cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0"}
+	config := map[string]string{
+		"segment.bytes": "2048", "index.interval.bytes": "256", "cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0",
+	}
 	t.follow(config)
 	g.want.Topics[keyedTopic] = t
 	g.disk.OnOp(func(op vfs.Op) {
@@ -268,7 +277,9 @@ func (g *goldenMaker) compact(ctx context.Context, eng *stream.Engine) (cleaned,
 		}
 	})
 	defer g.disk.OnOp(nil)
-	if err := eng.Admin().AlterTopic(ctx, keyedTopic, map[string]string{"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0"}); err != nil {
+	if err := eng.Admin().AlterTopic(ctx, keyedTopic, map[string]string{
+		"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0",
+	}); err != nil {
 		return nil, nil, err
 	}
 	select {
@@ -331,7 +342,8 @@ func (g *golden) explore(ctx context.Context, commits map[stream.TopicPartition]
 		for _, r := range got[tp] {
 			p.Offsets, p.Times = append(p.Offsets, r.Offset), append(p.Times, r.Timestamp.UnixMilli())
 		}
-		if committed, err := readAs(ctx, eng, []stream.TopicPartition{tp}, stream.Offsets{tp: {Offset: int64(end)}}, stream.ReadCommitted); err != nil {
+		if committed, err := readAs(ctx, eng, []stream.TopicPartition{tp}, stream.Offsets{tp: {Offset: int64(end)}},
+			stream.ReadCommitted); err != nil {
 			return err
 		} else {
 			for _, r := range committed[tp] {
@@ -385,7 +397,8 @@ func lastBase(tree []treeFile, tp stream.TopicPartition) (last int64) {
 	return last
 }
 
-// findBatches walks the segments of a partition up to its end. A segment that takes the place of others is walked instead of them.
+// findBatches walks the segments of a partition up to its end. A segment that takes the place of others is walked
+// instead of them.
 func findBatches(tree []treeFile, content map[string][]byte, dir string, end int64) (bs []goldenBatch) {
 	next := int64(-1)
 	for _, f := range segmentsOf(tree, dir) {

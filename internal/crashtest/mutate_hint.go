@@ -13,8 +13,8 @@ import (
 	"github.com/runnelmq/runnel/log"
 )
 
-// A HintCampaign damages index files and producer snapshots of one log, one at a time. They are hints: the log has to give the
-// same answers as without the damage. (A14, B2, C3)
+// A HintCampaign damages index files and producer snapshots of one log, one at a time. They are hints: the log has to
+// give the same answers as without the damage. (A14, B2, C3)
 type HintCampaign struct {
 	Seed      uint64
 	Mutations int

@@ -53,7 +53,8 @@ func kindOf(name string, dir bool) string {
 		return base
 	case base == kindMetadata:
 		return kindMetadata
-	case ext == kindLog || ext == kindIndex || ext == kindTimeIndex || ext == kindTxnIndex || ext == kindSnapshot || ext == kindCleaned || ext == kindSwap:
+	case ext == kindLog || ext == kindIndex || ext == kindTimeIndex || ext == kindTxnIndex || ext == kindSnapshot ||
+		ext == kindCleaned || ext == kindSwap:
 		return ext
 	}
 	return kindOther
@@ -78,7 +79,10 @@ func kindOfMeta(base string) string {
 }
 
 // harmless are the kinds of files that decide nothing: whatever they hold, everything is as it was. (A14, C3)
-var harmless = map[string]bool{kindIndex: true, kindTimeIndex: true, kindTxnIndex: true, kindSnapshot: true, kindCleaned: true, kindLock: true, kindBallast: true, kindLockFile: true}
+var harmless = map[string]bool{
+	kindIndex: true, kindTimeIndex: true, kindTxnIndex: true, kindSnapshot: true, kindCleaned: true, kindLock: true,
+	kindBallast: true, kindLockFile: true,
+}
 
 // ofMeta tells the kinds that belong to the metadata store.
 func ofMeta(kind string) bool { return strings.HasPrefix(kind, "meta") }

@@ -9,18 +9,22 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// ledgerTopic is written to in transactions. In the model a marker is a record without anything, at whose offset no record comes.
+// ledgerTopic is written to in transactions. In the model a marker is a record without anything, at whose offset no
+// record comes.
 const ledgerTopic = "ledger"
 
 var ledgerTP = stream.TopicPartition{Topic: ledgerTopic}
 
-// transact runs a few transactions in the ledger, two at a time, and ends them all, so that every directory holds markers of which nobody is in doubt. The last record makes everything durable.
+// transact runs a few transactions in the ledger, two at a time, and ends them all, so that every directory holds
+// markers of which nobody is in doubt. The last record makes everything durable.
 func (g *goldenMaker) transact(ctx context.Context, e *engineLife) error {
 	p := g.want.part(ledgerTP)
 	var producers [2]stream.Producer
 	for i := range producers {
 		var err error
-		producers[i], err = e.eng.NewProducer(ctx, stream.ProducerConfig{TransactionalID: fmt.Sprint("golden-", i), Partitioner: stream.ManualPartitioner()})
+		producers[i], err = e.eng.NewProducer(ctx, stream.ProducerConfig{
+			TransactionalID: fmt.Sprint("golden-", i), Partitioner: stream.ManualPartitioner(),
+		})
 		if err != nil {
 			return err
 		}
@@ -74,7 +78,9 @@ func (g *goldenMaker) transact(ctx context.Context, e *engineLife) error {
 
 // readLedger reads what a reader of committed records is shown of a partition, over all damage that it is told of.
 func (v *partView) readLedger(ctx context.Context, eng *stream.Engine, end int64) (offsets []int64, err error) {
-	c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{Reset: stream.ResetNone, Isolation: stream.ReadCommitted, MaxWait: -1})
+	c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{
+		Reset: stream.ResetNone, Isolation: stream.ReadCommitted, MaxWait: -1,
+	})
 	if err != nil {
 		return nil, fmt.Errorf("B2: consumer: %w", err)
 	}
@@ -105,7 +111,8 @@ func (v *partView) readLedger(ctx context.Context, eng *stream.Engine, end int64
 	return nil, errors.New("F7: a thousand polls did not come to the end")
 }
 
-// askLedger looks at the ledger as a reader of committed records. Without damage to its logs everything is as it was; else some may be missing, and nothing else may be shown. (B2)
+// askLedger looks at the ledger as a reader of committed records. Without damage to its logs everything is as it was;
+// else some may be missing, and nothing else may be shown. (B2)
 func (v *partView) askLedger(ctx context.Context, eng *stream.Engine, end int64) error {
 	is, err := v.readLedger(ctx, eng, end)
 	if err != nil {
@@ -116,13 +123,15 @@ func (v *partView) askLedger(ctx context.Context, eng *stream.Engine, end int64)
 	}
 	for _, o := range is {
 		if _, ok := slices.BinarySearch(v.part.Committed, o); !ok {
-			return fmt.Errorf("B2: a reader of committed records is shown offset %d, which is not committed: %v of %v", o, is, v.part.Committed)
+			return fmt.Errorf("B2: a reader of committed records is shown offset %d, which is not committed: %v of %v",
+				o, is, v.part.Committed)
 		}
 	}
 	return nil
 }
 
-// askDamagedLedger is ask for a ledger whose logs are damaged: its transactions may have been ended again, behind what is left.
+// askDamagedLedger is ask for a ledger whose logs are damaged: its transactions may have been ended again, behind what
+// is left.
 func (v *partView) askDamagedLedger(ctx context.Context, eng *stream.Engine, a *partAnswer) error {
 	a.Foreign = true // nothing else is asked
 	ends, err := eng.Admin().EndOffsets(ctx, v.tp)

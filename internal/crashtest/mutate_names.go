@@ -51,7 +51,8 @@ func (v *partView) askSequence(ctx context.Context, p stream.Producer, name stri
 		}
 	}
 	if last != want {
-		return last, fmt.Errorf("C1: last sequence of %s in %v is %d, in the log it is %d (lost %v)", name, v.tp, last, want, a.Lost)
+		return last, fmt.Errorf("C1: last sequence of %s in %v is %d, in the log it is %d (lost %v)",
+			name, v.tp, last, want, a.Lost)
 	}
 	if want == 0 {
 		return 0, nil

@@ -9,8 +9,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// lookAtPrefix is look for a metadata store that has lost its end without a word. What it still knows is what it once knew; no record
-// that can be read is wrong; and what it does not know any more is set aside and not deleted.
+// lookAtPrefix is look for a metadata store that has lost its end without a word. What it still knows is what it once
+// knew; no record that can be read is wrong; and what it does not know any more is set aside and not deleted.
 func (t *mutationTrial) lookAtPrefix(ctx context.Context) (err error) {
 	eng, err := t.open()
 	if err != nil {

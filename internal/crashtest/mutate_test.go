@@ -10,8 +10,8 @@ import (
 	"github.com/runnelmq/runnel/internal/testkit"
 )
 
-// F7, A3, A8, A14, C3: whatever is done to one file or name of a closed engine's directory, there is the same data, or a part of
-// it and an explicit error.
+// F7, A3, A8, A14, C3: whatever is done to one file or name of a closed engine's directory, there is the same data, or
+// a part of it and an explicit error.
 func TestMutations(t *testing.T) {
 	c := MutationCampaign{Seed: testkit.Seed(t), Mutations: *mutations, Images: *images}
 	begin := time.Now()
@@ -33,8 +33,8 @@ func TestHintMutations(t *testing.T) {
 	}
 }
 
-// A8, A3: every byte of a batch's header is told from what was written, or changes nothing that anybody reads: of a batch below the
-// recovery point, of one above it, and of one in a directory that was closed in order.
+// A8, A3: every byte of a batch's header is told from what was written, or changes nothing that anybody reads: of a
+// batch below the recovery point, of one above it, and of one in a directory that was closed in order.
 func TestEveryHeaderByte(t *testing.T) {
 	start := testkit.Seed(t)
 	goldens, err := makeGoldens(t.Context(), start)
@@ -51,7 +51,8 @@ func TestEveryHeaderByte(t *testing.T) {
 			stride := testkit.Size[int64](16, 1)
 			for at := int64(start % uint64(stride)); at < batch.HeaderSize; at += stride {
 				m := mutation{Op: opFlipBit, Name: b.File, Off: b.Pos + at, Len: r.Int64N(8)}
-				if err := c.try(t.Context(), &s, &mutationImage{Golden: g, Mutation: m, Seed: r.Uint64(), disk: g.disk}); err != nil {
+				if err := c.try(t.Context(), &s,
+					&mutationImage{Golden: g, Mutation: m, Seed: r.Uint64(), disk: g.disk}); err != nil {
 					t.Errorf("header byte %d: %v", at, where("header", start, err))
 				}
 			}
@@ -60,8 +61,8 @@ func TestEveryHeaderByte(t *testing.T) {
 	t.Log(s)
 }
 
-// The image of a mutation that failed is checked again as it was: one whose model is wrong fails in the same way, and one that is right
-// passes.
+// The image of a mutation that failed is checked again as it was: one whose model is wrong fails in the same way, and
+// one that is right passes.
 func TestMutationImageReplays(t *testing.T) {
 	goldens, err := makeGoldens(t.Context(), testkit.Seed(t))
 	if err != nil {

@@ -81,7 +81,9 @@ func (im *mutationImage) check(ctx context.Context) (t *mutationTrial, err error
 	return t, err
 }
 
-func (im *mutationImage) try(ctx context.Context, look func(*mutationTrial, context.Context) error) (*mutationTrial, error) {
+func (im *mutationImage) try(
+	ctx context.Context, look func(*mutationTrial, context.Context) error,
+) (*mutationTrial, error) {
 	t := &mutationTrial{mutationImage: im, disk: im.disk.Crash(), out: outSame, kind: im.Golden.kind(im.Mutation.Name)}
 	t.ev.strays, t.ev.clamped = map[string]string{}, map[stream.TopicPartition]int64{}
 	if err := im.Mutation.apply(t.disk); err != nil {
@@ -132,8 +134,8 @@ func (t *mutationTrial) open() (*stream.Engine, error) {
 	})
 }
 
-// look opens the engine twice. The first time it only reads, and no byte of a log may change; the second time has to give the
-// same answers, and then takes records. (F7)
+// look opens the engine twice. The first time it only reads, and no byte of a log may change; the second time has to
+// give the same answers, and then takes records. (F7)
 func (t *mutationTrial) look(ctx context.Context) error {
 	first, err := t.visit(ctx, nil)
 	if err != nil {
@@ -154,7 +156,8 @@ type answers struct {
 	parts   map[stream.TopicPartition]partAnswer
 }
 
-// visit opens the engine, asks it everything and closes it. With the answers of an earlier one it compares, and appends.
+// visit opens the engine, asks it everything and closes it. With the answers of an earlier one it compares, and
+// appends.
 func (t *mutationTrial) visit(ctx context.Context, before *answers) (_ *answers, err error) {
 	eng, err := t.open()
 	if err != nil {
@@ -207,8 +210,8 @@ func (t *mutationTrial) visit(ctx context.Context, before *answers) (_ *answers,
 	return a, nil
 }
 
-// mayForget says whether the metadata store may have lost its end without a word. Damage to the end of its log is to the store what a torn
-// tail is; and an older list of its tables under the name of the newest is a list of its tables.
+// mayForget says whether the metadata store may have lost its end without a word. Damage to the end of its log is to
+// the store what a torn tail is; and an older list of its tables under the name of the newest is a list of its tables.
 func (t *mutationTrial) mayForget() bool {
 	return t.kind == kindWAL || t.kind == kindManifest && (t.Mutation.Op == opSwap || t.Mutation.Op == opCopy)
 }
@@ -231,15 +234,16 @@ func errorKind(err error) string {
 	return ""
 }
 
-// checkBytes compares the logs with what they were before the engine came: they are as they were, but for what was cut off
-// behind the end, which was zero or lies in the quarantine, and for what moved there, or aside, as a whole. (A8)
+// checkBytes compares the logs with what they were before the engine came: they are as they were, but for what was cut
+// off behind the end, which was zero or lies in the quarantine, and for what moved there, or aside, as a whole. (A8)
 func (t *mutationTrial) checkBytes() error {
 	_, now, err := readTree(t.disk, engineDir)
 	if err != nil {
 		return err
 	}
 	for name, was := range t.content {
-		if path.Ext(name) != kindLog && path.Ext(name) != kindSwap || strings.HasPrefix(name, engineDir+"/meta/") || t.Golden.replaced(name) {
+		if path.Ext(name) != kindLog && path.Ext(name) != kindSwap || strings.HasPrefix(name, engineDir+"/meta/") ||
+			t.Golden.replaced(name) {
 			continue
 		}
 		dir := path.Dir(name)
@@ -259,26 +263,33 @@ func (t *mutationTrial) checkBytes() error {
 		case !bytes.HasPrefix(was, is):
 			return fmt.Errorf("A8: %s was changed", name)
 		case len(bytes.Trim(cut, "\x00")) > 0 && !quarantined(now, cut):
-			return fmt.Errorf("A8: %d bytes of %s are gone (there is a file: %t), and not in the quarantine", len(cut), name, there)
+			return fmt.Errorf("A8: %d bytes of %s are gone (there is a file: %t), and not in the quarantine",
+				len(cut), name, there)
 		}
 	}
 	return nil
 }
 
-// endsAgain says whether markers may have been appended to the logs of a directory: it has damaged segments of the ledger, its own or
-// ones that have changed places with its own, in which transactions seem to be open.
+// endsAgain says whether markers may have been appended to the logs of a directory: it has damaged segments of the
+// ledger, its own or ones that have changed places with its own, in which transactions seem to be open.
 func (t *mutationTrial) endsAgain(dir string) bool {
-	return t.view(ledgerTP).hit && slices.ContainsFunc(t.Mutation.names(), func(name string) bool { return touches(name, dir) })
+	return t.view(ledgerTP).hit && slices.ContainsFunc(t.Mutation.names(), func(name string) bool {
+		return touches(name, dir)
+	})
 }
 
-// replaced says whether a segment is one that may go: a complete .swap file takes its place, or its name lies before the log start.
+// replaced says whether a segment is one that may go: a complete .swap file takes its place, or its name lies before
+// the log start.
 func (g *golden) replaced(name string) bool {
 	for tp, p := range g.Parts {
-		if base, err := strconv.ParseInt(strings.TrimSuffix(path.Base(name), kindLog), 10, 64); err == nil && dirOf(tp) == path.Dir(name) && base < p.Start {
+		if base, err := strconv.ParseInt(strings.TrimSuffix(path.Base(name), kindLog), 10, 64); err == nil &&
+			dirOf(tp) == path.Dir(name) && base < p.Start {
 			return true
 		}
 	}
-	swaps := slices.ContainsFunc(g.tree, func(f treeFile) bool { return path.Dir(f.Name) == path.Dir(name) && path.Ext(f.Name) == kindSwap })
+	swaps := slices.ContainsFunc(g.tree, func(f treeFile) bool {
+		return path.Dir(f.Name) == path.Dir(name) && path.Ext(f.Name) == kindSwap
+	})
 	if !swaps || path.Ext(name) != kindLog {
 		return false
 	}

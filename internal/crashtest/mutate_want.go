@@ -44,7 +44,8 @@ func (t *mutationTrial) view(tp stream.TopicPartition) *partView {
 	return v
 }
 
-// short says whether the last batch below the recovery point is damaged: then nothing shows that the log went on to there.
+// short says whether the last batch below the recovery point is damaged: then nothing shows that the log went on to
+// there.
 func (v *partView) short() bool {
 	for _, b := range v.harm {
 		if b.Next == v.part.RecoveryPoint {
@@ -72,7 +73,8 @@ type partAnswer struct {
 }
 
 func (a partAnswer) String() string {
-	return fmt.Sprintf("failed %q start %d end %d lost %v committed %d sequences %v", a.Failed, a.Start, a.End, a.Lost, a.Committed, a.Last)
+	return fmt.Sprintf("failed %q start %d end %d lost %v committed %d sequences %v",
+		a.Failed, a.Start, a.End, a.Lost, a.Committed, a.Last)
 }
 
 // damaged is nil if err may come of the damage: it is explicit, and the damage is in this partition.
@@ -145,7 +147,8 @@ func (v *partView) askStart(ctx context.Context, eng *stream.Engine, a *partAnsw
 // compacts says whether records may be missing, and others there that had been superseded.
 func (v *partView) compacts() bool { return v.t.Golden.Want.Topics[v.tp.Topic].Compacts }
 
-// holed says whether files have changed places with those of a compacted topic, or of one with markers, or were made of them: then holes are anywhere.
+// holed says whether files have changed places with those of a compacted topic, or of one with markers, or were made of
+// them: then holes are anywhere.
 func (v *partView) holed() bool {
 	m := v.t.Mutation
 	if m.Op != opSwap && m.Op != opCopy {
@@ -212,14 +215,16 @@ func (v *partView) askRecords(ctx context.Context, eng *stream.Engine, a *partAn
 	return errors.New("F7: a thousand polls did not come to the end")
 }
 
-// hole reads out of an error which offsets are lost. They have to begin where reading stopped, and cover damage only. (A8)
+// hole reads out of an error which offsets are lost. They have to begin where reading stopped, and cover damage only.
+// (A8)
 func (v *partView) hole(err error, at, end int64) (span, error) {
 	var where *stream.CorruptError
 	if !errors.As(err, &where) || !errors.Is(err, stream.ErrCorrupt) {
 		return span{}, fmt.Errorf("F7: offset %d: %w", at, err)
 	}
 	s := span{max(where.From, at), where.To}
-	if where.From > at && !v.holed() && (!v.compacts() || where.From > v.due(at, end)) || where.To <= at || where.To > end || where.File == "" {
+	if where.From > at && !v.holed() && (!v.compacts() || where.From > v.due(at, end)) || where.To <= at ||
+		where.To > end || where.File == "" {
 		return s, fmt.Errorf("A8: offset %d of %d: the error does not say what is damaged: %w", at, end, err)
 	}
 	if !v.loose {
@@ -241,8 +246,8 @@ func (v *partView) harmed(b goldenBatch) bool {
 	return false
 }
 
-// matches compares a record with the one that was sent. Files that have changed places hold what was sent to another partition: no
-// batch says whose it is.
+// matches compares a record with the one that was sent. Files that have changed places hold what was sent to another
+// partition: no batch says whose it is.
 func (v *partView) matches(r *stream.Record, a *partAnswer) error {
 	err := fmt.Errorf("there were %d records", v.end())
 	if r.Offset < v.end() {
@@ -273,7 +278,8 @@ func (v *partView) checkEnd(a *partAnswer) error {
 		return nil
 	}
 	if a.End > v.end() || !v.hit || v.t.Golden.Clean || a.End < v.part.RecoveryPoint {
-		return fmt.Errorf("A3: the log ends at %d, it ended at %d and its recovery point is %d", a.End, v.end(), v.part.RecoveryPoint)
+		return fmt.Errorf("A3: the log ends at %d, it ended at %d and its recovery point is %d",
+			a.End, v.end(), v.part.RecoveryPoint)
 	}
 	v.t.worse(outPrefix)
 	if v.loose {
@@ -284,11 +290,13 @@ func (v *partView) checkEnd(a *partAnswer) error {
 			continue
 		}
 		if b.Base != a.End {
-			return fmt.Errorf("A3: the log ends at %d, the first damage above the recovery point %d is at %d", a.End, v.part.RecoveryPoint, b.Base)
+			return fmt.Errorf("A3: the log ends at %d, the first damage above the recovery point %d is at %d",
+				a.End, v.part.RecoveryPoint, b.Base)
 		}
 		return v.checkTail(b)
 	}
-	return fmt.Errorf("A3: the log ends at %d of %d, and nothing above the recovery point %d is damaged", a.End, v.end(), v.part.RecoveryPoint)
+	return fmt.Errorf("A3: the log ends at %d of %d, and nothing above the recovery point %d is damaged",
+		a.End, v.end(), v.part.RecoveryPoint)
 }
 
 // checkTail looks for what lay from a batch on: it is reported, and in the quarantine, or there was nothing.

@@ -16,8 +16,8 @@ import (
 // cutNames are the named producers.
 var cutNames = []string{"source-a", "source-b"}
 
-// A cutChild is the process that loses its disk: it opens a directory, produces and consumes with everything at once, now
-// and then closes in order and opens again, and writes a line about each acknowledgement after it has got it:
+// A cutChild is the process that loses its disk: it opens a directory, produces and consumes with everything at once,
+// now and then closes in order and opens again, and writes a line about each acknowledgement after it has got it:
 //
 //	ready END...                                 the engine is open, and the partitions end there
 //	record PARTITION OFFSET HASH EPOCH LEVEL     a record is at this offset; level "synced" or "written"
@@ -44,8 +44,8 @@ type cutChild struct {
 // cutLie begins the complaint about what was acknowledged as synced without a disk.
 const cutLie = "F4: "
 
-// RunCutChild is the child's whole life: until something fails, and if that was because its disk is gone, then until it is
-// killed. dead is closed when the disk is gone for certain.
+// RunCutChild is the child's whole life: until something fails, and if that was because its disk is gone, then until it
+// is killed. dead is closed when the disk is gone for certain.
 func RunCutChild(dir string, seed uint64, round int, dead <-chan struct{}, out io.Writer) {
 	r := random(seed, uint64(round))
 	c := &cutChild{dir: dir, round: round, numbers: map[string]*[cutPartitions]int64{}}
@@ -138,7 +138,9 @@ func (c *cutChild) phase(r *rand.Rand) error {
 		}
 		c.eng = eng
 		for _, t := range cutTopics {
-			err := eng.Admin().CreateTopic(ctx, t.name, stream.TopicConfig{Partitions: int(t.partitions), SegmentBytes: t.segmentBytes})
+			err := eng.Admin().CreateTopic(ctx, t.name, stream.TopicConfig{
+				Partitions: int(t.partitions), SegmentBytes: t.segmentBytes,
+			})
 			if err != nil && !errors.Is(err, stream.ErrTopicExists) {
 				return fmt.Errorf("A10: create topic: %w", err)
 			}
@@ -234,7 +236,8 @@ func (c *cutChild) acked(r *stream.Record, rc stream.Receipt) error {
 	if r.Acks == stream.AcksSynced {
 		level = "synced"
 	}
-	c.line("record %d %d %x %d %s", cutIndex(rc.Topic, rc.Partition), rc.Offset, hashRecord(r.Key, r.Value), rc.LeaderEpoch, level)
+	c.line("record %d %d %x %d %s", cutIndex(rc.Topic, rc.Partition), rc.Offset, hashRecord(r.Key, r.Value),
+		rc.LeaderEpoch, level)
 	return nil
 }
 
@@ -360,7 +363,8 @@ func (c *cutChild) named(ctx context.Context, r *rand.Rand, count int, name stri
 // consume reads and commits. (E3)
 func (c *cutChild) consume(ctx context.Context, r *rand.Rand, count int) error {
 	co, err := c.eng.NewConsumer(ctx, stream.ConsumerConfig{
-		Group: killGroup, Topics: []string{cutTopics[0].name, cutTopics[1].name}, ManualCommit: true, Reset: stream.ResetEarliest, MaxWait: -1,
+		Group: killGroup, Topics: []string{cutTopics[0].name, cutTopics[1].name}, ManualCommit: true,
+		Reset: stream.ResetEarliest, MaxWait: -1,
 	})
 	if err != nil {
 		return fmt.Errorf("E3: consumer: %w", err)

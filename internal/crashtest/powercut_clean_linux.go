@@ -12,8 +12,9 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// cutCleaned are the topics that the cleaner works on while the power fails, each of one partition: one is compacted, one has retention by bytes, and of one records are deleted. One worker
-// sends to all of them, one record after the other.
+// cutCleaned are the topics that the cleaner works on while the power fails, each of one partition: one is compacted,
+// one has retention by bytes, and of one records are deleted. One worker sends to all of them, one record after the
+// other.
 var cutCleaned = []struct {
 	name string
 	c    stream.TopicConfig
@@ -87,7 +88,8 @@ func cleanID(r *stream.Record, i int) (id cutID, err error) {
 		id, err = parseCutID(string(r.Headers[0].Value))
 	}
 	want := id.record(i)
-	if err != nil || len(r.Headers) != 1 || hashRecord(r.Key, r.Value) != hashRecord(want.Key, want.Value) || (r.Value == nil) != (want.Value == nil) {
+	if err != nil || len(r.Headers) != 1 || hashRecord(r.Key, r.Value) != hashRecord(want.Key, want.Value) ||
+		(r.Value == nil) != (want.Value == nil) {
 		return id, fmt.Errorf("A4: a record with key %q, headers %q and value %.40q", r.Key, r.Headers, r.Value)
 	}
 	return id, nil
@@ -199,7 +201,8 @@ func (w *cutWant) heardClean(text string) error {
 		}
 		p := &w.clean[i]
 		if offset < p.end {
-			return fmt.Errorf("A5: partition %v: offset %d of %v was given before, the log ended at %d", cutCleanTP(i), offset, id, p.end)
+			return fmt.Errorf("A5: partition %v: offset %d of %v was given before, the log ended at %d",
+				cutCleanTP(i), offset, id, p.end)
 		}
 		p.known[offset] = id
 		p.end = offset + 1
@@ -248,7 +251,8 @@ func (p *cleanPart) opened(i int, start, end int64) error {
 	return nil
 }
 
-// checkClean reads the partitions that are cleaned: what was acknowledged as durable is there, unless a later record of its key, retention or a deletion has taken its place.
+// checkClean reads the partitions that are cleaned: what was acknowledged as durable is there, unless a later record of
+// its key, retention or a deletion has taken its place.
 func (w *cutWant) checkClean(ctx context.Context, eng *stream.Engine, c stream.Consumer) error {
 	for i := range w.clean {
 		if err := w.checkCleanPart(ctx, eng, c, i); err != nil {
@@ -280,7 +284,8 @@ func (w *cutWant) checkCleanPart(ctx context.Context, eng *stream.Engine, c stre
 	last := map[string]int64{}
 	for j, offset := range offsets {
 		if j > 0 && !have[offsets[j-1]].less(have[offset]) {
-			return fmt.Errorf("A3: record %v at offset %d follows %v at %d", have[offset], offset, have[offsets[j-1]], offsets[j-1])
+			return fmt.Errorf("A3: record %v at offset %d follows %v at %d",
+				have[offset], offset, have[offsets[j-1]], offsets[j-1])
 		}
 		key, _ := have[offset].key()
 		last[key] = offset
@@ -305,7 +310,9 @@ func (w *cutWant) checkCleanPart(ctx context.Context, eng *stream.Engine, c stre
 }
 
 // readClean reads a partition from its start to an end.
-func readClean(ctx context.Context, eng *stream.Engine, c stream.Consumer, i int, end int64) (have map[int64]cutID, start int64, err error) {
+func readClean(
+	ctx context.Context, eng *stream.Engine, c stream.Consumer, i int, end int64,
+) (have map[int64]cutID, start int64, err error) {
 	tp := cutCleanTP(i)
 	for {
 		have = map[int64]cutID{}

@@ -42,9 +42,9 @@ func (m *Mount) Cut(kind CutKind) error {
 	return errors.Join(err, d.Close())
 }
 
-// writeBack writes random pages to the device of those files that are being written, as the kernel may do at any time and in
-// any order: the newest log of each directory and what belongs to it, and what compaction writes. It returns how many ranges it has written. Files may
-// come and go meanwhile.
+// writeBack writes random pages to the device of those files that are being written, as the kernel may do at any time
+// and in any order: the newest log of each directory and what belongs to it, and what compaction writes. It returns how
+// many ranges it has written. Files may come and go meanwhile.
 func (m *Mount) writeBack(r *rand.Rand) (ranges int, err error) {
 	newest := map[string]string{} // by directory: WalkDir goes in the order of names
 	var names []string

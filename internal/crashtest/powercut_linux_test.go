@@ -24,8 +24,8 @@ var (
 // powerCutChildEnv makes TestPowerCutChild the child of a loop: seed, round, whether it is the bank's, and directory.
 const powerCutChildEnv = "RUNNEL_POWERCUT_CHILD"
 
-// A2 to A6, A10, C1, E3: what was acknowledged as synced is there after a loss of power at any moment, and what is lost is
-// a suffix: on ext4 in each of its ways, and on XFS.
+// A2 to A6, A10, C1, E3: what was acknowledged as synced is there after a loss of power at any moment, and what is lost
+// is a suffix: on ext4 in each of its ways, and on XFS.
 func TestPowerCut(t *testing.T) {
 	testkit.LongOnly(t, "mounts file systems")
 	powerCutLoop(t, *powerCuts, false)

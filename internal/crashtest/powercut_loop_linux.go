@@ -13,22 +13,22 @@ import (
 	"time"
 )
 
-// A PowerCutLoop starts a child process on a file system again and again, cuts the power of that file system at a random
-// moment, mounts it again, and holds against it what the child has said before.
+// A PowerCutLoop starts a child process on a file system again and again, cuts the power of that file system at a
+// random moment, mounts it again, and holds against it what the child has said before.
 //
-// What the child says from the moment on at which the cut begins does not count. A process that really loses its power says
-// nothing then; here it lives on, and an fdatasync that runs while ext4 is shut down can return without an error although the
-// extent that it had to convert stays unwritten (seen in one of 15 cuts of a program that does nothing but write and fdatasync,
-// on Linux 6.18; never for one that had returned before).
+// What the child says from the moment on at which the cut begins does not count. A process that really loses its power
+// says nothing then; here it lives on, and an fdatasync that runs while ext4 is shut down can return without an error
+// although the extent that it had to convert stays unwritten (seen in one of 15 cuts of a program that does nothing but
+// write and fdatasync, on Linux 6.18; never for one that had returned before).
 type PowerCutLoop struct {
 	FS     FileSystem
 	Dir    string // for the image of the file system; "": the system's temporary directory
 	Images string // directory for images of failures; "": the same
 	Seed   uint64
 	Cuts   int
-	// Child returns the command of a child of a round. It has to run RunCutChild with its standard output, then wait to be
-	// killed. A line on its standard input says that its disk is dead. It ends when the input does, so that no child outlives
-	// its parent.
+	// Child returns the command of a child of a round. It has to run RunCutChild with its standard output, then wait to
+	// be killed. A line on its standard input says that its disk is dead. It ends when the input does, so that no child
+	// outlives its parent.
 	Child func(dir string, round int) *exec.Cmd
 	// Bank: the child has to run RunBankChild instead, and what counts is the money.
 	Bank bool

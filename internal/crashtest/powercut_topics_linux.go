@@ -10,7 +10,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// cutTopics are small, so that their segments are rolled all the time. Lines and ids count partitions through all of them.
+// cutTopics are small, so that their segments are rolled all the time. Lines and ids count partitions through all of
+// them.
 var cutTopics = []struct {
 	name         string
 	partitions   int32

@@ -128,11 +128,12 @@ func (w *cutWant) heardDone(text string) error {
 // relaxes says whether a line makes less certain what must be there. Such a line counts also when the power is failing.
 func relaxes(k killLine) bool {
 	what, _, _ := strings.Cut(k.text, " ")
-	return k.kind == "done" && (what == "closing" || what == "making" || what == "deleting" || strings.HasPrefix(k.text, "clean trimming "))
+	return k.kind == "done" && (what == "closing" || what == "making" || what == "deleting" ||
+		strings.HasPrefix(k.text, "clean trimming "))
 }
 
-// opened takes down where the log of a partition ends when the engine has been opened. What is left of it has survived a
-// loss of power, so another cannot take it.
+// opened takes down where the log of a partition ends when the engine has been opened. What is left of it has survived
+// a loss of power, so another cannot take it.
 func (w *cutWant) opened(i int32, end int64) error {
 	p := &w.parts[i]
 	if end < p.durable {
@@ -152,7 +153,8 @@ func (w *cutWant) opened(i int32, end int64) error {
 // ack takes down that a new record is at an offset. Acknowledgements come in any order.
 func (p *cutPart) ack(offset int64, a cutAck, synced bool) error {
 	if old, again := p.acked[offset]; again || offset < p.start {
-		return fmt.Errorf("A5: it was given to %x in epoch %d, and now to %x in epoch %d; the log began to grow at %d", old.hash, old.epoch, a.hash, a.epoch, p.start)
+		return fmt.Errorf("A5: it was given to %x in epoch %d, and now to %x in epoch %d; the log began to grow at %d",
+			old.hash, old.epoch, a.hash, a.epoch, p.start)
 	}
 	if a.epoch < p.must || a.epoch < p.epoch {
 		return fmt.Errorf("A5: epoch %d, after epoch %d; it must be at least %d", a.epoch, p.epoch, p.must)
@@ -209,7 +211,9 @@ func (w *cutWant) check(dir string, r *rand.Rand, full bool) (err error) {
 	for _, t := range infos {
 		have[t.Name] = t.Partitions
 	}
-	c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{Group: killGroup, ManualCommit: true, Reset: stream.ResetNone, MaxWait: -1})
+	c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{
+		Group: killGroup, ManualCommit: true, Reset: stream.ResetNone, MaxWait: -1,
+	})
 	if err != nil {
 		return fmt.Errorf("A2: consumer: %w", err)
 	}

@@ -19,16 +19,22 @@ import (
 
 var besideFor = flag.Duration("beside", 3*time.Second, "how long engines that are read only look at a writer; NIGHT: 10m")
 
-// besideTopics are what the writer keeps changing: rolled all the time, and expired, compacted, cut by DeleteRecords, or deleted and made again.
+// besideTopics are what the writer keeps changing: rolled all the time, and expired, compacted, cut by DeleteRecords,
+// or deleted and made again.
 var besideTopics = map[string]stream.TopicConfig{
-	"kept":      {Partitions: 2, SegmentBytes: 2 << 10},
-	"aged":      {Partitions: 2, SegmentBytes: 2 << 10, RetentionBytes: 6 << 10},
-	"compacted": {Partitions: 2, SegmentBytes: 2 << 10, Cleanup: stream.CleanupCompact, Config: map[string]string{"min.cleanable.dirty.ratio": "0.1"}},
-	"passing":   {Partitions: 2, SegmentBytes: 2 << 10},
+	"kept": {Partitions: 2, SegmentBytes: 2 << 10},
+	"aged": {Partitions: 2, SegmentBytes: 2 << 10, RetentionBytes: 6 << 10},
+	"compacted": {
+		Partitions: 2, SegmentBytes: 2 << 10, Cleanup: stream.CleanupCompact,
+		Config: map[string]string{"min.cleanable.dirty.ratio": "0.1"},
+	},
+	"passing": {Partitions: 2, SegmentBytes: 2 << 10},
 }
 
-// F5, B1: engines that are read only beside a writer that rolls, expires, compacts, deletes records and topics and makes topics again: owned and borrowed records are always what was
-// written at their offsets, in order, and of one life of their topic. What is gone is ErrOffsetOutOfRange or ErrUnknownTopic; nothing is called damage, and nobody dies.
+// F5, B1: engines that are read only beside a writer that rolls, expires, compacts, deletes records and topics and
+// makes topics again: owned and borrowed records are always what was written at their offsets, in order, and of one
+// life of their topic. What is gone is ErrOffsetOutOfRange or ErrUnknownTopic; nothing is called damage, and nobody
+// dies.
 func TestReadOnlyBesideAWriter(t *testing.T) {
 	testkit.LongOnly(t, "needs a quiet machine")
 	args := childArgs()
@@ -64,7 +70,8 @@ func TestReadOnlyBesideAWriter(t *testing.T) {
 	}
 	readers.Wait()
 	writers.Wait()
-	t.Logf("%d records written, %d read in %d lives of engines; ends: %v", b.written.Load(), b.read.Load(), b.lives.Load(), b.ends())
+	t.Logf("%d records written, %d read in %d lives of engines; ends: %v",
+		b.written.Load(), b.read.Load(), b.lives.Load(), b.ends())
 	if err := eng.Close(); err != nil {
 		t.Error(err)
 	}
@@ -113,7 +120,8 @@ func besideLife(r *stream.Record) (life int64, err error) {
 	if f := strings.Split(string(r.Value), "/"); len(f) == 4 {
 		life, err = strconv.ParseInt(f[1], 10, 64)
 	}
-	if err != nil || string(r.Value) != string(besideValue(tp, life, r.Offset)) || string(r.Key) != string(besideKey(r.Offset)) {
+	if err != nil || string(r.Value) != string(besideValue(tp, life, r.Offset)) ||
+		string(r.Key) != string(besideKey(r.Offset)) {
 		return 0, fmt.Errorf("A4: %v: the record at offset %d is %q, its key %q", tp, r.Offset, r.Value, r.Key)
 	}
 	return life, nil
@@ -126,7 +134,9 @@ func (b *beside) first(ctx context.Context, topic string) error {
 		return err
 	}
 	for i := range int32(besideTopics[topic].Partitions) {
-		_, err := p.ProduceSync(ctx, &stream.Record{Topic: topic, Partition: i, Key: besideKey(0), Value: besideValue(part(topic, i), 0, 0)})
+		_, err := p.ProduceSync(ctx, &stream.Record{
+			Topic: topic, Partition: i, Key: besideKey(0), Value: besideValue(part(topic, i), 0, 0),
+		})
 		if err != nil {
 			return err
 		}
@@ -146,7 +156,9 @@ func (b *beside) write(ctx context.Context, topic string, partition int32) {
 	again := time.NewTicker(300 * time.Microsecond)
 	defer again.Stop()
 	for ctx.Err() == nil {
-		rc, err := p.ProduceSync(ctx, &stream.Record{Topic: topic, Partition: partition, Key: besideKey(offset), Value: besideValue(tp, life, offset)})
+		rc, err := p.ProduceSync(ctx, &stream.Record{
+			Topic: topic, Partition: partition, Key: besideKey(offset), Value: besideValue(tp, life, offset),
+		})
 		if ctx.Err() != nil {
 			return
 		}

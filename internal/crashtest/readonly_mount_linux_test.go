@@ -29,7 +29,9 @@ func seen(t *testing.T, dir string) (v view) {
 		return v
 	}
 	v, err = viewOf(t, eng)
-	if err := errors.Join(err, eng.Verify(atOnce(t), func(d *stream.CorruptError) { t.Errorf("F5: %s: %v", dir, d) })); err != nil {
+	if err := errors.Join(err, eng.Verify(atOnce(t), func(d *stream.CorruptError) {
+		t.Errorf("F5: %s: %v", dir, d)
+	})); err != nil {
 		t.Errorf("F5: %s: %v", dir, err)
 	}
 	if _, err := eng.NewProducer(atOnce(t), stream.ProducerConfig{}); !errors.Is(err, stream.ErrReadOnly) {
@@ -57,8 +59,9 @@ func asOpened(t *testing.T, dir string, saw view) {
 	}
 }
 
-// F5: on a file system that is mounted read only, a directory shows what Open would find in it, however its engine has ended: closed, killed, killed while compaction swaps files,
-// or by a loss of power that tears its tail. So it does on a disk that is full. Not a byte of it changes, nor a time.
+// F5: on a file system that is mounted read only, a directory shows what Open would find in it, however its engine has
+// ended: closed, killed, killed while compaction swaps files, or by a loss of power that tears its tail. So it does on
+// a disk that is full. Not a byte of it changes, nor a time.
 func TestReadOnlyMount(t *testing.T) {
 	testkit.LongOnly(t, "mounts file systems")
 	m := NewMount(t, fastDir(), FileSystems()[0])
@@ -134,7 +137,8 @@ func asNobody(t *testing.T, dirs []string) {
 	}
 }
 
-// cutForView cuts the power of a directory's file system while records are only written, some of their pages having reached the disk.
+// cutForView cuts the power of a directory's file system while records are only written, some of their pages having
+// reached the disk.
 func cutForView(t *testing.T, m *Mount) string {
 	t.Helper()
 	r := random(testkit.Seed(t), 31)

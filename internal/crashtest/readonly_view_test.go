@@ -93,7 +93,8 @@ func fillForViews(t *testing.T, eng *stream.Engine) {
 	}
 }
 
-// sendView appends the records from one offset up to another, a few at a time; the last one is synced, and so all of them are.
+// sendView appends the records from one offset up to another, a few at a time; the last one is synced, and so all of
+// them are.
 func sendView(t *testing.T, eng *stream.Engine, tp stream.TopicPartition, from, to int64) {
 	t.Helper()
 	ctx := atOnce(t)
@@ -119,7 +120,9 @@ func sendView(t *testing.T, eng *stream.Engine, tp stream.TopicPartition, from, 
 func compactForViews(t *testing.T, eng *stream.Engine, compacted chan struct{}) {
 	t.Helper()
 	ctx := atOnce(t)
-	if err := eng.Admin().AlterTopic(ctx, viewCompacted, map[string]string{"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0"}); err != nil {
+	if err := eng.Admin().AlterTopic(ctx, viewCompacted, map[string]string{
+		"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0",
+	}); err != nil {
 		t.Fatal(err)
 	}
 	select {
@@ -148,9 +151,10 @@ func (f told) Remove(name string) error {
 	return f.FS.Remove(name)
 }
 
-// viewDirs makes directories below home as engines leave them, by how they have ended: "closed"; "killed"; and killed while compaction swaps files: "written" with a .cleaned file,
-// "swapping" with a .swap file beside its sources, "swapped" with the sources gone, "short" like "swapping" with a .swap file that somebody has cut at the end of its first batch.
-// more puts more into all of them.
+// viewDirs makes directories below home as engines leave them, by how they have ended: "closed"; "killed"; and killed
+// while compaction swaps files: "written" with a .cleaned file, "swapping" with a .swap file beside its sources,
+// "swapped" with the sources gone, "short" like "swapping" with a .swap file that somebody has cut at the end of its
+// first batch. more puts more into all of them.
 func viewDirs(t *testing.T, home string, more ...func(*testing.T, *stream.Engine)) map[string]string {
 	t.Helper()
 	live := filepath.Join(home, "closed")
@@ -197,7 +201,9 @@ func viewDirs(t *testing.T, home string, more ...func(*testing.T, *stream.Engine
 		t.Fatal(err)
 	}
 	leave("short", dirs["swapping"])
-	for how, ext := range map[string]string{"written": ".cleaned", "swapping": ".swap", "swapped": ".swap", "short": ".swap"} {
+	for how, ext := range map[string]string{
+		"written": ".cleaned", "swapping": ".swap", "swapped": ".swap", "short": ".swap",
+	} {
 		left, err := filepath.Glob(filepath.Join(dirs[how], "topics", viewCompacted+"-0", "*"+ext))
 		if err != nil || len(left) == 0 {
 			t.Fatalf("%s: no %s file is left over: %v", how, ext, err)
@@ -247,7 +253,8 @@ func viewOf(t *testing.T, eng *stream.Engine) (v view, err error) {
 			for i := range rs {
 				r := &rs[i]
 				tp := part(r.Topic, r.Partition)
-				if want := viewRecord(tp, r.Offset); hashRecord(r.Key, r.Value) != hashRecord(want.Key, want.Value) || !r.Timestamp.Equal(want.Timestamp) {
+				if want := viewRecord(tp, r.Offset); hashRecord(r.Key, r.Value) != hashRecord(want.Key, want.Value) ||
+					!r.Timestamp.Equal(want.Timestamp) {
 					return v, fmt.Errorf("A4: %v: the record at offset %d is %q at %v", tp, r.Offset, r.Value, r.Timestamp)
 				}
 				v.offsets[tp] = append(v.offsets[tp], r.Offset)

@@ -170,7 +170,8 @@ func (s *scripted) close(i int) error {
 	return err
 }
 
-// hole makes up to a sector of what log i has not called durable zero, in a way that leaves something behind it. There is one segment.
+// hole makes up to a sector of what log i has not called durable zero, in a way that leaves something behind it. There
+// is one segment.
 func (s *scripted) hole(i int) error {
 	w := &s.wants[i]
 	var from, end int64
@@ -302,7 +303,8 @@ var recoveryScripts = []recoveryScript{
 		return nil
 	}},
 	{"a compaction in progress", 1, func(s *scripted) error {
-		if err := errors.Join(s.open(0), s.roll(0), s.roll(0), s.compact(0), s.roll(0), s.roll(0), s.append(0, 1, 300)); err != nil {
+		if err := errors.Join(s.open(0), s.roll(0), s.roll(0), s.compact(0), s.roll(0), s.roll(0),
+			s.append(0, 1, 300)); err != nil {
 			return err
 		}
 		s.stops = nil

@@ -25,8 +25,8 @@ var (
 		"of the stops inside a third recovery one in this many is tried; 1: all of them")
 )
 
-// A recoveryKind says what the stop of the script leaves, and what the stops inside recoveries do. As for take: the share that a
-// loss of power keeps; above 1 the process ends.
+// A recoveryKind says what the stop of the script leaves, and what the stops inside recoveries do. As for take: the
+// share that a loss of power keeps; above 1 the process ends.
 type recoveryKind struct{ first, later float64 }
 
 var recoveryKinds = []recoveryKind{{0, 0}, {0.5, 0.5}, {1, 1}, {2, 2}, {2, 0}, {2, 0.5}}
@@ -75,8 +75,9 @@ type recoveryRun struct {
 	recoveries *int
 }
 
-// A7: recovery is idempotent and itself crash-safe. It is stopped after every operation, and again after every operation of the
-// recovery from that, and from some of those again: every one of these recoveries gives what an undisturbed one would have given.
+// A7: recovery is idempotent and itself crash-safe. It is stopped after every operation, and again after every
+// operation of the recovery from that, and from some of those again: every one of these recoveries gives what an
+// undisturbed one would have given.
 func TestRecoveryIsIdempotent(t *testing.T) {
 	start := testkit.Seed(t)
 	begin := time.Now()
@@ -91,7 +92,9 @@ func TestRecoveryIsIdempotent(t *testing.T) {
 			for i, kind := range recoveryKinds {
 				// Each seed stops somewhere else; all of them together are spread over what the script does.
 				stop := h.stops[int(seed%uint64(*recoverySeeds))*len(h.stops) / *recoverySeeds]
-				x := &recoveryRun{shape: h.shape, kind: kind, r: random(seed, uint64(200+i)), damaged: h.damaged, recoveries: &recoveries}
+				x := &recoveryRun{
+					shape: h.shape, kind: kind, r: random(seed, uint64(200+i)), damaged: h.damaged, recoveries: &recoveries,
+				}
 				if err := x.try(stop.image(x.r, kind.first)); err != nil {
 					t.Fatalf("seed %d: %s, keeping %g and then %g: %v", seed, s.name, kind.first, kind.later, err)
 				}
@@ -118,7 +121,8 @@ func (x *recoveryRun) explore(im *recoveryImage, depth int) error {
 	got, err := x.recover(im, func(op string) {
 		n++
 		if depth < 3 || depth == 3 && x.r.IntN(*recoveryThird) == 0 {
-			inner = append(inner, im.after(im.disk, x.kind.later, x.r.Uint64(), fmt.Sprintf("%s; recovery %d, operation %d, %s", im.place, depth, n, op)))
+			inner = append(inner, im.after(im.disk, x.kind.later, x.r.Uint64(),
+				fmt.Sprintf("%s; recovery %d, operation %d, %s", im.place, depth, n, op)))
 		}
 	})
 	if err == nil {
@@ -138,7 +142,8 @@ func (x *recoveryRun) explore(im *recoveryImage, depth int) error {
 	return nil
 }
 
-// options are those of one of the logs for recovery number n of an image: each of them is another life, with an epoch of its own.
+// options are those of one of the logs for recovery number n of an image: each of them is another life, with an epoch
+// of its own.
 func (x *recoveryRun) options(im *recoveryImage, i int) (log.Options, *store) {
 	m := im.logs[i].Marks
 	m.Dirty = true
@@ -272,8 +277,8 @@ func contents(disk *vfs.Sim, name string) ([]byte, error) {
 	return b, cmp.Or(err, f.Close())
 }
 
-// live fills the space of what was lost with batches of the same sizes, after which the power goes: nothing that recovery has cut
-// away comes back. (A6)
+// live fills the space of what was lost with batches of the same sizes, after which the power goes: nothing that
+// recovery has cut away comes back. (A6)
 func (x *recoveryRun) live(im *recoveryImage, got recovered) error {
 	noise := func(n int) []byte { return fill(x.r, n) }
 	for i := range im.logs {

@@ -14,8 +14,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A5, F4: partitions that have failed together are opened again together, each with a greater leader epoch, and after Close and
-// Open what they wrote then can be read.
+// A5, F4: partitions that have failed together are opened again together, each with a greater leader epoch, and after
+// Close and Open what they wrote then can be read.
 func TestPartitionsThatFailedTogether(t *testing.T) {
 	for round := range testkit.Size(30, 300) {
 		var err error

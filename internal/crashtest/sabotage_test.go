@@ -44,7 +44,8 @@ var sabotageSizes = strings.Fields("-cuts 10000 -enginecuts 1000 -logfaults 8 -t
 // bite is how long a switch may stay unnoticed.
 const bite = time.Minute
 
-// The tests bite: each promise that can be broken on purpose is noticed by its test within a minute, and with nothing broken the same tests pass.
+// The tests bite: each promise that can be broken on purpose is noticed by its test within a minute, and with nothing
+// broken the same tests pass.
 func TestSabotage(t *testing.T) {
 	clean := map[string]bool{}
 	for _, s := range sabotage.All {

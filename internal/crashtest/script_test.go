@@ -76,8 +76,8 @@ func produceTo(t *testing.T, eng *stream.Engine, value string) {
 	}
 }
 
-// E3, A2: what was only written and has survived a kill may be committed afterwards, and then survives a loss of power too,
-// also where the batch fills its segment to the last byte and recovery has nothing to cut.
+// E3, A2: what was only written and has survived a kill may be committed afterwards, and then survives a loss of power
+// too, also where the batch fills its segment to the last byte and recovery has nothing to cut.
 func TestCommitAfterKillIsDurable(t *testing.T) {
 	ctx := t.Context()
 	for _, size := range []int{10, 900, 3000} {
@@ -104,7 +104,8 @@ func TestCommitAfterKillIsDurable(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := errors.Join(c.Assign(tp), c.CommitOffsets(ctx, stream.Offsets{tp: {Offset: 1, LeaderEpoch: -1}})); err != nil {
+		if err := errors.Join(c.Assign(tp),
+			c.CommitOffsets(ctx, stream.Offsets{tp: {Offset: 1, LeaderEpoch: -1}})); err != nil {
 			t.Fatalf("%d bytes: %v", size, err)
 		}
 		cut := killed.Cut(vfs.Cut{Keep: 0})
@@ -143,7 +144,9 @@ func TestEngineScriptSurvivesEveryCut(t *testing.T) {
 	cuts := 0
 	for _, keep := range []float64{0, 2} {
 		var stats EngineStats
-		h := &engineHistory{campaign: EngineCampaign{Cuts: 1 << 30, Images: *images}, stats: &stats, r: random(start, 8), keep: &keep, depth: 1}
+		h := &engineHistory{
+			campaign: EngineCampaign{Cuts: 1 << 30, Images: *images}, stats: &stats, r: random(start, 8), keep: &keep, depth: 1,
+		}
 		if err := contain(func() error { return script(t.Context(), h) }); err != nil {
 			f := where(h.mu.step, start, err)
 			if h.failed != nil {

@@ -15,8 +15,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A soakBook is what was sent to the topics that stay, and what the answers were, as far as policies leave it there: it does not grow while they do not. Values are
-// those of a killID whose worker is "role:topic". Safe for concurrent use.
+// A soakBook is what was sent to the topics that stay, and what the answers were, as far as policies leave it there: it
+// does not grow while they do not. Values are those of a killID whose worker is "role:topic". Safe for concurrent use.
 type soakBook struct {
 	mu    sync.Mutex
 	parts map[stream.TopicPartition]*soakPartition
@@ -71,7 +71,8 @@ func soakRecord(id killID, kind soakKind) *stream.Record {
 	return r
 }
 
-// parseSoak is the id of a record that was read, which has to be the one that was sent; ok is false for a tombstone, which has none.
+// parseSoak is the id of a record that was read, which has to be the one that was sent; ok is false for a tombstone,
+// which has none.
 func parseSoak(r *stream.Record, kind soakKind) (id killID, ok bool, err error) {
 	if r.Value == nil && !kind.dense() {
 		return id, false, nil
@@ -122,7 +123,8 @@ func (b *soakBook) acked(r *stream.Record, rc stream.Receipt) error {
 		return err
 	}
 	if e.acked || e.seen && e.hash != h {
-		return fmt.Errorf("A5: offset %d of %v, acknowledged for one record, is another's (acknowledged %t, seen %t)", rc.Offset, part(r.Topic, r.Partition), e.acked, e.seen)
+		return fmt.Errorf("A5: offset %d of %v, acknowledged for one record, is another's (acknowledged %t, seen %t)",
+			rc.Offset, part(r.Topic, r.Partition), e.acked, e.seen)
 	}
 	e.acked, e.hash, e.time = true, h, rc.Timestamp.UnixMilli()
 	return nil
@@ -159,7 +161,8 @@ func (b *soakBook) saw(r *stream.Record) error {
 		return err
 	}
 	if (e.acked || e.seen) && e.hash != h {
-		return fmt.Errorf("A1: %v: offset %d holds another record than before (acknowledged %t, seen %t)", tp, r.Offset, e.acked, e.seen)
+		return fmt.Errorf("A1: %v: offset %d holds another record than before (acknowledged %t, seen %t)",
+			tp, r.Offset, e.acked, e.seen)
 	}
 	e.seen, e.hash = true, h
 	return nil
@@ -209,7 +212,8 @@ func (b *soakBook) started(tp stream.TopicPartition, start int64, now time.Time)
 	return nil
 }
 
-// whole compares everything that is in a partition, read while nobody wrote, with what was acknowledged. What nobody knew of is known then.
+// whole compares everything that is in a partition, read while nobody wrote, with what was acknowledged. What nobody
+// knew of is known then.
 func (b *soakBook) whole(tp stream.TopicPartition, got []stream.Record, end int64) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -253,7 +257,8 @@ func (p *soakPartition) wholeDense(tp stream.TopicPartition, got []stream.Record
 	}
 	for i, e := range p.entries {
 		if _, ok := there[p.start+int64(i)]; e.acked && !ok {
-			return fmt.Errorf("A1: %v: offset %d was acknowledged, the log holds %d to %d and of that %d records", tp, p.start+int64(i), p.start, end, len(got))
+			return fmt.Errorf("A1: %v: offset %d was acknowledged, the log holds %d to %d and of that %d records",
+				tp, p.start+int64(i), p.start, end, len(got))
 		}
 	}
 	if p.kind == soakBytes && p.start > 0 && size < soakRetained {
@@ -286,9 +291,11 @@ func (p *soakPartition) wholeKeys(tp stream.TopicPartition, got []stream.Record)
 		switch {
 		case !ok && want.tombstone:
 		case !ok:
-			return fmt.Errorf("A12: %v: nothing is left of %s, at offset %d there was a record; the log starts at %d", tp, key, want.offset, p.start)
+			return fmt.Errorf("A12: %v: nothing is left of %s, at offset %d there was a record; the log starts at %d",
+				tp, key, want.offset, p.start)
 		case is.Offset != want.offset:
-			return fmt.Errorf("A12: %v: the last record of %s is at offset %d, acknowledged was one at %d", tp, key, is.Offset, want.offset)
+			return fmt.Errorf("A12: %v: the last record of %s is at offset %d, acknowledged was one at %d",
+				tp, key, is.Offset, want.offset)
 		case hashRecord(is.Key, is.Value) != want.hash:
 			return fmt.Errorf("A12: %v: the last record of %s, at offset %d, is not the acknowledged one", tp, key, is.Offset)
 		}

@@ -75,7 +75,8 @@ func (s *soaker) readWhole(ctx context.Context, tp stream.TopicPartition) (got [
 
 // settle waits until policies have been carried out, now that nobody writes.
 func (s *soaker) settle(ctx context.Context) {
-	if err := s.eng.Admin().AlterTopic(ctx, soakTopics[soakBoth], map[string]string{"cleanup.policy": "compact,delete"}); err != nil {
+	if err := s.eng.Admin().AlterTopic(ctx, soakTopics[soakBoth],
+		map[string]string{"cleanup.policy": "compact,delete"}); err != nil {
 		s.t.Fatalf("alter topic: %v", err)
 	}
 	for _, tp := range s.book.partitions() {
@@ -92,7 +93,8 @@ func (s *soaker) settle(ctx context.Context) {
 	}
 }
 
-// shrinks waits until a partition has no more than so many bytes of keys and values. While it goes on being compacted, it does not hang.
+// shrinks waits until a partition has no more than so many bytes of keys and values. While it goes on being compacted,
+// it does not hang.
 func (s *soaker) shrinks(ctx context.Context, tp stream.TopicPartition, most int64) {
 	again := time.NewTicker(20 * time.Millisecond)
 	defer again.Stop()
@@ -113,13 +115,17 @@ func (s *soaker) shrinks(ctx context.Context, tp stream.TopicPartition, most int
 			return
 		}
 		if <-again.C; time.Since(since) > hang {
-			s.t.Fatalf("A11/A12: %v: after %v there are %d records of %d bytes, where policy leaves %d; the log ends at %d", tp, hang, len(got), size, most, end)
+			s.t.Fatalf("A11/A12: %v: after %v there are %d records of %d bytes, where policy leaves %d; the log ends at %d",
+				tp, hang, len(got), size, most, end)
 		}
 	}
 }
 
-// soakColumns are what is looked at, at rest: the engine is open, nobody uses it, and garbage has been collected. The last one is with the engine closed.
-var soakColumns = []string{"heap KiB", "anon KiB", "rss KiB", "files", "mappings", "goroutines", "disk KiB", "closed heap KiB"}
+// soakColumns are what is looked at, at rest: the engine is open, nobody uses it, and garbage has been collected. The
+// last one is with the engine closed.
+var soakColumns = []string{
+	"heap KiB", "anon KiB", "rss KiB", "files", "mappings", "goroutines", "disk KiB", "closed heap KiB",
+}
 
 type soakRow [8]int64
 
@@ -141,11 +147,13 @@ func heapNow() int64 {
 
 // open looks at a process whose engine is open and at rest.
 func (f *soakFigures) open(s *soaker) {
-	f.now = soakRow{heapNow(), procStatus(s.t, "RssAnon"), procStatus(s.t, "VmRSS"), int64(len(openFiles(s.t, ""))), int64(len(mappings(s.t, ""))),
+	f.now = soakRow{heapNow(), procStatus(s.t, "RssAnon"), procStatus(s.t, "VmRSS"), int64(len(openFiles(s.t, ""))),
+		int64(len(mappings(s.t, ""))),
 		int64(runtime.NumGoroutine()), diskUse(s.t, s.dir)}
 }
 
-// closed looks at it when the engine is closed, checks that nothing of the directory is in use, and shows a row every minute, in the short form each.
+// closed looks at it when the engine is closed, checks that nothing of the directory is in use, and shows a row every
+// minute, in the short form each.
 func (f *soakFigures) closed(s *soaker) {
 	if left := openFiles(s.t, s.dir); len(left) > 0 {
 		s.t.Errorf("B1: the engine is closed, and these files are open: %v", left)
@@ -164,7 +172,8 @@ func (f *soakFigures) closed(s *soaker) {
 	f.last = f.now
 	if *soak == 0 || time.Since(f.shown) >= time.Minute {
 		f.shown = time.Now()
-		s.t.Logf("%6.0f s, life %d, %d sent: %v", time.Since(f.begin).Seconds(), s.counts.lives.Load(), s.counts.sent.Load(), f.now)
+		s.t.Logf("%6.0f s, life %d, %d sent: %v",
+			time.Since(f.begin).Seconds(), s.counts.lives.Load(), s.counts.sent.Load(), f.now)
 	}
 }
 

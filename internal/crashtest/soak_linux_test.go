@@ -19,11 +19,13 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-var soak = flag.Duration("soak", 0, "how long TestSoak goes on, on each file system; 0: a few lives of the engine; NIGHT: 30m")
+var soak = flag.Duration("soak", 0,
+	"how long TestSoak goes on, on each file system; 0: a few lives of the engine; NIGHT: 30m")
 
-// A1 to A5, A10 to A12, B1, C1, E3, F2: an engine that lives for long on a small disk, which somebody else fills and frees, with producers, readers, retention, compaction,
-// deleted records, topics made and deleted, closed and opened again: nothing is lost that no policy takes, everything that goes wrong has an expected kind, the
-// process lives, and a closed engine has no file open and none mapped. What it uses is reported, every minute in the long form.
+// A1 to A5, A10 to A12, B1, C1, E3, F2: an engine that lives for long on a small disk, which somebody else fills and
+// frees, with producers, readers, retention, compaction, deleted records, topics made and deleted, closed and opened
+// again: nothing is lost that no policy takes, everything that goes wrong has an expected kind, the process lives, and
+// a closed engine has no file open and none mapped. What it uses is reported, every minute in the long form.
 func TestSoak(t *testing.T) {
 	testkit.LongOnly(t, "mounts file systems")
 	for _, fs := range []FileSystem{Tmpfs(64 << 20), FileSystems()[0]} {
@@ -46,7 +48,8 @@ func TestSoak(t *testing.T) {
 	}
 }
 
-// soakChild is alive for hours: the child has no time limit, ends with this process, and what it says is passed on at once.
+// soakChild is alive for hours: the child has no time limit, ends with this process, and what it says is passed on at
+// once.
 func soakChild(t *testing.T, dir string, seed uint64) {
 	t.Helper()
 	cmd := childCommand(t, nil, dir, strconv.FormatUint(seed, 10))
@@ -149,7 +152,10 @@ type soakCounts struct {
 }
 
 func soakAt(t *testing.T, dir string, r *rand.Rand) {
-	s := &soaker{t: t, dir: filepath.Join(dir, "data"), r: r, book: newSoakBook(), commits: map[stream.TopicPartition]ledgerCommit{}, tick: make(chan struct{}, 1)}
+	s := &soaker{
+		t: t, dir: filepath.Join(dir, "data"), r: r, book: newSoakBook(), commits: map[stream.TopicPartition]ledgerCommit{},
+		tick: make(chan struct{}, 1),
+	}
 	s.filler = newFiller(t, filepath.Join(dir, "filler"), true)
 	for _, x := range []struct {
 		sender **soakSender
@@ -165,16 +171,21 @@ func soakAt(t *testing.T, dir string, r *rand.Rand) {
 	}
 	s.figures.report(t)
 	c := &s.counts
-	t.Logf("%d lives: %d records sent, %d read, %d appends met a full disk, %d commits, %d times segments expired, %d compactions, %d trims, %d topics made, %d indexes rebuilt",
-		c.lives.Load(), c.sent.Load(), c.read.Load(), c.full.Load(), c.commits.Load(), c.expired.Load(), c.compacted.Load(), c.trimmed.Load(), c.made.Load(), c.rebuilt.Load())
-	for what, n := range map[string]*atomic.Int64{"full disk": &c.full, "retention": &c.expired, "compaction": &c.compacted, "trim": &c.trimmed, "commit": &c.commits} {
+	t.Logf("%d lives: %d records sent, %d read, %d appends met a full disk, %d commits, %d times segments expired, %d "+
+		"compactions, %d trims, %d topics made, %d indexes rebuilt",
+		c.lives.Load(), c.sent.Load(), c.read.Load(), c.full.Load(), c.commits.Load(), c.expired.Load(), c.compacted.Load(),
+		c.trimmed.Load(), c.made.Load(), c.rebuilt.Load())
+	for what, n := range map[string]*atomic.Int64{
+		"full disk": &c.full, "retention": &c.expired, "compaction": &c.compacted, "trim": &c.trimmed, "commit": &c.commits,
+	} {
 		if n.Load() == 0 {
 			t.Errorf("there was no %s", what)
 		}
 	}
 }
 
-// life opens the engine, lets everybody work, compares, and closes it; or it is closed while they work, opened and compared.
+// life opens the engine, lets everybody work, compares, and closes it; or it is closed while they work, opened and
+// compared.
 func (s *soaker) life(last bool) {
 	ctx, cancel := context.WithTimeout(s.t.Context(), soakHang)
 	defer cancel()
@@ -222,7 +233,9 @@ func (s *soaker) open(ctx context.Context) {
 	if err != nil {
 		s.t.Fatalf("A10: topics: %v", err)
 	}
-	infos = slices.DeleteFunc(infos, func(i stream.TopicInfo) bool { return i.Name == soakChurn || slices.Contains(soakTopics, i.Name) })
+	infos = slices.DeleteFunc(infos, func(i stream.TopicInfo) bool {
+		return i.Name == soakChurn || slices.Contains(soakTopics, i.Name)
+	})
 	if len(infos) > 0 {
 		s.t.Errorf("A10: topics that nobody has made: %+v", infos)
 	}
@@ -257,7 +270,8 @@ func (s *soaker) events() stream.Events {
 	}
 }
 
-// work lets everybody work at once until each producer has done what it had to do; with under, the engine is closed in the middle.
+// work lets everybody work at once until each producer has done what it had to do; with under, the engine is closed in
+// the middle.
 func (s *soaker) work(ctx context.Context) {
 	n := between(s.r, 200, 1500)
 	if *soak > 0 {
@@ -271,10 +285,14 @@ func (s *soaker) work(ctx context.Context) {
 		own := random(s.r.Uint64(), 32)
 		wg.Go(func() { do(own) })
 	}
-	for _, produce := range []func(ctx context.Context, r *rand.Rand, n int){s.sendWritten, s.sendSynced, s.sendAsync, s.sendAll, s.sendNamed} {
+	for _, produce := range []func(ctx context.Context, r *rand.Rand, n int){
+		s.sendWritten, s.sendSynced, s.sendAsync, s.sendAll, s.sendNamed,
+	} {
 		start(&producers, func(r *rand.Rand) { produce(ctx, r, n) })
 	}
-	for _, do := range []func(ctx context.Context, r *rand.Rand, done <-chan struct{}){s.follow, s.reread, s.reread, s.trim, s.observe, s.churn, s.alter, s.fill} {
+	for _, do := range []func(ctx context.Context, r *rand.Rand, done <-chan struct{}){
+		s.follow, s.reread, s.reread, s.trim, s.observe, s.churn, s.alter, s.fill,
+	} {
 		start(&others, func(r *rand.Rand) { do(ctx, r, done) })
 	}
 	if s.under {
@@ -326,8 +344,8 @@ func (s *soaker) fill(_ context.Context, r *rand.Rand, done <-chan struct{}) {
 	}
 }
 
-// expected sorts an error: it reports whether the caller goes on, which it does after none and after one of these kinds, and ends it without a word when the
-// engine is being closed. Everything else breaks F2.
+// expected sorts an error: it reports whether the caller goes on, which it does after none and after one of these
+// kinds, and ends it without a word when the engine is being closed. Everything else breaks F2.
 func (s *soaker) expected(what string, err error, kinds ...error) bool {
 	switch {
 	case err == nil:

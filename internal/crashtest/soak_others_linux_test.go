@@ -24,7 +24,9 @@ func (s *soaker) pause(r *rand.Rand, most time.Duration, done <-chan struct{}) b
 }
 
 // reads checks the records of a poll; next has the offsets that are due.
-func (s *soaker) reads(ctx context.Context, rs []stream.Record, next map[stream.TopicPartition]int64, generation int64) bool {
+func (s *soaker) reads(
+	ctx context.Context, rs []stream.Record, next map[stream.TopicPartition]int64, generation int64,
+) bool {
 	s.counts.read.Add(int64(len(rs)))
 	for i := range rs {
 		r := &rs[i]
@@ -50,7 +52,8 @@ func (s *soaker) reads(ctx context.Context, rs []stream.Record, next map[stream.
 	return !s.t.Failed()
 }
 
-// borrows says whether a consumer borrows: not in a life in which others close the engine, since that takes the bytes away.
+// borrows says whether a consumer borrows: not in a life in which others close the engine, since that takes the bytes
+// away.
 func (s *soaker) borrows(r *rand.Rand) bool { return chance(r, 0.3) && !s.under }
 
 // startsAt checks that a partition's log starts at an offset or behind it: that is why a reader has come there.
@@ -152,7 +155,9 @@ func (s *soaker) reread(ctx context.Context, r *rand.Rand, done <-chan struct{})
 	}
 }
 
-func (s *soaker) rereadOne(ctx context.Context, r *rand.Rand, tp stream.TopicPartition, generation int64, done <-chan struct{}) bool {
+func (s *soaker) rereadOne(
+	ctx context.Context, r *rand.Rand, tp stream.TopicPartition, generation int64, done <-chan struct{},
+) bool {
 	var may []error
 	if tp.Topic == soakChurn {
 		may = append(may, stream.ErrUnknownTopic)
@@ -234,7 +239,8 @@ func (s *soaker) observe(ctx context.Context, r *rand.Rand, done <-chan struct{}
 func (s *soaker) alter(ctx context.Context, r *rand.Rand, done <-chan struct{}) {
 	for s.pause(r, 100*time.Millisecond, done) {
 		policy := []string{"compact", "delete", "compact,delete"}[r.IntN(3)]
-		if !s.expected("alter topic", s.eng.Admin().AlterTopic(ctx, soakTopics[soakBoth], map[string]string{"cleanup.policy": policy})) {
+		if !s.expected("alter topic", s.eng.Admin().AlterTopic(ctx, soakTopics[soakBoth],
+			map[string]string{"cleanup.policy": policy})) {
 			return
 		}
 	}
@@ -248,7 +254,8 @@ func (s *soaker) churn(ctx context.Context, r *rand.Rand, done <-chan struct{}) 
 		return
 	}
 	for s.pause(r, 20*time.Millisecond, done) {
-		if !s.expected("delete topic", s.eng.Admin().DeleteTopic(ctx, soakChurn), stream.ErrUnknownTopic) || !s.churnOne(ctx, r, p, c) {
+		if !s.expected("delete topic", s.eng.Admin().DeleteTopic(ctx, soakChurn), stream.ErrUnknownTopic) ||
+			!s.churnOne(ctx, r, p, c) {
 			return
 		}
 	}

@@ -15,7 +15,8 @@ type txnAct struct {
 	do   func(ctx context.Context) error
 }
 
-// acts are what a script is made of. Each of them comes twice, in an order that is drawn, so that partitions are written to after they have been idle for some transactions.
+// acts are what a script is made of. Each of them comes twice, in an order that is drawn, so that partitions are
+// written to after they have been idle for some transactions.
 func (x *txnRun) acts() []txnAct {
 	first, second := txnNames[0], txnNames[1]
 	return []txnAct{
@@ -46,7 +47,8 @@ func (x *txnRun) some(n int) (tps []stream.TopicPartition) {
 	return tps
 }
 
-// producer returns the producer of an id; anew: another one, which fences it and aborts what it has open. Its epoch, or its producer id, is one that was never seen. (D4)
+// producer returns the producer of an id; anew: another one, which fences it and aborts what it has open. Its epoch, or
+// its producer id, is one that was never seen. (D4)
 func (x *txnRun) producer(ctx context.Context, id string, anew bool) (stream.Producer, error) {
 	if p := x.ids[id]; p != nil && !anew {
 		return p, nil
@@ -62,7 +64,9 @@ func (x *txnRun) producer(ctx context.Context, id string, anew bool) (stream.Pro
 
 // txnProducer configures the producer of an id. A machine that stands still for a minute aborts nothing.
 func txnProducer(id string) stream.ProducerConfig {
-	return stream.ProducerConfig{TransactionalID: id, TransactionTimeout: 15 * time.Minute, Partitioner: stream.ManualPartitioner()}
+	return stream.ProducerConfig{
+		TransactionalID: id, TransactionTimeout: 15 * time.Minute, Partitioner: stream.ManualPartitioner(),
+	}
 }
 
 // gone says that the open transaction of an id, if there is one, is about to be aborted by others.

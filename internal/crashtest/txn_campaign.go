@@ -14,8 +14,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A TxnCampaign runs scripts of transactions on a whole engine, and cuts its disk after every operation of every script: with all, half and none of
-// what was not synced kept. What repeats of a seed is as with EngineCampaign.
+// A TxnCampaign runs scripts of transactions on a whole engine, and cuts its disk after every operation of every
+// script: with all, half and none of what was not synced kept. What repeats of a seed is as with EngineCampaign.
 type TxnCampaign struct {
 	Seed   uint64  // of the first script; the next ones count up
 	Seeds  int     // how many scripts
@@ -134,7 +134,8 @@ func (x *txnRun) script() (err error) {
 	}
 	for name, n := range map[string]int{"a": 2, "b": 1} {
 		config := map[string]string{"segment.bytes": fmt.Sprint(between(x.r, 1, 4) << 10)}
-		if err := x.eng.Admin().CreateTopic(context.Background(), name, stream.TopicConfig{Partitions: n, Config: config}); err != nil {
+		if err := x.eng.Admin().CreateTopic(context.Background(), name,
+			stream.TopicConfig{Partitions: n, Config: config}); err != nil {
 			return err
 		}
 	}

@@ -9,11 +9,14 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// use has every id commit once more, as a new producer: nothing of it may fail, but that what its last one has left is still being ended.
+// use has every id commit once more, as a new producer: nothing of it may fail, but that what its last one has left is
+// still being ended.
 func (x *txnFaultPlay) use(ctx context.Context) error {
 	for _, id := range txnNames {
 		err := x.settled(func() (err error) {
-			x.ids[id], err = x.eng.NewProducer(ctx, stream.ProducerConfig{TransactionalID: id, Partitioner: stream.ManualPartitioner()})
+			x.ids[id], err = x.eng.NewProducer(ctx, stream.ProducerConfig{
+				TransactionalID: id, Partitioner: stream.ManualPartitioner(),
+			})
 			return err
 		})
 		if err != nil {
@@ -97,7 +100,8 @@ func (x *txnFaultPlay) check(ctx context.Context) error {
 	return x.checkMoved(ctx, moved)
 }
 
-// checkMoved checks that the group stands where transaction n, the last one that is seen and has offsets, has brought it.
+// checkMoved checks that the group stands where transaction n, the last one that is seen and has offsets, has brought
+// it.
 func (x *txnFaultPlay) checkMoved(ctx context.Context, n int) (err error) {
 	c, err := x.eng.NewConsumer(ctx, stream.ConsumerConfig{Group: faultGroup, ManualCommit: true, MaxWait: -1})
 	if err != nil {
@@ -110,7 +114,8 @@ func (x *txnFaultPlay) checkMoved(ctx context.Context, n int) (err error) {
 	}
 	is, ok := got[faultParts[0]]
 	if ok != (n >= 0) || ok && (is.Metadata != fmt.Sprint(n) || is.Offset != x.txns[n].at) {
-		return fmt.Errorf("D5: the group stands at %+v (%t), the last transaction with offsets that is seen is %d, of %d", is, ok, n, len(x.txns))
+		return fmt.Errorf("D5: the group stands at %+v (%t), the last transaction with offsets that is seen is %d, of %d",
+			is, ok, n, len(x.txns))
 	}
 	return nil
 }

@@ -21,8 +21,9 @@ var (
 	txnFaultRun = flag.Int("txnfaultrun", 0, "the only run of transactions with failing operations to do; 0: all")
 )
 
-// D1, D3, D5, F4: whichever operation of the disk fails, a sync of one of a transaction's partitions above all, once or for ever: a commit is refused or complete. When the disk works again readers come to the end of every
-// partition, and a transaction is seen as it was answered, in all partitions and with its offsets, now and after a loss of power.
+// D1, D3, D5, F4: whichever operation of the disk fails, a sync of one of a transaction's partitions above all, once or
+// for ever: a commit is refused or complete. When the disk works again readers come to the end of every partition, and
+// a transaction is seen as it was answered, in all partitions and with its offsets, now and after a loss of power.
 func TestTransactionsSurviveFailingOperations(t *testing.T) {
 	start := testkit.Seed(t)
 	begin := time.Now()
@@ -210,7 +211,9 @@ func (x *txnFaultPlay) send(ctx context.Context, tx stream.Txn, t *faultTxn) err
 		x.sent++
 		value := fmt.Sprintf("%08d/%d", x.sent, len(x.txns)-1)
 		acks := []stream.Acks{stream.AcksWritten, stream.AcksWritten, stream.AcksSynced}[x.r.IntN(3)]
-		_, err := tx.ProduceSync(ctx, &stream.Record{Topic: tp.Topic, Partition: tp.Partition, Value: []byte(value), Acks: acks})
+		_, err := tx.ProduceSync(ctx, &stream.Record{
+			Topic: tp.Topic, Partition: tp.Partition, Value: []byte(value), Acks: acks,
+		})
 		if err == nil {
 			t.sent[value] = tp
 			continue
@@ -227,8 +230,11 @@ func (x *txnFaultPlay) send(ctx context.Context, tx stream.Txn, t *faultTxn) err
 	if err != nil {
 		return x.allows("end offsets", err)
 	}
-	at := x.r.Int64N(ends[faultParts[0]].Offset) // below what this transaction has just sent: there in any case when it commits
-	err = tx.SendOffsets(ctx, stream.GroupMetadata{Group: faultGroup, Generation: -1}, stream.Offsets{faultParts[0]: {Offset: at, LeaderEpoch: -1, Metadata: fmt.Sprint(len(x.txns) - 1)}})
+	// below what this transaction has just sent: there in any case when it commits
+	at := x.r.Int64N(ends[faultParts[0]].Offset)
+	err = tx.SendOffsets(ctx, stream.GroupMetadata{Group: faultGroup, Generation: -1}, stream.Offsets{
+		faultParts[0]: {Offset: at, LeaderEpoch: -1, Metadata: fmt.Sprint(len(x.txns) - 1)},
+	})
 	if err == nil {
 		t.moved, t.at = true, at
 		return nil
@@ -290,7 +296,8 @@ func (x *txnFaultPlay) abort(ctx context.Context, id string, tx stream.Txn, t *f
 	return errors.New("D3: the disk works again, and the abort gets no answer")
 }
 
-// healed has the disk work again: so do transactions, and everything is as it was answered, now, after a loss of power, and after Close and Open.
+// healed has the disk work again: so do transactions, and everything is as it was answered, now, after a loss of power,
+// and after Close and Open.
 func (x *txnFaultPlay) healed(ctx context.Context) error {
 	x.fault.heal()
 	x.step = "healed"

@@ -25,7 +25,9 @@ func (x *txnRun) leaveOffsets(ctx context.Context, id string) error {
 
 // offsets reads on for the group, if there is something to be read, and makes where it stands part of a transaction.
 func (x *txnRun) offsets(ctx context.Context, t *txnLife) (err error) {
-	c, err := x.eng.NewConsumer(ctx, stream.ConsumerConfig{Group: txnGroup, ManualCommit: true, Reset: stream.ResetEarliest, Isolation: stream.ReadCommitted, MaxWait: -1})
+	c, err := x.eng.NewConsumer(ctx, stream.ConsumerConfig{
+		Group: txnGroup, ManualCommit: true, Reset: stream.ResetEarliest, Isolation: stream.ReadCommitted, MaxWait: -1,
+	})
 	if err != nil {
 		return fmt.Errorf("D5: consumer: %w", err)
 	}
@@ -60,7 +62,8 @@ func (x *txnRun) offsets(ctx context.Context, t *txnLife) (err error) {
 	return nil
 }
 
-// held reports whether an open transaction has offsets of the group: until it has ended nobody is told where that stands.
+// held reports whether an open transaction has offsets of the group: until it has ended nobody is told where that
+// stands.
 func (x *txnRun) held(w *txnWant) bool {
 	for _, t := range x.live {
 		if w.Txns[t.n].Moves != nil {
@@ -96,7 +99,8 @@ func (w *txnWant) waiting(group string) bool {
 	return false
 }
 
-// given checks that a reader of committed records has been given those that come next for its group, and returns where it stands then. (D5, E5)
+// given checks that a reader of committed records has been given those that come next for its group, and returns where
+// it stands then. (D5, E5)
 func (w *txnWant) given(group string, rs []stream.Record) (map[stream.TopicPartition]int64, error) {
 	visible := w.visible()
 	at, to := w.offsets(group, visible), map[stream.TopicPartition]int64{}
@@ -160,7 +164,8 @@ func (x *txnRun) commit(ctx context.Context) (err error) {
 // errEnough ends Process.
 var errEnough = errors.New("enough")
 
-// process runs Process over what is in topic b, to which something is added first. Its last transaction fails, and is aborted.
+// process runs Process over what is in topic b, to which something is added first. Its last transaction fails, and is
+// aborted.
 func (x *txnRun) process(ctx context.Context) error {
 	const id = "loop"
 	for _, id := range slices.Sorted(maps.Keys(x.live)) { // the loop would wait for its end
@@ -206,7 +211,8 @@ func (x *txnRun) process(ctx context.Context) error {
 		}
 		x.update(func(w *txnWant) { last = w.begin(txnPast{Group: txnLoop, Moves: to}) })
 		x.count(func(s *TxnStats) { s.Txns++ })
-		if err := x.sendAs(ctx, last, tx, txnParts[:2], sendHow(x.r.IntN(2))); err != nil { // an abort drops what has not been handed over
+		if err := x.sendAs(ctx, last, tx, txnParts[:2], sendHow(x.r.IntN(2))); err != nil {
+			// an abort drops what has not been handed over
 			return err
 		}
 		if left--; left == 0 {

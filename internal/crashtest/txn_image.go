@@ -23,7 +23,9 @@ type txnImage struct {
 }
 
 // takeTxn makes an image; keep is as for take.
-func takeTxn(disk *vfs.Sim, want func() txnWant, s engineShape, keep float64, r *rand.Rand, depth int, place string) *txnImage {
+func takeTxn(
+	disk *vfs.Sim, want func() txnWant, s engineShape, keep float64, r *rand.Rand, depth int, place string,
+) *txnImage {
 	im := &txnImage{Shape: s, Depth: depth, Seed: r.Uint64()}
 	before := want()
 	if keep > 1 {
@@ -38,7 +40,8 @@ func takeTxn(disk *vfs.Sim, want func() txnWant, s engineShape, keep float64, r 
 	return im
 }
 
-// check opens the engine on the image, which is used up, checks it, has every id go on, and checks again; so it does with images that are taken meanwhile.
+// check opens the engine on the image, which is used up, checks it, has every id go on, and checks again; so it does
+// with images that are taken meanwhile.
 func (im *txnImage) check(count *int) error {
 	*count++
 	x := &txnRun{r: random(im.Seed, 1), disk: im.disk, shape: im.Shape, depth: im.Depth + 1, keeps: []float64{-1}}
@@ -93,7 +96,9 @@ func (w *txnWant) verify(ctx context.Context, eng *stream.Engine) error {
 }
 
 // readAs reads partitions, which have to end where the log does for this reader too: no transaction is open. (D3)
-func readAs(ctx context.Context, eng *stream.Engine, tps []stream.TopicPartition, ends stream.Offsets, as stream.Isolation) (got map[stream.TopicPartition][]stream.Record, err error) {
+func readAs(
+	ctx context.Context, eng *stream.Engine, tps []stream.TopicPartition, ends stream.Offsets, as stream.Isolation,
+) (got map[stream.TopicPartition][]stream.Record, err error) {
 	c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{Reset: stream.ResetNone, Isolation: as, MaxWait: -1})
 	if err != nil {
 		return nil, fmt.Errorf("A1/A2: consumer: %w", err)
@@ -118,13 +123,15 @@ func readAs(ctx context.Context, eng *stream.Engine, tps []stream.TopicPartition
 	}
 	for _, tp := range tps {
 		if at, err := c.Position(tp); err != nil || at != ends[tp].Offset {
-			return nil, fmt.Errorf("D3: a reader (isolation %v) of %v comes to %d, the log ends at %d, error %v", as, tp, at, ends[tp].Offset, err)
+			return nil, fmt.Errorf("D3: a reader (isolation %v) of %v comes to %d, the log ends at %d, error %v",
+				as, tp, at, ends[tp].Offset, err)
 		}
 	}
 	return got, nil
 }
 
-// verifyMoves checks that offsets have moved with the transactions that are visible, and with no others. Of one without records the offsets decide. (D5)
+// verifyMoves checks that offsets have moved with the transactions that are visible, and with no others. Of one without
+// records the offsets decide. (D5)
 func (w *txnWant) verifyMoves(ctx context.Context, eng *stream.Engine, visible []bool) error {
 	var open []int // that may have happened or not
 	for n, t := range w.Txns {
@@ -157,13 +164,16 @@ func (w *txnWant) verifyMoves(ctx context.Context, eng *stream.Engine, visible [
 	}
 	for _, group := range txnGroups {
 		if want := w.offsets(group, visible); !maps.Equal(is[group], want) {
-			return fmt.Errorf("D5: group %s stands at %v, with the transactions that are seen it is at %v (%d undecided)", group, is[group], want, len(open))
+			return fmt.Errorf("D5: group %s stands at %v, with the transactions that are seen it is at %v (%d undecided)",
+				group, is[group], want, len(open))
 		}
 	}
 	return nil
 }
 
-func committedOf(ctx context.Context, eng *stream.Engine, group string, tps []stream.TopicPartition) (m map[stream.TopicPartition]int64, err error) {
+func committedOf(
+	ctx context.Context, eng *stream.Engine, group string, tps []stream.TopicPartition,
+) (m map[stream.TopicPartition]int64, err error) {
 	c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{Group: group, ManualCommit: true, MaxWait: -1})
 	if err != nil {
 		return nil, fmt.Errorf("D5: consumer: %w", err)
@@ -191,7 +201,8 @@ func (w *txnWant) verifyIDs(ctx context.Context, eng *stream.Engine) error {
 		there[i.TransactionalID] = true
 		was, ok := w.IDs[i.TransactionalID]
 		if ok && i.ProducerID == was.Producer && i.ProducerEpoch < was.Epoch {
-			return fmt.Errorf("D4: id %s has epoch %d of producer %d, it had %d", i.TransactionalID, i.ProducerEpoch, i.ProducerID, was.Epoch)
+			return fmt.Errorf("D4: id %s has epoch %d of producer %d, it had %d",
+				i.TransactionalID, i.ProducerEpoch, i.ProducerID, was.Epoch)
 		}
 		if i.State == "Ongoing" {
 			return fmt.Errorf("D3: id %s has a transaction open after a stop", i.TransactionalID)

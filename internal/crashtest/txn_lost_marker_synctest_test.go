@@ -13,7 +13,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// D1: a partition fails and loses a marker that was not durable yet. The id's next transaction writes there before anybody has written that marker again, and ends the other way: each of the two is seen as it was answered.
+// D1: a partition fails and loses a marker that was not durable yet. The id's next transaction writes there before
+// anybody has written that marker again, and ends the other way: each of the two is seen as it was answered.
 func TestLostMarkerAndTheNextTransaction(t *testing.T) {
 	for _, commits := range [][]bool{{true, false}, {false, true}} {
 		t.Run(fmt.Sprint(commits), func(t *testing.T) {
@@ -71,7 +72,9 @@ func lostMarker(t *testing.T, first, second bool) {
 	})
 	other, err := eng.NewProducer(ctx, stream.ProducerConfig{})
 	check(err)
-	if _, err := other.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("outside"), Acks: stream.AcksSynced}); err == nil || !failed {
+	if _, err := other.ProduceSync(ctx, &stream.Record{
+		Topic: "a", Value: []byte("outside"), Acks: stream.AcksSynced,
+	}); err == nil || !failed {
 		t.Fatalf("the sync has not failed (%t): %v", failed, err)
 	}
 	for { // the partition opens again by itself

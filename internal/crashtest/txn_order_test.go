@@ -13,7 +13,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// D2: in a commit the logs are durable before the decision is written, and it is durable before any marker is; the markers of one are durable before the next is decided.
+// D2: in a commit the logs are durable before the decision is written, and it is durable before any marker is; the
+// markers of one are durable before the next is decided.
 func TestOrderOfACommit(t *testing.T) {
 	ctx := t.Context()
 	disk := vfs.NewSim(1)
@@ -37,7 +38,9 @@ func TestOrderOfACommit(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, tp := range txnParts {
-			if _, err := tx.ProduceSync(ctx, &stream.Record{Topic: tp.Topic, Partition: tp.Partition, Value: []byte("v")}); err != nil {
+			if _, err := tx.ProduceSync(ctx, &stream.Record{
+				Topic: tp.Topic, Partition: tp.Partition, Value: []byte("v"),
+			}); err != nil {
 				t.Fatal(err)
 			}
 		}

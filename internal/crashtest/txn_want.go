@@ -134,8 +134,11 @@ func (w *txnWant) partitions() []stream.TopicPartition {
 	})
 }
 
-// holds checks what readers see, and says which transactions are visible. Records are those of a reader of everything and of one of committed records. (D1, B2)
-func (w *txnWant) holds(all, committed map[stream.TopicPartition][]stream.Record, ends stream.Offsets) (visible []bool, err error) {
+// holds checks what readers see, and says which transactions are visible. Records are those of a reader of everything
+// and of one of committed records. (D1, B2)
+func (w *txnWant) holds(
+	all, committed map[stream.TopicPartition][]stream.Record, ends stream.Offsets,
+) (visible []bool, err error) {
 	there, seen := make([]int, len(w.Txns)), make([]int, len(w.Txns))
 	for tp, p := range w.Parts {
 		rs := all[tp]
@@ -178,7 +181,8 @@ func (w *txnWant) holds(all, committed map[stream.TopicPartition][]stream.Record
 			return nil, fmt.Errorf("A1/A2: the acknowledged record outside of transactions, number %d, is not there", n)
 		case t.Plain:
 		case is != 0 && is != t.Records:
-			return nil, fmt.Errorf("D1: %d of %d records of transaction %d are seen, which was %v (there are %d)", is, t.Records, n, t.State, there[n])
+			return nil, fmt.Errorf("D1: %d of %d records of transaction %d are seen, which was %v (there are %d)",
+				is, t.Records, n, t.State, there[n])
 		case is == 0 && t.Records > 0 && t.State == txnCommitted:
 			return nil, fmt.Errorf("D1: nothing of transaction %d is seen, whose commit was acknowledged (%d of %d records are there)", n, there[n], t.Records)
 		case is > 0 && (t.State == txnOpen || t.State == txnAborted):
@@ -188,7 +192,8 @@ func (w *txnWant) holds(all, committed map[stream.TopicPartition][]stream.Record
 	return visible, nil
 }
 
-// endsAt checks the end of a partition that has the first n records: behind them are the markers of those transactions, each once, and of others that were to write there.
+// endsAt checks the end of a partition that has the first n records: behind them are the markers of those transactions,
+// each once, and of others that were to write there.
 func (w *txnWant) endsAt(tp stream.TopicPartition, n int, end int64) error {
 	sent := w.Parts[tp].Sent[:n]
 	last, has := int64(-1), map[int]bool{}
@@ -206,7 +211,8 @@ func (w *txnWant) endsAt(tp stream.TopicPartition, n int, end int64) error {
 		}
 	}
 	if end < least || end > most {
-		return fmt.Errorf("D1/A5: %v ends at %d, its last record is at %d, and behind that are %d to %d markers", tp, end, last, least-last-1, most-last-1)
+		return fmt.Errorf("D1/A5: %v ends at %d, its last record is at %d, and behind that are %d to %d markers",
+			tp, end, last, least-last-1, most-last-1)
 	}
 	return nil
 }
@@ -250,7 +256,8 @@ func (s *txnRecord) matches(r *stream.Record) error {
 	case r.Offset != s.Offset:
 		return fmt.Errorf("it has to be at offset %d", s.Offset)
 	case !bytes.Equal(r.Key, s.Key) || !bytes.Equal(r.Value, s.Value):
-		return fmt.Errorf("it has key %.20q and %d bytes of value %.20q, sent were %.20q and %d bytes %.20q", r.Key, len(r.Value), r.Value, s.Key, len(s.Value), s.Value)
+		return fmt.Errorf("it has key %.20q and %d bytes of value %.20q, sent were %.20q and %d bytes %.20q",
+			r.Key, len(r.Value), r.Value, s.Key, len(s.Value), s.Value)
 	}
 	return nil
 }

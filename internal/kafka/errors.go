@@ -100,7 +100,8 @@ func has(err error, c class) bool {
 }
 
 // IsRetriable reports whether the same call may succeed later without any other change. An error whose outcome is
-// unknown is not retriable: the record may already be there. Nor is one that is fatal, or needs an abort, for another reason.
+// unknown is not retriable: the record may already be there. Nor is one that is fatal, or needs an abort, for another
+// reason.
 func IsRetriable(err error) bool {
 	return has(err, retriable) && !has(err, fatal|needsAbort) && !errors.Is(err, ErrOutcomeUnknown)
 }

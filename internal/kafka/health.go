@@ -8,12 +8,14 @@ type PartitionState int32
 const (
 	// PartitionOK takes appends and is read.
 	PartitionOK PartitionState = iota
-	// PartitionDiskFull refused its last append with ErrDiskFull. It is read, and the first append for which there is space ends the state.
+	// PartitionDiskFull refused its last append with ErrDiskFull. It is read, and the first append for which there is
+	// space ends the state.
 	PartitionDiskFull
-	// PartitionDamaged has lost or damaged records: reading those is ErrCorrupt. The others are read, and appends go on unless the log's end is lost.
+	// PartitionDamaged has lost or damaged records: reading those is ErrCorrupt. The others are read, and appends go on
+	// unless the log's end is lost.
 	PartitionDamaged
-	// PartitionFailed was taken offline by a storage error: appends are ErrPartitionFailed, and what is not durable is not read. It is opened again, through recovery, when the disk
-	// works.
+	// PartitionFailed was taken offline by a storage error: appends are ErrPartitionFailed, and what is not durable is
+	// not read. It is opened again, through recovery, when the disk works.
 	PartitionFailed
 	// PartitionDeleting belongs to a deleted topic, and its directory could not be removed yet. Removal is retried.
 	PartitionDeleting

@@ -81,8 +81,10 @@ const MaxTopicName = 249
 // windowsDevices are file names that Windows keeps for itself, whatever their extension.
 var windowsDevices = map[string]bool{
 	"con": true, "prn": true, "aux": true, "nul": true,
-	"com0": true, "com1": true, "com2": true, "com3": true, "com4": true, "com5": true, "com6": true, "com7": true, "com8": true, "com9": true,
-	"lpt0": true, "lpt1": true, "lpt2": true, "lpt3": true, "lpt4": true, "lpt5": true, "lpt6": true, "lpt7": true, "lpt8": true, "lpt9": true,
+	"com0": true, "com1": true, "com2": true, "com3": true, "com4": true, "com5": true, "com6": true, "com7": true,
+	"com8": true, "com9": true,
+	"lpt0": true, "lpt1": true, "lpt2": true, "lpt3": true, "lpt4": true, "lpt5": true, "lpt6": true, "lpt7": true,
+	"lpt8": true, "lpt9": true,
 }
 
 // CheckTopicName returns an error that matches ErrInvalidTopic unless name is one that Kafka takes

@@ -30,5 +30,6 @@
 //	testing.Short is not used; every package with tests imports internal/testkit, which defines -long
 //	os, time and path/filepath are not imported by dot, since the rules above go by the name
 //
-// Directories with a go.mod of their own, testdata, and those whose name starts with a dot or an underscore are not read.
+// Directories with a go.mod of their own, testdata, and those whose name starts with a dot or an underscore are not
+// read.
 package lint

@@ -13,8 +13,8 @@ import (
 // ballastMax is the greatest size of the ballast; on a small file system it is a sixteenth of that.
 const ballastMax = 8 << 20
 
-// ballast is a file that holds space back, to be given to the store when the disk is full: between the moment that appends stop and the moment that there is space again, offsets
-// are committed and topics deleted.
+// ballast is a file that holds space back, to be given to the store when the disk is full: between the moment that
+// appends stop and the moment that there is space again, offsets are committed and topics deleted.
 type ballast struct {
 	fs   vfs.FS
 	name string
@@ -24,7 +24,8 @@ type ballast struct {
 	}
 }
 
-// fill takes the space, if it is not held; an error means that it could not be had. A file system without an end needs no ballast.
+// fill takes the space, if it is not held; an error means that it could not be had. A file system without an end needs
+// no ballast.
 func (b *ballast) fill() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -5,13 +5,14 @@
 //
 //   - A method that is told to sync returns only after pebble's write-ahead log is on the disk; the others are visible
 //     at once and durable with the next synced write or flush, in order: what was written first is never lost alone.
-//   - Every key but those of the engine, of topics, of groups, of transactions and of producer names begins with a topic's id and a partition
-//     number, so that dropping a topic is one range deletion, and a topic made again under the same name sees nothing
-//     of the old one.
-//   - A partition's recovery point may lag behind what its log has made durable; it never leads. Nor does its log start.
-//   - A storage error ends the database, not the store and not the process: every call matches kafka.ErrMetaFailed until
-//     Heal has opened the database again. A commit that has met it matches kafka.ErrOutcomeUnknown too. What was synced
-//     before is there again. See guard.go for how pebble is kept from what it cannot bear.
+//   - Every key but those of the engine, of topics, of groups, of transactions and of producer names begins with a
+//     topic's id and a partition number, so that dropping a topic is one range deletion, and a topic made again under
+//     the same name sees nothing of the old one.
+//   - A partition's recovery point may lag behind what its log has made durable; it never leads. Nor does its log
+//     start.
+//   - A storage error ends the database, not the store and not the process: every call matches kafka.ErrMetaFailed
+//     until Heal has opened the database again. A commit that has met it matches kafka.ErrOutcomeUnknown too. What was
+//     synced before is there again. See guard.go for how pebble is kept from what it cannot bear.
 //   - A full disk is not a failure while there is a ballast to give back; Heal takes the space back.
 //   - Damage matches kafka.ErrCorrupt, whether pebble marks it as such or not. It does not stop the store.
 //   - A damaged table is replaced as soon as a read, a compaction or Verify meets it (isolate.go). One flipped bit in a
@@ -54,9 +55,9 @@
 //	| 0xfe | a key in a lost range                    | its last readable value                          |
 //	+------+------------------------------------------+--------------------------------------------------+
 //
-// Crash behaviour is pebble's: after a crash the store holds every synced write and a prefix of the others. Close leaves
-// nothing to pebble's write-ahead log alone.
+// Crash behaviour is pebble's: after a crash the store holds every synced write and a prefix of the others. Close
+// leaves nothing to pebble's write-ahead log alone.
 //
-// Not guaranteed: pebble takes damage in the last 32 KiB block of its write-ahead log for a torn end. After a stop that was
-// not in order, a bit that flips there loses what was synced from there on, without a word.
+// Not guaranteed: pebble takes damage in the last 32 KiB block of its write-ahead log for a torn end. After a stop that
+// was not in order, a bit that flips there loses what was synced from there on, without a word.
 package meta

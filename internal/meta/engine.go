@@ -110,7 +110,8 @@ func (s *Store) Clock() (c Clock, err error) {
 			return corrupt("clock", v)
 		}
 		c = Clock{
-			int64(binary.BigEndian.Uint64(v)), time.Duration(binary.BigEndian.Uint64(v[8:])), time.Duration(binary.BigEndian.Uint64(v[16:])),
+			int64(binary.BigEndian.Uint64(v)), time.Duration(binary.BigEndian.Uint64(v[8:])),
+			time.Duration(binary.BigEndian.Uint64(v[16:])),
 		}
 		return nil
 	})

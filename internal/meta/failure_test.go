@@ -13,7 +13,8 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// work writes keys so long that the store's log is changed and its tables are flushed now and then, and keeps what was acknowledged.
+// work writes keys so long that the store's log is changed and its tables are flushed now and then, and keeps what was
+// acknowledged.
 type work struct {
 	s     *Store
 	acked map[string]int64
@@ -57,8 +58,8 @@ func (w *work) verify() error {
 	return nil
 }
 
-// A storage error at any operation of the store, once or for ever: no panic, no hang, a typed error, nothing acknowledged lost, and the same store goes on
-// when the disk works again. (RELIABILITY fact 7, F4.)
+// A storage error at any operation of the store, once or for ever: no panic, no hang, a typed error, nothing
+// acknowledged lost, and the same store goes on when the disk works again. (RELIABILITY fact 7, F4.)
 func TestFailureAtEveryOperation(t *testing.T) {
 	defer func(size uint64) { memTableSize = size }(memTableSize)
 	memTableSize = 64 << 10 // pebble's least is about that
@@ -163,7 +164,8 @@ func failAt(at int, forever bool, reason error, steps int) (err error) {
 	return s.Close()
 }
 
-// F4: a call that returns a failure which a flush ran into finds the store failed, to be healed, also while the flush has not come to telling anybody.
+// F4: a call that returns a failure which a flush ran into finds the store failed, to be healed, also while the flush
+// has not come to telling anybody.
 func TestFailureOfAFlushIsKnownAtOnce(t *testing.T) {
 	defer func(size uint64) { memTableSize = size }(memTableSize)
 	memTableSize = 64 << 10

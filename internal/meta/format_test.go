@@ -21,7 +21,8 @@ func TestPebbleFormatIsPinned(t *testing.T) {
 	}
 }
 
-// A store that a newer pebble has written is not called damaged: the error says what to do, and the store stays as it is.
+// A store that a newer pebble has written is not called damaged: the error says what to do, and the store stays as it
+// is.
 func TestStoreOfANewerPebble(t *testing.T) {
 	sim := vfs.NewSim(1)
 	s := open(t, sim)
@@ -31,7 +32,8 @@ func TestStoreOfANewerPebble(t *testing.T) {
 	testkit.Check(t, err)
 	testkit.Check(t, m.Move(fmt.Sprintf("%03d", PebbleFormat+1)))
 	for range 2 {
-		if _, err := Open(Options{FS: sim, Dir: dir}); !errors.Is(err, kafka.ErrUnsupported) || errors.Is(err, kafka.ErrCorrupt) {
+		if _, err := Open(Options{FS: sim, Dir: dir}); !errors.Is(err, kafka.ErrUnsupported) ||
+			errors.Is(err, kafka.ErrCorrupt) {
 			t.Fatalf("error %v", err)
 		}
 	}

@@ -9,8 +9,8 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// F16: any bytes under any key of the store, and any key of its key spaces, are a value, nothing, or kafka.ErrCorrupt. A value
-// that was read can be written and reads back as it was.
+// F16: any bytes under any key of the store, and any key of its key spaces, are a value, nothing, or kafka.ErrCorrupt.
+// A value that was read can be written and reads back as it was.
 func FuzzMetaValues(f *testing.F) {
 	f.Add([]byte{}, []byte{})
 	f.Add([]byte{0, 0, 0, 1}, []byte("g"))
@@ -30,7 +30,8 @@ func FuzzMetaValues(f *testing.F) {
 		p := id(1, 7)
 		keys := [][]byte{
 			keyClean, keyIncarnation, keyProducerID, topicKey(string(suffix)), nameKey(string(suffix)), p.dirtyKey(),
-			p.key(kindRecovery, ""), p.key(kindStart, ""), p.key(kindEpoch, string(suffix)), p.key(kindOffset, string(suffix)), p.key(kindName, string(suffix)),
+			p.key(kindRecovery, ""), p.key(kindStart, ""), p.key(kindEpoch, string(suffix)),
+			p.key(kindOffset, string(suffix)), p.key(kindName, string(suffix)),
 		}
 		for space := range byte(6) { // the last is nobody's
 			keys = append(keys, append([]byte{space}, suffix...))

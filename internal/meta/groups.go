@@ -9,7 +9,8 @@ import (
 
 // Group is what is kept of a consumer group besides its offsets.
 type Group struct {
-	Type       string        `json:"type"`     // protocol type: "consumer" or whatever the members say; "" while nobody has joined
+	// protocol type: "consumer" or whatever the members say; "" while nobody has joined
+	Type       string        `json:"type"`
 	Protocol   string        `json:"protocol"` // the assignor
 	Generation int32         `json:"generation"`
 	Leader     string        `json:"leader,omitempty"`

@@ -14,14 +14,17 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// guard stands between pebble and the file system, since pebble cannot bear a disk that fails: a write-ahead log that cannot be written, closed or made ends in a panic with a
-// mutex unlocked, which no recover stops; a flush that fails is tried again at once, for ever, and a second try can leave a manifest that does not open.
+// guard stands between pebble and the file system, since pebble cannot bear a disk that fails: a write-ahead log that
+// cannot be written, closed or made ends in a panic with a mutex unlocked, which no recover stops; a flush that fails
+// is tried again at once, for ever, and a second try can leave a manifest that does not open.
 //
-// The first operation that fails to change something freezes the guard. Pebble is not told: from then on all that it does succeeds, and nothing of it
-// reaches the disk. What lies there is what a crash at that moment would have left, so a store opened on it is sound; and pebble closes in order.
-// Store looks at the guard after every commit, and believes none that it froze before.
+// The first operation that fails to change something freezes the guard. Pebble is not told: from then on all that it
+// does succeeds, and nothing of it reaches the disk. What lies there is what a crash at that moment would have left, so
+// a store opened on it is sound; and pebble closes in order. Store looks at the guard after every commit, and believes
+// none that it froze before.
 //
-// A full disk is not a failure yet: full may give something back, and then the operation is tried once more. A sync is never tried again.
+// A full disk is not a failure yet: full may give something back, and then the operation is tried once more. A sync is
+// never tried again.
 type guard struct {
 	pebblevfs.FS
 	full   func() // gives space back, if there is any to give
@@ -100,7 +103,9 @@ func (g *guard) ReuseForWrite(old, name string, c pebblevfs.DiskWriteCategory) (
 	return g.open(func() (pebblevfs.File, error) { return g.FS.ReuseForWrite(old, name, c) })
 }
 
-func (g *guard) OpenReadWrite(name string, c pebblevfs.DiskWriteCategory, opts ...pebblevfs.OpenOption) (pebblevfs.File, error) {
+func (g *guard) OpenReadWrite(
+	name string, c pebblevfs.DiskWriteCategory, opts ...pebblevfs.OpenOption,
+) (pebblevfs.File, error) {
 	return g.open(func() (pebblevfs.File, error) { return g.FS.OpenReadWrite(name, c, opts...) })
 }
 

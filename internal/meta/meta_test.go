@@ -234,7 +234,9 @@ func TestDropTopicDropsAllOfItAndNothingElse(t *testing.T) {
 func TestTopicsComeBackAsTheyWere(t *testing.T) {
 	s := open(t, vfs.NewSim(6))
 	defer s.Close()
-	want := Topic{Name: "Orders", ID: TopicID{1, 2, 3}, Partitions: 4, State: Deleting, Config: map[string]string{"segment.ms": "1"}}
+	want := Topic{
+		Name: "Orders", ID: TopicID{1, 2, 3}, Partitions: 4, State: Deleting, Config: map[string]string{"segment.ms": "1"},
+	}
 	testkit.Check(t, s.PutTopic(want))
 	got, err := s.Topics()
 	testkit.Check(t, err)
@@ -251,7 +253,11 @@ func TestDamagedValues(t *testing.T) {
 	s := open(t, vfs.NewSim(7))
 	defer s.Close()
 	p := id(1, 0)
-	for _, k := range [][]byte{keyIncarnation, keyProducerID, topicKey("t"), p.key(kindRecovery, ""), p.key(kindStart, ""), p.key(kindEpoch, "abcd"), p.key(kindOffset, "g"), p.key(kindName, "n"), nameKey("n"), append([]byte{spaceDirty}, "short"...)} {
+	for _, k := range [][]byte{
+		keyIncarnation, keyProducerID, topicKey("t"), p.key(kindRecovery, ""), p.key(kindStart, ""),
+		p.key(kindEpoch, "abcd"), p.key(kindOffset, "g"), p.key(kindName, "n"), nameKey("n"),
+		append([]byte{spaceDirty}, "short"...),
+	} {
 		testkit.Check(t, s.set(k, []byte("x"), false))
 	}
 	for name, fn := range map[string]func() error{

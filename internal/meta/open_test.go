@@ -12,7 +12,8 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// F4: a store with compactions to do, whose Open fails at any reading of the disk: an error, no panic on one of pebble's goroutines, no goroutine left.
+// F4: a store with compactions to do, whose Open fails at any reading of the disk: an error, no panic on one of
+// pebble's goroutines, no goroutine left.
 func TestFailingReadsWhileOpening(t *testing.T) {
 	defer func(size uint64) { memTableSize = size }(memTableSize)
 	memTableSize = 64 << 10
@@ -60,7 +61,8 @@ func TestFailingReadsWhileOpening(t *testing.T) {
 	t.Logf("%d of the readings fail Open", failed)
 }
 
-// A store that is opened and closed again and again, or ends without a close, is compacted: what it consists of does not grow.
+// A store that is opened and closed again and again, or ends without a close, is compacted: what it consists of does
+// not grow.
 func TestManyLives(t *testing.T) {
 	for _, orderly := range []bool{true, false} {
 		sim := vfs.NewSim(15)

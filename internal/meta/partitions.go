@@ -120,7 +120,9 @@ func (s *Store) TxnIndexes(p PartitionID) (all map[int64]TxnIndex, err error) {
 		if all == nil {
 			all = map[int64]TxnIndex{}
 		}
-		all[int64(binary.BigEndian.Uint64(suffix))] = TxnIndex{int32(binary.BigEndian.Uint32(v)), binary.BigEndian.Uint32(v[4:])}
+		all[int64(binary.BigEndian.Uint64(suffix))] = TxnIndex{
+			int32(binary.BigEndian.Uint32(v)), binary.BigEndian.Uint32(v[4:]),
+		}
 		return nil
 	})
 	return all, err
@@ -135,12 +137,13 @@ func (s *Store) SetTxnIndex(p PartitionID, base int64, t TxnIndex, sync bool) er
 // DropTxnIndexes forgets the transaction indexes of p's segments below base. Not synced.
 func (s *Store) DropTxnIndexes(p PartitionID, base int64) error {
 	return s.write(func(db *pebble.DB) error {
-		return db.DeleteRange(p.key(kindTxnIndex, string(putInt64(0))), p.key(kindTxnIndex, string(putInt64(base))), pebble.NoSync)
+		return db.DeleteRange(p.key(kindTxnIndex, string(putInt64(0))), p.key(kindTxnIndex, string(putInt64(base))),
+			pebble.NoSync)
 	})
 }
 
-// MarkDirty records that p is about to be appended to, and that its batches carry this leader epoch from offset start on.
-// Durable when it returns nil: until then no append may be acknowledged.
+// MarkDirty records that p is about to be appended to, and that its batches carry this leader epoch from offset start
+// on. Durable when it returns nil: until then no append may be acknowledged.
 func (s *Store) MarkDirty(p PartitionID, epoch int32, start int64) error {
 	b := s.NewBatch()
 	b.set(p.dirtyKey(), nil)
@@ -185,7 +188,8 @@ func (s *Store) SetLogStart(p PartitionID, offset int64) error {
 	return s.set(p.key(kindStart, ""), putInt64(offset), true)
 }
 
-// SetCleaned records that p's log is compacted up to offset (exclusive). Not synced: if it is lost, what was done is done again.
+// SetCleaned records that p's log is compacted up to offset (exclusive). Not synced: if it is lost, what was done is
+// done again.
 func (s *Store) SetCleaned(p PartitionID, offset int64) error {
 	return s.set(p.key(kindCleaned, ""), putInt64(offset), false)
 }

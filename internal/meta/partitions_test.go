@@ -9,9 +9,9 @@ import (
 )
 
 // A9: a partition that is about to be appended to is known to be dirty whenever the process or the power ends, in every
-// life: in the first one, with a new leader epoch, and in one that follows a clean stop and goes on with the known epoch.
-// Of a log that is taken for clean, records that are only in the page cache count as durable: an offset behind them can
-// be committed, and lead the log after a power cut.
+// life: in the first one, with a new leader epoch, and in one that follows a clean stop and goes on with the known
+// epoch. Of a log that is taken for clean, records that are only in the page cache count as durable: an offset behind
+// them can be committed, and lead the log after a power cut.
 func TestDirtyMarkSurvivesAPowerCut(t *testing.T) {
 	sim := vfs.NewSim(1)
 	p := id(1, 0)

@@ -12,7 +12,8 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// A held store has a batch that has begun and is not durable yet, and somebody waits for the database to be free, to exchange it.
+// A held store has a batch that has begun and is not durable yet, and somebody waits for the database to be free, to
+// exchange it.
 type held struct {
 	*Store
 	wait   func() error // of the batch
@@ -84,7 +85,8 @@ func (h *held) settle(t *testing.T) {
 	testkit.Check(t, h.Close())
 }
 
-// F4: who holds the database may call the store again while it is to be exchanged, which waits for who holds it: the call is an error as long as the store has failed, and does not hang.
+// F4: who holds the database may call the store again while it is to be exchanged, which waits for who holds it: the
+// call is an error as long as the store has failed, and does not hang.
 func TestWhoHoldsTheDatabaseMayUseTheStore(t *testing.T) {
 	for name, call := range map[string]func(s *Store) error{
 		"read": func(s *Store) error {

@@ -6,10 +6,11 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// scheduler lets pebble compact once it is open: one that runs when Open fails is not waited for, and panics when it finds the file cache empty.
+// scheduler lets pebble compact once it is open: one that runs when Open fails is not waited for, and panics when it
+// finds the file cache empty.
 //
-// Compactions are looked for after each flush and compaction, which is enough. The scheduler that pebble has by itself has a ticker beside that, so an
-// idle process would wake ten times a second.
+// Compactions are looked for after each flush and compaction, which is enough. The scheduler that pebble has by itself
+// has a ticker beside that, so an idle process would wake ten times a second.
 type scheduler struct {
 	pebble.CompactionScheduler
 	db      pebble.DBForCompaction

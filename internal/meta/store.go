@@ -82,7 +82,8 @@ func (s *Store) open(create bool) (err error) {
 	g := &guard{FS: s.o.FS.Pebble(), full: s.giveSpace, failed: s.trouble}
 	l := &logger{g}
 	defer func() {
-		// Of a disk that fails, or a damaged file, pebble may make a panic while it opens. Nobody else holds what it has locked.
+		// Of a disk that fails, or a damaged file, pebble may make a panic while it opens. Nobody else holds what it has
+		// locked.
 		if v := recover(); v != nil {
 			err = fmt.Errorf("%w: %v\n%s", kafka.ErrMetaFailed, v, debug.Stack())
 		}
@@ -137,8 +138,8 @@ func (s *Store) listener(g *guard, compactions *scheduler) *pebble.EventListener
 	}
 }
 
-// kind tells damage from a disk that fails, of an error of pebble's Open. Pebble marks only some damage as such; what did not come from the file system, or says that a
-// file is missing, is damage too.
+// kind tells damage from a disk that fails, of an error of pebble's Open. Pebble marks only some damage as such; what
+// did not come from the file system, or says that a file is missing, is damage too.
 func (g *guard) kind(err error) error {
 	var failed *fs.PathError
 	switch {
@@ -156,9 +157,9 @@ func (g *guard) kind(err error) error {
 
 const maxOpenFiles = 64
 
-// PebbleFormat is pebble's format major version of a new store, whatever the pebble that the program is built with could
-// write: an older release of Runnel, with its older pebble, can still read what this one writes. It rises only together
-// with the version in RUNNEL (docs/FORMAT.md, "Changing the format").
+// PebbleFormat is pebble's format major version of a new store, whatever the pebble that the program is built with
+// could write: an older release of Runnel, with its older pebble, can still read what this one writes. It rises only
+// together with the version in RUNNEL (docs/FORMAT.md, "Changing the format").
 const PebbleFormat pebble.FormatMajorVersion = 24
 
 // checkFormat refuses a store with a format above PebbleFormat, even if this program's pebble could open it.
@@ -178,7 +179,8 @@ func (s *Store) checkFormat() error {
 // memTableSize is how much is written between two flushes. Smaller in tests.
 var memTableSize uint64 = 1 << 20
 
-// logger keeps pebble from ending the process: its default Fatalf calls os.Exit. One that panics would end it too, on one of pebble's goroutines.
+// logger keeps pebble from ending the process: its default Fatalf calls os.Exit. One that panics would end it too, on
+// one of pebble's goroutines.
 type logger struct{ g *guard }
 
 func (l *logger) Infof(string, ...any)              {}
@@ -206,11 +208,13 @@ func (s *Store) Err() error {
 	return nil
 }
 
-// Recover opens the database again after failed, which Err has returned (nil: it has not failed), and takes the ballast back that was given away. A failure that
-// came after that look is left for the next call: Trouble asks for it. Heal returns what could not be done yet: then it is to be called again, some time later.
-// It also isolates damage that a compaction has met.
+// Recover opens the database again after failed, which Err has returned (nil: it has not failed), and takes the ballast
+// back that was given away. A failure that came after that look is left for the next call: Trouble asks for it. Heal
+// returns what could not be done yet: then it is to be called again, some time later. It also isolates damage that a
+// compaction has met.
 //
-// What was synced before the failure is there again; of the rest a prefix. The outcome of a commit that failed is known only by reading.
+// What was synced before the failure is there again; of the rest a prefix. The outcome of a commit that failed is known
+// only by reading.
 func (s *Store) Recover(failed error) error {
 	if failed != nil && s.Err() != nil {
 		if err := s.reopen(); err != nil {
@@ -249,7 +253,8 @@ func (s *Store) closeDB() (err error) {
 	return db.Close()
 }
 
-// Close makes everything durable and closes the store. Nothing is left to the write-ahead log alone: pebble takes damage at its end for the end.
+// Close makes everything durable and closes the store. Nothing is left to the write-ahead log alone: pebble takes
+// damage at its end for the end.
 func (s *Store) Close() error {
 	err := s.read(func(db *pebble.DB) error { return readError(db.Flush()) })
 	s.life.Lock()
@@ -264,7 +269,8 @@ func (s *Store) Close() error {
 	return err
 }
 
-// enter holds the database until leave. It does not wait for who exchanges it, so it may be called with locks that others need who hold it, and by who holds it already.
+// enter holds the database until leave. It does not wait for who exchanges it, so it may be called with locks that
+// others need who hold it, and by who holds it already.
 func (s *Store) enter() error {
 	for {
 		if err := s.Err(); err != nil { // as long as it is exchanged
@@ -296,7 +302,8 @@ func (s *Store) read(fn func(db *pebble.DB) error) error {
 	return err
 }
 
-// write is read for changes. Once a change has reached the database, an error matches kafka.ErrOutcomeUnknown too: it may have become durable.
+// write is read for changes. Once a change has reached the database, an error matches kafka.ErrOutcomeUnknown too: it
+// may have become durable.
 func (s *Store) write(fn func(db *pebble.DB) error) error {
 	return s.read(func(db *pebble.DB) error {
 		s.writes.RLock()
@@ -341,8 +348,8 @@ func (s *Store) set(k, v []byte, sync bool) error {
 	return s.write(func(db *pebble.DB) error { return db.Set(k, v, writeOptions(sync)) })
 }
 
-// get calls fn with the value of k, which is valid during the call only, and reports whether it is there. fn must not use the store.
-// An essential key that may be lost is a *kafka.CorruptError.
+// get calls fn with the value of k, which is valid during the call only, and reports whether it is there. fn must not
+// use the store. An essential key that may be lost is a *kafka.CorruptError.
 func (s *Store) get(k []byte, fn func(v []byte) error) (found bool, err error) {
 	before := s.knownDamage()
 	err = s.readIsolating(func(db *pebble.DB) (err error) {
@@ -370,8 +377,8 @@ func getFrom(db *pebble.DB, k []byte, fn func(v []byte) error) (found bool, err 
 	return true, err
 }
 
-// scan calls fn for every key with the prefix, in order; key (without the prefix) and value are valid during the call. fn must not use the store.
-// Lost keys are left out; see essentialScan for where they are an error.
+// scan calls fn for every key with the prefix, in order; key (without the prefix) and value are valid during the call.
+// fn must not use the store. Lost keys are left out; see essentialScan for where they are an error.
 func (s *Store) scan(prefix []byte, fn func(suffix, v []byte) error) error {
 	before := s.knownDamage()
 	next := bytes.Clone(prefix) // a second attempt goes on from here
@@ -423,8 +430,8 @@ func (b *Batch) Commit(sync bool) error {
 	return b.s.write(func(db *pebble.DB) error { return db.Apply(&b.b, writeOptions(sync)) })
 }
 
-// CommitNoWait is the first half of Commit(true): when it returns nil, the batch is visible, and will be durable before every batch that begins later. wait is the second half, and must be
-// called, by the same goroutine.
+// CommitNoWait is the first half of Commit(true): when it returns nil, the batch is visible, and will be durable before
+// every batch that begins later. wait is the second half, and must be called, by the same goroutine.
 func (b *Batch) CommitNoWait() (wait func() error, err error) {
 	if err := b.s.enter(); err != nil {
 		return nil, err

@@ -1,6 +1,6 @@
-// Package sabotage breaks Runnel's promises on purpose, one at a time, to show that the tests notice. It does so only in binaries built
-// with the tag sabotage, and there only what the environment variable RUNNEL_SABOTAGE names; in all others On is the constant false, and what it guards is
-// not compiled.
+// Package sabotage breaks Runnel's promises on purpose, one at a time, to show that the tests notice. It does so only
+// in binaries built with the tag sabotage, and there only what the environment variable RUNNEL_SABOTAGE names; in all
+// others On is the constant false, and what it guards is not compiled.
 //
 // docs/RELIABILITY.md says which test, with which seed, catches which switch; internal/crashtest runs them.
 package sabotage
@@ -40,4 +40,7 @@ const (
 )
 
 // All are the switches.
-var All = []Switch{NoSync, SyncBeforeWrite, NoDirSync, KeepTail, IgnoreCRC, TrustProducers, RetrySync, Unmap, SwapNoSync, DirSyncFirst, AnyGeneration, CommitAhead, MarkerFirst, DecisionNoSync}
+var All = []Switch{
+	NoSync, SyncBeforeWrite, NoDirSync, KeepTail, IgnoreCRC, TrustProducers, RetrySync, Unmap, SwapNoSync, DirSyncFirst,
+	AnyGeneration, CommitAhead, MarkerFirst, DecisionNoSync,
+}

@@ -15,11 +15,13 @@ import (
 // of a writer starts small, doubles only when the writer has outrun the helper, and is held to an eighth of what is
 // written between two syncs.
 const (
-	minWindow  = 256 << 10 // 64 KiB cost 64 callers that sync a sixth of their speed
-	maxWindow  = 4 << 20   // a sync interrupts the writer for every page of it, see letGo: not more than bulk needs
-	askEvery   = 1 << 20   // bytes, at most: so that the helper knows well where the writer is
-	aheadStep  = 64 << 10  // most that is populated in one call: Close, Truncate and whoever runs on the same processor may have to wait for it
-	aheadAfter = 16 << 10  // a file that never gets this far is not worth it
+	minWindow = 256 << 10 // 64 KiB cost 64 callers that sync a sixth of their speed
+	maxWindow = 4 << 20   // a sync interrupts the writer for every page of it, see letGo: not more than bulk needs
+	askEvery  = 1 << 20   // bytes, at most: so that the helper knows well where the writer is
+	// most that is populated in one call: Close, Truncate and whoever runs on the same processor may have to wait for
+	// it
+	aheadStep  = 64 << 10
+	aheadAfter = 16 << 10 // a file that never gets this far is not worth it
 	aheadQueue = 64
 )
 
@@ -95,9 +97,10 @@ func (f *diskFile) syncedAhead() {
 // letGoFrom is how many bytes behind the writer make it worth taking them out of its mapping before a sync.
 const letGoFrom = 256 << 10
 
-// letGo takes the pages that the writer has left behind out of its mapping, in one step, before they are synced. A sync makes every page
-// that is mapped for writing read-only, and interrupts the writer's processor for each: appends that run beside a sync of 64 MiB took 6 µs for
-// every page of it. The pages stay dirty in the page cache; one that is stored to again is mapped again.
+// letGo takes the pages that the writer has left behind out of its mapping, in one step, before they are synced. A sync
+// makes every page that is mapped for writing read-only, and interrupts the writer's processor for each: appends that
+// run beside a sync of 64 MiB took 6 µs for every page of it. The pages stay dirty in the page cache; one that is
+// stored to again is mapped again.
 func (f *diskFile) letGo() {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -10,8 +10,8 @@ import (
 
 const segmentSize = 64 << 20
 
-// BenchmarkDiskWriteAt appends to segments of 64 MiB. "fresh" ones are reserved in doubling steps, as the log does; what
-// a new page costs the kernel is in it, and differs by a factor of ten between machines and moments. The pages of
+// BenchmarkDiskWriteAt appends to segments of 64 MiB. "fresh" ones are reserved in doubling steps, as the log does;
+// what a new page costs the kernel is in it, and differs by a factor of ten between machines and moments. The pages of
 // "cached" ones are in memory already, so that WriteAt and its faults are all there is: "ahead" has the helper,
 // "inline" has not.
 func BenchmarkDiskWriteAt(b *testing.B) {

@@ -19,8 +19,8 @@ func errNoSpace(op, name string) error {
 	return &noSpaceError{&fs.PathError{Op: op, Path: name, Err: syscall.ENOSPC}}
 }
 
-// IsNoSpace reports whether err means that the disk, the quota or the file size limit is exhausted, whoever returned it: an error of pebble's view of a file
-// system is as the kernel gave it.
+// IsNoSpace reports whether err means that the disk, the quota or the file size limit is exhausted, whoever returned
+// it: an error of pebble's view of a file system is as the kernel gave it.
 func IsNoSpace(err error) bool { return errors.Is(err, ErrNoSpace) || isNoSpace(err) }
 
 // IsTooManyOpen reports whether err means that the process, or the machine, has as many files open as it may.

@@ -8,7 +8,8 @@ import (
 	"go.uber.org/goleak"
 )
 
-// lockChild names the lock that this binary is to take, and hold until its standard input ends, instead of running tests.
+// lockChild names the lock that this binary is to take, and hold until its standard input ends, instead of running
+// tests.
 const lockChild = "RUNNEL_VFS_LOCK_CHILD"
 
 func TestMain(m *testing.M) {

@@ -117,7 +117,8 @@ func TestFewRangesAreKept(t *testing.T) {
 	}
 	n := 0
 	for i, there := range inaccessible(t, released) {
-		// The kernel does not give away addresses that are in use: a range that a later one overlaps had been let go. Some of its addresses may be kept, in that later one.
+		// The kernel does not give away addresses that are in use: a range that a later one overlaps had been let go. Some
+		// of its addresses may be kept, in that later one.
 		is := there && !slices.ContainsFunc(released[i+1:], released[i].overlaps)
 		if is {
 			n++

@@ -37,7 +37,9 @@ func TestModTimeIsThatOfPackageTime(t *testing.T) {
 		var dump bytes.Buffer
 		testkit.Check(t, s.Dump(&dump))
 		time.Sleep(time.Hour)
-		for name, im := range map[string]*Sim{"cut": s.Cut(Cut{Keep: 0}), "crash": s.Crash(), "dump": testkit.Must(LoadSim(&dump))(t)} {
+		for name, im := range map[string]*Sim{
+			"cut": s.Cut(Cut{Keep: 0}), "crash": s.Crash(), "dump": testkit.Must(LoadSim(&dump))(t),
+		} {
 			if got := testkit.Must(im.Stat("f"))(t).ModTime; !got.Equal(want) {
 				t.Fatalf("%s: time %v, want %v", name, got, want)
 			}

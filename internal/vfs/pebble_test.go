@@ -34,7 +34,8 @@ func testPebbleAdaptor(t *testing.T, v FS) {
 		t.Fatalf("stat %v", st)
 	}
 	testkit.Check(t, f.Close())
-	if st := testkit.Must(p.Stat("/a/b/f"))(t); !st.ModTime().Equal(testkit.Must(v.Stat("/a/b/f"))(t).ModTime) || st.Size() != 11 {
+	if st := testkit.Must(p.Stat("/a/b/f"))(t); !st.ModTime().Equal(testkit.Must(v.Stat("/a/b/f"))(t).ModTime) ||
+		st.Size() != 11 {
 		t.Fatalf("stat %v", st)
 	}
 	testkit.Check(t, p.Link("/a/b/f", "/a/b/g"))

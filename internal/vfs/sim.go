@@ -10,13 +10,13 @@ import (
 	pebblevfs "github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// Sim is a simulated disk, under the log and under pebble alike. It knows of every file and directory what is live (what
-// the running process sees) and what is durable (what the last sync made safe), and between the two which sectors and
-// which directory operations are pending. Cut draws from a seed which of those survive a loss of power; Crash keeps
+// Sim is a simulated disk, under the log and under pebble alike. It knows of every file and directory what is live
+// (what the running process sees) and what is durable (what the last sync made safe), and between the two which sectors
+// and which directory operations are pending. Cut draws from a seed which of those survive a loss of power; Crash keeps
 // them all, as the end of a process does. Inject makes operations fail.
 //
-// Given the same seed and the same order of operations, everything repeats but Info.ModTime. Images are cheap: pages, page tables and
-// directories are shared between a disk and its images until one of them writes.
+// Given the same seed and the same order of operations, everything repeats but Info.ModTime. Images are cheap: pages,
+// page tables and directories are shared between a disk and its images until one of them writes.
 type Sim struct {
 	openFiles
 	// ops is held by a mutating operation from beginning to end, the calls of rule and hook included, so that the

@@ -8,9 +8,9 @@ type Cut struct {
 	Keep float64 // the share of sectors and operations that survive, 0 to 1; below 0 it is drawn from Seed
 }
 
-// Cut returns the disk as it is after a loss of power now and a restart: every file has its durable bytes and any subset
-// of its unsynced sectors, its old or its new size; every directory has had a prefix of its unsynced operations. Nothing
-// is pending there, nothing locked, and the original is as it was.
+// Cut returns the disk as it is after a loss of power now and a restart: every file has its durable bytes and any
+// subset of its unsynced sectors, its old or its new size; every directory has had a prefix of its unsynced operations.
+// Nothing is pending there, nothing locked, and the original is as it was.
 func (s *Sim) Cut(c Cut) *Sim {
 	s.mu.Lock()
 	defer s.mu.Unlock()

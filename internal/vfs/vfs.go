@@ -105,7 +105,8 @@ type Info struct {
 	// ModTime is when bytes or size last changed, zero for a directory. Stores into a mapped file may leave it where
 	// the last Truncate, or the last Reserve that grew the file, has put it.
 	ModTime time.Time
-	// ID tells a file from all others that are there, also from one that takes its name; 0 if nobody knows, and for a directory.
+	// ID tells a file from all others that are there, also from one that takes its name; 0 if nobody knows, and for a
+	// directory.
 	ID uint64
 }
 
@@ -155,7 +156,8 @@ var ErrFault = errors.New("mapped memory fault")
 //		... touch bytes that c.file.Window returned ...
 func Arm() (old bool) { return debug.SetPanicOnFault(true) }
 
-// Catch is deferred beside Arm. A fault inside f's mappings becomes a *FaultError in *err; every other panic goes on. f is nil where no file is touched.
+// Catch is deferred beside Arm. A fault inside f's mappings becomes a *FaultError in *err; every other panic goes on. f
+// is nil where no file is touched.
 func Catch(old bool, f File, err *error) {
 	debug.SetPanicOnFault(old)
 	r := recover()

@@ -63,8 +63,8 @@ func span(level int) int64 {
 	return n
 }
 
-// phases are times since tick 0: tick 0, ticks just before, at and after the beginning of a bucket of the level and of the
-// one above, and any time, also within a tick.
+// phases are times since tick 0: tick 0, ticks just before, at and after the beginning of a bucket of the level and of
+// the one above, and any time, also within a tick.
 func phases(r *rand.Rand, level int) []time.Duration {
 	width := span(level) / slots
 	p := []time.Duration{0}
@@ -78,8 +78,8 @@ func phases(r *rand.Rand, level int) []time.Duration {
 	return slices.Compact(p)
 }
 
-// delays are those from nothing to twice what the level reaches, in random order: all, or of each step of them any one. With
-// the race detector the steps of levels 2 and 3 are longer.
+// delays are those from nothing to twice what the level reaches, in random order: all, or of each step of them any one.
+// With the race detector the steps of levels 2 and 3 are longer.
 func delays(r *rand.Rand, level int, step int64) []time.Duration {
 	if raceEnabled && level > 1 {
 		step *= 16
@@ -109,8 +109,8 @@ func fireTogether(t *testing.T, phases []time.Duration, delays func() []time.Dur
 	})
 }
 
-// fireAlone arms delays at one phase, each in a wheel of its own, where nothing else makes the clock wake: a wheel that is
-// new, or one that has all levels since tick 0 and has been idle.
+// fireAlone arms delays at one phase, each in a wheel of its own, where nothing else makes the clock wake: a wheel that
+// is new, or one that has all levels since tick 0 and has been idle.
 func fireAlone(t *testing.T, now time.Duration, delays []time.Duration, idle bool) {
 	t.Helper()
 	for some := range slices.Chunk(delays, 1000) { // for the memory of the wheels
@@ -180,8 +180,8 @@ func TestFiresAtEveryBorder(t *testing.T) {
 	}
 }
 
-// borders are the delays that end at a border of a level, one tick earlier or later, when counted from tick 0, or from the
-// moment of arming, which is one of these.
+// borders are the delays that end at a border of a level, one tick earlier or later, when counted from tick 0, or from
+// the moment of arming, which is one of these.
 func borders(armed []time.Duration) []time.Duration {
 	var all []time.Duration
 	for level := range 7 {

@@ -15,8 +15,9 @@ import (
 	"github.com/runnelmq/runnel/internal/testkit"
 )
 
-var manyTimers = flag.Int("timers", 1_000_000, "timers of TestManyTimers, without -long or with the race detector at most 200 000; "+
-	"a tenth of them is pending at once")
+var manyTimers = flag.Int("timers", 1_000_000,
+	"timers of TestManyTimers, without -long or with the race detector at most 200 000; "+
+		"a tenth of them is pending at once")
 
 // A storm is timers that come and go, in real time.
 type storm struct {
@@ -115,8 +116,8 @@ func TestManyTimers(t *testing.T) {
 		n = min(n, 200_000)
 	}
 	n -= n % stormThreads
-	// A timer stays for as long as it takes to arm as many as may be pending, a tenth of the whole, then another takes its
-	// place. So most of the longer ones are cancelled.
+	// A timer stays for as long as it takes to arm as many as may be pending, a tenth of the whole, then another takes
+	// its place. So most of the longer ones are cancelled.
 	longest := max(100*time.Millisecond, time.Duration(n)*400*time.Nanosecond)
 
 	r := testkit.Rand(t)
@@ -148,6 +149,7 @@ func TestManyTimers(t *testing.T) {
 	if a := s.again.Load(); a != 0 {
 		t.Errorf("timers that had fired or been cancelled did so again, %d times", a)
 	}
-	t.Logf("%d timers of up to %v: %d fired, %d were cancelled, %d calls of Cancel came too late; at most %d at once; %v, %v of it arming",
+	t.Logf("%d timers of up to %v: %d fired, %d were cancelled, %d calls of Cancel came too late; at most %d at once; "+
+		"%v, %v of it arming",
 		n, longest, s.fired.Load(), s.cancelled.Load(), s.refused.Load(), s.peak.Load(), time.Since(s.begin), armed)
 }

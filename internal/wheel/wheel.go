@@ -147,8 +147,8 @@ func newWheel(o Options) *Wheel {
 }
 
 // Close stops the wheel and returns when its goroutines have ended, the functions that are running included: a timer's
-// function must not call it. A timer that is pending never fires; it stays pending, as does one that is scheduled later.
-// Close is idempotent.
+// function must not call it. A timer that is pending never fires; it stays pending, as does one that is scheduled
+// later. Close is idempotent.
 func (w *Wheel) Close() {
 	w.mu.Lock()
 	w.mu.closed = true
@@ -157,9 +157,9 @@ func (w *Wheel) Close() {
 	w.running.Wait()
 }
 
-// Schedule arms t to fire once, at the first tick at which d has passed; a d of zero or less has passed already. If t is
-// pending, the new time takes the place of the old one. If its function is running, t fires again, possibly while
-// it still runs.
+// Schedule arms t to fire once, at the first tick at which d has passed; a d of zero or less has passed already. If t
+// is pending, the new time takes the place of the old one. If its function is running, t fires again, possibly while it
+// still runs.
 func (w *Wheel) Schedule(t *Timer, d time.Duration) {
 	now := time.Since(w.base)
 	when := deadline(now, d)
@@ -185,8 +185,8 @@ func (w *Wheel) Schedule(t *Timer, d time.Duration) {
 	}
 }
 
-// Cancel disarms t. It reports true if t was pending and will not fire, and false if t was not armed or its function has
-// been called or is about to be.
+// Cancel disarms t. It reports true if t was pending and will not fire, and false if t was not armed or its function
+// has been called or is about to be.
 func (w *Wheel) Cancel(t *Timer) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -25,8 +25,8 @@ func (w *Wheel) work() {
 	}
 }
 
-// next takes the first timer that is ready and returns its function, or false if there is none. It is where a timer stops
-// being pending: from here on Cancel reports false.
+// next takes the first timer that is ready and returns its function, or false if there is none. It is where a timer
+// stops being pending: from here on Cancel reports false.
 func (w *Wheel) next(fresh bool) (func(), bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

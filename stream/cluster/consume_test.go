@@ -13,7 +13,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A second consumer of a group goes on behind what the first one has committed: nothing is left out, and what was polled but not committed comes again.
+// A second consumer of a group goes on behind what the first one has committed: nothing is left out, and what was
+// polled but not committed comes again.
 func TestCommitAndResume(t *testing.T) { onBoth(t, scenarioCommitAndResume) }
 
 func scenarioCommitAndResume(t *testing.T, c stream.Client, dial func() stream.Client) {
@@ -37,7 +38,9 @@ func scenarioCommitAndResume(t *testing.T, c stream.Client, dial func() stream.C
 	testkit.Eq(t, "second consumer", values(gather(t, second, 20)), numbers(10, 30))
 	rs := gather(t, newResumed(t, second), 0)
 	testkit.Eq(t, "nothing more", len(rs), 0)
-	testkit.Check(t, second.CommitOffsets(t.Context(), stream.Offsets{tp("t", 0): {Offset: 17, LeaderEpoch: -1, Metadata: "by hand"}}))
+	testkit.Check(t, second.CommitOffsets(t.Context(), stream.Offsets{
+		tp("t", 0): {Offset: 17, LeaderEpoch: -1, Metadata: "by hand"},
+	}))
 	at = testkit.Must(second.Committed(t.Context(), tp("t", 0)))(t)
 	testkit.Eq(t, "offset and metadata", [2]any{at[tp("t", 0)].Offset, at[tp("t", 0)].Metadata}, [2]any{17, "by hand"})
 	testkit.Check(t, second.Close(t.Context()))
@@ -62,7 +65,8 @@ func newResumed(t testing.TB, c stream.Consumer) stream.Consumer {
 	return c
 }
 
-// Automatic commits cover what was polled when the consumer closes, and never the record whose loop body was left; Commit in the body covers it.
+// Automatic commits cover what was polled when the consumer closes, and never the record whose loop body was left;
+// Commit in the body covers it.
 func TestAutomaticCommits(t *testing.T) { onBoth(t, scenarioAutomaticCommits) }
 
 func scenarioAutomaticCommits(t *testing.T, c stream.Client, _ func() stream.Client) {
@@ -126,7 +130,9 @@ func scenarioSeek(t *testing.T, c stream.Client, _ func() stream.Client) {
 	create(t, c, "t", 2)
 	p := newProducer(t, c, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()})
 	for i := range 20 {
-		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "t", Partition: int32(i % 2), Value: []byte(strconv.Itoa(i)), Timestamp: time.UnixMilli(int64(1000 + i))}))(t)
+		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{
+			Topic: "t", Partition: int32(i % 2), Value: []byte(strconv.Itoa(i)), Timestamp: time.UnixMilli(int64(1000 + i)),
+		}))(t)
 	}
 	testkit.Check(t, p.Close(t.Context()))
 	even, odd := tp("t", 0), tp("t", 1)
@@ -192,7 +198,8 @@ func scenarioPauseInLoop(t *testing.T, c stream.Client, _ func() stream.Client) 
 	testkit.Check(t, co.Close(t.Context()))
 }
 
-// A poll waits no longer than MaxWait and says so with no error; a context that ends is an error, and neither moves a position.
+// A poll waits no longer than MaxWait and says so with no error; a context that ends is an error, and neither moves a
+// position.
 func TestPollWaits(t *testing.T) { onBoth(t, scenarioPollWaits) }
 
 func scenarioPollWaits(t *testing.T, c stream.Client, _ func() stream.Client) {
@@ -277,8 +284,10 @@ func scenarioTopics(t *testing.T, c stream.Client, _ func() stream.Client) {
 	is(t, "fewer", a.AddPartitions(t.Context(), "t", 1), stream.ErrInvalidPartitions)
 	fill(t, c, tp("t", 3), 0, 3)
 	fill(t, c, tp("t", 3), 3, 4)
-	start, end := testkit.Must(a.StartOffsets(t.Context(), tp("t", 3)))(t), testkit.Must(a.EndOffsets(t.Context(), tp("t", 3), tp("t", 0)))(t)
-	testkit.Eq(t, "start, ends", []int64{start[tp("t", 3)].Offset, end[tp("t", 3)].Offset, end[tp("t", 0)].Offset}, []int64{0, 4, 0})
+	start, end := testkit.Must(a.StartOffsets(t.Context(), tp("t", 3)))(t), testkit.Must(a.EndOffsets(t.Context(),
+		tp("t", 3), tp("t", 0)))(t)
+	testkit.Eq(t, "start, ends", []int64{start[tp("t", 3)].Offset, end[tp("t", 3)].Offset, end[tp("t", 0)].Offset},
+		[]int64{0, 4, 0})
 	late := testkit.Must(a.OffsetsForTime(t.Context(), time.Now().Add(time.Hour), tp("t", 3)))(t)
 	testkit.Eq(t, "offsets of the future", len(late), 0)
 	early := testkit.Must(a.OffsetsForTime(t.Context(), time.UnixMilli(1), tp("t", 3), tp("t", 0)))(t)

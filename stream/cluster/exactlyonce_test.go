@@ -14,8 +14,9 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// Consume, transform, produce: through an error of the transformation and a crash between the records and the commit, each input has been transformed
-// exactly once, in every topic, for who reads committed records. Who reads all records sees that both did happen.
+// Consume, transform, produce: through an error of the transformation and a crash between the records and the commit,
+// each input has been transformed exactly once, in every topic, for who reads committed records. Who reads all records
+// sees that both did happen.
 func TestExactlyOnce(t *testing.T) {
 	onBoth(t, scenarioExactlyOnce)
 }
@@ -67,7 +68,8 @@ func scenarioExactlyOnce(t *testing.T, c stream.Client, dial func() stream.Clien
 		testkit.Must(tx.ProduceSync(t.Context(), &stream.Record{Topic: "all", Value: []byte("undone")}))(t)
 		return errBoom
 	})), errBoom)
-	// The client goes away in the fourth run of the next, its records written, its transaction open. The engine is its own only client: there another producer takes the id over.
+	// The client goes away in the fourth run of the next, its records written, its transaction open. The engine is its
+	// own only client: there another producer takes the id over.
 	crashed := dial()
 	err := crashed.Process(t.Context(), cfg, after(4, either(c, func(stream.Txn) error {
 		return newProducer(t, c, stream.ProducerConfig{TransactionalID: "tx"}).Close(t.Context())
@@ -79,7 +81,9 @@ func scenarioExactlyOnce(t *testing.T, c stream.Client, dial func() stream.Clien
 	ended := make(chan error, 1)
 	restarted := dial()
 	go func() { ended <- restarted.Process(ctx, cfg, transform) }()
-	co := newConsumer(t, c, stream.ConsumerConfig{Reset: stream.ResetEarliest, Isolation: stream.ReadCommitted, MaxWait: 20 * time.Millisecond})
+	co := newConsumer(t, c, stream.ConsumerConfig{
+		Reset: stream.ResetEarliest, Isolation: stream.ReadCommitted, MaxWait: 20 * time.Millisecond,
+	})
 	testkit.Check(t, co.Assign(tp("all", 0), tp("all", 1), tp("even", 0)))
 	seen := map[string]int{}
 	for _, r := range gather(t, co, n+n/2) {

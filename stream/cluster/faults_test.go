@@ -25,8 +25,9 @@ func onFaults(t *testing.T, fn func(t *testing.T, k *kfake.Cluster, c *client)) 
 	})
 }
 
-// holdProduce makes the next produce request wait at the broker. It returns a channel that is closed when it is there, and what lets it go on,
-// which returns when it has: a cluster that is closed while a request goes to sleep may never end.
+// holdProduce makes the next produce request wait at the broker. It returns a channel that is closed when it is there,
+// and what lets it go on, which returns when it has: a cluster that is closed while a request goes to sleep may never
+// end.
 func holdProduce(k *kfake.Cluster) (arrived chan struct{}, release func()) {
 	arrived, gate, awake := make(chan struct{}), make(chan struct{}), make(chan struct{})
 	k.ControlKey(int16(kmsg.Produce), func(kmsg.Request) (kmsg.Response, error, bool) {
@@ -42,7 +43,8 @@ func holdProduce(k *kfake.Cluster) (arrived chan struct{}, release func()) {
 	}
 }
 
-// A ctx bounds its own call also when the cluster does not answer: the record is on its way then, and the error says that it may be kept.
+// A ctx bounds its own call also when the cluster does not answer: the record is on its way then, and the error says
+// that it may be kept.
 func TestContextBoundsItsCall(t *testing.T) {
 	onFaults(t, func(t *testing.T, k *kfake.Cluster, c *client) {
 		arrived, release := holdProduce(k)
@@ -102,7 +104,8 @@ func TestRetriesWriteOnce(t *testing.T) {
 func TestDeliveryTimeout(t *testing.T) {
 	onFaults(t, func(t *testing.T, k *kfake.Cluster, c *client) {
 		h := k.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Err: kerr.NotLeaderForPartition, Count: -1})
-		p := newProducer(t, c, stream.ProducerConfig{DeliveryTimeout: time.Second, Partitioner: stream.ManualPartitioner()}) // kgo's least
+		// kgo's least
+		p := newProducer(t, c, stream.ProducerConfig{DeliveryTimeout: time.Second, Partitioner: stream.ManualPartitioner()})
 		_, err := p.ProduceSync(t.Context(), &stream.Record{Topic: "t"})
 		is(t, "ProduceSync", err, stream.ErrTimeout)
 		testkit.Eq(t, "retriable", stream.IsRetriable(err), true)
@@ -113,12 +116,15 @@ func TestDeliveryTimeout(t *testing.T) {
 	})
 }
 
-// One partition that cannot be read is named, moves no position and is paused; the others go on, and Resume reads it again.
+// One partition that cannot be read is named, moves no position and is paused; the others go on, and Resume reads it
+// again.
 func TestPartitionError(t *testing.T) {
 	onFaults(t, func(t *testing.T, k *kfake.Cluster, c *client) {
 		fill(t, c, tp("t", 0), 0, 3)
 		fill(t, c, tp("t", 1), 3, 6)
-		h := k.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Fetch}, Partitions: []int32{0}, Err: kerr.TopicAuthorizationFailed, Count: -1})
+		h := k.Fault(kfake.Fault{
+			Keys: []kmsg.Key{kmsg.Fetch}, Partitions: []int32{0}, Err: kerr.TopicAuthorizationFailed, Count: -1,
+		})
 		co := newConsumer(t, c, stream.ConsumerConfig{Reset: stream.ResetEarliest})
 		testkit.Check(t, co.Assign(tp("t", 0), tp("t", 1)))
 		var got []string
@@ -152,7 +158,9 @@ func TestPartitionError(t *testing.T) {
 func TestCommitErrors(t *testing.T) {
 	onFaults(t, func(t *testing.T, k *kfake.Cluster, c *client) {
 		fill(t, c, tp("t", 0), 0, 3)
-		co := newConsumer(t, c, stream.ConsumerConfig{Group: "g", Topics: []string{"t"}, Reset: stream.ResetEarliest, ManualCommit: true})
+		co := newConsumer(t, c, stream.ConsumerConfig{
+			Group: "g", Topics: []string{"t"}, Reset: stream.ResetEarliest, ManualCommit: true,
+		})
 		gather(t, co, 3)
 		for _, f := range []struct {
 			code      *kerr.Error
@@ -175,17 +183,24 @@ func TestCommitErrors(t *testing.T) {
 	})
 }
 
-// Errors that a client can meet on a cluster and for which package stream has no kind yet. A program can read them, and cannot decide on them.
+// Errors that a client can meet on a cluster and for which package stream has no kind yet. A program can read them, and
+// cannot decide on them.
 var nameless = []*kerr.Error{
-	kerr.TopicAuthorizationFailed, kerr.GroupAuthorizationFailed, kerr.ClusterAuthorizationFailed, kerr.TransactionalIDAuthorizationFailed, kerr.SaslAuthenticationFailed,
-	kerr.LeaderNotAvailable, kerr.NotLeaderForPartition, kerr.BrokerNotAvailable, kerr.CoordinatorNotAvailable, kerr.CoordinatorLoadInProgress, kerr.NotCoordinator,
-	kerr.NotEnoughReplicas, kerr.NotEnoughReplicasAfterAppend, kerr.NetworkException, kerr.UnknownLeaderEpoch, kerr.ThrottlingQuotaExceeded,
-	kerr.NonEmptyGroup, kerr.GroupIDNotFound, kerr.GroupMaxSizeReached, kerr.GroupSubscribedToTopic, kerr.InvalidSessionTimeout, kerr.OffsetMetadataTooLarge,
-	kerr.InvalidProducerIDMapping, kerr.UnknownProducerID, kerr.ConcurrentTransactions, kerr.TransactionAbortable, kerr.PolicyViolation, kerr.ReassignmentInProgress,
+	kerr.TopicAuthorizationFailed, kerr.GroupAuthorizationFailed, kerr.ClusterAuthorizationFailed,
+	kerr.TransactionalIDAuthorizationFailed, kerr.SaslAuthenticationFailed,
+	kerr.LeaderNotAvailable, kerr.NotLeaderForPartition, kerr.BrokerNotAvailable, kerr.CoordinatorNotAvailable,
+	kerr.CoordinatorLoadInProgress, kerr.NotCoordinator,
+	kerr.NotEnoughReplicas, kerr.NotEnoughReplicasAfterAppend, kerr.NetworkException, kerr.UnknownLeaderEpoch,
+	kerr.ThrottlingQuotaExceeded,
+	kerr.NonEmptyGroup, kerr.GroupIDNotFound, kerr.GroupMaxSizeReached, kerr.GroupSubscribedToTopic,
+	kerr.InvalidSessionTimeout, kerr.OffsetMetadataTooLarge,
+	kerr.InvalidProducerIDMapping, kerr.UnknownProducerID, kerr.ConcurrentTransactions, kerr.TransactionAbortable,
+	kerr.PolicyViolation, kerr.ReassignmentInProgress,
 	kerr.UnknownServerError,
 }
 
-// Each error of the table has the kind that package stream says, and the cluster's own error with it; those without a kind are known.
+// Each error of the table has the kind that package stream says, and the cluster's own error with it; those without a
+// kind are known.
 func TestKindsOfErrors(t *testing.T) {
 	for _, k := range kinds {
 		err := fault(k.from)

@@ -17,17 +17,22 @@ func scenarioGroupAdmin(t *testing.T, c stream.Client, _ func() stream.Client) {
 	fill(t, c, tp("t", 0), 0, 10)
 	fill(t, c, tp("t", 1), 0, 10)
 	a := c.Admin()
-	testkit.Check(t, a.SetOffsets(t.Context(), "g", stream.Offsets{tp("t", 0): {Offset: 8, LeaderEpoch: -1, Metadata: "moved"}, tp("t", 1): {Offset: 9, LeaderEpoch: -1}}))
+	testkit.Check(t, a.SetOffsets(t.Context(), "g", stream.Offsets{
+		tp("t", 0): {Offset: 8, LeaderEpoch: -1, Metadata: "moved"}, tp("t", 1): {Offset: 9, LeaderEpoch: -1},
+	}))
 	is(t, "unknown partition", a.SetOffsets(t.Context(), "g", stream.Offsets{tp("t", 2): {}}), stream.ErrUnknownTopic)
 	is(t, "no name", a.SetOffsets(t.Context(), "", stream.Offsets{tp("t", 0): {}}), stream.ErrInvalidGroup)
 	gs := testkit.Must(a.Groups(t.Context()))(t)
 	testkit.Eq(t, "groups", len(gs), 1)
-	testkit.Eq(t, "group", []any{gs[0].Group, gs[0].State, gs[0].Offsets[tp("t", 0)]}, []any{"g", "Empty", stream.OffsetMetadata{Offset: 8, LeaderEpoch: -1, Metadata: "moved"}})
+	testkit.Eq(t, "group", []any{gs[0].Group, gs[0].State, gs[0].Offsets[tp("t", 0)]}, []any{
+		"g", "Empty", stream.OffsetMetadata{Offset: 8, LeaderEpoch: -1, Metadata: "moved"},
+	})
 
 	co := newConsumer(t, c, stream.ConsumerConfig{Group: "g", Topics: []string{"t"}, Reset: stream.ResetEarliest})
 	testkit.Eq(t, "records", len(gather(t, co, 3)), 3)
 	testkit.Eq(t, "state", testkit.Must(a.Groups(t.Context(), "g"))(t)[0].State, "Stable")
-	is(t, "set under a member", a.SetOffsets(t.Context(), "g", stream.Offsets{tp("t", 0): {Offset: 1}}), stream.ErrUnknownMember)
+	is(t, "set under a member", a.SetOffsets(t.Context(), "g", stream.Offsets{tp("t", 0): {Offset: 1}}),
+		stream.ErrUnknownMember)
 	testkit.Check(t, co.Close(t.Context()))
 
 	testkit.Check(t, a.DeleteOffsets(t.Context(), "g", tp("t", 0)))
@@ -55,7 +60,9 @@ func scenarioTwoMembers(t *testing.T, c stream.Client, dial func() stream.Client
 	for i := range 4 {
 		fill(t, c, tp("t", int32(i)), 0, 5)
 	}
-	cfg := stream.ConsumerConfig{Group: "g", Topics: []string{"t"}, Reset: stream.ResetEarliest, ManualCommit: true, MaxWait: 20 * time.Millisecond}
+	cfg := stream.ConsumerConfig{
+		Group: "g", Topics: []string{"t"}, Reset: stream.ResetEarliest, ManualCommit: true, MaxWait: 20 * time.Millisecond,
+	}
 	one := newConsumer(t, c, cfg)
 	gather(t, one, 20)
 	two := newConsumer(t, dial(), cfg)

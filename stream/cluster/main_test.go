@@ -1,5 +1,6 @@
-// Package cluster_test shows that one program runs on an engine in this process and on a Kafka cluster: scenarios are written against stream.Client
-// and run on both. The client of the cluster (spike_*_test.go) is a spike, over franz-go; the cluster is franz-go's in-process fake.
+// Package cluster_test shows that one program runs on an engine in this process and on a Kafka cluster: scenarios are
+// written against stream.Client and run on both. The client of the cluster (spike_*_test.go) is a spike, over franz-go;
+// the cluster is franz-go's in-process fake.
 package cluster_test
 
 import (
@@ -124,7 +125,9 @@ func gather(t testing.TB, c stream.Consumer, n int) (rs []stream.Record) {
 // drain polls until the consumer is at the end of every partition that it has.
 func drain(t testing.TB, cl stream.Client, iso stream.Isolation, tps ...stream.TopicPartition) []stream.Record {
 	t.Helper()
-	c := newConsumer(t, cl, stream.ConsumerConfig{Reset: stream.ResetEarliest, Isolation: iso, MaxWait: 50 * time.Millisecond})
+	c := newConsumer(t, cl, stream.ConsumerConfig{
+		Reset: stream.ResetEarliest, Isolation: iso, MaxWait: 50 * time.Millisecond,
+	})
 	testkit.Check(t, c.Assign(tps...))
 	var rs []stream.Record
 	for quiet := 0; quiet < 4; quiet++ { // markers at the end of a log move no position: quiet is the only sign

@@ -10,7 +10,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A named producer's numbers keep every record in the log once, across a restart and a second instance, which fences the first.
+// A named producer's numbers keep every record in the log once, across a restart and a second instance, which fences
+// the first.
 func TestNamedProducer(t *testing.T) { onBoth(t, scenarioNamed) }
 
 func scenarioNamed(t *testing.T, c stream.Client, dial func() stream.Client) {
@@ -26,8 +27,11 @@ func scenarioNamed(t *testing.T, c stream.Client, dial func() stream.Client) {
 	}
 	rec := testkit.Must(first.ProduceSync(t.Context(), record(2)))(t)
 	testkit.Eq(t, "of a duplicate", []any{rec.Duplicate, rec.Offset}, []any{true, -1})
-	out := testkit.Must(first.ProduceAll(t.Context(), []stream.Record{*record(5), *record(6), *record(6), *record(7)}, nil))(t)
-	testkit.Eq(t, "duplicates", []bool{out[0].Receipt.Duplicate, out[1].Receipt.Duplicate, out[2].Receipt.Duplicate, out[3].Receipt.Duplicate}, []bool{true, false, true, false})
+	out := testkit.Must(first.ProduceAll(t.Context(), []stream.Record{*record(5), *record(6), *record(6), *record(7)},
+		nil))(t)
+	testkit.Eq(t, "duplicates", []bool{
+		out[0].Receipt.Duplicate, out[1].Receipt.Duplicate, out[2].Receipt.Duplicate, out[3].Receipt.Duplicate,
+	}, []bool{true, false, true, false})
 	testkit.Eq(t, "last sequence", testkit.Must(first.LastSequence(t.Context(), at))(t), int64(7))
 
 	second := newProducer(t, dial(), stream.ProducerConfig{Name: "source"})

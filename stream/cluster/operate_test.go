@@ -14,7 +14,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// An operator finds the transaction that holds readers up, and ends it: the readers go on, and its producer cannot commit it any more.
+// An operator finds the transaction that holds readers up, and ends it: the readers go on, and its producer cannot
+// commit it any more.
 func TestHangingTransaction(t *testing.T) {
 	onBoth(t, scenarioHanging)
 }
@@ -31,7 +32,8 @@ func scenarioHanging(t *testing.T, c stream.Client, _ func() stream.Client) {
 
 	why := testkit.Must(c.Admin().Explain(t.Context(), "g"))(t)
 	testkit.Eq(t, "explanations", len(why), 1)
-	for _, s := range either(c, []string{"no member", "3 records wait", "open transaction stuck"}, []string{"Empty", "3 records behind", "open transaction"}) {
+	for _, s := range either(c, []string{"no member", "3 records wait", "open transaction stuck"},
+		[]string{"Empty", "3 records behind", "open transaction"}) {
 		if !strings.Contains(why[0].Text, s) {
 			t.Errorf("%q does not say %q", why[0].Text, s)
 		}
@@ -52,7 +54,8 @@ func scenarioHanging(t *testing.T, c stream.Client, _ func() stream.Client) {
 	_ = p.Close(t.Context())
 }
 
-// Settings of a topic are changed and taken back, and records are removed from its start: a reader who is before them goes on by its reset policy.
+// Settings of a topic are changed and taken back, and records are removed from its start: a reader who is before them
+// goes on by its reset policy.
 func TestAlterAndDeleteRecords(t *testing.T) {
 	onBoth(t, scenarioAlter)
 }
@@ -65,12 +68,14 @@ func scenarioAlter(t *testing.T, c stream.Client, _ func() stream.Client) {
 	testkit.Eq(t, "config", config(), "1000")
 	testkit.Check(t, a.AlterTopic(t.Context(), "t", nil, "max.message.bytes"))
 	testkit.Eq(t, "config", config(), "")
-	is(t, "no topic", a.AlterTopic(t.Context(), "missing", map[string]string{"max.message.bytes": "1000"}), stream.ErrUnknownTopic)
+	is(t, "no topic", a.AlterTopic(t.Context(), "missing", map[string]string{"max.message.bytes": "1000"}),
+		stream.ErrUnknownTopic)
 
 	fill(t, c, tp("t", 0), 0, 10)
 	testkit.Check(t, a.DeleteRecords(t.Context(), map[stream.TopicPartition]int64{tp("t", 0): 6}))
 	testkit.Eq(t, "start", testkit.Must(a.StartOffsets(t.Context(), tp("t", 0)))(t)[tp("t", 0)].Offset, int64(6))
-	is(t, "behind the end", a.DeleteRecords(t.Context(), map[stream.TopicPartition]int64{tp("t", 0): 11}), stream.ErrOffsetOutOfRange)
+	is(t, "behind the end", a.DeleteRecords(t.Context(), map[stream.TopicPartition]int64{tp("t", 0): 11}),
+		stream.ErrOffsetOutOfRange)
 	co := newConsumer(t, c, stream.ConsumerConfig{Reset: stream.ResetEarliest})
 	testkit.Check(t, co.Assign(tp("t", 0)))
 	testkit.Check(t, co.Seek(tp("t", 0), 2))
@@ -84,7 +89,9 @@ func TestCommitAsync(t *testing.T) { onBoth(t, scenarioCommitAsync) }
 func scenarioCommitAsync(t *testing.T, c stream.Client, _ func() stream.Client) {
 	create(t, c, "t", 1)
 	fill(t, c, tp("t", 0), 0, 3)
-	co := newConsumer(t, c, stream.ConsumerConfig{Group: "g", Topics: []string{"t"}, Reset: stream.ResetEarliest, ManualCommit: true})
+	co := newConsumer(t, c, stream.ConsumerConfig{
+		Group: "g", Topics: []string{"t"}, Reset: stream.ResetEarliest, ManualCommit: true,
+	})
 	gather(t, co, 2)
 	type result struct {
 		o   stream.Offsets
@@ -156,13 +163,16 @@ func scenarioFlush(t *testing.T, c stream.Client, _ func() stream.Client) {
 	testkit.Check(t, p.Close(t.Context()))
 }
 
-// Health names every partition that is asked for, or all; one that the cluster has no leader for has failed, and why is said.
+// Health names every partition that is asked for, or all; one that the cluster has no leader for has failed, and why is
+// said.
 func TestHealth(t *testing.T) {
 	scenarioHealth := func(t *testing.T, c stream.Client, _ func() stream.Client) {
 		create(t, c, "t", 2)
 		create(t, c, "u", 1)
 		all := testkit.Must(c.Admin().Health(t.Context()))(t)
-		testkit.Eq(t, "all", all, []stream.PartitionHealth{{TopicPartition: tp("t", 0)}, {TopicPartition: tp("t", 1)}, {TopicPartition: tp("u", 0)}})
+		testkit.Eq(t, "all", all, []stream.PartitionHealth{
+			{TopicPartition: tp("t", 0)}, {TopicPartition: tp("t", 1)}, {TopicPartition: tp("u", 0)},
+		})
 		testkit.Eq(t, "one", testkit.Must(c.Admin().Health(t.Context(), tp("t", 1)))(t), all[1:2])
 		_, err := c.Admin().Health(t.Context(), tp("t", 2))
 		is(t, "unknown", err, stream.ErrUnknownTopic)
@@ -170,10 +180,13 @@ func TestHealth(t *testing.T) {
 	onBoth(t, scenarioHealth)
 	t.Run("no leader", func(t *testing.T) {
 		onFaults(t, func(t *testing.T, k *kfake.Cluster, c *client) {
-			h := k.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Metadata}, Topic: "t", Partitions: []int32{1}, Err: kerr.LeaderNotAvailable, Count: -1})
+			h := k.Fault(kfake.Fault{
+				Keys: []kmsg.Key{kmsg.Metadata}, Topic: "t", Partitions: []int32{1}, Err: kerr.LeaderNotAvailable, Count: -1,
+			})
 			defer h.Remove()
 			hs := testkit.Must(c.Admin().Health(t.Context()))(t)
-			testkit.Eq(t, "states", []stream.PartitionState{hs[0].State, hs[1].State}, []stream.PartitionState{stream.PartitionOK, stream.PartitionFailed})
+			testkit.Eq(t, "states", []stream.PartitionState{hs[0].State, hs[1].State},
+				[]stream.PartitionState{stream.PartitionOK, stream.PartitionFailed})
 			is(t, "why", hs[1].Err, stream.ErrPartitionFailed)
 			is(t, "why", hs[1].Err, kerr.LeaderNotAvailable)
 		})

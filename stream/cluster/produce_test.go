@@ -15,7 +15,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// What is produced is what is consumed: key, value, headers, timestamp, partition and offset, in order in each partition.
+// What is produced is what is consumed: key, value, headers, timestamp, partition and offset, in order in each
+// partition.
 func TestRoundTrip(t *testing.T) { onBoth(t, scenarioRoundTrip) }
 
 func scenarioRoundTrip(t *testing.T, c stream.Client, _ func() stream.Client) {
@@ -25,8 +26,12 @@ func scenarioRoundTrip(t *testing.T, c stream.Client, _ func() stream.Client) {
 	var sent []stream.Record
 	for i := range 300 {
 		sent = append(sent, stream.Record{
-			Topic: "t", Key: []byte(strconv.Itoa(rnd.IntN(20))), Value: []byte(strconv.Itoa(i)), Timestamp: time.UnixMilli(1_700_000_000_000 + rnd.Int64N(1e6)),
-			Headers: []stream.Header{{Key: "h", Value: []byte{byte(i)}}, {Key: "null"}, {Key: "empty", Value: []byte{}}, {Key: "h", Value: []byte("again")}},
+			Topic: "t", Key: []byte(strconv.Itoa(rnd.IntN(20))), Value: []byte(strconv.Itoa(i)),
+			Timestamp: time.UnixMilli(1_700_000_000_000 + rnd.Int64N(1e6)),
+			Headers: []stream.Header{
+				{Key: "h", Value: []byte{byte(i)}}, {Key: "null"}, {Key: "empty", Value: []byte{}},
+				{Key: "h", Value: []byte("again")},
+			},
 		})
 	}
 	out := testkit.Must(p.ProduceAll(t.Context(), sent, nil))(t)
@@ -39,7 +44,8 @@ func scenarioRoundTrip(t *testing.T, c stream.Client, _ func() stream.Client) {
 	by := func(a, b stream.Record) int {
 		return int(a.Partition-b.Partition)*len(sent) + int(a.Offset-b.Offset)
 	}
-	if !slices.IsSortedFunc(slices.DeleteFunc(slices.Clone(got), func(r stream.Record) bool { return r.Partition != 1 }), by) {
+	if !slices.IsSortedFunc(slices.DeleteFunc(slices.Clone(got), func(r stream.Record) bool { return r.Partition != 1 }),
+		by) {
 		t.Fatal("partition 1 is out of order")
 	}
 	slices.SortFunc(got, by)
@@ -82,7 +88,8 @@ func scenarioTombstones(t *testing.T, c stream.Client, _ func() stream.Client) {
 	testkit.Check(t, p.Close(t.Context()))
 }
 
-// A receipt says what was waited for: at least what was asked. AcksNone waits for nothing, and the record arrives all the same.
+// A receipt says what was waited for: at least what was asked. AcksNone waits for nothing, and the record arrives all
+// the same.
 func TestAcks(t *testing.T) { onBoth(t, scenarioAcks) }
 
 func scenarioAcks(t *testing.T, c stream.Client, _ func() stream.Client) {
@@ -99,7 +106,8 @@ func scenarioAcks(t *testing.T, c stream.Client, _ func() stream.Client) {
 			if asked == stream.AcksDefault {
 				asked = stream.AcksSynced
 			}
-			rec := testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "t", Value: []byte(strconv.Itoa(n)), Acks: r}))(t)
+			rec := testkit.Must(p.ProduceSync(t.Context(),
+				&stream.Record{Topic: "t", Value: []byte(strconv.Itoa(n)), Acks: r}))(t)
 			switch {
 			case asked == stream.AcksNone:
 				testkit.Eq(t, "receipt for AcksNone", [2]int64{rec.Offset, int64(rec.Acks)}, [2]int64{-1, int64(stream.AcksNone)})
@@ -113,8 +121,8 @@ func scenarioAcks(t *testing.T, c stream.Client, _ func() stream.Client) {
 	testkit.Eq(t, "the log", values(drain(t, c, stream.ReadUncommitted, tp("t", 0))), numbers(0, n))
 }
 
-// Promises run once each, one at a time, in the order of the offsets; one may produce, and one that panics harms no other. Flush comes after them.
-// Produce keeps nothing of the record.
+// Promises run once each, one at a time, in the order of the offsets; one may produce, and one that panics harms no
+// other. Flush comes after them. Produce keeps nothing of the record.
 func TestPromises(t *testing.T) { onBoth(t, scenarioPromises) }
 
 func scenarioPromises(t *testing.T, c stream.Client, _ func() stream.Client) {
@@ -123,7 +131,8 @@ func scenarioPromises(t *testing.T, c stream.Client, _ func() stream.Client) {
 	const n = 500
 	var running, ran atomic.Int32
 	next := int64(-1)
-	first, gate := make(chan struct{}), make(chan struct{}) // the first promise is held until the outcomes of all records are known: others could run, were they allowed to
+	// the first promise is held until the outcomes of all records are known: others could run, were they allowed to
+	first, gate := make(chan struct{}), make(chan struct{})
 	promise := func(rec stream.Receipt, err error) {
 		if running.Add(1) != 1 {
 			t.Error("two promises at a time")
@@ -170,7 +179,9 @@ func scenarioPromises(t *testing.T, c stream.Client, _ func() stream.Client) {
 	}
 	testkit.Check(t, p.Flush(t.Context()))
 	testkit.Eq(t, "promises", ran.Load(), n+1)
-	got := slices.DeleteFunc(values(drain(t, c, stream.ReadUncommitted, tp("t", 0))), func(v string) bool { return v == "more" })
+	got := slices.DeleteFunc(values(drain(t, c, stream.ReadUncommitted, tp("t", 0))), func(v string) bool {
+		return v == "more"
+	})
 	for i, v := range got {
 		testkit.Eq(t, "value", v, fmt.Sprintf("%03d", i))
 	}
@@ -203,7 +214,8 @@ func TestSamePartitions(t *testing.T) {
 func TestProduceErrors(t *testing.T) { onBoth(t, scenarioProduceErrors) }
 
 func scenarioProduceErrors(t *testing.T, c stream.Client, _ func() stream.Client) {
-	testkit.Check(t, c.Admin().CreateTopic(t.Context(), "small", stream.TopicConfig{Config: map[string]string{"max.message.bytes": "2000"}}))
+	testkit.Check(t, c.Admin().CreateTopic(t.Context(), "small",
+		stream.TopicConfig{Config: map[string]string{"max.message.bytes": "2000"}}))
 	create(t, c, "t", 2)
 	p := newProducer(t, c, stream.ProducerConfig{Partitioner: stream.ManualPartitioner(), MaxMessageBytes: 5000})
 	out, err := p.ProduceAll(t.Context(), []stream.Record{
@@ -218,7 +230,10 @@ func scenarioProduceErrors(t *testing.T, c stream.Client, _ func() stream.Client
 		{Topic: "t", Timestamp: time.UnixMilli(-5)},
 	}, nil)
 	is(t, "the first error", err, stream.ErrRecordTooLarge)
-	want := []error{nil, stream.ErrRecordTooLarge, nil, nil, stream.ErrRecordTooLarge, stream.ErrUnknownTopic, stream.ErrUnknownTopic, stream.ErrUnknownTopic, stream.ErrInvalidRecord}
+	want := []error{
+		nil, stream.ErrRecordTooLarge, nil, nil, stream.ErrRecordTooLarge, stream.ErrUnknownTopic, stream.ErrUnknownTopic,
+		stream.ErrUnknownTopic, stream.ErrInvalidRecord,
+	}
 	for i := range want {
 		is(t, fmt.Sprintf("record %d", i), out[i].Err, want[i])
 		if errors.Is(out[i].Err, stream.ErrOutcomeUnknown) {

@@ -28,7 +28,8 @@ func codeFault(code int16, what string) error {
 	return nil
 }
 
-// settings returns a topic's configuration by Kafka's names. What Runnel keeps forever unless told otherwise, Kafka deletes after a week: it is told.
+// settings returns a topic's configuration by Kafka's names. What Runnel keeps forever unless told otherwise, Kafka
+// deletes after a week: it is told.
 func settings(c stream.TopicConfig) map[string]string {
 	m := map[string]string{"retention.ms": "-1", "retention.bytes": "-1"}
 	maps.Copy(m, c.Config)
@@ -217,7 +218,8 @@ func (a admin) OffsetsForTime(ctx context.Context, t time.Time, tps ...stream.To
 	return a.c.list(ctx, t.UnixMilli(), stream.ReadUncommitted, tps)
 }
 
-// Groups describes groups; without names all of them, also those that keep the sequences of named producers out of sight.
+// Groups describes groups; without names all of them, also those that keep the sequences of named producers out of
+// sight.
 func (a admin) Groups(ctx context.Context, names ...string) ([]stream.GroupInfo, error) {
 	if len(names) == 0 {
 		for _, s := range a.c.raw.RequestSharded(ctx, kmsg.NewPtrListGroupsRequest()) {

@@ -20,7 +20,9 @@ func (a admin) Transactions(ctx context.Context) ([]stream.TxnInfo, error) {
 			return nil, fault(s.Err)
 		}
 		for _, t := range s.Resp.(*kmsg.ListTransactionsResponse).TransactionStates {
-			out = append(out, stream.TxnInfo{TransactionalID: t.TransactionalID, State: t.TransactionState, ProducerID: t.ProducerID})
+			out = append(out, stream.TxnInfo{
+				TransactionalID: t.TransactionalID, State: t.TransactionState, ProducerID: t.ProducerID,
+			})
 		}
 	}
 	// Each broker of a cluster answers for the transactions that it coordinates; each of the in-process fake, for all.
@@ -43,7 +45,9 @@ func (a admin) Producers(ctx context.Context, tps ...stream.TopicPartition) ([]s
 }
 
 // active asks for the producers of partitions.
-func (a admin) active(ctx context.Context, tps []stream.TopicPartition) (map[stream.TopicPartition][]kmsg.DescribeProducersResponseTopicPartitionActiveProducer, error) {
+func (a admin) active(
+	ctx context.Context, tps []stream.TopicPartition,
+) (map[stream.TopicPartition][]kmsg.DescribeProducersResponseTopicPartitionActiveProducer, error) {
 	req := kmsg.NewPtrDescribeProducersRequest()
 	for topic, ps := range byTopic(tps) {
 		t := kmsg.NewDescribeProducersRequestTopic()
@@ -67,8 +71,8 @@ func (a admin) active(ctx context.Context, tps []stream.TopicPartition) (map[str
 	return out, nil
 }
 
-// AbortTransaction ends a transaction in one partition. One that has a transactional id is ended as a whole, by fencing its producer; a hanging one,
-// which no coordinator knows any more, by a marker.
+// AbortTransaction ends a transaction in one partition. One that has a transactional id is ended as a whole, by fencing
+// its producer; a hanging one, which no coordinator knows any more, by a marker.
 func (a admin) AbortTransaction(ctx context.Context, tp stream.TopicPartition, producerID int64) error {
 	if err := a.c.known(ctx, tp); err != nil {
 		return err
@@ -102,7 +106,9 @@ func (a admin) AbortTransaction(ctx context.Context, tp stream.TopicPartition, p
 }
 
 // mark writes an abort marker.
-func (a admin) mark(ctx context.Context, tp stream.TopicPartition, p kmsg.DescribeProducersResponseTopicPartitionActiveProducer) error {
+func (a admin) mark(
+	ctx context.Context, tp stream.TopicPartition, p kmsg.DescribeProducersResponseTopicPartitionActiveProducer,
+) error {
 	req := kmsg.NewPtrWriteTxnMarkersRequest()
 	m := kmsg.NewWriteTxnMarkersRequestMarker()
 	m.ProducerID, m.ProducerEpoch, m.CoordinatorEpoch = p.ProducerID, int16(p.ProducerEpoch), p.CoordinatorEpoch
@@ -127,7 +133,8 @@ func (a admin) mark(ctx context.Context, tp stream.TopicPartition, p kmsg.Descri
 	return nil
 }
 
-// Explain says what the cluster knows: the group's state, and how far each partition is behind. Who is late with a poll, only that member knows.
+// Explain says what the cluster knows: the group's state, and how far each partition is behind. Who is late with a
+// poll, only that member knows.
 func (a admin) Explain(ctx context.Context, group string) ([]stream.Explanation, error) {
 	gs, err := a.Groups(ctx, group)
 	if err != nil || len(gs) == 0 {

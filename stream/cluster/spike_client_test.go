@@ -15,8 +15,9 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// client is stream.Client on a Kafka cluster: how far the declarations can be met there. Producers and consumers have a kgo.Client each; requests
-// of its own go through one more, which is held to versions that name topics by name and transactions whose end raises no epoch.
+// client is stream.Client on a Kafka cluster: how far the declarations can be met there. Producers and consumers have a
+// kgo.Client each; requests of its own go through one more, which is held to versions that name topics by name and
+// transactions whose end raises no epoch.
 type client struct {
 	seeds []string
 	raw   *kgo.Client
@@ -46,7 +47,9 @@ func connect(seeds ...string) (*client, error) {
 
 // dial makes a kgo client. Metadata may be fetched again soon: a partition that is new to a client is found by it.
 func (c *client) dial(opts ...kgo.Opt) (*kgo.Client, error) {
-	return kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(c.seeds...), kgo.DisableClientMetrics(), kgo.MetadataMinAge(20 * time.Millisecond)}, opts...)...)
+	return kgo.NewClient(append([]kgo.Opt{
+		kgo.SeedBrokers(c.seeds...), kgo.DisableClientMetrics(), kgo.MetadataMinAge(20 * time.Millisecond),
+	}, opts...)...)
 }
 
 func (c *client) register(o interface{ Close(context.Context) error }) error {
@@ -165,7 +168,9 @@ const (
 )
 
 // list asks for the offsets at a time; a partition without one is absent.
-func (c *client) list(ctx context.Context, ms int64, iso stream.Isolation, tps []stream.TopicPartition) (stream.Offsets, error) {
+func (c *client) list(
+	ctx context.Context, ms int64, iso stream.Isolation, tps []stream.TopicPartition,
+) (stream.Offsets, error) {
 	if err := c.known(ctx, tps...); err != nil {
 		return nil, err
 	}
@@ -195,7 +200,9 @@ func (c *client) list(ctx context.Context, ms int64, iso stream.Isolation, tps [
 					return nil, fault(fmt.Errorf("%s-%d: %w", t.Topic, p.Partition, err))
 				}
 				if p.Offset >= 0 {
-					out[stream.TopicPartition{Topic: t.Topic, Partition: p.Partition}] = stream.OffsetMetadata{Offset: p.Offset, LeaderEpoch: p.LeaderEpoch}
+					out[stream.TopicPartition{Topic: t.Topic, Partition: p.Partition}] = stream.OffsetMetadata{
+						Offset: p.Offset, LeaderEpoch: p.LeaderEpoch,
+					}
 				}
 			}
 		}
@@ -232,7 +239,9 @@ func (c *client) committed(ctx context.Context, group string, tps []stream.Topic
 }
 
 // fetchOffsets sends one OffsetFetch and reports whether no transaction holds any of the offsets.
-func (c *client) fetchOffsets(ctx context.Context, req *kmsg.OffsetFetchRequest) (out stream.Offsets, stable bool, err error) {
+func (c *client) fetchOffsets(
+	ctx context.Context, req *kmsg.OffsetFetchRequest,
+) (out stream.Offsets, stable bool, err error) {
 	resp, err := req.RequestWith(ctx, c.raw)
 	if err != nil {
 		return nil, false, fault(err)

@@ -57,7 +57,8 @@ func (c *consumer) CommitAsync(o stream.Offsets, done func(stream.Offsets, error
 	}()
 }
 
-// autoCommit commits what lies above what is committed, if commits are automatic. The record of an unfinished loop body is left out.
+// autoCommit commits what lies above what is committed, if commits are automatic. The record of an unfinished loop body
+// is left out.
 func (c *consumer) autoCommit(ctx context.Context) error {
 	if c.cfg.Group == "" || c.cfg.ManualCommit {
 		return nil
@@ -95,7 +96,8 @@ func (c *consumer) Committed(ctx context.Context, tps ...stream.TopicPartition) 
 	return c.c.committed(ctx, c.cfg.Group, tps)
 }
 
-// Lag counts the records between positions and ends. The time of the record at a position is that of the log only if it is read; the spike does not.
+// Lag counts the records between positions and ends. The time of the record at a position is that of the log only if it
+// is read; the spike does not.
 func (c *consumer) Lag(ctx context.Context, tps ...stream.TopicPartition) (map[stream.TopicPartition]stream.Lag, error) {
 	return nil, kafka.ErrUnsupported
 }

@@ -17,11 +17,13 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// fetchWait is how long a broker holds a fetch without records, and so how long a partition that was resumed may wait for its next fetch.
+// fetchWait is how long a broker holds a fetch without records, and so how long a partition that was resumed may wait
+// for its next fetch.
 const fetchWait = 100 * time.Millisecond
 
-// consumer implements stream.Consumer. The positions are its own; kgo fetches and, for a subscription in a group, is the member. A kgo client is made
-// for each subscription or assignment, because one is either a member of a group or reads given partitions, for life.
+// consumer implements stream.Consumer. The positions are its own; kgo fetches and, for a subscription in a group, is
+// the member. A kgo client is made for each subscription or assignment, because one is either a member of a group or
+// reads given partitions, for life.
 type consumer struct {
 	c       *client
 	cfg     stream.ConsumerConfig
@@ -90,7 +92,10 @@ func (c *consumer) options() []kgo.Opt {
 	if c.cfg.Isolation == stream.ReadCommitted {
 		iso = kgo.ReadCommitted()
 	}
-	return []kgo.Opt{kgo.FetchIsolationLevel(iso), kgo.FetchMaxWait(fetchWait), kgo.ConsumeResetOffset(resetOffset(c.cfg.Reset)), kgo.ConsumeStartOffset(resetOffset(c.cfg.Reset))}
+	return []kgo.Opt{
+		kgo.FetchIsolationLevel(iso), kgo.FetchMaxWait(fetchWait), kgo.ConsumeResetOffset(resetOffset(c.cfg.Reset)),
+		kgo.ConsumeStartOffset(resetOffset(c.cfg.Reset)),
+	}
 }
 
 // replace puts a new kgo client, or none, in the place of the old one, and keeps the positions of keep.

@@ -60,8 +60,8 @@ func fault(err error) error {
 	return err
 }
 
-// produceFault is fault for a record that was handed to kgo. An idempotent kgo producer gives up a record by itself only if it is certain that no
-// broker has kept it; what is left when the client closes may be on its way.
+// produceFault is fault for a record that was handed to kgo. An idempotent kgo producer gives up a record by itself
+// only if it is certain that no broker has kept it; what is left when the client closes may be on its way.
 func produceFault(err error) error {
 	if err == nil {
 		return nil

@@ -13,7 +13,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// Health says of a partition without a leader that it has failed. That a disk is full, or that a replica is damaged, a cluster does not tell its clients.
+// Health says of a partition without a leader that it has failed. That a disk is full, or that a replica is damaged, a
+// cluster does not tell its clients.
 func (a admin) Health(ctx context.Context, tps ...stream.TopicPartition) ([]stream.PartitionHealth, error) {
 	if err := a.c.known(ctx, tps...); err != nil {
 		return nil, err
@@ -34,7 +35,8 @@ func (a admin) Health(ctx context.Context, tps ...stream.TopicPartition) ([]stre
 				continue
 			}
 			if err := kerr.ErrorForCode(p.ErrorCode); err != nil || p.Leader < 0 {
-				h.State, h.Err = stream.PartitionFailed, fmt.Errorf("%w: leader %d: %w", kafka.ErrPartitionFailed, p.Leader, cmp.Or(err, error(kerr.LeaderNotAvailable)))
+				h.State, h.Err = stream.PartitionFailed, fmt.Errorf("%w: leader %d: %w",
+					kafka.ErrPartitionFailed, p.Leader, cmp.Or(err, error(kerr.LeaderNotAvailable)))
 			}
 			out = append(out, h)
 		}

@@ -30,7 +30,8 @@ func (m *meter) OnProduceRecordUnbuffered(_ *kgo.Record, err error) {
 func (p *producer) Metrics() stream.ProducerMetrics {
 	m := &p.meter
 	return stream.ProducerMetrics{
-		At: time.Now(), Records: m.records.Load(), Batches: m.batches.Load(), Bytes: m.bytes.Load(), WrittenBytes: m.written.Load(), Failed: m.failed.Load(),
+		At: time.Now(), Records: m.records.Load(), Batches: m.batches.Load(), Bytes: m.bytes.Load(),
+		WrittenBytes: m.written.Load(), Failed: m.failed.Load(),
 		BufferBytes: p.cl.BufferedProduceBytes(),
 	}
 }

@@ -10,9 +10,10 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A named producer is a transactional one. Its last sequence in a partition is the offset that a group of its own has committed there: it becomes
-// visible in one transaction with the records, survives retention, compaction and crashes, and goes with the topic. A new producer of the name
-// fences the older one, as transactional ids do, and aborts what it had not committed.
+// A named producer is a transactional one. Its last sequence in a partition is the offset that a group of its own has
+// committed there: it becomes visible in one transaction with the records, survives retention, compaction and crashes,
+// and goes with the topic. A new producer of the name fences the older one, as transactional ids do, and aborts what it
+// had not committed.
 const namePrefix = "runnel.name."
 
 const sequenceHeader = "runnel.seq"
@@ -78,7 +79,9 @@ func (p *producer) sendNamed(ctx context.Context, rs []stream.Record, out []stre
 			continue
 		}
 		if r.Sequence != 0 {
-			r.Headers = append(r.Headers[:len(r.Headers):len(r.Headers)], stream.Header{Key: sequenceHeader, Value: binary.BigEndian.AppendUint64(nil, uint64(r.Sequence))})
+			r.Headers = append(r.Headers[:len(r.Headers):len(r.Headers)], stream.Header{
+				Key: sequenceHeader, Value: binary.BigEndian.AppendUint64(nil, uint64(r.Sequence)),
+			})
 			upto[tpOf(&r)] = stream.OffsetMetadata{Offset: r.Sequence, LeaderEpoch: -1}
 		}
 		send, index = append(send, r), append(index, i)
@@ -122,12 +125,17 @@ func (p *producer) check(ctx context.Context, r *stream.Record, upto stream.Offs
 		return stream.Result{Err: fmt.Errorf("sequence %d before it was not written: %w", m.sequence, m.err)}, at
 	}
 	if r.Sequence != 0 && r.Sequence <= last {
-		return stream.Result{Receipt: stream.Receipt{Topic: r.Topic, Partition: at, LeaderEpoch: -1, Offset: -1, Acks: stream.AcksSynced, Duplicate: true}}, at
+		return stream.Result{
+			Receipt: stream.Receipt{
+				Topic: r.Topic, Partition: at, LeaderEpoch: -1, Offset: -1, Acks: stream.AcksSynced, Duplicate: true,
+			},
+		}, at
 	}
 	return stream.Result{}, at
 }
 
-// note remembers that a record with a sequence was not written, or that the missed one was. One that can never be written holds nothing back.
+// note remembers that a record with a sequence was not written, or that the missed one was. One that can never be
+// written holds nothing back.
 func (p *producer) note(r *stream.Record, err error) {
 	tp := tpOf(r)
 	m, has := p.names.missed[tp]
@@ -140,8 +148,8 @@ func (p *producer) note(r *stream.Record, err error) {
 	}
 }
 
-// writeNamed writes records and sequences in one transaction. An error means that nothing was kept, unless its outcome is unknown: the sequences are
-// asked for again then.
+// writeNamed writes records and sequences in one transaction. An error means that nothing was kept, unless its outcome
+// is unknown: the sequences are asked for again then.
 func (p *producer) writeNamed(ctx context.Context, rs []stream.Record, upto stream.Offsets) ([]stream.Result, error) {
 	ctx = context.WithoutCancel(ctx) // a transaction that is left open would hold up readers
 	t, err := p.begin()

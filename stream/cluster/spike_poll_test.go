@@ -159,19 +159,25 @@ func (c *consumer) keep(ctx context.Context, cl *kgo.Client, fs kgo.Fetches) (ag
 }
 
 func partitionFault(e kgo.FetchError, at int64) *stream.PartitionError {
-	return &stream.PartitionError{TopicPartition: stream.TopicPartition{Topic: e.Topic, Partition: e.Partition}, Offset: at, Err: fault(e.Err)}
+	return &stream.PartitionError{
+		TopicPartition: stream.TopicPartition{Topic: e.Topic, Partition: e.Partition}, Offset: at, Err: fault(e.Err),
+	}
 }
 
 // delivered is a record as it came.
 func delivered(k *kgo.Record) stream.Record {
-	r := stream.Record{Topic: k.Topic, Partition: k.Partition, Key: k.Key, Value: k.Value, Timestamp: k.Timestamp, Offset: k.Offset, LeaderEpoch: k.LeaderEpoch}
+	r := stream.Record{
+		Topic: k.Topic, Partition: k.Partition, Key: k.Key, Value: k.Value, Timestamp: k.Timestamp, Offset: k.Offset,
+		LeaderEpoch: k.LeaderEpoch,
+	}
 	for _, h := range k.Headers {
 		r.Headers = append(r.Headers, stream.Header{Key: h.Key, Value: h.Value})
 	}
 	return r
 }
 
-// feed makes kgo read where the positions are. Partitions of a member without a position are left to kgo, which asks for the committed offsets itself.
+// feed makes kgo read where the positions are. Partitions of a member without a position are left to kgo, which asks
+// for the committed offsets itself.
 func (c *consumer) feed(ctx context.Context) error {
 	if err := c.follow(ctx); err != nil {
 		return err
@@ -228,7 +234,8 @@ func (c *consumer) Records(ctx context.Context) iter.Seq2[stream.Record, error] 
 	return func(yield func(stream.Record, error) bool) {
 		for {
 			if err := c.fetch(ctx, 256); err != nil {
-				if !yield(stream.Record{}, err) || ctx.Err() != nil || errors.Is(err, kafka.ErrClosed) || errors.Is(err, kafka.ErrNoSubscription) {
+				if !yield(stream.Record{}, err) || ctx.Err() != nil || errors.Is(err, kafka.ErrClosed) ||
+					errors.Is(err, kafka.ErrNoSubscription) {
 					return
 				}
 				continue
@@ -240,7 +247,8 @@ func (c *consumer) Records(ctx context.Context) iter.Seq2[stream.Record, error] 
 	}
 }
 
-// yieldAll yields what was fetched and reports whether the loop goes on. A position moves behind a record before the body sees it.
+// yieldAll yields what was fetched and reports whether the loop goes on. A position moves behind a record before the
+// body sees it.
 func (c *consumer) yieldAll(yield func(stream.Record, error) bool) bool {
 	for {
 		r, ok := c.take()
@@ -314,7 +322,8 @@ func (c *consumer) move(o stream.Offsets) error {
 	return nil
 }
 
-// moveTo sets positions to where a time, or an end, is; a partition without a record at or after that time is set to its end.
+// moveTo sets positions to where a time, or an end, is; a partition without a record at or after that time is set to
+// its end.
 func (c *consumer) moveTo(ctx context.Context, ms int64, tps []stream.TopicPartition) error {
 	if len(tps) == 0 {
 		tps = c.Assignment()

@@ -11,9 +11,12 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// Process is one kgo client that is the group's member and the transactional producer: kgo's own loop knows what a rebalance means to a transaction.
-// It goes on until ctx ends, the client is closed, or fn fails; then its last transaction has been aborted and the inputs come again.
-func (c *client) Process(ctx context.Context, pc stream.ProcessConfig, fn func(ctx context.Context, tx stream.Txn, rs []stream.Record) error) error {
+// Process is one kgo client that is the group's member and the transactional producer: kgo's own loop knows what a
+// rebalance means to a transaction. It goes on until ctx ends, the client is closed, or fn fails; then its last
+// transaction has been aborted and the inputs come again.
+func (c *client) Process(
+	ctx context.Context, pc stream.ProcessConfig, fn func(ctx context.Context, tx stream.Txn, rs []stream.Record) error,
+) error {
 	if pc.Consumer.Group == "" {
 		return fmt.Errorf("%w: Process needs one", kafka.ErrInvalidGroup)
 	}
@@ -31,8 +34,10 @@ func (c *client) Process(ctx context.Context, pc stream.ProcessConfig, fn func(c
 	s, err := kgo.NewGroupTransactSession(
 		kgo.SeedBrokers(c.seeds...), kgo.DisableClientMetrics(),
 		kgo.TransactionalID(pc.Producer.TransactionalID), kgo.RecordPartitioner(kgo.ManualPartitioner()),
-		kgo.ProducerBatchMaxBytesFn(p.batchLimit), kgo.ProducerLinger(pc.Producer.Linger), kgo.ProducerBatchCompression(kgo.NoCompression()),
-		kgo.ConsumerGroup(pc.Consumer.Group), kgo.ConsumeTopics(pc.Consumer.Topics...), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
+		kgo.ProducerBatchMaxBytesFn(p.batchLimit), kgo.ProducerLinger(pc.Producer.Linger),
+		kgo.ProducerBatchCompression(kgo.NoCompression()),
+		kgo.ConsumerGroup(pc.Consumer.Group), kgo.ConsumeTopics(pc.Consumer.Topics...),
+		kgo.FetchIsolationLevel(kgo.ReadCommitted()),
 		kgo.ConsumeStartOffset(start), kgo.ConsumeResetOffset(start), kgo.FetchMaxWait(fetchWait),
 	)
 	if err != nil {
@@ -84,9 +89,12 @@ func inputs(ctx context.Context, fs kgo.Fetches) (rs []stream.Record, err error)
 	return rs, nil
 }
 
-// processed runs fn in a transaction that holds the offsets of its inputs. A transaction that a rebalance has undone is no error: the inputs come again,
-// to whoever has the partitions then.
-func (p *producer) processed(ctx context.Context, s *kgo.GroupTransactSession, fn func(ctx context.Context, tx stream.Txn, rs []stream.Record) error, rs []stream.Record) error {
+// processed runs fn in a transaction that holds the offsets of its inputs. A transaction that a rebalance has undone is
+// no error: the inputs come again, to whoever has the partitions then.
+func (p *producer) processed(
+	ctx context.Context, s *kgo.GroupTransactSession,
+	fn func(ctx context.Context, tx stream.Txn, rs []stream.Record) error, rs []stream.Record,
+) error {
 	if err := s.Begin(); err != nil {
 		return fault(err)
 	}

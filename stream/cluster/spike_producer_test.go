@@ -15,8 +15,9 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// producer implements stream.Producer. Every record is sent idempotently with acks=all, whatever it asks for: a weaker level is waited for less, or
-// got more than it asked for. So one kgo client keeps the order of all levels, and a batch is in the log once.
+// producer implements stream.Producer. Every record is sent idempotently with acks=all, whatever it asks for: a weaker
+// level is waited for less, or got more than it asked for. So one kgo client keeps the order of all levels, and a batch
+// is in the log once.
 type producer struct {
 	c   *client
 	cfg stream.ProducerConfig
@@ -78,8 +79,8 @@ func (c *client) NewProducer(ctx context.Context, cfg stream.ProducerConfig) (st
 	return p, nil
 }
 
-// batchLimit is the greatest size of a batch for a topic: with the topic's own limit known, one record that is too large fails alone, and not
-// with the others of its batch.
+// batchLimit is the greatest size of a batch for a topic: with the topic's own limit known, one record that is too
+// large fails alone, and not with the others of its batch.
 func (p *producer) batchLimit(topic string) int32 {
 	limit := int32(p.cfg.MaxMessageBytes)
 	if v, ok := p.c.limits.Load(topic); ok {
@@ -110,7 +111,9 @@ func (p *producer) place(ctx context.Context, r *stream.Record) (int32, error) {
 
 // copyOf is r as kgo keeps it.
 func copyOf(r *stream.Record, partition int32) *kgo.Record {
-	k := &kgo.Record{Topic: r.Topic, Partition: partition, Key: bytes.Clone(r.Key), Value: bytes.Clone(r.Value), Timestamp: r.Timestamp}
+	k := &kgo.Record{
+		Topic: r.Topic, Partition: partition, Key: bytes.Clone(r.Key), Value: bytes.Clone(r.Value), Timestamp: r.Timestamp,
+	}
 	for _, h := range r.Headers {
 		k.Headers = append(k.Headers, kgo.RecordHeader{Key: h.Key, Value: bytes.Clone(h.Value)})
 	}
@@ -119,7 +122,10 @@ func copyOf(r *stream.Record, partition int32) *kgo.Record {
 
 // receipt says where a record went. Produce responses do not name the leader epoch.
 func receipt(k *kgo.Record, acks stream.Acks) stream.Receipt {
-	rec := stream.Receipt{Topic: k.Topic, Partition: k.Partition, LeaderEpoch: -1, Offset: k.Offset, Timestamp: k.Timestamp, Acks: stream.AcksSynced}
+	rec := stream.Receipt{
+		Topic: k.Topic, Partition: k.Partition, LeaderEpoch: -1, Offset: k.Offset, Timestamp: k.Timestamp,
+		Acks: stream.AcksSynced,
+	}
 	if acks == stream.AcksNone {
 		rec.Offset, rec.Acks = -1, stream.AcksNone
 	}
@@ -136,7 +142,8 @@ func (p *producer) send(ctx context.Context, r *stream.Record, then func(stream.
 	p.sendTo(ctx, r, at, then)
 }
 
-// sendTo hands a record to kgo. then is called once, by kgo's goroutine or this one; for AcksNone before the record is sent.
+// sendTo hands a record to kgo. then is called once, by kgo's goroutine or this one; for AcksNone before the record is
+// sent.
 func (p *producer) sendTo(ctx context.Context, r *stream.Record, at int32, then func(stream.Receipt, error)) {
 	acks := r.Acks
 	if acks == stream.AcksDefault {
@@ -226,7 +233,10 @@ func firstError(out []stream.Result) error {
 }
 
 // sendAll sends records and waits for all of them. When ctx ends first the rest goes on, its outcome unknown.
-func sendAll(ctx context.Context, send func(context.Context, *stream.Record, func(stream.Receipt, error)), rs []stream.Record, out []stream.Result) []stream.Result {
+func sendAll(
+	ctx context.Context, send func(context.Context, *stream.Record, func(stream.Receipt, error)), rs []stream.Record,
+	out []stream.Result,
+) []stream.Result {
 	type outcome struct {
 		i   int
 		res stream.Result
@@ -284,7 +294,9 @@ func (c *client) messageLimit(ctx context.Context, topic string) (int32, error) 
 }
 
 // topicConfig returns a topic's settings.
-func (c *client) topicConfig(ctx context.Context, topic string) (map[string]kmsg.DescribeConfigsResponseResourceConfig, error) {
+func (c *client) topicConfig(
+	ctx context.Context, topic string,
+) (map[string]kmsg.DescribeConfigsResponseResourceConfig, error) {
 	req := kmsg.NewPtrDescribeConfigsRequest()
 	res := kmsg.NewDescribeConfigsRequestResource()
 	res.ResourceType, res.ResourceName = kmsg.ConfigResourceTypeTopic, topic

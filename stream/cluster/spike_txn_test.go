@@ -71,7 +71,9 @@ func (p *producer) begin() (*txn, error) {
 }
 
 // counted is send that remembers what the transaction holds.
-func (t *txn) counted(send func(context.Context, *stream.Record, func(stream.Receipt, error))) func(context.Context, *stream.Record, func(stream.Receipt, error)) {
+func (t *txn) counted(
+	send func(context.Context, *stream.Record, func(stream.Receipt, error)),
+) func(context.Context, *stream.Record, func(stream.Receipt, error)) {
 	return func(ctx context.Context, r *stream.Record, then func(stream.Receipt, error)) {
 		t.mu.Lock()
 		if t.mu.done {
@@ -85,7 +87,8 @@ func (t *txn) counted(send func(context.Context, *stream.Record, func(stream.Rec
 			if err == nil {
 				t.mu.written++
 			}
-			if err != nil && t.mu.failed == nil && !errors.Is(err, kafka.ErrRecordTooLarge) && !errors.Is(err, kafka.ErrInvalidRecord) {
+			if err != nil && t.mu.failed == nil && !errors.Is(err, kafka.ErrRecordTooLarge) &&
+				!errors.Is(err, kafka.ErrInvalidRecord) {
 				t.mu.failed = err
 			}
 			t.mu.Unlock()
@@ -118,7 +121,8 @@ func (t *txn) SendOffsets(ctx context.Context, g stream.GroupMetadata, o stream.
 	return t.sendOffsets(ctx, g, o)
 }
 
-// sendOffsets adds offsets to the transaction with requests of its own: kgo does so only for the group that the same kgo client is a member of.
+// sendOffsets adds offsets to the transaction with requests of its own: kgo does so only for the group that the same
+// kgo client is a member of.
 func (t *txn) sendOffsets(ctx context.Context, g stream.GroupMetadata, o stream.Offsets) error {
 	id, epoch, err := t.p.cl.ProducerID(ctx)
 	if err != nil {
@@ -213,8 +217,9 @@ func (t *txn) finish(ctx context.Context, commit bool) error {
 	return err
 }
 
-// end ends the transaction. kgo sends no EndTxn if it knows of nothing in the transaction, and it does not know of offsets that other clients have
-// added: that EndTxn is sent from here, in the version that leaves the epoch as kgo has it.
+// end ends the transaction. kgo sends no EndTxn if it knows of nothing in the transaction, and it does not know of
+// offsets that other clients have added: that EndTxn is sent from here, in the version that leaves the epoch as kgo has
+// it.
 func (t *txn) end(ctx context.Context, commit bool) error {
 	ctx = context.WithoutCancel(ctx) // kgo: a canceled EndTxn leaves the client in an undesirable state
 	t.mu.Lock()
@@ -239,8 +244,8 @@ func (t *txn) end(ctx context.Context, commit bool) error {
 	return fault(t.p.cl.EndTransaction(ctx, kgo.TryAbort)) // sends nothing: kgo is told that the transaction is over
 }
 
-// endFault is fault for EndTxn. A newer instance has aborted the transaction if the coordinator says that it is not there: with epochs that rise with
-// every transaction it takes the older instance's EndTxn for one that is sent again.
+// endFault is fault for EndTxn. A newer instance has aborted the transaction if the coordinator says that it is not
+// there: with epochs that rise with every transaction it takes the older instance's EndTxn for one that is sent again.
 func endFault(err error) error {
 	if errors.Is(err, kerr.InvalidTxnState) {
 		return fmt.Errorf("%w: %w", kafka.ErrFenced, err)

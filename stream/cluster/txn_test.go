@@ -7,8 +7,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A committed transaction is seen whole, an aborted one not at all, in all partitions and for the offsets in it; an older instance is fenced, and what it had left
-// open is undone.
+// A committed transaction is seen whole, an aborted one not at all, in all partitions and for the offsets in it; an
+// older instance is fenced, and what it had left open is undone.
 func TestTransactions(t *testing.T) { onBoth(t, scenarioTransactions) }
 
 func scenarioTransactions(t *testing.T, c stream.Client, dial func() stream.Client) {
@@ -22,8 +22,11 @@ func scenarioTransactions(t *testing.T, c stream.Client, dial func() stream.Clie
 	is(t, "outside of a transaction", err, stream.ErrNoTxn)
 	write := func(tx stream.Txn, value string, offset int64) {
 		t.Helper()
-		testkit.Must(tx.ProduceAll(t.Context(), []stream.Record{{Topic: "a", Value: []byte(value)}, {Topic: "b", Value: []byte(value)}}, nil))(t)
-		testkit.Check(t, tx.SendOffsets(t.Context(), stream.GroupMetadata{Group: "g", Generation: -1}, stream.Offsets{tp("in", 0): {Offset: offset, LeaderEpoch: -1}}))
+		testkit.Must(tx.ProduceAll(t.Context(), []stream.Record{
+			{Topic: "a", Value: []byte(value)}, {Topic: "b", Value: []byte(value)},
+		}, nil))(t)
+		testkit.Check(t, tx.SendOffsets(t.Context(), stream.GroupMetadata{Group: "g", Generation: -1},
+			stream.Offsets{tp("in", 0): {Offset: offset, LeaderEpoch: -1}}))
 	}
 	committed := func() int64 {
 		t.Helper()
@@ -52,7 +55,8 @@ func scenarioTransactions(t *testing.T, c stream.Client, dial func() stream.Clie
 
 	for i, commit := range []bool{true, false, true} { // offsets alone
 		tx = testkit.Must(p.Begin(t.Context()))(t)
-		testkit.Check(t, tx.SendOffsets(t.Context(), stream.GroupMetadata{Group: "g", Generation: -1}, stream.Offsets{tp("in", 0): {Offset: int64(10 + i), LeaderEpoch: -1}}))
+		testkit.Check(t, tx.SendOffsets(t.Context(), stream.GroupMetadata{Group: "g", Generation: -1},
+			stream.Offsets{tp("in", 0): {Offset: int64(10 + i), LeaderEpoch: -1}}))
 		if commit {
 			testkit.Check(t, tx.Commit(t.Context()))
 			testkit.Eq(t, "offset alone", committed(), int64(10+i))
@@ -77,20 +81,25 @@ func scenarioTransactions(t *testing.T, c stream.Client, dial func() stream.Clie
 	_ = p.Close(t.Context())
 }
 
-// A member's offsets go into a transaction under its generation: one that the group has gone on without is refused, and the transaction cannot commit.
+// A member's offsets go into a transaction under its generation: one that the group has gone on without is refused, and
+// the transaction cannot commit.
 func TestOffsetsAreFencedByGeneration(t *testing.T) { onBoth(t, scenarioGeneration) }
 
 func scenarioGeneration(t *testing.T, c stream.Client, _ func() stream.Client) {
 	create(t, c, "in", 1)
 	create(t, c, "out", 1)
 	fill(t, c, tp("in", 0), 0, 4)
-	co := newConsumer(t, c, stream.ConsumerConfig{Group: "g", Topics: []string{"in"}, Reset: stream.ResetEarliest, ManualCommit: true})
+	co := newConsumer(t, c, stream.ConsumerConfig{
+		Group: "g", Topics: []string{"in"}, Reset: stream.ResetEarliest, ManualCommit: true,
+	})
 	p := newProducer(t, c, stream.ProducerConfig{TransactionalID: "tx"})
 	pass := func(g stream.GroupMetadata) error {
 		rs := gather(t, co, 2)
 		tx := testkit.Must(p.Begin(t.Context()))(t)
 		testkit.Must(tx.ProduceSync(t.Context(), &stream.Record{Topic: "out", Value: rs[1].Value}))(t)
-		if err := tx.SendOffsets(t.Context(), g, stream.Offsets{tp("in", 0): {Offset: rs[1].Offset + 1, LeaderEpoch: rs[1].LeaderEpoch}}); err != nil {
+		if err := tx.SendOffsets(t.Context(), g, stream.Offsets{
+			tp("in", 0): {Offset: rs[1].Offset + 1, LeaderEpoch: rs[1].LeaderEpoch},
+		}); err != nil {
 			if tx.Commit(t.Context()) == nil {
 				t.Error("committed without its offsets")
 			}

@@ -1,12 +1,12 @@
-// Package streamtest gives tests an engine: in memory, opened in a millisecond, closed when the test ends, and in virtual time if
-// the test wants that.
+// Package streamtest gives tests an engine: in memory, opened in a millisecond, closed when the test ends, and in
+// virtual time if the test wants that.
 //
-// New is for ordinary tests. Run is for tests about time: fn runs in a testing/synctest bubble, in which waiting costs nothing, so a
-// test of an hour's timeout takes a microsecond and is exact. In a bubble use t.Context, channels and time.Sleep freely; t.Run, t.Parallel and
-// goroutines that outlive fn are not possible (see package synctest).
+// New is for ordinary tests. Run is for tests about time: fn runs in a testing/synctest bubble, in which waiting costs
+// nothing, so a test of an hour's timeout takes a microsecond and is exact. In a bubble use t.Context, channels and
+// time.Sleep freely; t.Run, t.Parallel and goroutines that outlive fn are not possible (see package synctest).
 //
-// It is the engine that programs open with stream.Open, with another file system below it: what passes here behaves the same on a disk, except that
-// nothing survives and that a sync costs nothing.
+// It is the engine that programs open with stream.Open, with another file system below it: what passes here behaves the
+// same on a disk, except that nothing survives and that a sync costs nothing.
 package streamtest
 
 import (
@@ -25,8 +25,9 @@ type config struct{ o stream.Options }
 // WithOptions opens the engine with these options. Options.FS is not used: the engine lives in memory.
 func WithOptions(o stream.Options) Option { return func(c *config) { c.o = o } }
 
-// New returns an engine in memory. It is closed, with the producers and consumers that are still open, when the test and its subtests are done; an
-// error of that Close fails the test, and closing it earlier is fine. Its log goes to the test's output unless Options.Logger says otherwise.
+// New returns an engine in memory. It is closed, with the producers and consumers that are still open, when the test
+// and its subtests are done; an error of that Close fails the test, and closing it earlier is fine. Its log goes to the
+// test's output unless Options.Logger says otherwise.
 func New(t testing.TB, opts ...Option) *stream.Engine {
 	t.Helper()
 	var c config
@@ -48,8 +49,8 @@ func New(t testing.TB, opts ...Option) *stream.Engine {
 	return eng
 }
 
-// Run runs fn in a bubble of virtual time with an engine of its own, and returns when fn has returned, the engine is closed and every goroutine
-// of the bubble has ended.
+// Run runs fn in a bubble of virtual time with an engine of its own, and returns when fn has returned, the engine is
+// closed and every goroutine of the bubble has ended.
 func Run(t *testing.T, fn func(t *testing.T, eng *stream.Engine), opts ...Option) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {

@@ -50,7 +50,9 @@ func TestNewClosesTheEngineWithTheTest(t *testing.T) {
 func TestNewFailsTheTestWhenCloseFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &recorder{TB: t}
-		eng := streamtest.New(r, streamtest.WithOptions(stream.Options{CloseTimeout: time.Second, AutoCreate: &stream.TopicConfig{}}))
+		eng := streamtest.New(r, streamtest.WithOptions(stream.Options{
+			CloseTimeout: time.Second, AutoCreate: &stream.TopicConfig{},
+		}))
 		p, err := eng.NewProducer(t.Context(), stream.ProducerConfig{})
 		if err != nil {
 			t.Fatal(err)
