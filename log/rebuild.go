@@ -11,11 +11,11 @@ import (
 )
 
 // RebuildCheckpoints derives the log start offset of a closed log from its files, and its recovery point if pointLost
-// is set. It changes no file. o.LogStart and o.RecoveryPoint are lower bounds. Recovery from the derived point meets
-// only valid batches, so it cuts nothing.
+// is set. It changes no file. o.LogStart and o.RecoveryPoint are lower bounds. Recovery from the derived point cuts
+// no whole batch.
 //
-// Errors: kafka.ErrCorrupt if the point is lost and the last segment has invalid bytes, which may be a torn tail or
-// damaged records; ctx's; those of the file system.
+// Errors: kafka.ErrCorrupt if the point is lost and the last segment has invalid bytes other than the torn last batch
+// of a dirty log; ctx's; those of the file system.
 func RebuildCheckpoints(ctx context.Context, o Options, pointLost bool) (logStart, point int64, err error) {
 	o.ReadOnly = true
 	l := &Log{o: o}
@@ -35,7 +35,7 @@ func RebuildCheckpoints(ctx context.Context, o Options, pointLost bool) (logStar
 			break // only durable segments are compacted
 		}
 		name, last := fileName(o.Dir, base, suffixLog), i == len(c.bases)-1
-		end, valid, err := l.checkSegment(ctx, name, base)
+		end, valid, err := l.checkSegment(ctx, name, base, last && o.Dirty)
 		switch {
 		case err != nil:
 			return 0, 0, err
@@ -53,8 +53,11 @@ func RebuildCheckpoints(ctx context.Context, o Options, pointLost bool) (logStar
 	return logStart, max(point, o.RecoveryPoint), nil
 }
 
-// checkSegment returns a segment's end offset, and whether it is valid batches followed by nothing but zeros.
-func (l *Log) checkSegment(ctx context.Context, name string, base int64) (end int64, valid bool, err error) {
+// checkSegment returns a segment's end offset, and whether it is valid batches followed by nothing but zeros or, if
+// mayBeTorn, by no whole batch.
+func (l *Log) checkSegment(
+	ctx context.Context, name string, base int64, mayBeTorn bool,
+) (end int64, valid bool, err error) {
 	f, err := l.o.FS.OpenRead(name)
 	if err != nil {
 		return 0, false, err
@@ -70,6 +73,10 @@ func (l *Log) checkSegment(ctx context.Context, name string, base int64) (end in
 	})
 	if err != nil {
 		return 0, false, err
+	}
+	if mayBeTorn {
+		rest, err := countWhole(f, size, end)
+		return end, rest.Batches == 0, err
 	}
 	tail, err := nonZero(f, size, f.Size())
 	return end, !tail, err

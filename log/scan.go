@@ -121,18 +121,25 @@ func (sc *scanner) passDurable() (bool, error) {
 }
 
 // passMisplaced judges a whole batch that has the wrong offset or leader epoch. In a log that the engine was writing,
-// one such batch is a flipped bit. If the next one is like it, the file was written that way.
+// it is damage if it is the only one, or if the batches after it come back into place. Otherwise the file was written
+// that way.
 func (sc *scanner) passMisplaced(b batch.Batch, reason error) error {
 	base, epoch := b.BaseOffset(), b.LeaderEpoch()
-	at, next := sc.pos+int64(len(b)), sc.next+int64(b.LastOffsetDelta())+1
-	after, err := sc.w.whole(at)
-	switch {
-	case err != nil && !isDamage(err):
-		return err
-	case sc.l.o.Dirty && (err != nil || checkPlace(after, next, sc.l.o.Epoch) == nil):
-		sc.keepDamage(at, next, reason)
-		return nil
-	case base > sc.next:
+	for at, next, n := sc.pos, sc.next, 1; sc.l.o.Dirty; n++ {
+		at, next = at+int64(len(b)), next+int64(b.LastOffsetDelta())+1
+		var err error
+		if b, err = sc.w.whole(at); err != nil && !isDamage(err) {
+			return err
+		}
+		if err != nil && n > 1 {
+			break
+		}
+		if err != nil || checkPlace(b, next, sc.l.o.Epoch) == nil {
+			sc.keepDamage(at, next, reason)
+			return nil
+		}
+	}
+	if base > sc.next {
 		return sc.refuseGap(base)
 	}
 	return sc.refuse("the batch has leader epoch %d, and the engine's is %d: set the leader epoch of all batches to 0",

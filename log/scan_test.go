@@ -14,6 +14,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -79,8 +80,10 @@ func unreadable(t testing.TB, l *Log) (damage []Range) {
 // power.
 func TestFlippedBitBehindTheRecoveryPoint(t *testing.T) {
 	want := []Range{{1, 2}}
-	for bit := range 8 * len(placed(1, 0)) {
-		bad := placed(1, 0)
+	outer := plain(record{value: placed(5000, 0), ts: 1}) // the value must not pass for the next batch
+	outer.SetOffset(1, 0)
+	for bit := range 8 * len(outer) {
+		bad := bytes.Clone(outer)
 		bad[bit/8] ^= 1 << (bit % 8)
 		e := withSegments(t, map[int64][]byte{0: slices.Concat(placed(0, 0), bad, placed(2, 0), make([]byte, 600))})
 		verify := func(how string, l *Log) {
@@ -97,6 +100,22 @@ func TestFlippedBitBehindTheRecoveryPoint(t *testing.T) {
 			}
 		}
 		verify("after a loss of power", e.open())
+	}
+}
+
+// Damage in two neighbours, also in their offsets or epochs, costs those two batches.
+func TestDamageInNeighbours(t *testing.T) {
+	for _, at := range [][2]int{{70, 5}, {5, 4}, {13, 13}} {
+		a, b := placed(1, 0), placed(2, 0)
+		a[at[0]] ^= 1
+		b[at[1]] ^= 1
+		e := withSegments(t, map[int64][]byte{0: slices.Concat(placed(0, 0), a, b, placed(3, 0), placed(4, 0))})
+		for range 2 {
+			l, _ := e.afterKill(false)
+			rest := testkit.Must(readAll(l, 3))(t)
+			l.Abandon()
+			testkit.Eq(t, fmt.Sprint("records after damage in bytes ", at), rest, []record{val(3, 20), val(4, 20)})
+		}
 	}
 }
 
@@ -121,7 +140,7 @@ func TestBatchInsideARecordIsNotFound(t *testing.T) {
 	}
 }
 
-// A flipped bit in an abort marker does not let the producer's next commit take the aborted records along.
+// A damaged byte in an abort marker does not let the producer's next commit take the aborted records along.
 func TestFlippedBitInAMarker(t *testing.T) {
 	txn := func(offset int64, epoch int16, commit bool) []byte {
 		data := makeBatch([]record{val(0, 5)},
@@ -133,7 +152,7 @@ func TestFlippedBitInAMarker(t *testing.T) {
 	}
 	for bit := range 8 * batch.MarkerSize {
 		aborted := txn(0, 0, false)
-		aborted[len(aborted)-1-bit/8] ^= 1 << (bit % 8)
+		aborted[len(aborted)-1-bit/8] ^= 3 << (bit % 8)
 		l, _ := withSegments(t, map[int64][]byte{0: slices.Concat(aborted, txn(2, 1, true))}).afterKill(false)
 		got, err := l.Aborted(nil, 0, 4)
 		l.Abandon()

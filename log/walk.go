@@ -137,7 +137,7 @@ func walk(f vfs.File, pos, due, limit int64, fn func(b batch.Batch, pos int64) b
 	return missed, nil
 }
 
-// walkTxns is walk for the state of producers. It also gives fn a marker that has one flipped bit: without it, the
+// walkTxns is walk for the state of producers. It also gives fn a marker that has one damaged byte: without it, the
 // producer's next marker would decide the transaction.
 func walkTxns(f vfs.File, pos, due, limit int64, fn func(b batch.Batch)) error {
 	var readErr error
@@ -172,6 +172,9 @@ func walkTxns(f vfs.File, pos, due, limit int64, fn func(b batch.Batch)) error {
 // checksum shows that the bad batch ends there: then it is the length that is damaged.
 func (w *walker) resync(pos, least, most int64) (at, base int64, err error) {
 	w.copied = true
+	if at, base, ok := w.endByChecksum(pos, least-1); ok && base <= most {
+		return at, base, nil
+	}
 	h, size, err := w.header(pos)
 	if err != nil && !isDamage(err) {
 		return 0, 0, err
@@ -183,8 +186,11 @@ func (w *walker) resync(pos, least, most int64) (at, base int64, err error) {
 		size = 0
 	}
 	for at = pos; ; {
-		if at, base, err = w.nextWhole(at+1, least, most); err != nil || base < 0 || at >= pos+size {
+		if at, base, err = w.nextWhole(at+1, least, most); err != nil || base < 0 {
 			return at, base, err
+		}
+		if at >= pos+size && (base == follower || !w.offsetTooHigh(at, least)) {
+			return at, base, nil
 		}
 		if base != follower {
 			continue
@@ -193,6 +199,38 @@ func (w *walker) resync(pos, least, most int64) (at, base int64, err error) {
 			return at, base, err
 		}
 	}
+}
+
+// endByChecksum finds the batch after the one at pos, where offset due is expected, if that one is damaged only outside
+// its checksum: in its offset, its magic byte, or one bit of its length.
+func (w *walker) endByChecksum(pos, due int64) (at, base int64, ok bool) {
+	h, err := w.bytes(pos, max(min(batch.HeaderSize, w.limit-pos), 0))
+	if err != nil || len(h) < batch.HeaderSize || allZero(h) {
+		return 0, 0, false
+	}
+	base = due + int64(batch.Batch(h).LastOffsetDelta()) + 1
+	for _, size := range batch.PossibleSizes(h) {
+		if next, _, err := w.header(pos + size); err != nil || next.BaseOffset() != base || base <= due {
+			continue
+		}
+		if p, err := w.bytes(pos, size); err == nil && batch.ChecksumMatches(p) {
+			_, err := w.whole(pos + size)
+			return pos + size, base, err == nil
+		}
+	}
+	return 0, 0, false
+}
+
+// offsetTooHigh reports whether the batch at pos is followed by a whole one with a lower offset, though above least.
+// No checksum covers a base offset, and next to damage it may be damaged too.
+func (w *walker) offsetTooHigh(pos, least int64) bool {
+	h, size, err := w.header(pos)
+	if err != nil {
+		return false
+	}
+	last := h.LastOffset()
+	next, err := w.whole(pos + size)
+	return err == nil && least < next.BaseOffset() && next.BaseOffset() <= last
 }
 
 // nextWhole finds the first whole batch from pos on whose base offset is from least to most; limit and -1 if none.

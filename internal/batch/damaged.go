@@ -22,27 +22,38 @@ func ChecksumMatches(p []byte) bool {
 	return len(p) >= HeaderSize && crc32.Checksum(p[posAttributes:], castagnoli) == Batch(p).CRC()
 }
 
+// PossibleSizes returns the sizes in bytes that the batch with header h has if at most one bit of its length is
+// flipped.
+func PossibleSizes(h []byte) (sizes [33]int64) {
+	for bit := range sizes { // the last flips none
+		sizes[bit] = lengthEnd + int64(binary.BigEndian.Uint32(h[posLength:])^1<<bit)
+	}
+	return sizes
+}
+
 // MarkerSize is the size in bytes of a marker's batch.
 const MarkerSize = 78
 
-// RestoreMarker returns the marker at offset that p was before one of its bits flipped, if it was one. It changes p.
-// CRC-32C tells all such flips apart at this size.
+// RestoreMarker returns the marker at offset that p was before one of its bytes was damaged, if it was one. It changes
+// p. CRC-32C tells all such errors apart at this size.
 func RestoreMarker(p []byte, offset int64) (Batch, bool) {
 	if len(p) != MarkerSize {
 		return nil, false
 	}
 	b := Batch(p)
 	b.SetOffset(offset, 0)
-	for bit := 0; Check(b) != nil; bit++ {
-		if bit == 8*MarkerSize {
-			return nil, false
-		}
-		if b[bit/8] ^= 1 << (bit % 8); Check(b) != nil {
-			b[bit/8] ^= 1 << (bit % 8)
+	binary.BigEndian.PutUint32(b[posLength:], MarkerSize-lengthEnd)
+	b[posMagic] = magic
+	for i := posCRC; i < MarkerSize; i++ {
+		for range 256 { // ends with the byte as it was
+			if ChecksumMatches(b) {
+				_, err := b.Marker()
+				return b, err == nil && Check(b) == nil
+			}
+			b[i]++
 		}
 	}
-	_, err := b.Marker()
-	return b, err == nil
+	return nil, false
 }
 
 // LegacySize returns the size in bytes of the message of format v0 or v1 (Kafka before 0.11) that may begin in p, or 0.
