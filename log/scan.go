@@ -114,6 +114,15 @@ func (sc *scanner) passDurable() (bool, error) {
 			}
 			return false, nil
 		}
+		for _, size := range batch.PossibleSizes(h) { // with a damaged length its end would pass for a tail
+			if size > sc.w.limit-sc.pos {
+				continue
+			}
+			if p, err := sc.w.bytes(sc.pos, size); err == nil && batch.ChecksumMatches(p) {
+				n = size
+				break
+			}
+		}
 		at, base = sc.pos+n, rp
 	}
 	sc.pos, sc.next = at, base

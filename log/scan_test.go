@@ -103,6 +103,16 @@ func TestFlippedBitBehindTheRecoveryPoint(t *testing.T) {
 	}
 }
 
+// A flipped bit that shortens the last durable batch does not get the rest of that batch cut.
+func TestShortenedLastBatchStays(t *testing.T) {
+	last := placed(1, 0)
+	last[11] &= last[11] - 1
+	e := withSegments(t, map[int64][]byte{0: slices.Concat(placed(0, 0), last)})
+	e.cp.recoveryPoint = 2
+	e.open().Abandon()
+	testkit.Eq(t, "cuts", e.cuts, nil)
+}
+
 // Damage in two neighbours, also in their offsets or epochs, costs those two batches.
 func TestDamageInNeighbours(t *testing.T) {
 	for _, at := range [][2]int{{70, 5}, {5, 4}, {13, 13}} {
