@@ -18,18 +18,17 @@ import (
 // Appended says where a batch went.
 type Appended struct {
 	Base, Last  int64 // offsets of its first and last record
-	LeaderEpoch int32 // of the log now; that of a duplicate is not known
-	Time        int64 // that the records have been given, in ms; 0: they keep their own
+	LeaderEpoch int32 // the log's current one, also for a duplicate
+	Time        int64 // log append time in ms; 0: the records keep their timestamps
 	Duplicate   bool  // it was there already; nothing was written
 }
 
-// Append gives b the next offsets and the log's leader epoch (in place: the bytes are the caller's again afterwards),
-// copies it into the active segment and publishes it. b is a valid batch; batches of strangers are checked by the
-// caller.
+// Append sets the next offsets and the log's leader epoch in b, copies it into the active segment and publishes it. It
+// does not keep b. The caller validates batches of remote clients first.
 //
-// An error had no effect, except one that also matches kafka.ErrOutcomeUnknown. kafka.ErrOutOfOrderSequence and
-// kafka.ErrFenced are the producer's, and so is what Options.MayBegin says; kafka.ErrDiskFull passes by itself when
-// there is space.
+// An error means that nothing was appended, unless it matches kafka.ErrOutcomeUnknown. Errors of the producer are
+// kafka.ErrOutOfOrderSequence, kafka.ErrFenced and those of Options.MayBegin. kafka.ErrDiskFull ends when there is
+// space.
 func (l *Log) Append(b batch.Batch) (Appended, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -37,7 +36,7 @@ func (l *Log) Append(b batch.Batch) (Appended, error) {
 		return Appended{}, err
 	}
 	p := l.producer(b.ProducerID())
-	dup, err := p.check(b)
+	dup, err := p.checkSequence(b)
 	if err != nil {
 		return Appended{}, err
 	}
@@ -83,18 +82,18 @@ func (l *Log) write(p *producer, b batch.Batch) (Appended, error) {
 		}
 		return Appended{}, kafka.OutcomeUnknown(l.fail(err))
 	}
-	s.note(b, pos, l.settings.Load().IndexInterval)
-	p, t := l.mu.producers.noteOf(p, b)
+	s.indexBatch(b, pos, l.settings.Load().IndexInterval)
+	p, t := l.mu.producers.update(p, b)
 	l.mu.recent = p
-	if t != (turn{}) {
-		l.turned(s, p, b, t)
+	if t != (txnChange{}) {
+		l.trackTxn(s, p, b, t)
 	}
 	s.written.Store(pos + int64(len(b)))
 	l.o.Counts.appended(b.Count(), len(b))
 	last := b.LastOffset()
 	l.end.Store(last + 1)
 	if t.ended {
-		l.undecided.Store(l.firstOpen())
+		l.firstUnstable.Store(l.firstOpen())
 	}
 	return Appended{Base: base, Last: last, LeaderEpoch: l.o.Epoch, Time: at}, nil
 }
@@ -106,7 +105,7 @@ func (l *Log) appendTime(b batch.Batch) int64 {
 	}
 	now := l.o.Now()
 	if s := l.segments.Load().active; l.mu.appended == 0 && s != nil && credible(s.maxTime.Timestamp, now) {
-		l.mu.appended = s.maxTime.Timestamp // of another life, as far as it may be believed
+		l.mu.appended = s.maxTime.Timestamp // from before Open
 	}
 	l.mu.appended = max(l.mu.appended, now)
 	b.SetAppendTime(l.mu.appended)
@@ -125,9 +124,9 @@ func (l *Log) diskFull(err error) error {
 	return fmt.Errorf("%s: %w: %w", l.o.TopicPartition, kafka.ErrDiskFull, err)
 }
 
-// note enters a batch at pos into the indexes: an entry when more than interval bytes lie behind the last one, as
+// indexBatch enters a batch at pos into the indexes: an entry when more than interval bytes lie after the last one, as
 // Kafka does (checked before this batch is counted, so the first batch of a segment never gets one).
-func (s *segment) note(b batch.Batch, pos, interval int64) {
+func (s *segment) indexBatch(b batch.Batch, pos, interval int64) {
 	t := b.MaxTimestamp()
 	if s.firstTime < 0 {
 		s.firstTime = t
@@ -147,7 +146,7 @@ func (s *segment) note(b batch.Batch, pos, interval int64) {
 // prepare returns the active segment with room for b.
 func (l *Log) prepare(b batch.Batch) (*segment, error) {
 	if !l.mu.marked {
-		if err := l.begin(); err != nil {
+		if err := l.markDirty(); err != nil {
 			return nil, err
 		}
 	}
@@ -161,7 +160,7 @@ func (l *Log) prepare(b batch.Batch) (*segment, error) {
 		s = next
 	}
 	if _, err := s.open(); err != nil {
-		return nil, l.storage(err)
+		return nil, l.storageError(err)
 	}
 	keep := l.o.MinFree
 	if b.Control() { // markers let readers go on
@@ -189,10 +188,10 @@ func (l *Log) full(s *segment, b batch.Batch) bool {
 	return x.offsets.Full(set.IndexBytes) || x.times.Full(set.IndexBytes)
 }
 
-// begin makes the log ready for the first append since it was opened.
-func (l *Log) begin() error {
+// markDirty makes the log ready for the first append since it was opened.
+func (l *Log) markDirty() error {
 	if err := l.makeDir(); err != nil { // first: the dirty mark comes with the directory's cache id
-		return l.storage(err)
+		return l.storageError(err)
 	}
 	if err := l.o.Checkpoints.MarkDirty(l.o.Epoch, l.end.Load()); err != nil {
 		return err
@@ -201,13 +200,13 @@ func (l *Log) begin() error {
 	return nil
 }
 
-// storage turns an error of preparing an append, which had no effect on the log, into what the caller is told.
-func (l *Log) storage(err error) error {
+// storageError classifies an error that left the log unchanged. Anything but a lack of space or files fails the log.
+func (l *Log) storageError(err error) error {
 	if errors.Is(err, vfs.ErrNoSpace) {
 		return l.diskFull(err)
 	}
 	if vfs.IsTooManyOpen(err) {
-		return fmt.Errorf("%s: %w", l.o.TopicPartition, kafka.Storage(err)) // it passes
+		return fmt.Errorf("%s: %w", l.o.TopicPartition, kafka.Storage(err)) // transient
 	}
 	return l.fail(err)
 }
@@ -282,14 +281,14 @@ func (l *Log) reserveTo(s *segment, size, keep int64) error {
 	if keep > 0 {
 		free, _, err := l.o.FS.Free(l.o.Dir)
 		if err != nil {
-			return l.storage(err)
+			return l.storageError(err)
 		}
 		if free-(size-s.reserved) < keep {
 			return l.diskFull(fmt.Errorf("%d bytes free, %d are kept", free, keep))
 		}
 	}
 	if err := (*s.file.Load()).Reserve(size); err != nil {
-		return l.storage(err)
+		return l.storageError(err)
 	}
 	s.reserved = size
 	return nil

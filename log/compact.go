@@ -20,8 +20,7 @@ type Compaction struct {
 	MapBytes int64
 	// Pace is called for every n bytes that have been read or written. It may wait; its error ends the pass.
 	Pace func(n int) error
-	// Ready is called before records are taken away, with the log locked against other changes of its segments; its error
-	// ends the pass.
+	// Ready is called before records are removed, while the segment list is locked. Its error ends the pass.
 	Ready func() error
 }
 
@@ -35,10 +34,10 @@ type Compacted struct {
 	More          bool // the key map was full: another pass would find more to do
 }
 
-// Uncompacted is what a pass would have to do.
+// Uncompacted measures the work for the next pass.
 type Uncompacted struct {
-	Clean, Dirty int64 // bytes of segments that were compacted before, and of those that could be
-	Oldest       int64 // timestamp in ms of the first dirty batch, -1 if there is none or nobody knows
+	Clean, Dirty int64 // bytes of segments that are compacted, and of those that could be
+	Oldest       int64 // timestamp in ms of the first dirty batch, -1 if none or unknown
 }
 
 // Uncompacted measures what a pass would have to do.
@@ -58,7 +57,7 @@ func (l *Log) Uncompacted(now int64, minLag time.Duration) Uncompacted {
 	return d
 }
 
-// firstTimestamp is the timestamp of the first batch in [from, to) that has one, -1 if there is none or nobody knows.
+// firstTimestamp is the timestamp of the first batch in [from, to) that has one, -1 if none or unknown.
 func (l *Log) firstTimestamp(from, to int64) int64 {
 	c := l.NewCursor(from)
 	defer c.Close()
@@ -78,8 +77,7 @@ func timestampOf(f vfs.File, b batch.Batch) (t int64, err error) {
 	return b.MaxTimestamp(), nil
 }
 
-// plan is the work of one pass: the segments that may be rewritten, oldest first, and the offset from which on keys
-// have not been looked at.
+// plan is the work of one pass: the segments that may be rewritten, oldest first, and the first dirty offset.
 type plan struct {
 	segments []*segment
 	from, to int64
@@ -106,8 +104,8 @@ func (l *Log) plan(now int64, minLag time.Duration) plan {
 	return p
 }
 
-// mostMapBytes is more than anybody needs, and can be reckoned with.
-const mostMapBytes = 1 << 36
+// maxMapBytes caps MapBytes, so that sizes cannot overflow.
+const maxMapBytes = 1 << 36
 
 // Compact makes one pass: it remembers the last offset of each key in the segments that were not compacted before, as
 // far as the map has room, and rewrites all segments up to there without the records that have a successor. Records
@@ -119,36 +117,37 @@ const mostMapBytes = 1 << 36
 // Readers, appends and retention go on beside it. Passes of one log take turns. An error leaves everything as it was,
 // or as a shorter pass would have.
 func (l *Log) Compact(ctx context.Context, c Compaction) (done Compacted, err error) {
-	l.cleaning.Lock()
-	defer l.cleaning.Unlock()
-	c.MapBytes = min(c.MapBytes, mostMapBytes)
+	l.compactMu.Lock()
+	defer l.compactMu.Unlock()
+	c.MapBytes = min(c.MapBytes, maxMapBytes)
 	p := l.plan(c.Now, c.MinLag)
 	done = Compacted{From: p.from, To: p.from}
 	if err := l.usable(); err != nil || p.to <= p.from {
 		return done, err
 	}
-	if l.controls.Load() { // what a marker has decided must not be undecided again when the pass has gone by it
+	if l.hasMarkers.Load() { // markers must be durable before the pass acts on them
 		if err := l.WaitDurable(ctx, l.end.Load()); err != nil {
 			return done, err
 		}
 	}
 	pass := &pass{
-		l: l, ctx: ctx, c: c, plan: p, done: &done, start: l.start.Load(), unread: math.MaxInt64, left: math.MaxInt64,
-		filter: batch.Filter{Limit: MaxDecompressed},
+		l: l, ctx: ctx, c: c, plan: p, done: &done, start: l.start.Load(), firstUnread: math.MaxInt64,
+		firstSkipped: math.MaxInt64,
+		filter:       batch.Filter{Limit: MaxDecompressed},
 	}
 	err = pass.run()
 	if errors.Is(err, errMoved) {
 		err = l.closedErr()
 	}
-	return done, l.pressed(errors.Join(err, l.tidy()))
+	return done, l.wrapDiskFull(errors.Join(err, l.removeReplaced()))
 }
 
-// tidy removes what the pass has left of the segments that it has replaced.
-func (l *Log) tidy() error {
-	l.shape.Lock()
-	defer l.shape.Unlock()
+// removeReplaced removes what the pass has left of the segments that it has replaced.
+func (l *Log) removeReplaced() error {
+	l.segmentsMu.Lock()
+	defer l.segmentsMu.Unlock()
 	if l.usable() != nil {
 		return nil
 	}
-	return l.sweep()
+	return l.removeOrphans()
 }

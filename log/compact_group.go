@@ -12,17 +12,17 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// cleaner writes the segment that takes the place of a group.
+// cleaner writes the segment that replaces a group of segments.
 type cleaner struct {
 	p *pass
 	t *segment
-	// f is nil while what stays is what is there: up to pos, byte for byte, of the group's only segment.
+	// f is nil while the output equals the first pos bytes of the group's only segment.
 	f    vfs.File
 	src  vfs.File // of the group's first segment
 	size int64    // of the group
-	pos  int64    // behind what was written
-	buf  []byte   // and not written yet
-	// Offsets [gap, due) are those of batches that are gone; gap is due where there are none.
+	pos  int64    // bytes written
+	buf  []byte   // bytes not written yet
+	// Offsets [gap, due) belong to removed batches. Without any, gap equals due.
 	gap, due int64
 	epoch    int32 // of the last batch that is gone
 	filler   []byte
@@ -30,13 +30,13 @@ type cleaner struct {
 
 const cleanerBuffer = 256 << 10
 
-// rewriteGroup writes what stays of a group and swaps it in. Of a segment from which nothing goes nothing is written.
+// rewriteGroup writes the surviving records of a group and swaps them in. A segment that loses nothing is not written.
 func (p *pass) rewriteGroup(group []*segment) (err error) {
 	l, first, last := p.l, group[0], group[len(group)-1]
 	c := &cleaner{p: p, t: l.newSegment(first.base), gap: first.base, due: first.base}
 	c.t.indexes.Store(newIndexes(first.base))
 	c.t.next = last.next
-	// Whoever reads the sources, now or later, does so by files that are open: their names are about to be others'.
+	// Keep the sources open for their readers: their names are about to be reused.
 	pinned := 0
 	defer func() {
 		for _, s := range group[:pinned] {
@@ -56,7 +56,7 @@ func (p *pass) rewriteGroup(group []*segment) (err error) {
 			if vfs.IsTooManyOpen(err) {
 				return err
 			}
-			return &damage{s, err}
+			return &segmentError{s, err}
 		}
 		if i == 0 {
 			c.src = f
@@ -64,7 +64,7 @@ func (p *pass) rewriteGroup(group []*segment) (err error) {
 		c.size += s.sealedSize.Load()
 	}
 	if len(group) > 1 {
-		err = c.begin()
+		err = c.createFile()
 	}
 	if err == nil {
 		err = c.run(group)
@@ -90,10 +90,9 @@ func (p *pass) rewriteGroup(group []*segment) (err error) {
 	return nil
 }
 
-// mergeAborted gives t, which stands for a group, the transaction indexes of the group, and records that, durably: if t
-// is there after a crash, so is what its index has to be.
+// mergeAborted gives t the merged transaction indexes of the group. Their checksum is durable before t is.
 func (l *Log) mergeAborted(group []*segment, t *segment) error {
-	if !l.controls.Load() {
+	if !l.hasMarkers.Load() {
 		t.txns.Store(&TxnIndex{})
 		return nil
 	}
@@ -121,8 +120,8 @@ func lenOf(x *index.Aborted) int {
 	return x.Len()
 }
 
-// begin makes the file, with what has been found to stay as it is; if it is there already, it does nothing.
-func (c *cleaner) begin() (err error) {
+// createFile creates the file, if it has not yet, and copies the unchanged batches into it.
+func (c *cleaner) createFile() (err error) {
 	if c.f != nil {
 		return nil
 	}
@@ -132,20 +131,19 @@ func (c *cleaner) begin() (err error) {
 	if c.pos == 0 {
 		return nil
 	}
-	if err := c.p.l.room(c.pos); err != nil {
+	if err := c.p.l.checkSpace(c.pos); err != nil {
 		return err
 	}
 	if err := copyRange(c.f, c.src, 0, c.pos); err != nil {
 		return err
 	}
-	return c.p.pace(int(c.pos))
+	return c.p.throttle(int(c.pos))
 }
 
-// createCleaned makes the file that compaction writes to. A log that is closed has no directory any more that is its
-// own.
+// createCleaned creates the .cleaned file. It refuses a closed log, whose directory may belong to another one.
 func (l *Log) createCleaned(name string) (vfs.File, error) {
-	l.shape.Lock()
-	defer l.shape.Unlock()
+	l.segmentsMu.Lock()
+	defer l.segmentsMu.Unlock()
 	if err := l.usable(); err != nil {
 		return nil, err
 	}
@@ -153,25 +151,25 @@ func (l *Log) createCleaned(name string) (vfs.File, error) {
 }
 
 func (l *Log) removeCleaned(name string) error {
-	l.shape.Lock()
-	defer l.shape.Unlock()
+	l.segmentsMu.Lock()
+	defer l.segmentsMu.Unlock()
 	if l.closing.Load() {
 		return nil // Open does it
 	}
 	return removeFile(l.o.FS, name)
 }
 
-// pressed gives an error of a full disk its kind.
-func (l *Log) pressed(err error) error {
+// wrapDiskFull gives an error of a full disk its kind.
+func (l *Log) wrapDiskFull(err error) error {
 	if vfs.IsNoSpace(err) {
 		return l.diskFull(err)
 	}
 	return err
 }
 
-// room refuses to write so many bytes if they would leave too little of the file system free. Compaction may take most
-// of what appends leave: a disk that they have filled gets space again in no other way.
-func (l *Log) room(size int64) error {
+// checkSpace refuses a write of size bytes that would leave too little space. Compaction may use most of MinFree:
+// nothing else frees a disk that appends have filled.
+func (l *Log) checkSpace(size int64) error {
 	if l.o.MinFree <= 0 {
 		return nil
 	}
@@ -184,32 +182,32 @@ func (l *Log) room(size int64) error {
 
 func (c *cleaner) run(group []*segment) error {
 	for _, s := range group {
-		if err := c.p.each(s, c.take); err != nil {
+		if err := c.p.readSegment(s, c.cleanBatch); err != nil {
 			return err
 		}
 	}
-	if err := c.fill(); err != nil {
+	if err := c.appendFiller(); err != nil {
 		return err
 	}
-	c.t.closeTimes()
+	c.t.sealTimeIndex()
 	c.t.written.Store(c.pos + int64(len(c.buf)))
-	return c.write()
+	return c.flushBuffer()
 }
 
-// take writes what stays of a batch.
-func (c *cleaner) take(b batch.Batch) error {
+// cleanBatch writes what stays of a batch.
+func (c *cleaner) cleanBatch(b batch.Batch) error {
 	filler := b.Count() == 0 && b.ProducerID() < 0
 	out, kept := b, -1
 	if !filler {
 		var err error
-		if out, kept, err = c.p.compacted(b); err != nil {
+		if out, kept, err = c.p.filterBatch(b); err != nil {
 			return err
 		}
 	}
 	gone := filler || out.Count() == 0 && !c.repeatable(b)
 	// A filler alone is written again as it is.
 	if kept >= 0 || gone && !filler || filler && c.gap < b.BaseOffset() {
-		if err := c.begin(); err != nil {
+		if err := c.createFile(); err != nil {
 			return err
 		}
 	}
@@ -218,7 +216,7 @@ func (c *cleaner) take(b batch.Batch) error {
 		return nil
 	}
 	c.due = b.BaseOffset()
-	if err := c.fill(); err != nil {
+	if err := c.appendFiller(); err != nil {
 		return err
 	}
 	if err := c.append(out); err != nil {
@@ -235,8 +233,9 @@ func (c *cleaner) repeatable(b batch.Batch) bool {
 	return yes && b.ProducerID() >= 0
 }
 
-// fill writes an empty batch for the offsets of those that are gone.
-func (c *cleaner) fill() error {
+// appendFiller writes an empty batch for the offsets of removed ones. Kafka leaves a gap instead. Without gaps, a
+// damaged base offset can always be recognized, for 61 bytes a run.
+func (c *cleaner) appendFiller() error {
 	if c.gap == c.due {
 		return nil
 	}
@@ -251,7 +250,7 @@ func (c *cleaner) append(b batch.Batch) error {
 		return fmt.Errorf("%s: segment %d would be larger after compaction than a segment can be",
 			c.p.l.o.TopicPartition, c.t.base)
 	}
-	c.t.note(b, pos, c.p.l.settings.Load().IndexInterval)
+	c.t.indexBatch(b, pos, c.p.l.settings.Load().IndexInterval)
 	if c.f == nil {
 		c.pos += int64(len(b))
 		return nil
@@ -260,14 +259,14 @@ func (c *cleaner) append(b batch.Batch) error {
 	if len(c.buf) < cleanerBuffer {
 		return nil
 	}
-	return c.write()
+	return c.flushBuffer()
 }
 
-func (c *cleaner) write() error {
+func (c *cleaner) flushBuffer() error {
 	if len(c.buf) == 0 {
 		return nil
 	}
-	if err := c.p.l.room(int64(len(c.buf))); err != nil {
+	if err := c.p.l.checkSpace(int64(len(c.buf))); err != nil {
 		return err
 	}
 	if _, err := c.f.WriteAt(c.buf, c.pos); err != nil {
@@ -276,14 +275,14 @@ func (c *cleaner) write() error {
 	c.pos += int64(len(c.buf))
 	n := len(c.buf)
 	c.buf = c.buf[:0]
-	return c.p.pace(n)
+	return c.p.throttle(n)
 }
 
-// swap puts t, which is complete and durable as .cleaned, in the place of the group. From the moment that its name is
-// .swap, and that is durable, the next Open would finish what this begins.
+// swap replaces the group by t, which is complete and durable as .cleaned. Once its rename to .swap is durable, the
+// next Open would finish the swap.
 func (l *Log) swap(group []*segment, t *segment, ready func() error) error {
-	l.shape.Lock()
-	defer l.shape.Unlock()
+	l.segmentsMu.Lock()
+	defer l.segmentsMu.Unlock()
 	if err := l.usable(); err != nil {
 		return err
 	}
@@ -323,10 +322,10 @@ func (l *Log) swap(group []*segment, t *segment, ready func() error) error {
 		return l.fail(err)
 	}
 	_ = t.writeIndexes(fsys, true) // hints: without the files the next Open makes them
-	t.seal(t.next)
+	t.markSealed(t.next)
 	l.mu.Lock()
 	l.segments.Store(l.segments.Load().swapped(group, t))
-	l.mu.unswept = true
+	l.mu.hasOrphans = true
 	l.mu.Unlock()
 	for _, s := range group {
 		s.retire()
@@ -334,7 +333,7 @@ func (l *Log) swap(group []*segment, t *segment, ready func() error) error {
 	return nil
 }
 
-// finishSwap makes the .swap file of the first of bases, whose segments it stands for, their only one.
+// finishSwap replaces the segments with these bases by the .swap file of the first.
 func finishSwap(fsys vfs.FS, dir string, bases []int64) error {
 	first := bases[0]
 	if !sabotage.On(sabotage.DirSyncFirst) {

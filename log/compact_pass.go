@@ -20,28 +20,26 @@ type pass struct {
 	start int64 // log start offset
 	keys  *keyMap
 	end   int64 // keys below are in the map
-	// succeeded are the offsets from plan.from on whose keys have a later one below end.
-	succeeded offsetSet
-	// unread is where the next pass begins again since a segment could not be read, though nothing says that it is
-	// damaged: records before it that this pass has not missed have had their turn, and its own tombstones must not go
-	// before what they delete.
-	unread int64
-	failed map[*segment]bool // could not be read in this pass
-	// left is the base of the first segment of which something has been left as it is, that had to go perhaps. What a
-	// tombstone deletes may be there, so from there on tombstones stay; and should it be readable when the log is opened
-	// again, its turn comes again, with the keys of all that follows.
-	left int64
+	// superseded holds the offsets from plan.from on whose keys have a later record below end.
+	superseded offsetSet
+	// firstUnread is the first segment that had a read error but no known damage. The next pass starts there again: its
+	// tombstones must not go before the records that they delete.
+	firstUnread int64
+	failed      map[*segment]bool // could not be read in this pass
+	// firstSkipped is the first offset at which the pass had to keep records that it could not read. A tombstone may
+	// delete one of them, so later tombstones stay. The stored cleaner point stops here, and the next Open tries again.
+	firstSkipped int64
 	// repeatable are the last offsets of batches that producers may repeat.
 	repeatable map[int64]struct{}
-	undone     undone // the aborted transactions
+	aborted    abortedSet // the aborted transactions
 
-	filter  batch.Filter
-	plain   []byte
-	plainer batch.Decompressor
+	filter       batch.Filter
+	plain        []byte
+	decompressor batch.Decompressor
 	// Of the batch that is being mapped.
 	hashes  []keyHash
 	offsets []int64
-	touched int64 // so that touch is not left out as useless
+	touched int64 // keeps the compiler from dropping the prefetch
 }
 
 func (p *pass) run() error {
@@ -49,16 +47,16 @@ func (p *pass) run() error {
 	if err != nil {
 		return err
 	}
-	p.undone.take(aborted)
+	p.aborted.load(aborted)
 	if err := p.mapKeys(); err != nil {
 		return err
 	}
-	p.remember()
+	p.findRepeatable()
 	if err := p.rewrite(); err != nil {
 		return err
 	}
-	to := min(p.end, p.unread)
-	if err := p.l.o.Checkpoints.SetCleaned(min(to, p.left)); err != nil {
+	to := min(p.end, p.firstUnread)
+	if err := p.l.o.Checkpoints.SetCleaned(min(to, p.firstSkipped)); err != nil {
 		return err
 	}
 	p.l.cleaned.Store(to)
@@ -66,53 +64,53 @@ func (p *pass) run() error {
 	return nil
 }
 
-// damage is an error in a source that says what is wrong with it, and not with the pass.
-type damage struct {
+// segmentError is an error of one source segment. It does not end the pass.
+type segmentError struct {
 	s   *segment
 	err error
 }
 
-func (d *damage) Error() string { return d.err.Error() }
-func (d *damage) Unwrap() error { return d.err }
+func (d *segmentError) Error() string { return d.err.Error() }
+func (d *segmentError) Unwrap() error { return d.err }
 
-// lasts reports whether reading the source again would find the same, as far as anybody can tell.
-func (d *damage) lasts() bool { return errors.Is(d.err, kafka.ErrCorrupt) }
+// permanent reports whether another read of the source is expected to fail too.
+func (d *segmentError) permanent() bool { return errors.Is(d.err, kafka.ErrCorrupt) }
 
-// each calls fn with the batches of a segment in order. Anything but whole batches from its first offset to its last is
-// *damage.
-func (p *pass) each(s *segment, fn func(b batch.Batch) error) error {
+// readSegment calls fn with the batches of a segment in order. Anything but whole batches from its first offset to its
+// last is *damage.
+func (p *pass) readSegment(s *segment, fn func(b batch.Batch) error) error {
 	if !s.acquire() {
 		return errMoved
 	}
 	defer s.release()
 	f, err := s.open()
 	if err == nil {
-		err = p.eachOf(s, f, fn)
+		err = p.readBatches(s, f, fn)
 	} else if !vfs.IsTooManyOpen(err) {
-		err = &damage{s, err}
+		err = &segmentError{s, err}
 	}
 	if err != nil && p.deleted(s) {
 		return errMoved
 	}
 	if errors.Is(err, vfs.ErrFault) {
-		err = &damage{s, err}
+		err = &segmentError{s, err}
 	}
 	return err
 }
 
-func (p *pass) eachOf(s *segment, f vfs.File, fn func(b batch.Batch) error) (err error) {
+func (p *pass) readBatches(s *segment, f vfs.File, fn func(b batch.Batch) error) (err error) {
 	defer vfs.Catch(vfs.Arm(), f, &err)
 	w := walker{f: f, limit: s.written.Load()}
 	due := s.base
 	for pos := int64(0); pos < w.limit; {
 		b, err := w.wholeAt(pos, due, s.l.o.Epoch)
 		if isDamage(err) {
-			return &damage{s, p.l.corrupt(s, due, s.next, pos, err)}
+			return &segmentError{s, p.l.corrupt(s, due, s.next, pos, err)}
 		}
 		if err != nil {
-			return &damage{s, err}
+			return &segmentError{s, err}
 		}
-		if err := p.pace(len(b)); err != nil {
+		if err := p.throttle(len(b)); err != nil {
 			return err
 		}
 		if err := fn(b); err != nil {
@@ -122,13 +120,13 @@ func (p *pass) eachOf(s *segment, f vfs.File, fn func(b batch.Batch) error) (err
 		due = b.LastOffset() + 1
 	}
 	if due != s.next {
-		return &damage{s, p.l.corrupt(s, due, s.next, w.limit, errMissing)}
+		return &segmentError{s, p.l.corrupt(s, due, s.next, w.limit, errMissing)}
 	}
 	return nil
 }
 
-// pace lets others have the disk, and ends the pass when its time is over.
-func (p *pass) pace(n int) error {
+// throttle throttles the pass, and ends it if its context has ended or the log is closed.
+func (p *pass) throttle(n int) error {
 	if p.ctx.Err() != nil {
 		return kafka.ContextError(p.ctx)
 	}
@@ -148,19 +146,19 @@ var errFull = errors.New("key map is full")
 func (p *pass) mapKeys() error {
 	p.end = min(p.to, p.from+max(p.c.MapBytes, keySlotsMin*keySlotSize)/4*8)
 	p.keys = newKeyMap(p.end-p.from, p.c.MapBytes)
-	p.succeeded = offsetSet{from: p.from}
+	p.superseded = offsetSet{from: p.from}
 	for _, s := range p.segments {
 		if s.next <= p.from {
 			continue
 		}
-		err := p.each(s, p.mapBatch)
+		err := p.readSegment(s, p.mapBatch)
 		if errors.Is(err, errFull) {
 			return nil
 		}
 		if errors.Is(err, errMoved) && !p.l.closing.Load() {
 			continue // deleted meanwhile
 		}
-		if err := p.passOver(err); err != nil {
+		if err := p.noteDamage(err); err != nil {
 			return err
 		}
 	}
@@ -168,7 +166,7 @@ func (p *pass) mapKeys() error {
 }
 
 func (p *pass) mapBatch(b batch.Batch) error {
-	if b.LastOffset() < p.from || b.Control() || p.undone.has(b) {
+	if b.LastOffset() < p.from || b.Control() || p.aborted.has(b) {
 		return nil
 	}
 	if b.LastOffset() >= p.end {
@@ -176,11 +174,11 @@ func (p *pass) mapBatch(b batch.Batch) error {
 			p.end = b.BaseOffset()
 			return errFull
 		}
-		p.end = b.LastOffset() + 1 // one batch at least, or no pass would ever come behind it
+		p.end = b.LastOffset() + 1 // at least one batch, or no pass would get past it
 	}
-	plain, err := p.plainer.Decompress(b, &p.plain, MaxDecompressed)
+	plain, err := p.decompressor.Decompress(b, &p.plain, MaxDecompressed)
 	if err != nil {
-		return nil // nobody can read its records; they stay
+		return nil // unreadable records stay
 	}
 	p.hashes, p.offsets = p.hashes[:0], p.offsets[:0]
 	it := plain.Iter()
@@ -191,9 +189,9 @@ func (p *pass) mapBatch(b batch.Batch) error {
 		}
 	}
 	if it.Err() != nil {
-		return nil // so do those of which the rest cannot be read
+		return nil // so does a batch that is partly unreadable
 	}
-	p.touched += p.keys.touch(p.hashes)
+	p.touched += p.keys.prefetch(p.hashes)
 	for i, h := range p.hashes {
 		before, ok := p.keys.put(h, p.offsets[i])
 		for !ok {
@@ -201,30 +199,30 @@ func (p *pass) mapBatch(b batch.Batch) error {
 				p.end = b.BaseOffset()
 				return errFull
 			}
-			p.keys.most *= 2
+			p.keys.maxSlots *= 2
 			before, ok = p.keys.put(h, p.offsets[i])
 		}
 		if before >= 0 {
-			p.succeeded.add(before)
+			p.superseded.add(before)
 		}
 	}
 	return nil
 }
 
-// passOver keeps damage from ending the pass, and reports it if it is new.
-func (p *pass) passOver(err error) error {
-	var d *damage
+// noteDamage keeps damage from ending the pass, and reports it if it is new.
+func (p *pass) noteDamage(err error) error {
+	var d *segmentError
 	if !errors.As(err, &d) {
 		return err
 	}
-	if d.lasts() || d.s.reported {
+	if d.permanent() || d.s.reported {
 		d.s.damaged = true
 	} else {
 		if p.failed == nil {
 			p.failed = map[*segment]bool{}
 		}
 		p.failed[d.s] = true
-		p.unread = min(p.unread, max(d.s.base, p.from))
+		p.firstUnread = min(p.firstUnread, max(d.s.base, p.from))
 	}
 	if !d.s.reported {
 		d.s.reported = true
@@ -233,22 +231,22 @@ func (p *pass) passOver(err error) error {
 	return nil
 }
 
-// leave reports whether a segment stays as it is.
-func (p *pass) leave(s *segment) bool { return s.damaged || p.failed[s] }
+// skips reports whether a segment stays as it is.
+func (p *pass) skips(s *segment) bool { return s.damaged || p.failed[s] }
 
 // deleted reports whether a segment is not the log's any more.
 func (p *pass) deleted(s *segment) bool { return !p.l.segments.Load().has(s) }
 
-// remember finds out which batches producers may repeat.
-func (p *pass) remember() {
+// findRepeatable collects the batches that producers may retry.
+func (p *pass) findRepeatable() {
 	p.repeatable = map[int64]struct{}{}
 	p.l.mu.Lock()
 	defer p.l.mu.Unlock()
 	for _, pr := range p.l.mu.producers {
-		if p.l.longGone(pr, p.c.Now) {
+		if p.l.producerExpired(pr, p.c.Now) {
 			continue
 		}
-		for i := remembered - pr.n; i < remembered; i++ {
+		for i := retainedBatches - pr.n; i < retainedBatches; i++ {
 			p.repeatable[pr.batches[i].lastOffset] = struct{}{}
 		}
 	}
@@ -258,9 +256,9 @@ func (p *pass) remember() {
 // and stay.
 func (p *pass) rewrite() error {
 	for i := 0; i < len(p.segments) && p.segments[i].base < p.end; {
-		if s := p.segments[i]; p.leave(s) || p.deleted(s) {
-			if p.leave(s) {
-				p.left = min(p.left, s.base)
+		if s := p.segments[i]; p.skips(s) || p.deleted(s) {
+			if p.skips(s) {
+				p.firstSkipped = min(p.firstSkipped, s.base)
 			}
 			i++
 			continue
@@ -270,9 +268,9 @@ func (p *pass) rewrite() error {
 		if errors.Is(err, errMoved) && !p.l.closing.Load() {
 			continue // some of them have been deleted meanwhile: once more without those
 		}
-		var d *damage
+		var d *segmentError
 		if errors.As(err, &d) {
-			_ = p.passOver(err) // it is marked now: once more without it
+			_ = p.noteDamage(err) // it is marked now: once more without it
 			continue
 		}
 		if err != nil {
@@ -283,7 +281,7 @@ func (p *pass) rewrite() error {
 	return nil
 }
 
-// group returns the segments from i on that make one. All of them are open while it is made, so there are not too many.
+// group returns the segments from i on that merge into one. All are open meanwhile, so their number is bounded.
 func (p *pass) group(i int) []*segment {
 	set := p.l.settings.Load()
 	first := p.segments[i]
@@ -292,7 +290,7 @@ func (p *pass) group(i int) []*segment {
 	for most := p.l.o.Files.share(); n < len(p.segments) && n-i < most; n++ {
 		s := p.segments[n]
 		size += s.sealedSize.Load()
-		if p.leave(s) || p.deleted(s) || s.base >= p.end || size > set.SegmentBytes || s.next-first.base > math.MaxInt32 ||
+		if p.skips(s) || p.deleted(s) || s.base >= p.end || size > set.SegmentBytes || s.next-first.base > math.MaxInt32 ||
 			s.base != p.segments[n-1].next {
 			break
 		}
@@ -309,7 +307,7 @@ func (p *pass) keep(b batch.Batch, r *batch.Record) bool {
 		return false
 	}
 	if r.Offset >= p.from {
-		if p.succeeded.has(r.Offset) {
+		if p.superseded.has(r.Offset) {
 			return false
 		}
 	} else if p.keys.get(p.keys.hash(r.Key)) >= 0 {
@@ -319,15 +317,15 @@ func (p *pass) keep(b batch.Batch, r *batch.Record) bool {
 		return true
 	}
 	horizon, ok := b.DeleteHorizon()
-	return !ok || horizon > p.c.Now || p.left <= r.Offset
+	return !ok || horizon > p.c.Now || p.firstSkipped <= r.Offset
 }
 
-// compacted returns what becomes of a batch; kept is -1 if that is the batch itself, as it is.
-func (p *pass) compacted(b batch.Batch) (out batch.Batch, kept int, err error) {
+// filterBatch returns what becomes of a batch; kept is -1 if that is the batch itself, as it is.
+func (p *pass) filterBatch(b batch.Batch) (out batch.Batch, kept int, err error) {
 	if b.BaseOffset() >= p.end {
 		return b, -1, nil
 	}
-	tombstones, aborted := false, p.undone.has(b)
+	tombstones, aborted := false, p.aborted.has(b)
 	keep := func(r *batch.Record) bool {
 		if aborted || !p.keep(b, r) {
 			return false
@@ -340,8 +338,8 @@ func (p *pass) compacted(b batch.Batch) (out batch.Batch, kept int, err error) {
 		out, kept, err = p.filter.Apply(b, keep, p.c.Now+p.c.DeleteRetention.Milliseconds())
 	}
 	if err != nil {
-		p.left = min(p.left, b.BaseOffset())
-		return b, -1, nil // its records cannot be read: it stays, for whoever repairs it
+		p.firstSkipped = min(p.firstSkipped, b.BaseOffset())
+		return b, -1, nil // unreadable records stay for a later repair
 	}
 	p.done.Records += int64(b.Count())
 	p.done.Kept += int64(kept)

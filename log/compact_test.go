@@ -1,20 +1,27 @@
 package log
 
 import (
+	"bytes"
 	"context"
+	"errors"
 	"fmt"
+	"math"
 	"math/rand/v2"
+	"slices"
+	"strings"
+	"syscall"
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/testkit"
 )
 
 var cleanLogs = testkit.SizeFlag("cleanlogs", 100, 10_000, "random logs that TestCompactAsAModel compacts")
 
-// A12, C1, C3, A13: random logs are compacted, opened again and read as a map of their keys says. Nothing goes but what
-// has a successor, has no key, or is a tombstone whose time is over; all else is at its offset as it was written, and a
-// producer's last batches are known again.
+// Random logs are compacted, opened again and read as a map of their keys says. Nothing goes but what has a successor,
+// has no key, or is a tombstone whose time is over; all else is at its offset as it was written, and a producer's last
+// batches are known again. (A12, C1, C3, A13)
 func TestCompactAsAModel(t *testing.T) {
 	n := *cleanLogs
 	s := testkit.Seed(t)
@@ -27,7 +34,7 @@ func TestCompactAsAModel(t *testing.T) {
 	}
 }
 
-// A12: a key map that is too small for a log takes several passes, which lead to what one would.
+// A key map that is too small for a log takes several passes, which lead to what one would. (A12)
 func TestCompactWithASmallMap(t *testing.T) {
 	n := testkit.Size(2, 4)
 	s := testkit.Seed(t)
@@ -85,7 +92,8 @@ func (c *cleanRun) narrow() error {
 	return c.finish()
 }
 
-// A10, A12: segments that are trimmed away at any moment of a pass end neither the pass nor the log, and are no damage.
+// Segments that are trimmed away at any moment of a pass end neither the pass nor the log, and are no damage. (A10,
+// A12)
 func TestCompactBesideTrim(t *testing.T) {
 	n := 60
 	s := testkit.Seed(t)
@@ -153,4 +161,447 @@ func (c *cleanRun) beside(moment int) error {
 		}
 	}
 	return err
+}
+
+// cleanEnv is a log of which each record has a segment of its own.
+func cleanEnv(t *testing.T) *env {
+	e := memEnv(t)
+	each(e)
+	return e
+}
+
+// put appends records "key=value"; without "=", tombstones.
+func put(t *testing.T, l *Log, recs ...string) {
+	t.Helper()
+	for _, s := range recs {
+		r := record{ts: 1000 + l.EndOffset()}
+		key, value, ok := strings.Cut(s, "=")
+		r.key = []byte(key)
+		if ok {
+			r.value = []byte(value)
+		}
+		mustAppend(t, l, plain(r))
+	}
+}
+
+// left is what the log holds, in the form of put.
+func left(t *testing.T, l *Log) (recs []string) {
+	t.Helper()
+	got, err := readAll(l, l.StartOffset())
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, r := range got {
+		s := string(r.key)
+		if r.value != nil {
+			s += "=" + string(r.value)
+		}
+		recs = append(recs, s)
+	}
+	return recs
+}
+
+func wantLeft(t *testing.T, l *Log, want ...string) {
+	t.Helper()
+	if got := left(t, l); !slices.Equal(got, want) {
+		t.Fatalf("A12: the log holds %q, want %q", got, want)
+	}
+}
+
+func mustCompact(t *testing.T, l *Log, now int64) Compacted {
+	t.Helper()
+	done, err := l.Compact(context.Background(), Compaction{Now: now, DeleteRetention: time.Second})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return done
+}
+
+// flip damages the last byte of a segment's file.
+func (e *env) flip(base int64) {
+	e.t.Helper()
+	f, err := e.fs.Open(fileName(e.options().Dir, base, suffixLog), 0)
+	if err != nil {
+		e.t.Fatal(err)
+	}
+	b := make([]byte, 1)
+	if _, err = f.ReadAt(b, f.Size()-1); err == nil {
+		b[0] ^= 1
+		_, err = f.WriteAt(b, f.Size()-1)
+	}
+	if err = errors.Join(err, f.Close()); err != nil {
+		e.t.Fatal(err)
+	}
+}
+
+// A tombstone stays for its time from the first pass that met it on, and takes no older value back when it goes. (A12)
+func TestCompactTombstones(t *testing.T) {
+	e := cleanEnv(t)
+	l := e.open()
+	defer func() { l.Abandon() }()
+	put(t, l, "a=1", "b=1", "a", "c=1", "x=1")
+	mustCompact(t, l, 10_000)
+	wantLeft(t, l, "b=1", "a", "c=1", "x=1")
+	put(t, l, "x=2")
+	mustCompact(t, l, 10_999)
+	wantLeft(t, l, "b=1", "a", "c=1", "x=1", "x=2") // x=2 is in the active segment
+	e.close(l)
+	l = e.open()
+	put(t, l, "x=3")
+	mustCompact(t, l, 11_000)
+	wantLeft(t, l, "b=1", "c=1", "x=2", "x=3")
+}
+
+// A segment that is damaged stays as it is and is reported once; the others are compacted. (A8, A12)
+func TestCompactLeavesDamageAlone(t *testing.T) {
+	e := cleanEnv(t)
+	l := e.open()
+	put(t, l, "a=1", "b=1", "a=2", "b=2", "a=3", "x=1")
+	e.close(l)
+	e.flip(2)
+	name := fileName(e.options().Dir, 2, suffixLog)
+	before, err := readFile(e.fs, name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	l = e.open()
+	defer func() { l.Abandon() }()
+	done := mustCompact(t, l, 10_000)
+	if len(done.Damaged) != 1 || !errors.Is(done.Damaged[0], kafka.ErrCorrupt) {
+		t.Fatalf("%+v", done)
+	}
+	put(t, l, "x=2", "x=3")
+	if done = mustCompact(t, l, 10_000); len(done.Damaged) != 0 {
+		t.Fatalf("reported again: %+v", done)
+	}
+	if after, err := readFile(e.fs, name); err != nil || !bytes.Equal(after, before) {
+		t.Fatalf("A8: the damaged segment was changed: %v", err)
+	}
+	c := l.NewCursor(3)
+	defer c.Close()
+	recs, err := readAll(l, 3)
+	if err != nil || len(recs) != 4 || string(recs[0].value) != "2" || string(recs[1].value) != "3" {
+		t.Fatalf("%d records from 3 on, %v", len(recs), err)
+	}
+	if _, err := readAll(l, 0); !errors.Is(err, kafka.ErrCorrupt) {
+		t.Fatalf("A8: reading the damage: %v", err)
+	}
+}
+
+// While a segment cannot be compacted, the tombstones after it stay: it may hold an older value of theirs. (A12)
+func TestCompactKeepsTombstonesBehindDamage(t *testing.T) {
+	e := memEnv(t)
+	size := int64(len(plain(record{key: []byte("a"), value: []byte("1"), ts: 1})))
+	e.opts = func(o *Options) { o.SegmentBytes = 2 * size }
+	l := e.open()
+	put(t, l, "a=1", "b=1", "a", "c=1", "x=1")
+	e.close(l)
+	e.flip(0) // b=1
+	l = e.open()
+	defer func() { l.Abandon() }()
+	for i := range int64(4) {
+		mustCompact(t, l, 10_000*(i+1))
+		put(t, l, "x=2", "x=3", "x=4")
+	}
+	recs, err := readAll(l, 2)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, r := range recs {
+		if string(r.key) == "a" {
+			return
+		}
+	}
+	t.Fatalf("A12: of %d records none is the tombstone of a, and a=1 is there", len(recs))
+}
+
+// min.compaction.lag.ms: nothing from the first segment on that has a younger record is touched.
+func TestCompactMinLag(t *testing.T) {
+	e := cleanEnv(t)
+	l := e.open()
+	defer l.Abandon()
+	put(t, l, "a=1", "a=2", "a=3", "a=4", "a=5") // at 1000 to 1004 ms
+	lag := Compaction{Now: 2001, MinLag: 999 * time.Millisecond}
+	if d := l.Uncompacted(lag.Now, lag.MinLag); d.Oldest != 1000 || d.Dirty == 0 {
+		t.Fatalf("%+v", d)
+	}
+	done, err := l.Compact(context.Background(), lag)
+	if err != nil || done.To != 3 {
+		t.Fatalf("%+v, %v", done, err)
+	}
+	wantLeft(t, l, "a=3", "a=4", "a=5")
+	lag.Now++
+	if _, err = l.Compact(context.Background(), lag); err != nil {
+		t.Fatal(err)
+	}
+	wantLeft(t, l, "a=4", "a=5")
+}
+
+// A pass that is told to end, at whatever moment, leaves what was there, or a part of it compacted, and no file of its
+// own.
+func TestCompactIsEnded(t *testing.T) {
+	stop := errors.New("stop")
+	for _, how := range []string{"pace", "ready", "context", "abandon"} {
+		for at := 1; ; at++ {
+			e := cleanEnv(t)
+			l := e.open()
+			put(t, l, "a=1", "b=1", "a=2", "b=2", "c", "a=3", "x=1")
+			ctx, cancel := context.WithCancel(context.Background())
+			n := 0
+			hit := func(is string) error {
+				if n++; how != is && (is != "pace" || how == "ready") || n != at {
+					return nil
+				}
+				switch how {
+				case "context":
+					cancel()
+					return nil
+				case "abandon":
+					l.Abandon()
+					return nil
+				}
+				return stop
+			}
+			c := Compaction{Now: 10_000, DeleteRetention: time.Second, Pace: func(int) error { return hit("pace") }}
+			if how == "ready" {
+				c.Pace, c.Ready = nil, func() error { return hit("ready") }
+			}
+			_, err := l.Compact(ctx, c)
+			cancel()
+			if err == nil {
+				break // at is behind the last moment
+			}
+			if want := map[string]error{
+				"pace": stop, "ready": stop, "context": context.Canceled, "abandon": kafka.ErrClosed,
+			}[how]; !errors.Is(err, want) {
+				t.Fatalf("%s %d: %v", how, at, err)
+			}
+			if how != "abandon" {
+				e.whole(l)
+				l.Abandon()
+			}
+			e.epoch++
+			l = e.open()
+			e.whole(l)
+			mustCompact(t, l, 10_000)
+			wantLeft(t, l, "b=2", "c", "a=3", "x=1")
+			e.whole(l)
+			l.Abandon()
+		}
+	}
+}
+
+// Segments that have become small are made into one; one that nothing is taken from stays as it is.
+func TestCompactMakesFewSegments(t *testing.T) {
+	e := memEnv(t)
+	e.opts = func(o *Options) { o.SegmentBytes = 200 }
+	l := e.open()
+	defer l.Abandon()
+	put(t, l, "a=1", "b=1", "c=1", "a=2", "b=2", "c=2", "d=1", "e=1", "x=1")
+	mustCompact(t, l, 1)
+	put(t, l, "x=2", "x=3", "x=4", "x=5")
+	mustCompact(t, l, 1)
+	wantLeft(t, l, "a=2", "b=2", "c=2", "d=1", "e=1", "x=4", "x=5")
+	bases := e.bases()
+	if bases[1] < 4 {
+		t.Fatalf("A12: small segments were left: %v", bases)
+	}
+	full := bases[:3] // nothing goes from them any more, and no two fit one segment
+	before := e.fileIDs(full)
+	put(t, l, "y=1", "y=2", "y=3")
+	if done := mustCompact(t, l, 1); done.Segments == 0 {
+		t.Fatalf("the pass had nothing to do: %+v", done)
+	}
+	if after := e.fileIDs(full); !slices.Equal(after, before) {
+		t.Fatalf("segments %v were written anew though nothing went from them: their files were %v, now %v",
+			full, before, after)
+	}
+}
+
+// fileIDs tells the files of segments from all others: one that is written anew has another ID.
+func (e *env) fileIDs(bases []int64) (ids []uint64) {
+	e.t.Helper()
+	for _, base := range bases {
+		info, err := e.fs.Stat(fileName(e.options().Dir, base, suffixLog))
+		if err != nil {
+			e.t.Fatal(err)
+		}
+		ids = append(ids, info.ID)
+	}
+	return ids
+}
+
+// A pass does not take the space that is kept free. (F2)
+func TestCompactLeavesSpaceFree(t *testing.T) {
+	e := cleanEnv(t)
+	l := e.open()
+	put(t, l, "a=1", "a=2", "x=1")
+	e.close(l)
+	e.opts = func(o *Options) { o.SegmentBytes, o.MinFree = 1, 1<<62 }
+	l = e.open()
+	defer l.Abandon()
+	if _, err := l.Compact(context.Background(), Compaction{Now: 1}); !errors.Is(err, kafka.ErrDiskFull) {
+		t.Fatal(err)
+	}
+	wantLeft(t, l, "a=1", "a=2", "x=1")
+	e.whole(l)
+}
+
+// A segment that cannot be opened is reported, and does not keep the others from being compacted, in whichever pass;
+// when it can, it is compacted too. (A12)
+func TestCompactPassesOverWhatCannotBeOpened(t *testing.T) {
+	e, fsys := pickyEnv(t)
+	each(e)
+	l := e.open()
+	put(t, l, "a=1", "b=1", "a=2", "b=2", "a=3", "c=1", "c=2", "x=1")
+	e.close(l)
+	bad := fileName(e.options().Dir, 2, suffixLog)
+	fsys.refuse = func(op, name string) error {
+		if op == "open" && name == bad {
+			return syscall.EIO
+		}
+		return nil
+	}
+	l = e.open()
+	reports, to := 0, int64(0)
+	for range 3 {
+		done := mustCompact(t, l, 10_000)
+		reports, to = reports+len(done.Damaged), done.To
+	}
+	if reports != 1 || to != 7 {
+		t.Errorf("A12: reported %d times, and the keys up to %d have had their turn", reports, to)
+	}
+	recs, err := readAll(l, 3)
+	if err != nil || len(recs) != 4 { // b=2, a=3, c=2, x=1
+		t.Fatalf("A12: %d records behind the segment, %v", len(recs), err)
+	}
+	e.close(l)
+	fsys.refuse = func(string, string) error { return nil }
+	l = e.open()
+	defer l.Abandon()
+	put(t, l, "x=2")
+	mustCompact(t, l, 10_000)
+	wantLeft(t, l, "b=2", "a=3", "c=2", "x=1", "x=2")
+}
+
+// A key that was deleted stays so when a segment with an older value of it, that was damaged while the tombstone had
+// its time, is whole again. (A12)
+func TestDeletedKeyStaysDeletedWhenDamageHeals(t *testing.T) {
+	e := cleanEnv(t)
+	l := e.open()
+	put(t, l, "k=old", "a=1", "k", "b=1", "x=1")
+	e.close(l)
+	name := fileName(e.options().Dir, 0, suffixLog)
+	before, err := readFile(e.fs, name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	e.flip(0)
+	l = e.open()
+	for i := range int64(3) {
+		mustCompact(t, l, 10_000*(i+1))
+		put(t, l, "x=2")
+	}
+	e.close(l)
+	if err := writeFile(e.fs, name, before, true); err != nil {
+		t.Fatal(err)
+	}
+	for i := range int64(4) { // restarts
+		l = e.open()
+		for k := range int64(3) {
+			put(t, l, "x=3")
+			mustCompact(t, l, 100_000*(3*i+k+1))
+			var last []byte
+			recs, err := readAll(l, 0)
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, r := range recs {
+				if string(r.key) == "k" {
+					last = r.value
+				}
+			}
+			if last != nil {
+				t.Fatalf("A12: k=%s is back after restart %d", last, i)
+			}
+		}
+		e.close(l)
+	}
+}
+
+// A pass that may use any amount of memory ends, and does what one with little does. (A12)
+func TestCompactWithAMapOfAnySize(t *testing.T) {
+	for _, size := range []int64{0, 1 << 20, 1 << 40, 1 << 60, 1 << 61, 1 << 62, math.MaxInt64} {
+		t.Run(fmt.Sprint(size), func(t *testing.T) {
+			l := cleanEnv(t).open()
+			defer l.Abandon()
+			put(t, l, "a=1", "b=1", "a=2", "b=2", "a=3", "x=1")
+			ends(t, l, "the pass", func() {
+				done, err := l.Compact(t.Context(), Compaction{Now: 10_000, MapBytes: size})
+				if err != nil || done.To != 5 || done.More {
+					t.Errorf("%+v, %v", done, err)
+				}
+			})
+			wantLeft(t, l, "b=2", "a=3", "x=1")
+		})
+	}
+}
+
+// A swap that fails half way ends its log: readers of what it replaces, lookups, Verify and later passes say so, and
+// the reopened log has all of it. (F4)
+func TestSwapFailsHalfWay(t *testing.T) {
+	for at := 1; at <= 3; at++ { // the syncs of the directory in a swap
+		t.Run(fmt.Sprint(at), func(t *testing.T) {
+			e, fsys := pickyEnv(t)
+			e.opts = func(o *Options) { o.SegmentBytes = 1 }
+			l := e.open()
+			put(t, l, "a=1", "b=1", "a=2", "b=2", "c=1", "d=1", "x=1")
+			e.close(l)
+			e.opts = func(o *Options) { o.Files = NewFileBudget(1) }
+			l = e.open()
+			ready := false
+			compact := func() (err error) {
+				_, err = l.Compact(t.Context(), Compaction{Now: 10_000, Ready: func() error { ready = true; return nil }})
+				return err
+			}
+			syncs := 0
+			fsys.refuse = func(op, _ string) error {
+				if op == "syncdir" && ready {
+					if syncs++; syncs == at {
+						return syscall.EIO
+					}
+				}
+				return nil
+			}
+			failed := func(what string, fn func() error) {
+				t.Helper()
+				ends(t, l, what, func() {
+					if err := fn(); !errors.Is(err, kafka.ErrPartitionFailed) {
+						t.Errorf("F4: %s: %v", what, err)
+					}
+				})
+			}
+			failed("the pass", compact)
+			if syncs < at {
+				t.Fatalf("%d syncs", syncs)
+			}
+			if recs, err := readAll(l, 4); len(recs) != 3 && !errors.Is(err, kafka.ErrPartitionFailed) {
+				// others' files need room
+				t.Fatalf("%d records, %v", len(recs), err)
+			}
+			failed("a reader", func() error { _, err := readAll(l, 0); return err })
+			failed("a lookup by time", func() error { _, _, err := l.OffsetForTime(1000, math.MaxInt64); return err })
+			failed("a second pass", compact)
+			ends(t, l, "Verify", func() { _ = l.Verify(context.Background(), func(*kafka.CorruptError) {}) })
+			next, err := e.reopenFailed(l)
+			l.Abandon()
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer next.Abandon()
+			mustCompact(t, next, 10_000)
+			wantLeft(t, next, "a=2", "b=2", "c=1", "d=1", "x=1")
+			e.whole(next)
+		})
+	}
 }

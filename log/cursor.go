@@ -9,13 +9,13 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// errMoved says that a segment has been taken out of the row, or that the log is closed.
+// errMoved says that a segment has been taken out of the segment list, or that the log is closed.
 var errMoved = errors.New("segment was taken away")
 
 var errMissing = errors.New("the segment ends before its last offset")
 
-// Cursor reads a log's batches in order. It takes no lock and holds a reference to the segment that it stands in. A
-// Cursor is for one goroutine; it must be closed.
+// Cursor reads a log's batches in order. It takes no lock and holds a reference to its current segment. A Cursor is for
+// one goroutine; it must be closed.
 type Cursor struct {
 	l    *Log
 	next int64 // offset that is wanted next
@@ -33,9 +33,9 @@ type ChecksumMode int8
 const (
 	// CheckOnce: when it is first read since the log was opened.
 	CheckOnce ChecksumMode = iota
-	// CheckAlways: each time, since somebody may have truncated the file.
+	// CheckAlways: each time, since another process may have truncated the file.
 	CheckAlways
-	// CheckLater: by the cursor's user. Until then nothing of the batch is to be believed but its length and place.
+	// CheckLater: by the caller. Until then only the batch's length and position can be trusted.
 	CheckLater
 	// CheckWithin: by the cursor's user if the wanted offset is not the batch's first, else as CheckOnce.
 	CheckWithin
@@ -50,15 +50,15 @@ func (c *Cursor) Offset() int64 { return c.next }
 // MoveTo moves the cursor.
 func (c *Cursor) MoveTo(offset int64) {
 	if offset != c.next {
-		c.leave()
+		c.releaseSegment()
 		c.next = offset
 	}
 }
 
-// Close lets go of the segment. The bytes that Next returned are gone.
-func (c *Cursor) Close() { c.leave() }
+// Close releases the segment. The bytes that Next returned become invalid.
+func (c *Cursor) Close() { c.releaseSegment() }
 
-func (c *Cursor) leave() {
+func (c *Cursor) releaseSegment() {
 	if c.s != nil {
 		c.s.release()
 		c.s = nil
@@ -69,8 +69,8 @@ func (c *Cursor) leave() {
 // File is the file that the bytes of the last batch lie in, for vfs.Catch.
 func (c *Cursor) File() vfs.File { return c.w.f }
 
-// Next returns the next batch below the offset limit, with its checksum verified (see Check), and moves behind it: the
-// batch that holds the wanted offset (its first records may lie before), or the first behind it. At limit, or at the
+// Next returns the next batch below the offset limit, with its checksum verified (see Check), and moves after it: the
+// batch that holds the wanted offset (its first records may lie before), or the first after it. At limit, or at the
 // log end if that is lower, it returns nil and no error.
 //
 // The bytes alias the file or the cursor's buffer, are valid until the next call and must not be changed; touching
@@ -81,7 +81,7 @@ func (c *Cursor) Next(limit int64) (batch.Batch, error) {
 	// The log end is loaded before the segment's state: see segment.sealedSize.
 	limit = min(limit, c.l.end.Load())
 	if err := c.l.Err(); err != nil {
-		// What a sync that failed has left in memory need not be on the disk, and memory may be taken from it at any time.
+		// After a failed sync, cached pages may differ from the disk, and the kernel may drop them at any time.
 		limit = min(limit, c.l.durable.Load())
 		if c.next >= limit {
 			return nil, err
@@ -94,12 +94,12 @@ func (c *Cursor) Next(limit int64) (batch.Batch, error) {
 		return nil, nil
 	}
 	if c.next < c.l.start.Load() {
-		c.leave()
+		c.releaseSegment()
 		return nil, c.outOfRange(c.l.end.Load())
 	}
 	b, err := c.step(limit)
-	for err != nil && c.goesOn(err) {
-		c.leave()
+	for err != nil && c.shouldRetry(err) {
+		c.releaseSegment()
 		if c.next >= limit {
 			return nil, nil
 		}
@@ -109,7 +109,7 @@ func (c *Cursor) Next(limit int64) (batch.Batch, error) {
 		err = c.l.closedErr()
 	}
 	if err != nil {
-		c.leave()
+		c.releaseSegment()
 		if c.l.o.ReadOnly && errors.Is(c.l.Refresh(), kafka.ErrUnknownTopic) {
 			return nil, fmt.Errorf("%s: %w", c.l.o.TopicPartition, kafka.ErrUnknownTopic)
 		}
@@ -123,14 +123,13 @@ func (c *Cursor) Next(limit int64) (batch.Batch, error) {
 	return b, err
 }
 
-// goesOn reports whether the cursor, after this error of a step, tries again: in the row as it is now, or behind damage
-// that has been given up.
-func (c *Cursor) goesOn(err error) bool {
+// shouldRetry reports whether the cursor retries after err: in the current segments, or after damage that was given up.
+func (c *Cursor) shouldRetry(err error) bool {
 	if errors.Is(err, errMoved) {
 		return !c.l.closing.Load()
 	}
 	var d *kafka.CorruptError
-	if c.l.overtaken(err, c.l.segments.Load(), c.s) {
+	if c.l.changedByWriter(err, c.l.segments.Load(), c.s) {
 		return true
 	}
 	if !errors.As(err, &d) || !c.l.Skipped(max(d.From, c.next), d.To) || d.To <= c.next {
@@ -155,36 +154,36 @@ func (c *Cursor) outOfRange(end int64) error {
 }
 
 // missing says that the segments before the first one that is there are lost.
-func (l *Log) missing(r *row, offset int64) error {
+func (l *Log) missing(r *segmentList, offset int64) error {
 	s := r.after(offset)
 	return l.corrupt(s, offset, s.base, 0, errors.New("the segment before this one is missing"))
 }
 
 func (c *Cursor) step(limit int64) (b batch.Batch, err error) {
 	if c.s == nil {
-		if err := c.enter(limit); err != nil {
+		if err := c.seek(limit); err != nil {
 			return nil, err
 		}
 	}
 	if c.atSegmentEnd() {
-		if err := c.leap(limit); err != nil {
+		if err := c.nextSegment(limit); err != nil {
 			return nil, err
 		}
 	}
 	return c.read(limit)
 }
 
-// leap goes from the end of a segment to the one that holds the wanted offset. Since the cursor entered it, the row may
-// have got segments that begin elsewhere.
-func (c *Cursor) leap(limit int64) error {
+// nextSegment moves from the end of a segment to the one that holds the wanted offset. Compaction may have merged
+// segments meanwhile.
+func (c *Cursor) nextSegment(limit int64) error {
 	r := c.l.segments.Load()
 	s := r.find(c.next)
 	if s != nil && s.base == c.next {
-		return c.stand(s)
+		return c.openSegment(s)
 	}
 	if s == nil || s != c.s {
-		c.leave()
-		return c.enter(limit)
+		c.releaseSegment()
+		return c.seek(limit)
 	}
 	n := r.after(s.base)
 	return c.l.corrupt(s, c.next, n.base, c.pos, errMissing)
@@ -195,14 +194,14 @@ func (c *Cursor) atSegmentEnd() bool {
 	return size >= 0 && c.pos >= size
 }
 
-// enter stands in the segment that holds the wanted offset, at a batch that is not behind it.
-func (c *Cursor) enter(limit int64) (err error) {
+// seek moves into the segment that holds the wanted offset, to its batch or an earlier one.
+func (c *Cursor) seek(limit int64) (err error) {
 	r := c.l.segments.Load()
 	s := r.find(c.next)
 	if s == nil {
 		return c.l.missing(r, c.next)
 	}
-	if err := c.stand(s); err != nil {
+	if err := c.openSegment(s); err != nil {
 		return err
 	}
 	defer vfs.Catch(vfs.Arm(), c.w.f, &err)
@@ -210,12 +209,12 @@ func (c *Cursor) enter(limit int64) (err error) {
 	return err
 }
 
-// stand goes to the start of s.
-func (c *Cursor) stand(s *segment) error {
+// openSegment goes to the start of s.
+func (c *Cursor) openSegment(s *segment) error {
 	if !s.acquire() {
 		return errMoved
 	}
-	c.leave()
+	c.releaseSegment()
 	c.s, c.pos, c.due = s, 0, s.base
 	f, err := s.open()
 	if err != nil {
@@ -236,12 +235,12 @@ func (c *Cursor) read(limit int64) (b batch.Batch, err error) {
 		if c.pos >= c.w.limit {
 			return nil, c.l.corrupt(c.s, c.next, min(limit, c.s.end(limit)), c.pos, errMissing)
 		}
-		b, err := c.check()
+		b, err := c.checkedBatch()
 		if err == nil {
 			err = checkPlace(b, c.due, c.l.o.Epoch)
 		}
 		if isDamage(err) {
-			if err := c.passOver(err); err != nil {
+			if err := c.skipDamage(err); err != nil {
 				return nil, err
 			}
 			continue
@@ -259,8 +258,8 @@ func (c *Cursor) read(limit int64) (b batch.Batch, err error) {
 	}
 }
 
-// check returns the batch at the cursor, with its checksum checked as Check says.
-func (c *Cursor) check() (batch.Batch, error) {
+// checkedBatch returns the batch at the cursor, with its checksum checked as Check says.
+func (c *Cursor) checkedBatch() (batch.Batch, error) {
 	if c.Check != CheckAlways {
 		h, n, err := c.w.header(c.pos)
 		if err != nil {
@@ -279,9 +278,9 @@ func (c *Cursor) check() (batch.Batch, error) {
 	return b, err
 }
 
-// passOver goes to the first whole batch behind the damage at the cursor, if the wanted offset is not hidden by it;
-// else it says what is.
-func (c *Cursor) passOver(reason error) error {
+// skipDamage moves to the first whole batch after the damage. If the damage hides the wanted offset, it returns that
+// error.
+func (c *Cursor) skipDamage(reason error) error {
 	from := c.next
 	if c.due >= 0 {
 		from = c.due

@@ -1,36 +1,31 @@
-// Package log keeps one partition as an ordered row of segment files: append, read, flush, roll, recover, retain,
-// compact, verify. It is exported for reading and carries no promise of compatibility.
+// Package log keeps one partition as a sequence of segment files: append, read, flush, roll, recover, retain, compact,
+// verify. It is exported for reading and carries no promise of compatibility.
 //
 // # Invariants
 //
-//   - recovery point ≤ durable end ≤ log end offset. The recovery point is what the checkpoints know, the durable end
-//     is what a completed fdatasync has covered, the log end offset is what readers may see.
-//   - A batch is published whole or not at all: its bytes and its index entry are in place before one atomic store of
-//     the log end offset, and readers look at nothing behind that.
-//   - Offsets rise, without gaps as they are given; an offset below the durable end is never given to another record.
-//   - Each batch begins at the offset behind the one before it, within a segment and from one to the next, also after
-//     compaction, which leaves holes within batches only. Base offsets are under no checksum; this is how a wrong one
-//     is found.
-//   - The log start offset never goes back, is recorded durably before anything is removed, and never leads the durable
-//     end.
-//   - Compaction removes no record but those whose key has a later one, tombstones whose time is over, those without a
-//     key, and those of aborted transactions. What stays has its offset, order and timestamp. It goes no further than
-//     the last stable offset, and believes no marker that is not durable.
-//   - The last stable offset is that of the first transaction that is open, or the log end. It never goes back, and no
+//   - recovery point ≤ durable end ≤ log end offset. The checkpoints know the recovery point, a completed fdatasync has
+//     covered the durable end, and readers may see up to the log end offset.
+//   - A batch is published whole or not at all. Its bytes and its index entry are in place before one atomic store of
+//     the log end offset, and readers never look past that.
+//   - Offsets are assigned without gaps. An offset below the durable end is never given to another record.
+//   - Each batch begins at the offset after the previous one, also across segments. Compaction leaves holes only within
+//     batches, so indexes, cursors and committed offsets do not notice it. No checksum covers a base offset; this rule
+//     finds a wrong one.
+//   - The log start offset never goes back, is durable before anything is removed, and never leads the durable end.
+//   - Compaction removes only superseded records, expired tombstones, records without a key, and aborted records. The
+//     others keep their offsets, order and timestamps. It stops at the last stable offset and acts only on durable
+//     markers.
+//   - The last stable offset is that of the first open transaction, or the log end. It never goes back, and no
 //     transaction is ended by another one's marker.
-//   - What a failed append left behind the end is never published, and cut away by recovery.
-//   - One failed sync or store finishes the log: it takes no more appends, its waiting acknowledgements fail, its
-//     durable end stays, and nothing behind that is read any more: memory may show what the disk does not have. It has
-//     to be opened again, which goes through recovery; after a failed sync, in the same process, that believes nothing
-//     behind the durable end (Options.Believe). If no sync has covered yet what the log was opened with, it is
-//     Unproven: that may have been durable before, and the disk tells when no reader has the last segment any more
-//     (Released).
-//   - The recovery point never goes back, whatever comes late.
-//   - Indexes are hints. An entry is believed if the valid batch that it names confirms it; else the index is rebuilt.
-//     One that was rebuilt from a log with holes does not hide them from a lookup by time.
-//   - Transaction indexes are hints too: one is believed if it has the checksum that the checkpoints know.
-//   - Producer snapshots are hints. One is believed if its checksum is right and it says that it is this partition's,
-//     at the offset in its name.
+//   - The bytes of a failed append are never published, and recovery cuts them.
+//   - One failed sync or store fails the log. Appends and waiting acknowledgements fail, and readers stop at the
+//     durable end, because memory may differ from the disk. The log has to be reopened, through recovery: see
+//     Log.TrustedEnd and Log.NeedsReread.
+//   - The recovery point never goes back.
+//   - Indexes are hints. An entry is trusted if its batch confirms it; otherwise the index is rebuilt. An index that
+//     was rebuilt from a damaged segment does not hide the damage from a lookup by time.
+//   - A transaction index is trusted if it has the checksum that the checkpoints know.
+//   - A producer snapshot is trusted if its checksum is right and it names this partition and its own offset.
 //
 // # On disk
 //
@@ -48,64 +43,58 @@
 //
 // # Append
 //
-//  1. The producer's sequence is checked; a duplicate is answered with its first offsets.
-//  2. The first append since Open marks the partition dirty in the checkpoints, durably, and makes the directory and
-//     the first segment if they are missing: every name is synced before anything in it is acknowledged.
-//  3. A segment that is full is sealed: trimmed, indexes written, all synced; then the recovery point is moved to its
-//     end, durably; then the next segment is made and its name synced. So only the last segment can hold anything past
-//     the recovery point.
-//  4. Space is reserved in growing steps; a full disk is an error here and has no effect.
-//  5. The batch gets its offset and leader epoch, is copied into the segment, indexed, published.
+//  1. The producer's sequence is checked. A duplicate is answered with its first offsets.
+//  2. The first append since Open creates the directory and marks the partition dirty, durably. Every name is synced
+//     before a record under it is acknowledged.
+//  3. A full segment is sealed: trimmed, indexes written, all synced. The recovery point moves to its end, durably.
+//     Then the next segment is created. So only the last segment reaches past the recovery point.
+//  4. Space is reserved in growing steps. A full disk is an error here and has no effect.
+//  5. The batch gets its offset and leader epoch, and is copied into the segment, indexed and published.
 //
 // # Retention and trimming
 //
-//  1. The active segment is rolled if it has come of age, or if all of it may go.
-//  2. The log start moves, durably: behind the segments that are too many or too old, or to where TrimTo is told.
-//  3. The segments before it are taken out of the row, then unlinked. Whoever reads one keeps it.
+//  1. The active segment is rolled if it has reached its age, or if all of it has expired.
+//  2. The log start moves, durably: past the expired segments, or to the offset given to TrimTo.
+//  3. The segments before it leave the segment list and are unlinked. Their readers keep them.
 //
 // # Compaction
 //
-//  1. The last offset of each key behind the cleaner point is remembered, in bounded memory; what has no room is for
-//     the next pass.
-//  2. What stays of a segment, or of several neighbours, is written to .cleaned and synced. Where nothing goes, nothing
-//     is written.
-//  3. It is renamed to .swap, and the directory synced: from here on Open finishes what follows.
-//  4. The sources' other files are removed, and the directory synced; .swap is renamed to .log, and the directory
-//     synced.
-//  5. The row is replaced. Whoever reads a source keeps it.
+//  1. Each key after the cleaner point is mapped to its last offset, in bounded memory. The rest waits for the next
+//     pass.
+//  2. The survivors of one or more segments are written to .cleaned and synced. If all survive, nothing is written.
+//  3. The file is renamed to .swap, and the directory synced. From here on Open would finish the remaining steps.
+//  4. The sources' other files are removed, and .swap is renamed to .log. The directory is synced after each.
+//  5. The segment list is replaced. Readers keep their sources.
 //
 // # Recovery
 //
-// Each Open removes a .cleaned file, finishes a .swap, and removes what lies before the log start. Of a partition that
-// was not closed in order:
+// Each Open removes a .cleaned file, finishes a .swap, and removes what lies before the log start. After an unclean
+// shutdown:
 //
-//  1. Segments below the recovery point are left alone. From it on batches are read in order, from the disk and not
-//     from what a failed sync may have left in the page cache; the log ends at the first one that is not whole: its
-//     length, checksum and offset must be right. Where no crash explains a bad batch, it is damage and the log goes on
-//     behind it, or the file is refused: see scan.go.
-//  2. Bytes behind that end that are not zero are copied to the quarantine, synced; segments behind it are moved there.
-//  3. If there was such a tail, the last segment is cut to the end and synced, so that nothing behind it can come back.
-//     Without one nothing is synced: what was found behind the recovery point waits for that like what is appended,
-//     also in Close, and the durable end is where it surely was.
-//  4. Producer state, open transactions among it, is the newest snapshot at or below the end, and the batches behind
-//     that.
-//  5. A log whose whole batches end below its recovery point has lost what it promised to keep: Open fails with
-//     *kafka.CorruptError, and nothing is cut or moved. If all that is lost has been given up (Options.Skips), it goes
-//     on behind that.
+//  1. Batches are read from the recovery point on, from the disk and not from what a failed sync has left in the page
+//     cache. The log ends at the first torn batch. Where no crash explains a bad batch, it is damage and the log goes
+//     on after it, or the file is refused: see scan.go.
+//  2. Bytes after that end that are not zero are copied to the quarantine, durably. Later segments are moved there.
+//  3. If there was such a tail, the segment is cut and synced. Otherwise a new batch could fill a hole exactly and
+//     bring the stale batch after it back. Without a tail or damage nothing is synced, and the durable end starts at
+//     the recovery point.
+//  4. Producer state and open transactions come from the newest snapshot at or below the end, and the batches after it.
+//  5. If the log ends below its recovery point, Open fails with *kafka.CorruptError and changes nothing. If the lost
+//     offsets have been given up (Options.Skips), the log goes on after them.
 //
-// A crash in the middle of recovery leaves a log on which the same recovery gives the same result.
+// After a crash in the middle of recovery, the next recovery gives the same result.
 //
 // # Locks
 //
-// Log.cleaning (a pass of compaction) is taken before Log.shape (segments are taken out, or swapped), that before
-// Log.mu (appends, producer state), that before segment.mu (opening and loading of a sealed segment), that before
-// Files.mu; flush.mu (rounds of the group commit) is taken alone. To close a file of another log its Log.mu is tried,
-// never waited for. Sealing a segment holds Log.mu while it waits for its turn to sync; leaders take no lock while they
-// have theirs. Readers take none of them, except the first that touches a sealed segment, one that finds an index
-// wrong, and those of a log that is read only, which look what somebody else has done.
+// The order is Log.compactMu (a pass of compaction), Log.segmentsMu (removing or swapping segments), Log.mu (appends,
+// producer state), segment.mu (opening and loading), FileBudget.mu. groupCommit.mu is taken alone.
+//
+// To close a file of another log, its Log.mu is tried and never waited for. Sealing a segment holds Log.mu while it
+// waits for its turn to sync, and leaders of a group commit take no lock during theirs. Readers take a lock only to
+// open a sealed segment, to rebuild an index, and to refresh a read-only log.
 //
 // # Not promised
 //
-// No goroutine and no timer belongs to this package: nothing is flushed unless somebody calls Flush, WaitDurable or
-// Close, and nothing removed or compacted unless somebody calls Retain, TrimTo or Compact.
+// The package has no background goroutine and no timer. Only Flush, WaitDurable and Close flush. Only Retain, TrimTo
+// and Compact remove records.
 package log

@@ -7,13 +7,12 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// FileBudget bounds the segment files that the logs of an engine have open together. Those that nobody has used for a
-// while are closed, the unsynced ones after a sync, and opened again when somebody needs them. A file that is being
-// read or written is never closed, so there may be more for a moment.
+// FileBudget bounds the open segment files of an engine's logs. Idle files are synced if needed, closed, and reopened
+// on demand. A file in use is never closed, so the bound may be exceeded for a moment.
 type FileBudget struct {
-	most int64
-	n    atomic.Int64 // in mu.open
-	mu   struct {
+	limit int64
+	n     atomic.Int64 // in mu.open
+	mu    struct {
 		sync.Mutex
 		open map[*segment]*Log
 	}
@@ -21,7 +20,7 @@ type FileBudget struct {
 
 // NewFileBudget returns a budget of so many files.
 func NewFileBudget(most int) *FileBudget {
-	f := &FileBudget{most: int64(most)}
+	f := &FileBudget{limit: int64(most)}
 	f.mu.open = map[*segment]*Log{}
 	return f
 }
@@ -35,11 +34,11 @@ func (f *FileBudget) share() int {
 	if f == nil {
 		return most
 	}
-	return int(min(max(f.most/8, 2), most))
+	return int(min(max(f.limit/8, 2), most))
 }
 
-// AtLimit reports whether somebody waits for files to be closed: who can do without one lets go of it.
-func (f *FileBudget) AtLimit() bool { return f.n.Load() >= f.most }
+// AtLimit reports whether the budget is used up. Readers then close the cursors that they can do without.
+func (f *FileBudget) AtLimit() bool { return f.n.Load() >= f.limit }
 
 // opened counts the file of s, and closes others if they are too many.
 func (f *FileBudget) opened(s *segment, l *Log) {
@@ -51,8 +50,8 @@ func (f *FileBudget) opened(s *segment, l *Log) {
 	n := int64(len(f.mu.open))
 	f.n.Store(n)
 	f.mu.Unlock()
-	if n > f.most {
-		f.evict(int(n - f.most))
+	if n > f.limit {
+		f.evict(int(n - f.limit))
 	}
 }
 
@@ -76,7 +75,7 @@ type victim struct {
 func (f *FileBudget) evict(n int) {
 	for range 2 { // the second time, those too that have been used since the last time
 		for _, v := range f.victims(n + n/2 + 1) {
-			if n > 0 && v.l.closeCold(v.s) {
+			if n > 0 && v.l.closeIdle(v.s) {
 				n--
 			}
 		}
@@ -102,10 +101,10 @@ func (f *FileBudget) victims(n int) (vs []victim) {
 	return vs
 }
 
-// closeCold closes the file of a segment that nobody uses now. It reports whether it has.
-func (l *Log) closeCold(s *segment) bool {
+// closeIdle closes the file of an idle segment, and reports whether it could.
+func (l *Log) closeIdle(s *segment) bool {
 	if s.sealedSize.Load() >= 0 {
-		return s.closeCold()
+		return s.closeIdle()
 	}
 	// The writer may be in the middle of something, and may itself be waiting for us.
 	if !l.mu.TryLock() {
@@ -116,24 +115,25 @@ func (l *Log) closeCold(s *segment) bool {
 	if f == nil || l.mu.closed || l.segments.Load().active != s || l.Err() != nil {
 		return false
 	}
-	if !l.o.ReadOnly && l.durable.Load() < l.end.Load() && l.syncAlone(*f) != nil {
+	if !l.o.ReadOnly && l.durable.Load() < l.end.Load() && l.syncExclusive(*f) != nil {
 		return false
 	}
-	return s.closeCold()
+	return s.closeIdle()
 }
 
-// patient is a file system that tries once more, after files have been closed, if the process has too many open.
-type patient struct {
+// retryWhenOutOfFiles is a file system that closes idle files and retries once when the process is out of file
+// descriptors.
+type retryWhenOutOfFiles struct {
 	vfs.FS
 	files *FileBudget
 }
 
-func (p patient) SyncDir(dir string) error {
-	_, err := p.again(func() (vfs.File, error) { return nil, p.FS.SyncDir(dir) })
+func (p retryWhenOutOfFiles) SyncDir(dir string) error {
+	_, err := p.retry(func() (vfs.File, error) { return nil, p.FS.SyncDir(dir) })
 	return err
 }
 
-func (p patient) again(open func() (vfs.File, error)) (vfs.File, error) {
+func (p retryWhenOutOfFiles) retry(open func() (vfs.File, error)) (vfs.File, error) {
 	f, err := open()
 	if vfs.IsTooManyOpen(err) {
 		p.files.evict(p.files.Count()/4 + 1)
@@ -142,14 +142,14 @@ func (p patient) again(open func() (vfs.File, error)) (vfs.File, error) {
 	return f, err
 }
 
-func (p patient) Create(name string, limit int64) (vfs.File, error) {
-	return p.again(func() (vfs.File, error) { return p.FS.Create(name, limit) })
+func (p retryWhenOutOfFiles) Create(name string, limit int64) (vfs.File, error) {
+	return p.retry(func() (vfs.File, error) { return p.FS.Create(name, limit) })
 }
 
-func (p patient) Open(name string, limit int64) (vfs.File, error) {
-	return p.again(func() (vfs.File, error) { return p.FS.Open(name, limit) })
+func (p retryWhenOutOfFiles) Open(name string, limit int64) (vfs.File, error) {
+	return p.retry(func() (vfs.File, error) { return p.FS.Open(name, limit) })
 }
 
-func (p patient) OpenRead(name string) (vfs.File, error) {
-	return p.again(func() (vfs.File, error) { return p.FS.OpenRead(name) })
+func (p retryWhenOutOfFiles) OpenRead(name string) (vfs.File, error) {
+	return p.retry(func() (vfs.File, error) { return p.FS.OpenRead(name) })
 }

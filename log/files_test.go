@@ -1,13 +1,15 @@
 package log
 
 import (
+	"bytes"
+	"fmt"
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// A1: the file of the active segment may be closed because too many are open, but not before it is synced: without a
-// file WaitDurable takes all records for durable, and a power cut must not take one of them.
+// The file of the active segment may be closed because too many are open, but not before it is synced: without a file
+// WaitDurable takes all records for durable, and a power cut must not take one of them. (A1)
 func TestActiveFileIsSyncedBeforeItIsClosed(t *testing.T) {
 	e, sim := simEnv(t)
 	e.opts = func(o *Options) { o.Files = NewFileBudget(1) }
@@ -27,4 +29,88 @@ func TestActiveFileIsSyncedBeforeItIsClosed(t *testing.T) {
 		t.Fatalf("A1: WaitDurable has returned for offset 2, and after the power cut the log ends at %d", end)
 	}
 	wantRecords(t, l, want)
+}
+
+// The file of a segment that is removed, or replaced, stays open for the reader that stands in it, however many files
+// others need. (B1)
+func TestReaderKeepsTheFileOfARemovedSegment(t *testing.T) {
+	for how, remove := range map[string]func(t *testing.T, l *Log){
+		"trimmed": func(t *testing.T, l *Log) {
+			if err := l.TrimTo(t.Context(), 4); err != nil {
+				t.Fatal(err)
+			}
+		},
+		"compacted": func(t *testing.T, l *Log) {
+			if done := mustCompact(t, l, 10_000); done.Segments == 0 {
+				t.Fatalf("%+v", done)
+			}
+		},
+	} {
+		t.Run(how, func(t *testing.T) {
+			e, _ := simEnv(t)
+			size := int64(len(plain(record{key: []byte("a"), value: []byte("1"), ts: 1})))
+			e.opts = func(o *Options) { o.SegmentBytes, o.Files = 2*size, NewFileBudget(1) }
+			l := e.open()
+			defer l.Abandon()
+			put(t, l, "a=1", "b=1", "a=2", "b=2", "a=3", "c=1", "d=1", "e=1", "x=1")
+			c := l.NewCursor(0)
+			defer c.Close()
+			b, err := c.Next(2)
+			if err != nil {
+				t.Fatal(err)
+			}
+			want := bytes.Clone(b)
+			remove(t, l)
+			for range 3 { // files come and go
+				if _, err := readAll(l, 4); err != nil {
+					t.Fatal(err)
+				}
+			}
+			got := make([]byte, len(want))
+			if _, err := c.File().ReadAt(got, 0); err != nil || !bytes.Equal(got, want) {
+				t.Fatalf("B1: the file under a reader: %v", err)
+			}
+			if how == "compacted" {
+				if b, err := c.Next(2); err != nil || b.BaseOffset() != 1 {
+					t.Fatalf("B1: the next batch of the old segment: %v", err)
+				}
+			}
+		})
+	}
+}
+
+// Compaction of a log with many more segments than the budget has files stays within the budget, calls nothing damaged,
+// and comes to its end. (F11)
+func TestCompactManySegmentsWithFewFiles(t *testing.T) {
+	const segments, budget = 400, 16
+	e, sim := simEnv(t)
+	each(e)
+	l := e.open()
+	for i := range segments {
+		put(t, l, fmt.Sprintf("k%d=%d", i%10, i))
+	}
+	put(t, l, "x=1")
+	e.close(l)
+	files := NewFileBudget(budget)
+	e.opts = func(o *Options) { o.Files = files } // all of it would fit one segment now
+	sim.SetMaxOpen(2 * budget)
+	l = e.open()
+	defer l.Abandon()
+	most := 0
+	done, err := l.Compact(t.Context(), Compaction{Now: 10_000, Pace: func(int) error {
+		most = max(most, files.Count())
+		return nil
+	}})
+	if err != nil || len(done.Damaged) > 0 || done.To != segments || done.More {
+		t.Fatalf("F11: %+v, %v", done, err)
+	}
+	if most > budget {
+		t.Errorf("F11: %d files were open, the budget is %d", most, budget)
+	}
+	if n := l.Segments(); n > segments*3/4 {
+		t.Errorf("F11: %d segments are left of %d", n, segments)
+	}
+	if recs := left(t, l); len(recs) != 11 {
+		t.Errorf("A12: the log holds %q", recs)
+	}
 }

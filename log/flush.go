@@ -12,14 +12,13 @@ import (
 	"github.com/runnelmq/runnel/internal/sabotage"
 )
 
-// flush is the group commit of one log. At most one sync of its file runs; who needs a later one joins the next round,
-// which the first of them leads when the running one has ended. So each sync covers everybody who came while the last
-// one ran.
-type flush struct {
-	// running has room for whoever syncs the file: the leader of a round, or a seal (syncAlone). A channel and no lock:
-	// it is held across a wait.
+// groupCommit is the group commit of one log. At most one sync of its file runs. Callers that need a later sync join
+// the next round, and the first of them leads it. So each sync covers all callers that arrived during the last one.
+type groupCommit struct {
+	// running is held while the file is synced, by the leader of a round or by syncExclusive. It is a channel because it
+	// is held across a wait.
 	running chan struct{}
-	// leaders are those whose round has not ended; Close waits for them.
+	// leaders counts the unfinished rounds; Close waits for them.
 	leaders sync.WaitGroup
 	mu      struct {
 		sync.Mutex
@@ -35,9 +34,9 @@ type round struct {
 	err    error
 }
 
-// WaitDurable returns nil once a sync has covered every offset below upto, leading the group commit if nobody else
-// does. An upto behind the log end is kafka.ErrOffsetOutOfRange. A ctx that ends first gives its error; the records may
-// still become durable then. A caller whose ctx can end does not sync by itself, since a sync cannot be left.
+// WaitDurable returns nil once a sync has covered every offset below upto. It leads the next group commit or joins it.
+// An upto after the log end is kafka.ErrOffsetOutOfRange. If ctx ends first, the records may still become durable. A
+// sync cannot be interrupted, so with a ctx that can end it runs on another goroutine.
 func (l *Log) WaitDurable(ctx context.Context, upto int64) error {
 	if l.durable.Load() >= upto {
 		return nil
@@ -51,7 +50,7 @@ func (l *Log) WaitDurable(ctx context.Context, upto int64) error {
 		if r == nil {
 			if fl.mu.closed {
 				fl.mu.Unlock()
-				return l.closedError(upto)
+				return l.waitResultAfterClose(upto)
 			}
 			r = &round{done: make(chan struct{})}
 			fl.mu.next = r
@@ -79,8 +78,8 @@ func (l *Log) WaitDurable(ctx context.Context, upto int64) error {
 	return r.err
 }
 
-// closedError is what a caller gets who comes when the log is closed: nothing, if closing has made its records durable.
-func (l *Log) closedError(upto int64) error {
+// waitResultAfterClose is the result of WaitDurable on a closed log: nil if Close has made the records durable.
+func (l *Log) waitResultAfterClose(upto int64) error {
 	if l.durable.Load() >= upto {
 		return nil
 	}
@@ -89,15 +88,15 @@ func (l *Log) closedError(upto int64) error {
 
 func (l *Log) closedErr() error { return fmt.Errorf("%s: %w", l.o.TopicPartition, kafka.ErrClosed) }
 
-// stop lets the leaders that have begun end, and no other begin.
-func (fl *flush) stop() {
+// stop waits for the current rounds and refuses new ones.
+func (fl *groupCommit) stop() {
 	fl.mu.Lock()
 	fl.mu.closed = true
 	fl.mu.Unlock()
 	fl.leaders.Wait()
 }
 
-// lead runs round r: waits for the running sync to end, then syncs for all who have joined.
+// lead runs round r: it waits for the running sync to end, then syncs for all callers of the round.
 func (l *Log) lead(r *round) {
 	fl := &l.flush
 	defer fl.leaders.Done()
@@ -114,13 +113,12 @@ func (l *Log) lead(r *round) {
 	fl.mu.Unlock()
 	<-fl.running
 	close(r.done)
-	// The woken ones get to run before this goroutine goes on: 3 µs to the first of them instead of 140.
+	// Let the waiters run first: the first of them starts after 3 µs instead of 140.
 	runtime.Gosched()
 }
 
-// gather lets goroutines that are about to append do so before the sync: after the last one it has woken, the callers
-// of a whole round are runnable, and a leader who did not wait for them would sync for himself alone, and they would
-// wait for two syncs.
+// gather yields to goroutines that are about to append. The last round's callers have just been woken. Without this the
+// leader would sync only its own batch, and they would wait for two syncs.
 func (l *Log) gather() {
 	for range 4 {
 		end := l.end.Load()
@@ -161,7 +159,7 @@ func (l *Log) sync(target int64) error {
 	return nil
 }
 
-// ProbeSync syncs the log also if nothing needs it: nil says that the disk works. For a log that nobody appends to yet.
+// ProbeSync syncs the log even if it is durable, to see that the disk works. Call it before the first append.
 func (l *Log) ProbeSync() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -170,7 +168,7 @@ func (l *Log) ProbeSync() error {
 		if err != nil {
 			return l.fail(err)
 		}
-		return l.syncAlone(f)
+		return l.syncExclusive(f)
 	}
 	if err := l.o.FS.SyncDir(path.Dir(l.o.Dir)); err != nil {
 		return l.fail(err)
@@ -188,16 +186,16 @@ func (l *Log) advance(end int64) {
 // checkpoint moves the recovery point to end, never back: a background flush may come here after a roll that began
 // later.
 func (l *Log) checkpoint(end int64, sync bool) error {
-	l.point.Lock()
-	defer l.point.Unlock()
-	if end < l.point.at {
+	l.recoveryPoint.Lock()
+	defer l.recoveryPoint.Unlock()
+	if end < l.recoveryPoint.at {
 		return nil
 	}
 	l.assertOffsets(end)
 	if err := l.o.Checkpoints.SetRecoveryPoint(end, sync); err != nil {
 		return err
 	}
-	l.point.at = end
+	l.recoveryPoint.at = end
 	return nil
 }
 
@@ -251,13 +249,13 @@ func (l *Log) saveHints(snap snapshot) error {
 		return nil
 	}
 	if err := s.writeIndexes(l.o.FS, false); err != nil {
-		return l.storage(err)
+		return l.storageError(err)
 	}
 	if snap.state == nil || snap.end < s.base { // roll has written a newer one
 		return nil
 	}
 	if err := l.writeSnapshot(snap, false); err != nil {
-		return l.storage(err)
+		return l.storageError(err)
 	}
 	return nil
 }

@@ -8,6 +8,7 @@ import (
 	"path"
 	"strconv"
 	"testing"
+	"time"
 
 	"go.uber.org/goleak"
 
@@ -138,7 +139,7 @@ func (e *env) open() *Log {
 	return l
 }
 
-// close closes in order, as the broker does.
+// close closes cleanly, as the broker does.
 func (e *env) close(l *Log) {
 	e.t.Helper()
 	end, err := l.Close()
@@ -235,4 +236,75 @@ func wait(t testing.TB, l *Log) {
 }
 
 // note enters a batch that is in the log.
-func note(ps producers, b batch.Batch) { ps.noteOf(ps[b.ProducerID()], b) }
+func note(ps producers, b batch.Batch) { ps.update(ps[b.ProducerID()], b) }
+
+// pickyFS refuses what refuse says: opening a file for reading, and syncing a directory.
+type pickyFS struct {
+	vfs.FS
+	refuse func(op, name string) error
+}
+
+func (p *pickyFS) OpenRead(name string) (vfs.File, error) {
+	if err := p.refuse("open", name); err != nil {
+		return nil, err
+	}
+	return p.FS.OpenRead(name)
+}
+
+func (p *pickyFS) SyncDir(dir string) error {
+	if err := p.refuse("syncdir", dir); err != nil {
+		return err
+	}
+	return p.FS.SyncDir(dir)
+}
+
+func pickyEnv(t *testing.T) (*env, *pickyFS) {
+	e := memEnv(t)
+	p := &pickyFS{e.fs, func(string, string) error { return nil }}
+	e.fs = p
+	return e, p
+}
+
+// ends runs fn, which must end by itself; what does not is ended with the log.
+func ends(t *testing.T, l *Log, what string, fn func()) {
+	t.Helper()
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		fn()
+	}()
+	select {
+	case <-done:
+	case <-time.After(time.Minute):
+		l.Abandon()
+		<-done
+		t.Fatalf("%s does not end", what)
+	}
+}
+
+// readOnly opens the log beside its writer.
+func (e *env) readOnly(change ...func(*Options)) *Log {
+	e.t.Helper()
+	o := e.options()
+	o.ReadOnly, o.Files = true, nil
+	for _, f := range change {
+		f(&o)
+	}
+	l, err := Open(o)
+	if err != nil {
+		e.t.Fatal(err)
+	}
+	return l
+}
+
+// slowStart blocks SetLogStart.
+type slowStart struct {
+	*checkpoints
+	in, on chan struct{}
+}
+
+func (s slowStart) SetLogStart(offset int64) error {
+	close(s.in)
+	<-s.on
+	return s.checkpoints.SetLogStart(offset)
+}

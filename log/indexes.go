@@ -12,9 +12,9 @@ import (
 // errRefuted is the reason when the log contradicts an index.
 var errRefuted = errors.New("the log does not confirm the index")
 
-// loaded returns the segment's indexes. Those of a sealed segment are read from their files when they are first needed;
-// files that are missing, broken or refuted by the log are made anew from it. The caller holds a reference.
-func (l *Log) loaded(s *segment, f vfs.File) (*indexes, error) {
+// loadIndexes returns the segment's indexes. Those of a sealed segment are read from their files when they are first
+// needed; files that are missing, broken or refuted by the log are rebuilt from it. The caller holds a reference.
+func (l *Log) loadIndexes(s *segment, f vfs.File) (*indexes, error) {
 	if x := s.indexes.Load(); x != nil {
 		return x, nil
 	}
@@ -35,7 +35,7 @@ func (l *Log) loaded(s *segment, f vfs.File) (*indexes, error) {
 		return nil, err
 	}
 	if err != nil {
-		if x, err = l.rebuild(s, f, err); err != nil {
+		if x, err = l.rebuildIndexes(s, f, err); err != nil {
 			return nil, err
 		}
 	}
@@ -43,8 +43,8 @@ func (l *Log) loaded(s *segment, f vfs.File) (*indexes, error) {
 	return x, nil
 }
 
-// rebuilt replaces indexes that the log has refuted.
-func (l *Log) rebuilt(s *segment, f vfs.File, refuted *indexes) (*indexes, error) {
+// replaceIndexes replaces indexes that the log has refuted.
+func (l *Log) replaceIndexes(s *segment, f vfs.File, refuted *indexes) (*indexes, error) {
 	if s.sealedSize.Load() < 0 {
 		// The writer adds to the active segment's indexes; it waits.
 		l.mu.Lock()
@@ -55,7 +55,7 @@ func (l *Log) rebuilt(s *segment, f vfs.File, refuted *indexes) (*indexes, error
 	if x := s.indexes.Load(); x != refuted {
 		return x, nil
 	}
-	x, err := l.rebuild(s, f, errRefuted)
+	x, err := l.rebuildIndexes(s, f, errRefuted)
 	if err != nil {
 		return nil, err
 	}
@@ -63,14 +63,14 @@ func (l *Log) rebuilt(s *segment, f vfs.File, refuted *indexes) (*indexes, error
 	return x, nil
 }
 
-// rebuild makes the indexes of a segment, whose mu is held, from its batches. Damaged stretches have no entries.
-func (l *Log) rebuild(s *segment, f vfs.File, reason error) (*indexes, error) {
+// rebuildIndexes makes the indexes of a segment, whose mu is held, from its batches. Damaged stretches have no entries.
+func (l *Log) rebuildIndexes(s *segment, f vfs.File, reason error) (*indexes, error) {
 	t := l.newSegment(s.base)
 	t.indexes.Store(newIndexes(s.base))
 	limit := s.written.Load()
 	end := s.base
 	missed, err := walk(f, 0, s.base, limit, func(b batch.Batch, pos int64) bool {
-		t.note(b, pos, l.settings.Load().IndexInterval)
+		t.indexBatch(b, pos, l.settings.Load().IndexInterval)
 		end = b.LastOffset() + 1
 		return true
 	})
@@ -81,7 +81,7 @@ func (l *Log) rebuild(s *segment, f vfs.File, reason error) (*indexes, error) {
 	sealed := s.sealedSize.Load() >= 0
 	x.holes = missed || sealed && end != s.next
 	if sealed {
-		t.closeTimes()
+		t.sealTimeIndex()
 	}
 	if s.mu.disowned {
 		return x, nil // the files that were missed or did not fit were not its own
@@ -127,8 +127,8 @@ func readTimes(fsys vfs.FS, s *segment) (*index.Times, error) {
 	return index.LoadTimes(s.base, b)
 }
 
-// confirm returns the position behind the batch that an offset index entry names, if that batch is whole and ends at
-// the entry's offset.
+// confirm returns the position after the batch that an offset index entry names, if that batch is whole and ends at the
+// entry's offset.
 func confirm(w *walker, e index.OffsetEntry) (end int64, err error) {
 	b, err := w.whole(int64(e.Pos))
 	if err != nil {
@@ -145,7 +145,7 @@ func confirm(w *walker, e index.OffsetEntry) (end int64, err error) {
 }
 
 // completeTimes checks that the time index knows the greatest timestamp below limit: that its last entry is right, and
-// that no batch behind it is later. Timestamps mostly rise, so that is a short walk.
+// that no batch after it is later. Timestamps mostly rise, so that is a short walk.
 func completeTimes(f vfs.File, x *indexes, limit int64) (end int64, err error) {
 	last := greatest(x)
 	pos, due := int64(0), x.offsets.Base()
@@ -184,9 +184,9 @@ func guardedConfirm(f vfs.File, e index.OffsetEntry, limit int64) (err error) {
 	return err
 }
 
-// named returns the batch that entry i names, if that is the one that holds offset: the commonest of all, where batches
-// are as large as the interval between entries. Its reader checks it.
-func named(x *indexes, w *walker, i int, offset int64) (pos, due int64, ok bool) {
+// indexedBatch returns the batch of entry i if it holds offset. That is the common case where batches are as large as
+// the index interval. The reader checks the batch.
+func indexedBatch(x *indexes, w *walker, i int, offset int64) (pos, due int64, ok bool) {
 	if i >= x.offsets.Len() {
 		return 0, 0, false
 	}
@@ -204,7 +204,7 @@ func named(x *indexes, w *walker, i int, offset int64) (pos, due int64, ok bool)
 // position returns where reading has to begin for offset: the start of a batch at or before the one that holds it, and
 // the offset that is due there (-1: not known). The caller holds a reference and has armed the goroutine.
 func (l *Log) position(s *segment, w *walker, offset int64) (pos, due int64, err error) {
-	x, err := l.loaded(s, w.f)
+	x, err := l.loadIndexes(s, w.f)
 	if err != nil {
 		return 0, 0, err
 	}
@@ -213,10 +213,10 @@ func (l *Log) position(s *segment, w *walker, offset int64) (pos, due int64, err
 		if !ok {
 			i = -1
 		}
-		if pos, due, ok := named(x, w, i+1, offset); ok {
+		if pos, due, ok := indexedBatch(x, w, i+1, offset); ok {
 			return pos, due, nil
 		}
-		// Entries of batches that are being published at this moment lie behind the limit.
+		// Entries of batches that are being published at this moment lie after the limit.
 		for ok && int64(x.offsets.At(i).Pos) >= w.limit {
 			i--
 			ok = i >= 0
@@ -234,12 +234,12 @@ func (l *Log) position(s *segment, w *walker, offset int64) (pos, due int64, err
 		case !errors.Is(err, errRefuted):
 			return 0, 0, err
 		}
-		next, err := l.rebuilt(s, w.f, x)
+		next, err := l.replaceIndexes(s, w.f, x)
 		if err != nil {
 			return 0, 0, err
 		}
 		if next == x {
-			return 0, 0, errRefuted // cannot be: rebuilt returns what it has replaced x by
+			return 0, 0, errRefuted // unreachable: the indexes have been replaced
 		}
 		x = next
 	}

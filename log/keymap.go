@@ -5,20 +5,20 @@ import (
 	"math/bits"
 )
 
-// keyMap remembers the last offset of each key, in bounded memory: the keys themselves are not kept, but 128 bits of
-// hash, so that two keys are never taken for one (with a billion of them, the odds are 1 to 10^20).
+// keyMap maps each key to its last offset, in bounded memory. It stores 128 bits of hash instead of the key. With a
+// billion keys, the odds of a collision are 1 to 10^20.
 type keyMap struct {
-	slots []keySlot // a power of two
-	n     int
-	most  int // slots that there may be
-	seeds [2]maphash.Seed
+	slots    []keySlot // a power of two
+	n        int
+	maxSlots int // limit of len(slots)
+	seeds    [2]maphash.Seed
 }
 
 type keyHash [2]uint64
 
 type keySlot struct {
-	hash   keyHash
-	behind int64 // the offset, plus 1; 0: free
+	hash keyHash
+	next int64 // the offset, plus 1; 0: free
 }
 
 const (
@@ -29,12 +29,12 @@ const (
 
 // newKeyMap returns a map for up to so many keys that takes up to so many bytes.
 func newKeyMap(keys, bytes int64) *keyMap {
-	m := &keyMap{most: keySlotsMin, seeds: [2]maphash.Seed{maphash.MakeSeed(), maphash.MakeSeed()}}
-	for int64(m.most)*2*keySlotSize <= bytes {
-		m.most *= 2
+	m := &keyMap{maxSlots: keySlotsMin, seeds: [2]maphash.Seed{maphash.MakeSeed(), maphash.MakeSeed()}}
+	for int64(m.maxSlots)*2*keySlotSize <= bytes {
+		m.maxSlots *= 2
 	}
 	want := 1 << bits.Len64(uint64(float64(keys)/keyLoad))
-	m.slots = make([]keySlot, min(max(want, keySlotsMin), m.most))
+	m.slots = make([]keySlot, min(max(want, keySlotsMin), m.maxSlots))
 	return m
 }
 
@@ -42,11 +42,11 @@ func (m *keyMap) hash(key []byte) keyHash {
 	return keyHash{maphash.Bytes(m.seeds[0], key), maphash.Bytes(m.seeds[1], key)}
 }
 
-// touch brings the slots of these keys into the cache, all at once: one by one, each would be waited for.
-func (m *keyMap) touch(hs []keyHash) (sum int64) {
+// prefetch loads the slots of these keys into the processor's cache together, so that the misses overlap.
+func (m *keyMap) prefetch(hs []keyHash) (sum int64) {
 	mask := uint64(len(m.slots) - 1)
 	for i := range hs {
-		sum += m.slots[hs[i][0]&mask].behind
+		sum += m.slots[hs[i][0]&mask].next
 	}
 	return sum
 }
@@ -55,22 +55,22 @@ func (m *keyMap) touch(hs []keyHash) (sum int64) {
 func (m *keyMap) slot(h keyHash) *keySlot {
 	mask := uint64(len(m.slots) - 1)
 	for i := h[0] & mask; ; i = (i + 1) & mask {
-		if s := &m.slots[i]; s.behind == 0 || s.hash == h {
+		if s := &m.slots[i]; s.next == 0 || s.hash == h {
 			return s
 		}
 	}
 }
 
 // get returns the last offset of a key, -1 if it is not there.
-func (m *keyMap) get(h keyHash) int64 { return m.slot(h).behind - 1 }
+func (m *keyMap) get(h keyHash) int64 { return m.slot(h).next - 1 }
 
 // put enters a key's offset, which is above all that were entered before, and returns the one before it, -1 if there is
 // none. It reports whether there was room.
 func (m *keyMap) put(h keyHash, offset int64) (before int64, ok bool) {
 	s := m.slot(h)
-	if s.behind == 0 {
+	if s.next == 0 {
 		if float64(m.n) >= keyLoad*float64(len(m.slots)) {
-			if len(m.slots) >= m.most {
+			if len(m.slots) >= m.maxSlots {
 				return -1, false
 			}
 			m.grow()
@@ -79,8 +79,8 @@ func (m *keyMap) put(h keyHash, offset int64) (before int64, ok bool) {
 		m.n++
 		s.hash = h
 	}
-	before = s.behind - 1
-	s.behind = offset + 1
+	before = s.next - 1
+	s.next = offset + 1
 	return before, true
 }
 
@@ -88,7 +88,7 @@ func (m *keyMap) grow() {
 	old := m.slots
 	m.slots = make([]keySlot, 2*len(old))
 	for _, s := range old {
-		if s.behind > 0 {
+		if s.next > 0 {
 			*m.slot(s.hash) = s
 		}
 	}

@@ -37,8 +37,8 @@ type Checkpoints interface {
 	SetLogStart(offset int64) error
 	// SetCleaned records that the log is compacted up to offset. It need not be durable.
 	SetCleaned(offset int64) error
-	// SetTxnIndex records what the segment with this base offset, which has markers, holds of transactions; with sync,
-	// durably, else it is durable with whatever is recorded durably later.
+	// SetTxnIndex records the transaction index of the segment with this base offset. Without sync it becomes durable
+	// with the next durable write.
 	SetTxnIndex(base int64, t TxnIndex, sync bool) error
 	// DropTxnIndexes forgets that of segments below base. It need not be durable.
 	DropTxnIndexes(base int64) error
@@ -47,13 +47,13 @@ type Checkpoints interface {
 // Events reports what a log did that its owner should know. A nil func is skipped. They are called with locks held:
 // they must not call back.
 type Events struct {
-	// TailCut: recovery has taken bytes behind the log's end out of the way.
+	// TailCut: recovery has taken bytes after the log's end out of the way.
 	TailCut func(tp kafka.TopicPartition, c Cut)
-	// Damaged: recovery has found damage behind the recovery point, and has kept what follows it.
+	// Damaged: recovery has found damage after the recovery point, and has kept what follows it.
 	Damaged func(d *kafka.CorruptError)
 	// Quarantined: recovery has moved this file, which cannot be used, to the quarantine.
 	Quarantined func(tp kafka.TopicPartition, file, to string, reason error)
-	// IndexRebuilt: an index of the segment with this base offset was missing or wrong and has been made anew.
+	// IndexRebuilt: an index of the segment with this base offset was missing or wrong and has been rebuilt.
 	IndexRebuilt func(tp kafka.TopicPartition, base int64, reason error)
 	// Rolled: a segment has been sealed.
 	Rolled func()
@@ -74,13 +74,13 @@ type Options struct {
 	LogStart      int64              // log start offset
 	Cleaned       int64              // compacted up to here
 	TxnIndexes    map[int64]TxnIndex // of sealed segments that have markers, by base offset
-	Dirty         bool               // appended to since it was last closed in order: recover
+	Dirty         bool               // appended to since it was last closed cleanly: recover
 	RecoveryPoint int64              // durable up to here when it was last known
 	Epoch         int32              // leader epoch of new batches
 	Skips         []Range            // where damage is passed over
 	ReadOnly      bool               // nothing is written; see Refresh
-	// Believe, if it is set, is the offset at which the log ends at the latest: recovery takes what lies there and behind
-	// out of the way, whole or not. It is Believed of the log that was open before in this process, and failed.
+	// TrustedEnd, if set, is the highest possible log end: recovery cuts the rest, whole or not. It comes from
+	// Log.TrustedEnd of the log that failed in this process.
 	TrustedEnd *int64
 	// DurableEndKnown says that no sync has covered anything behind RecoveryPoint (see Log.DurableEndKnown). Bytes there
 	// that cannot be read end the log then. Otherwise they may be acknowledged records, and Open fails.
@@ -97,7 +97,7 @@ type Options struct {
 	// MayBegin is asked before a batch begins a transaction, and its error is that of the append (KIP-890). It is called
 	// with locks held, and must not call back. nil: every transaction may begin.
 	MayBegin func(producerID int64, epoch int16) error
-	// Counts is where the log counts; nil: nobody wants to know.
+	// Counts receives the log's counters; it may be nil.
 	Counts *Counts
 	// Syncs bounds the syncs that run at once; shared by the logs of an engine. nil: no bound.
 	Syncs chan struct{}
@@ -148,30 +148,30 @@ type Log struct {
 	// end is the log end offset: the publication that readers trust. durable is the durable end.
 	end, durable atomic.Int64
 	start        atomic.Int64
-	// undecided is the first offset of the oldest open transaction; see LastStableOffset.
-	undecided atomic.Int64
-	controls  atomic.Bool // there are markers, or were
-	named     atomic.Bool // the directory of a log that is read only has said which topic it is of
-	// unheard are segments that had abort markers, by what the metadata knows: if one is not there, and not merged into
-	// another, nobody can tell what they said. Set by Open.
-	unheard []int64
-	// segments is the immutable row of segments; the last one is the active one. Replaced under mu, before end moves
-	// into a new segment.
-	segments atomic.Pointer[row]
-	opening  *segment // that Open has a reference to; nil behind it
-	// cleaning is held by the one compaction; taken before shape.
-	cleaning sync.Mutex
-	cleaned  atomic.Int64 // compacted up to here
-	// shape is held while segments are taken out or swapped; taken before mu.
-	shape   sync.Mutex
-	skips   atomic.Pointer[[]Range]
-	failure atomic.Pointer[failure]
+	// firstUnstable is the first offset of the oldest open transaction; see LastStableOffset.
+	firstUnstable atomic.Int64
+	hasMarkers    atomic.Bool // there are markers, or were
+	hasTopicID    atomic.Bool // read-only: partition.metadata has had a topic id
+	// segmentsWithAborts lists the segments that have abort markers, by the checkpoints. If one is missing and was not
+	// merged into another, its aborts are unknown. Set by Open.
+	segmentsWithAborts []int64
+	// segments is immutable, and its last one is the active one. It is replaced under mu, before end moves into a new
+	// segment.
+	segments atomic.Pointer[segmentList]
+	opening  *segment // pinned by Open; nil afterwards
+	// compactMu is held by the one compaction; taken before segmentsMu.
+	compactMu sync.Mutex
+	cleaned   atomic.Int64 // compacted up to here
+	// segmentsMu is held while segments are taken out or swapped; taken before mu.
+	segmentsMu sync.Mutex
+	skips      atomic.Pointer[[]Range]
+	failure    atomic.Pointer[failure]
 	// syncFailed: also if it was not the first failure.
 	syncFailed atomic.Bool
-	closing    atomic.Bool // it is being closed, or is: nothing begins any more, and readers write no index files
+	closing    atomic.Bool // closing or closed: no work starts, and readers write no index files
 
-	// point is the recovery point that Checkpoints have; taken after mu.
-	point struct {
+	// recoveryPoint is the recovery point that Checkpoints have; taken after mu.
+	recoveryPoint struct {
 		sync.Mutex
 		at int64
 	}
@@ -185,13 +185,13 @@ type Log struct {
 		open      *btree.BTreeG[openTxn] // transactions; nil: none since the log was opened
 		opened    int64                  // log end offset when the log was opened
 		appended  int64                  // the last time that was given to records
-		recent    *producer              // of the last append: most follow one of their own
+		recent    *producer              // of the last append, and most likely of the next
 		snapshot  int64                  // position in the active segment at which a producer snapshot was last taken
 		// offset of the newest snapshot that is not at a segment's base, -1 if none: replaced by the next
-		extra   int64
-		unswept bool // there may be files of segments that were taken out of the row
+		lastSnapshot int64
+		hasOrphans   bool // there may be files of segments that were taken out of the segment list
 	}
-	flush flush
+	flush groupCommit
 }
 
 type failure struct{ err error }
@@ -228,20 +228,19 @@ func (l *Log) failSync(err error) error {
 	return l.fail(err)
 }
 
-// Quiesce waits for the append, the sync and the change of segments that may be under way in a log that has failed:
-// none begins behind them.
+// Quiesce waits for the append, sync and change of segments that may be running in a failed log. No new ones start.
 func (l *Log) Quiesce() {
-	l.shape.Lock()
-	defer l.shape.Unlock()
+	l.segmentsMu.Lock()
+	defer l.segmentsMu.Unlock()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.flush.running <- struct{}{}
 	<-l.flush.running
 }
 
-// TrustedEnd is the end of what a log that has failed may be opened with in the same process, nil for all of it. After
-// a failed sync it is the durable end, unless the log is Unproven: pages behind it that somebody has mapped stay in
-// memory, look clean and are not what the disk has, also after they have been written and synced again.
+// TrustedEnd is the offset up to which a failed log may be reopened in the same process; nil means all of it. After a
+// failed sync it is the durable end, unless NeedsReread. Later pages that a reader has mapped stay in memory, look
+// clean and differ from the disk, even after another write and sync.
 func (l *Log) TrustedEnd() *int64 {
 	if l.syncFailed.Load() && !l.NeedsReread() {
 		end := l.durable.Load()
@@ -250,9 +249,8 @@ func (l *Log) TrustedEnd() *int64 {
 	return nil
 }
 
-// NeedsReread reports whether a sync has failed before any has covered what the log was opened with: recovery has found
-// it behind the recovery point, and it may have been durable for long. Only the disk knows, and it is asked when nobody
-// has the file mapped any more: see Released.
+// NeedsReread reports whether the first sync after recovery has failed. The records after the recovery point may have
+// been durable for long, and only the disk knows. It can be read once no reader maps the file: see Released.
 func (l *Log) NeedsReread() bool { return l.syncFailed.Load() && !l.DurableEndKnown() }
 
 // DurableEndKnown reports whether DurableEnd is exact. After recovery it is only a lower bound until the first sync.
@@ -280,8 +278,8 @@ func (l *Log) corrupt(s *segment, from, to, pos int64, reason error) *kafka.Corr
 // that. Cursors must be closed before.
 func (l *Log) Close() (end int64, err error) {
 	defer l.flush.stop()
-	l.shape.Lock()
-	defer l.shape.Unlock()
+	l.segmentsMu.Lock()
+	defer l.segmentsMu.Unlock()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.mu.closed {
@@ -290,7 +288,7 @@ func (l *Log) Close() (end int64, err error) {
 	l.mu.closed = true
 	l.closing.Store(true)
 	r := l.segments.Load()
-	// Appended to, or recovered: a stop that was not in order leaves nothing sealed.
+	// An unclean shutdown seals nothing, so a recovered log needs this too.
 	if err = l.Err(); err == nil && r.active != nil && !l.o.ReadOnly && (l.mu.marked || l.o.Dirty) {
 		err = l.closeActive(r.active)
 	}
@@ -313,8 +311,8 @@ func (l *Log) closeActive(s *segment) error {
 // being deleted, and for tests.
 func (l *Log) Abandon() {
 	defer l.flush.stop()
-	l.shape.Lock()
-	defer l.shape.Unlock()
+	l.segmentsMu.Lock()
+	defer l.segmentsMu.Unlock()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.mu.closed {

@@ -13,7 +13,7 @@ func onAll(t *testing.T, fn func(t *testing.T, e *env)) {
 	t.Run("memory", func(t *testing.T) { fn(t, memEnv(t)) })
 }
 
-// A1, A5: what was appended is there at its offset, after a close in order and after a crash of the process.
+// What was appended is there at its offset, after a clean shutdown and after a crash of the process. (A1, A5)
 func TestAppendReadReopen(t *testing.T) {
 	onAll(t, func(t *testing.T, e *env) {
 		var want []record
@@ -52,6 +52,7 @@ func TestAppendReadReopen(t *testing.T) {
 	})
 }
 
+// Reading outside the log is ErrOffsetOutOfRange.
 func TestOutOfRange(t *testing.T) {
 	e := memEnv(t)
 	l := e.open()
@@ -68,6 +69,7 @@ func TestOutOfRange(t *testing.T) {
 	}
 }
 
+// Flush records the log end as the recovery point.
 func TestFlushMovesTheRecoveryPoint(t *testing.T) {
 	onAll(t, func(t *testing.T, e *env) {
 		l := e.open()

@@ -27,7 +27,7 @@ func timingLog(tb testing.TB) (*env, *Log) {
 	return e, l
 }
 
-// BenchmarkAppend appends 16 KiB batches: sealed: header and checksum made anew for each, as a producer does; encoded:
+// BenchmarkAppend appends 16 KiB batches: sealed: header and checksum rebuilt for each, as a producer does; encoded:
 // the records too.
 func BenchmarkAppend(bench *testing.B) {
 	for _, c := range []struct {

@@ -10,8 +10,8 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// remembered is how many batches of a producer are known, so that a repeated one is answered and not appended.
-const remembered = 5
+// retainedBatches is how many batches of a producer are known, so that a repeated one is answered and not appended.
+const retainedBatches = 5
 
 // producers is what a log knows of the producers that wrote to it, by producer id. Only the writer touches it.
 type producers map[int64]*producer
@@ -19,36 +19,37 @@ type producers map[int64]*producer
 type producer struct {
 	id          int64
 	epoch       int16
-	batches     [remembered]sequenced // oldest first; the last n are in use
+	batches     [retainedBatches]batchMetadata // oldest first; the last n are in use
 	n           int
 	coordinator int32 // epoch of the transaction coordinator that wrote its last marker, -1: there is none
 	first       int64 // offset of its open transaction, -1: none is open
 	at, time    int64 // of its last batch or marker: offset, -1 if it is not known, and timestamp
-	// How far it was when Forget last saw it further than before, and when that was; zero of a producer that has not
-	// appended since the log was opened.
+	// The offset at which ExpireProducers last saw progress, and when; zero without an append since Open.
 	seen  int64
 	since time.Time
 }
 
-// sequenced is one remembered batch.
-type sequenced struct {
+// batchMetadata is one remembered batch.
+type batchMetadata struct {
 	lastSequence int32
 	lastOffset   int64
 	offsetDelta  int32
 	timestamp    int64
 }
 
-func (q *sequenced) base() int64 { return q.lastOffset - int64(q.offsetDelta) }
+func (q *batchMetadata) base() int64 { return q.lastOffset - int64(q.offsetDelta) }
 
-// firstSequence undoes the wrap behind 2^31-1.
-func (q *sequenced) firstSequence() int32 { return (q.lastSequence - q.offsetDelta) & math.MaxInt32 }
+// firstSequence undoes the wrap after 2^31-1.
+func (q *batchMetadata) firstSequence() int32 {
+	return (q.lastSequence - q.offsetDelta) & math.MaxInt32
+}
 
-func (p *producer) last() *sequenced { return &p.batches[remembered-1] }
+func (p *producer) last() *batchMetadata { return &p.batches[retainedBatches-1] }
 
-func (p *producer) remember(q sequenced) {
+func (p *producer) remember(q batchMetadata) {
 	copy(p.batches[:], p.batches[1:])
-	p.batches[remembered-1] = q
-	p.n = min(p.n+1, remembered)
+	p.batches[retainedBatches-1] = q
+	p.n = min(p.n+1, retainedBatches)
 }
 
 // nextSequence follows seq, wrapping as Kafka does.
@@ -63,8 +64,8 @@ func newProducer(id int64, epoch int16) *producer {
 	return &producer{id: id, epoch: epoch, coordinator: -1, first: -1, at: -1, time: kafka.NoTimestamp}
 }
 
-// check applies Kafka's rules for an append by a client. A batch that is there already is returned.
-func (p *producer) check(b batch.Batch) (dup *sequenced, err error) {
+// checkSequence applies Kafka's rules for an append by a client. A batch that is there already is returned.
+func (p *producer) checkSequence(b batch.Batch) (dup *batchMetadata, err error) {
 	if p == nil {
 		return nil, nil // without an id, unknown, or forgotten: any sequence is taken
 	}
@@ -92,7 +93,7 @@ func (p *producer) check(b batch.Batch) (dup *sequenced, err error) {
 		return nil, nil
 	}
 	last := b.LastSequence()
-	for i := remembered - p.n; i < remembered; i++ {
+	for i := retainedBatches - p.n; i < retainedBatches; i++ {
 		if q := &p.batches[i]; q.lastSequence == last && q.firstSequence() == first {
 			return q, nil
 		}
@@ -103,13 +104,12 @@ func (p *producer) check(b batch.Batch) (dup *sequenced, err error) {
 	return nil, nil
 }
 
-// noteOf enters a batch that is in the log, of a producer that has been looked up; nil: it is not known. It is also the
-// replay of recovery, which checks no sequences. It returns the producer, nil for a batch that has none, and what the
-// batch means for its transaction.
-func (ps producers) noteOf(p *producer, b batch.Batch) (*producer, turn) {
+// update updates the state with a batch that is in the log, also during recovery, and checks no sequences. p is its
+// producer, nil if unknown. It returns the producer, nil for a batch without one, and the change to its transaction.
+func (ps producers) update(p *producer, b batch.Batch) (*producer, txnChange) {
 	id := b.ProducerID()
 	if id == kafka.NoProducer {
-		return nil, turn{}
+		return nil, txnChange{}
 	}
 	if p == nil {
 		p = newProducer(id, b.ProducerEpoch())
@@ -120,12 +120,12 @@ func (ps producers) noteOf(p *producer, b batch.Batch) (*producer, turn) {
 	}
 	p.at, p.time = b.LastOffset(), b.MaxTimestamp()
 	if b.BaseSequence() != kafka.NoSequence {
-		p.remember(sequenced{b.LastSequence(), b.LastOffset(), b.LastOffsetDelta(), b.MaxTimestamp()})
+		p.remember(batchMetadata{b.LastSequence(), b.LastOffset(), b.LastOffsetDelta(), b.MaxTimestamp()})
 	}
 	if !b.Transactional() {
-		return p, turn{}
+		return p, txnChange{}
 	}
-	return p, p.take(b)
+	return p, p.applyTxn(b)
 }
 
 // LastOffset is the offset of a producer's last record, as far as the log remembers; -1 if it knows nothing of the
@@ -152,15 +152,15 @@ func (l *Log) NextSequence(producerID int64, epoch int16) int32 {
 // ProducerExpiry is the time after its last batch in which a producer may repeat it (producer.id.expiration.ms).
 const ProducerExpiry = 24 * time.Hour
 
-// ExpireProducers drops what is known of producers that have not appended for ProducerExpiry, now being the wall clock
-// in ms; it is called now and then. Of those that have not appended since the log was opened the timestamp of the last
-// batch tells. If there are any, settle is called before: what only their state tells has to be known elsewhere then.
-func (l *Log) ExpireProducers(now int64, settle func() error) error {
-	old := l.forgettable(now)
+// ExpireProducers drops the state of producers that have not appended for ProducerExpiry. now is the wall clock in ms.
+// For producers without an append since Open, the last batch's timestamp counts. Before it drops any, it calls
+// checkpoint, so that the caller can save what depends on that state.
+func (l *Log) ExpireProducers(now int64, checkpoint func() error) error {
+	old := l.expiredProducers(now)
 	if len(old) == 0 {
 		return nil
 	}
-	if err := settle(); err != nil {
+	if err := checkpoint(); err != nil {
 		return err
 	}
 	l.mu.Lock()
@@ -173,21 +173,21 @@ func (l *Log) ExpireProducers(now int64, settle func() error) error {
 	return nil
 }
 
-// forgettable returns the producers that have not appended for so long, and how far they are.
-func (l *Log) forgettable(now int64) map[*producer]int64 {
+// expiredProducers returns the producers that have not appended for so long, and how far they are.
+func (l *Log) expiredProducers(now int64) map[*producer]int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	old := map[*producer]int64{}
 	for _, p := range l.mu.producers {
-		if l.longGone(p, now) {
+		if l.producerExpired(p, now) {
 			old[p] = p.at
 		}
 	}
 	return old
 }
 
-// longGone reports whether a producer has not appended for ProducerExpiry. mu is held.
-func (l *Log) longGone(p *producer, now int64) bool {
+// producerExpired reports whether a producer has not appended for ProducerExpiry. mu is held.
+func (l *Log) producerExpired(p *producer, now int64) bool {
 	switch {
 	case p.first >= 0:
 		return false

@@ -5,7 +5,10 @@ import (
 	"errors"
 	"math"
 	"math/rand/v2"
+	"slices"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -101,6 +104,7 @@ func (m *producerModel) send(t *testing.T, l *Log, id int64, p *modelProducer, c
 	p.next = int32((int64(p.next) + int64(count)) & math.MaxInt32)
 }
 
+// A producer snapshot decodes to the state that was encoded.
 func TestSnapshotRoundTrip(t *testing.T) {
 	ps := producers{}
 	for i := range int32(20) {
@@ -116,7 +120,7 @@ func TestSnapshotRoundTrip(t *testing.T) {
 	if !bytes.Equal(got.encode(ms, nil), enc) {
 		t.Fatal("another snapshot")
 	}
-	if n := got[1].n; n != remembered {
+	if n := got[1].n; n != retainedBatches {
 		t.Fatalf("%d batches remembered", n)
 	}
 }
@@ -149,5 +153,121 @@ func decodeAgain(t *testing.T, b []byte) {
 	if err != nil || len(again) != len(got) || lenOf(msAgain.aborted) != lenOf(ms.aborted) || msAgain.any != ms.any {
 		t.Fatalf("%d producers, then %d; %d aborted transactions, then %d, %v",
 			len(got), len(again), lenOf(ms.aborted), lenOf(msAgain.aborted), err)
+	}
+}
+
+// A producer that goes on at the moment at which it would be forgotten stays known: its retry is answered, and not
+// written twice. (C1)
+func TestForgetBesideAppends(t *testing.T) {
+	const id = 1
+	for _, tc := range []struct {
+		name   string
+		last   bool // the producer's batch is the log's last one when it is looked for
+		during bool // it goes on while Forget works, else right after it
+	}{
+		{"it appends while Forget works", false, true},
+		{"it was the last one to append, and appends again", true, false},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				e := memEnv(t)
+				l := e.open()
+				defer l.Abandon()
+				others := func() { mustAppend(t, l, makeBatch([]record{val(0, 10)}, batch.NoProducer())) }
+				appended := false
+				goOn := func() error {
+					appended = true
+					mustAppend(t, l, batchOf(id, 0, 1, 1))
+					others()
+					return nil
+				}
+				settle := func() error { return nil }
+				if tc.during {
+					settle = goOn
+				}
+				mustAppend(t, l, batchOf(id, 0, 0, 1))
+				if !tc.last {
+					others()
+				}
+				forgotten(t, l) // from now on its time counts
+				time.Sleep(ProducerExpiry + time.Second)
+				if err := l.ExpireProducers(time.Now().UnixMilli(), settle); err != nil {
+					t.Fatal(err)
+				}
+				if !tc.during {
+					_ = goOn()
+				}
+				if !appended {
+					t.Fatal("Forget has found no producer that is long gone")
+				}
+				if a := mustAppend(t, l, batchOf(id, 0, 1, 1)); !a.Duplicate {
+					t.Fatalf("C1: the retry of a batch is written a second time, at offset %d", a.Base)
+				}
+			})
+		})
+	}
+}
+
+// forgotten returns the producers that the log still knows after idle ones have expired.
+func forgotten(t *testing.T, l *Log) (ids []int64) {
+	t.Helper()
+	if err := l.ExpireProducers(time.Now().UnixMilli(), func() error { return nil }); err != nil {
+		t.Fatal(err)
+	}
+	for _, p := range l.Producers() {
+		ids = append(ids, p.ProducerID)
+	}
+	return ids
+}
+
+// A producer with an open transaction is known until that has been ended, however long it takes; of the others, also of
+// those that have left a marker and nothing else, nothing is known a day after. (D1, C1)
+func TestForgetProducersWithoutTransaction(t *testing.T) {
+	const open, ended, marked, plain, recent = 1, 2, 3, 4, 5
+	for what, reopen := range map[string]func(e *env, l *Log) *Log{
+		"at once": func(_ *env, l *Log) *Log { return l },
+		"closed":  func(e *env, l *Log) *Log { e.close(l); return e.open() },
+		"killed":  func(e *env, l *Log) *Log { l.Abandon(); e.epoch++; return e.open() },
+	} {
+		t.Run(what, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				e := memEnv(t)
+				e.opts = func(o *Options) { o.Now = func() int64 { return time.Now().UnixMilli() } }
+				l := e.open()
+				defer func() { l.Abandon() }()
+				r := record{[]byte("k"), []byte("v"), time.Now().UnixMilli()}
+				mustAppend(t, l, txnBatch(open, 0, 0, r))
+				mustAppend(t, l, txnBatch(ended, 0, 0, r))
+				mustMark(t, l, ending(ended, 0, true))
+				mustMark(t, l, ending(marked, 0, false))
+				mustAppend(t, l, makeBatch([]record{r}, batch.Stamp{ProducerID: plain}))
+				l = reopen(e, l)
+				know := func(want ...int64) {
+					t.Helper()
+					if got := forgotten(t, l); !slices.Equal(got, want) {
+						t.Fatalf("known are %v, want %v", got, want)
+					}
+				}
+				know(open, ended, marked, plain)
+				time.Sleep(ProducerExpiry)
+				know(open, ended, marked, plain)
+				r.ts = time.Now().UnixMilli()
+				mustAppend(t, l, makeBatch([]record{r}, batch.Stamp{ProducerID: recent}))
+				time.Sleep(time.Second)
+				know(open, recent)
+				time.Sleep(100 * ProducerExpiry)
+				mustAppend(t, l, makeBatch([]record{r}, batch.NoProducer()))
+				know(open) // the last one had been kept, since it might go on at once
+				if ts := l.OpenTxns(); len(ts) != 1 || ts[0].ProducerID != open || l.LastStableOffset() != 0 {
+					t.Fatalf("open are %+v", ts)
+				}
+				mustMark(t, l, ending(open, 0, true))
+				mustMark(t, l, ending(marked, 0, true)) // known again
+				know(open, marked)
+				mustAppend(t, l, makeBatch([]record{r}, batch.NoProducer()))
+				time.Sleep(ProducerExpiry + time.Second)
+				know()
+			})
+		})
 	}
 }

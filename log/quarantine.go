@@ -17,7 +17,7 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// Cut describes bytes that recovery has taken from behind the end of a log.
+// Cut describes bytes that recovery has taken from after the end of a log.
 type Cut struct {
 	End        int64  // log end offset
 	File       string // segment file that held the bytes
@@ -29,11 +29,11 @@ type Cut struct {
 // BatchCount counts batches whose checksums match, and their records.
 type BatchCount struct {
 	Batches, Records int64
-	end              int64 // position behind the last of them
+	end              int64 // position after the last of them
 }
 
 // cut ends the log at the end of s. A tail is taken to the quarantine, and the file is trimmed and synced before
-// anything can be appended, so that stale bytes never come back. later are the bases of segments behind s.
+// anything can be appended, so that stale bytes never come back. later are the bases of segments after s.
 func (l *Log) cut(s *segment, tail bool, later []int64) error {
 	f, end := *s.file.Load(), l.end.Load()
 	if tail {
@@ -167,7 +167,7 @@ func copyReadable(dst, src vfs.File, pos, keep int64) error {
 	return nil
 }
 
-// moveAway takes a segment behind the log's end out of the directory; one without bytes is deleted.
+// moveAway takes a segment after the log's end out of the directory; one without bytes is deleted.
 func (l *Log) moveAway(base, end int64) error {
 	name := fileName(l.o.Dir, base, suffixLog)
 	f, err := l.o.FS.OpenRead(name)
@@ -205,7 +205,7 @@ func (l *Log) setAside(name string, offset int64) (to string, err error) {
 		return "", err
 	}
 	to = l.quarantineName(offset, suffixLog)
-	for i := 1; ; i++ { // after a close in order the epoch does not rise
+	for i := 1; ; i++ { // after a clean shutdown the epoch does not rise
 		if _, err := l.o.FS.Stat(to); errors.Is(err, fs.ErrNotExist) {
 			break
 		} else if err != nil {

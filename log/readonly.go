@@ -14,37 +14,36 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// A log that is read only writes nothing: it takes what recovery would clear away for not there, and what compaction
-// had begun to swap for done. Somebody else may append to it, roll, delete and compact meanwhile: Refresh looks. Where
-// the log's metadata is not known, it begins with its first segment and ends with the last whole batch.
+// A read-only log writes nothing. It ignores what recovery would remove, and treats a .swap as finished. A writer may
+// append, roll, delete and compact meanwhile: see Refresh. Without checkpoints, the log begins with its first segment
+// and ends with the last whole batch.
 
-// UnknownStart is Options.LogStart of a log that is read only, if nobody knows it.
+// UnknownStart is Options.LogStart of a read-only log without checkpoints.
 const UnknownStart = -1
 
-// refreshTries is how often a directory is looked at that changes meanwhile.
+// refreshTries is how often a directory that keeps changing is listed.
 const refreshTries = 10
 
-// Refresh takes what somebody else has done to the log since it was opened, or last refreshed. Records that are gone
-// are kafka.ErrOffsetOutOfRange from now on; if all of the log is gone, Refresh is kafka.ErrUnknownTopic. For a log
-// that is read only.
+// Refresh updates a read-only log with the writer's changes. Removed records are kafka.ErrOffsetOutOfRange from then
+// on. It returns kafka.ErrUnknownTopic if the whole log is gone.
 func (l *Log) Refresh() error {
-	l.shape.Lock()
-	defer l.shape.Unlock()
+	l.segmentsMu.Lock()
+	defer l.segmentsMu.Unlock()
 	if l.closing.Load() {
 		return l.closedErr()
 	}
 	var err error
 	for range refreshTries {
-		if err = l.lookAgain(); !errors.Is(err, fs.ErrNotExist) {
+		if err = l.reload(); !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 	}
 	return err
 }
 
-// overtaken reports whether err may be due to somebody else, who has taken segments away, s or others of the row r, of
-// a log that is read only.
-func (l *Log) overtaken(err error, r *row, s *segment) bool {
+// changedByWriter reports whether the writer may have caused err in a read-only log, by removing s or other segments of
+// r.
+func (l *Log) changedByWriter(err error, r *segmentList, s *segment) bool {
 	var d *kafka.CorruptError
 	if !l.o.ReadOnly || !errors.As(err, &d) && !errors.Is(err, io.ErrUnexpectedEOF) && !errors.Is(err, fs.ErrNotExist) ||
 		l.Refresh() != nil {
@@ -54,7 +53,7 @@ func (l *Log) overtaken(err error, r *row, s *segment) bool {
 	return !r.same(now) || s != nil && !now.has(s)
 }
 
-func (l *Log) lookAgain() error {
+func (l *Log) reload() error {
 	c, err := l.list()
 	if errors.Is(err, ErrStray) && l.end.Load() == 0 {
 		return fmt.Errorf("%w: %w", kafka.ErrUnknownTopic, err)
@@ -68,18 +67,18 @@ func (l *Log) lookAgain() error {
 	return l.loadReadOnly(c)
 }
 
-// loadReadOnly makes the row that c tells of. Segments that are known and the same stay.
+// loadReadOnly publishes the segments of c. Unchanged segments are kept.
 func (l *Log) loadReadOnly(c contents) error {
 	old := l.segments.Load()
 	if len(c.bases) == 0 {
 		if l.o.RecoveryPoint > 0 {
-			return l.lost(l.newSegment(0), 0, 0)
+			return l.handleLostEnd(l.newSegment(0), 0, 0)
 		}
 		return nil
 	}
-	r, err := l.readOnlyRow(old, c)
+	r, err := l.readOnlySegments(old, c)
 	if err == nil && r.active.at < l.o.RecoveryPoint {
-		err = l.lost(r.active, r.active.at, r.active.written.Load())
+		err = l.handleLostEnd(r.active, r.active.at, r.active.written.Load())
 	}
 	if err != nil {
 		r.each(func(s *segment) {
@@ -100,7 +99,7 @@ func (l *Log) loadReadOnly(c contents) error {
 	old.each(func(s *segment) {
 		if !r.has(s) {
 			if s.sealedSize.Load() < 0 {
-				s.seal(s.at) // its readers go on behind what is known of it
+				s.markSealed(s.at) // its readers go on after what is known of it
 			}
 			s.retire()
 		}
@@ -108,9 +107,9 @@ func (l *Log) loadReadOnly(c contents) error {
 	return nil
 }
 
-// readOnlyRow makes the row; with an error, as far as it came.
-func (l *Log) readOnlyRow(old *row, c contents) (*row, error) {
-	r := newRow()
+// readOnlySegments builds the segment list. With an error it returns the part that it has built.
+func (l *Log) readOnlySegments(old *segmentList, c contents) (*segmentList, error) {
+	r := newSegmentList()
 	for i, base := range c.bases {
 		next, last := int64(-1), i+1 == len(c.bases)
 		if !last {
@@ -137,15 +136,15 @@ func (l *Log) readOnlyRow(old *row, c contents) (*row, error) {
 			s.written.Store(info.Size)
 		}
 		if !last {
-			s.closeTimes()
-			s.seal(next)
+			s.sealTimeIndex()
+			s.markSealed(next)
 		}
 	}
 	return r, nil
 }
 
-// readOnlySegment is the segment of the row with this base if its file is still the same, or a new one.
-func (l *Log) readOnlySegment(old *row, base, next int64, swapped bool) (*segment, error) {
+// readOnlySegment is the segment of the segment list with this base if its file is still the same, or a new one.
+func (l *Log) readOnlySegment(old *segmentList, base, next int64, swapped bool) (*segment, error) {
 	s := l.newSegment(base)
 	s.swapped = swapped
 	s.at = base
@@ -162,9 +161,9 @@ func (l *Log) readOnlySegment(old *row, base, next int64, swapped bool) (*segmen
 	return s, nil
 }
 
-// stillThere reports whether the file that has just been opened is that of s, and no other that has taken its name:
+// checkSameFile reports whether the file that has just been opened is that of s, and no other that has taken its name:
 // after a compaction, or of another topic. The error is fs.ErrNotExist.
-func (l *Log) stillThere(s *segment) error {
+func (l *Log) checkSameFile(s *segment) error {
 	info, err := l.o.FS.Stat(s.name(suffixLog))
 	if err != nil {
 		return err
@@ -173,13 +172,13 @@ func (l *Log) stillThere(s *segment) error {
 	if err != nil {
 		return err
 	}
-	if id, ok := parseMetadata(string(have)); info.ID != s.id || ok && id != l.o.TopicID || !ok && l.named.Load() {
+	if id, ok := parseMetadata(string(have)); info.ID != s.id || ok && id != l.o.TopicID || !ok && l.hasTopicID.Load() {
 		return fmt.Errorf("%s: %w: another file has taken its place", s.name(suffixLog), fs.ErrNotExist)
 	}
 	return nil
 }
 
-// follow reads a segment on from where its reading has ended. later are the bases of the segments behind it.
+// follow reads a segment on from where its reading has ended. later are the bases of the segments after it.
 func (l *Log) follow(s *segment, later []int64) error {
 	s.acquire()
 	defer s.release()
@@ -222,8 +221,8 @@ func (l *Log) swaps(c *contents, infos []vfs.Info) error {
 	return nil
 }
 
-// ReadProducers is Producers for a log that is read only: it reads the newest producer snapshot and the batches behind
-// it, each time anew. Batches that are damaged are passed over, as recovery does.
+// ReadProducers is Producers for a read-only log: it reads the newest producer snapshot and the batches after it, each
+// time. Batches that are damaged are passed over, as recovery does.
 func (l *Log) ReadProducers() ([]ProducerState, error) {
 	end := l.end.Load()
 	ps, from, err := l.newestSnapshot(end)
@@ -246,17 +245,17 @@ func (l *Log) ReadProducers() ([]ProducerState, error) {
 		case b == nil:
 			return ps.states(), nil
 		default:
-			if err := noteRead(ps, c.File(), b); err != nil {
+			if err := updateFromMapped(ps, c.File(), b); err != nil {
 				return nil, err
 			}
 		}
 	}
 }
 
-// noteRead is noteOf for a batch whose bytes may be taken away.
-func noteRead(ps producers, f vfs.File, b batch.Batch) (err error) {
+// updateFromMapped is update for a batch whose bytes may be taken away.
+func updateFromMapped(ps producers, f vfs.File, b batch.Batch) (err error) {
 	defer vfs.Catch(vfs.Arm(), f, &err)
-	ps.noteOf(ps[b.ProducerID()], b)
+	ps.update(ps[b.ProducerID()], b)
 	return nil
 }
 

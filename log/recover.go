@@ -15,7 +15,7 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// ErrStray is returned by Open for a directory that belongs to another life of the topic.
+// ErrStray is returned by Open for a directory with another topic id.
 var ErrStray = errors.New("directory belongs to another topic id")
 
 // Open opens a partition's log; a directory that is missing is a log without records. If the log was not closed in
@@ -29,26 +29,26 @@ func Open(o Options) (*Log, error) {
 	}
 	l := &Log{o: o}
 	if o.Files != nil {
-		l.o.FS = patient{o.FS, o.Files}
+		l.o.FS = retryWhenOutOfFiles{o.FS, o.Files}
 	}
 	l.Configure(o.Settings)
 	l.mu.producers = producers{}
-	l.undecided.Store(noneOpen)
-	l.controls.Store(len(o.TxnIndexes) > 0)
+	l.firstUnstable.Store(noneOpen)
+	l.hasMarkers.Store(len(o.TxnIndexes) > 0)
 	for base, t := range o.TxnIndexes {
 		if t.Entries > 0 {
-			l.unheard = append(l.unheard, base)
+			l.segmentsWithAborts = append(l.segmentsWithAborts, base)
 		}
 	}
-	slices.Sort(l.unheard)
-	l.mu.extra = -1
+	slices.Sort(l.segmentsWithAborts)
+	l.mu.lastSnapshot = -1
 	// What lies before the log start was durable when that was recorded.
 	l.o.RecoveryPoint = max(o.RecoveryPoint, o.LogStart)
-	l.point.at = l.o.RecoveryPoint
+	l.recoveryPoint.at = l.o.RecoveryPoint
 	l.cleaned.Store(o.Cleaned)
 	l.setSkips(slices.Clone(o.Skips))
 	l.flush.running = make(chan struct{}, 1)
-	l.segments.Store(newRow())
+	l.segments.Store(newSegmentList())
 	if o.ReadOnly {
 		if err := l.Refresh(); err != nil {
 			l.Abandon()
@@ -73,8 +73,8 @@ func Open(o Options) (*Log, error) {
 	return l, nil
 }
 
-// hold keeps the file of a segment that Open works on from being closed because others are needed more.
-func (l *Log) hold(s *segment) {
+// pin keeps the file budget from closing the segment that Open works on.
+func (l *Log) pin(s *segment) {
 	s.acquire()
 	if l.opening != nil {
 		l.opening.release()
@@ -87,7 +87,7 @@ type contents struct {
 	bases     []int64 // of segments, rising
 	snapshots []int64 // rising
 	orphans   bool    // there may be files that belong to no segment
-	swapped   []int64 // bases of segments whose files are still called .swap: of a log that is read only
+	swapped   []int64 // bases of segments whose files are still called .swap: of a read-only log
 	aborted   []int64 // bases of segments that have a transaction index
 }
 
@@ -109,10 +109,10 @@ func (l *Log) list() (c contents, err error) {
 		return c, fmt.Errorf("%s: %w", l.o.Dir, ErrStray)
 	}
 	if ok {
-		l.named.Store(true)
+		l.hasTopicID.Store(true)
 	}
 	if !l.o.ReadOnly {
-		if infos, err = l.settleSwaps(infos); err != nil {
+		if infos, err = l.completeSwaps(infos); err != nil {
 			return c, err
 		}
 	}
@@ -155,7 +155,7 @@ func (l *Log) load(c contents) error {
 	l.start.Store(l.o.LogStart)
 	if len(c.bases) == 0 {
 		if rp > 0 {
-			if err := l.lost(l.newSegment(0), 0, 0); err != nil {
+			if err := l.handleLostEnd(l.newSegment(0), 0, 0); err != nil {
 				return err
 			}
 		}
@@ -167,7 +167,7 @@ func (l *Log) load(c contents) error {
 	if !found {
 		k = max(k-1, 0)
 	}
-	r := newRow()
+	r := newSegmentList()
 	for i, base := range c.bases[:k] {
 		s := l.newSegment(base)
 		info, err := l.o.FS.Stat(s.name(suffixLog))
@@ -178,9 +178,9 @@ func (l *Log) load(c contents) error {
 		if t, known := l.o.TxnIndexes[base]; known || !slices.Contains(c.aborted, base) {
 			s.txns.Store(&t)
 		} else {
-			l.controls.Store(true) // the metadata has lost it: knowTxns
+			l.hasMarkers.Store(true) // the metadata has lost it: rebuildTxnIndexes
 		}
-		s.seal(c.bases[i+1])
+		s.markSealed(c.bases[i+1])
 		r = r.with(s)
 	}
 	l.segments.Store(r)
@@ -194,33 +194,33 @@ func (l *Log) load(c contents) error {
 		}
 		damage = append(damage, found.damage...)
 		if found.sealed {
-			s.closeTimes()
-			s.seal(l.end.Load())
+			s.sealTimeIndex()
+			s.markSealed(l.end.Load())
 			continue
 		}
 		lost := l.end.Load() < rp
 		if lost && !l.Skipped(l.end.Load(), rp) {
-			return l.lost(s, l.end.Load(), s.written.Load())
+			return l.handleLostEnd(s, l.end.Load(), s.written.Load())
 		}
 		if err := l.cut(s, found.tail, c.bases[i+1:]); err != nil {
 			return err
 		}
 		if lost {
-			if err := l.lost(s, l.end.Load(), s.written.Load()); err != nil {
+			if err := l.handleLostEnd(s, l.end.Load(), s.written.Load()); err != nil {
 				return err
 			}
 		}
 		break
 	}
 	if l.o.Dirty {
-		// What was found behind the recovery point may be in the page cache only, and waits for a sync like what is
-		// appended. Sealed segments were synced before the one behind them was made.
+		// Records after the recovery point may be in the page cache only. Syncing them may take a gigabyte of writes, so
+		// they wait for the next sync like new ones. Sealed segments were synced before the next one was created.
 		storeMax(&l.durable, max(min(rp, l.end.Load()), l.segments.Load().active.base))
 	} else {
 		l.durable.Store(l.end.Load())
 	}
-	l.mu.unswept = c.orphans
-	_ = l.sweep() // the log does not depend on these files; retention tries again
+	l.mu.hasOrphans = c.orphans
+	_ = l.removeOrphans() // the log does not depend on these files; retention tries again
 	if err := l.loadProducers(c.snapshots); err != nil {
 		return err
 	}
@@ -268,9 +268,9 @@ func (l *Log) reportDamage(damage []*kafka.CorruptError) {
 	}
 }
 
-// lost says that the log ends at offset in s, below its recovery point. If that has been given up (Skip), the log goes
-// on behind, in a new segment: no offset is given to two records.
-func (l *Log) lost(s *segment, offset, pos int64) error {
+// handleLostEnd says that the log ends at offset in s, below its recovery point. If that has been given up (Skip), the
+// log goes on behind, in a new segment: no offset is given to two records.
+func (l *Log) handleLostEnd(s *segment, offset, pos int64) error {
 	rp := l.o.RecoveryPoint
 	if l.o.ReadOnly || !l.Skipped(offset, rp) {
 		return l.corrupt(s, offset, rp, pos, errors.New("the log ends below its recovery point"))
@@ -278,21 +278,21 @@ func (l *Log) lost(s *segment, offset, pos int64) error {
 	if err := l.makeDir(); err != nil {
 		return err
 	}
-	s.seal(rp)
+	s.markSealed(rp)
 	l.end.Store(rp)
 	_, err := l.roll(nil, 0)
 	return err
 }
 
-// resume takes what the index files know below the recovery point and returns where reading has to begin: behind the
+// scanStart takes what the index files know below the recovery point and returns where reading has to begin: after the
 // batch of the last entry that the log confirms, or at the segment's start.
-func (l *Log) resume(s *segment, f vfs.File, size int64) (pos, next int64, err error) {
+func (l *Log) scanStart(s *segment, f vfs.File, size int64) (pos, next int64, err error) {
 	s.indexes.Store(newIndexes(s.base))
 	x, err := readIndexes(l.o.FS, s)
 	if err != nil {
 		return 0, s.base, nil // broken or unreadable: indexes only save time
 	}
-	if pos, next, err = l.trusted(s, x, f, size); err == nil {
+	if pos, next, err = l.confirmIndexes(s, x, f, size); err == nil {
 		return pos, next, nil
 	}
 	if !errors.Is(err, errRefuted) && !isDamage(err) {
@@ -301,9 +301,9 @@ func (l *Log) resume(s *segment, f vfs.File, size int64) (pos, next int64, err e
 	return 0, s.base, nil
 }
 
-// trusted cuts x back to what lies below the recovery point and checks it against the log. Only if all of it holds, the
-// segment takes it over.
-func (l *Log) trusted(s *segment, x *indexes, f vfs.File, size int64) (pos, next int64, err error) {
+// confirmIndexes cuts x back to what lies below the recovery point and checks it against the log. Only if all of it
+// holds, the segment takes it over.
+func (l *Log) confirmIndexes(s *segment, x *indexes, f vfs.File, size int64) (pos, next int64, err error) {
 	n := x.offsets.Len()
 	for n > 0 && x.offsets.At(n-1).Offset >= l.o.RecoveryPoint {
 		n--
@@ -352,7 +352,7 @@ func (l *Log) confirmEnds(s *segment, f vfs.File, e index.OffsetEntry, size int6
 	return end, firstTime, err
 }
 
-// loadProducers brings the producer state to the log's end: a snapshot and the batches behind it.
+// loadProducers brings the producer state to the log's end: a snapshot and the batches after it.
 func (l *Log) loadProducers(snapshots []int64) error {
 	end := l.end.Load()
 	limit := end
@@ -363,7 +363,7 @@ func (l *Log) loadProducers(snapshots []int64) error {
 	if err != nil {
 		return err
 	}
-	if sabotage.On(sabotage.TrustProducers) && l.mu.extra >= 0 {
+	if sabotage.On(sabotage.TrustProducers) && l.mu.lastSnapshot >= 0 {
 		from = end
 	}
 	for from < end {
@@ -378,17 +378,17 @@ func (l *Log) loadProducers(snapshots []int64) error {
 		}
 		if active := l.segments.Load().active; active != s && active.base == from {
 			// the snapshot of this place is lost, and what lies before may go at any time
-			_ = l.writeSnapshot(snapshot{from, l.mu.producers.encode(markers{any: l.controls.Load()}, l.owner(from))}, true)
+			_ = l.writeSnapshot(snapshot{from, l.mu.producers.encode(markers{any: l.hasMarkers.Load()}, l.owner(from))}, true)
 		}
 	}
-	l.undecided.Store(l.firstOpen())
-	return l.knowTxns()
+	l.firstUnstable.Store(l.firstOpen())
+	return l.rebuildTxnIndexes()
 }
 
-// knowTxns finds out what sealed segments hold of transactions that nobody has recorded. It has to be recorded before a
-// recovery point is that lies behind them.
-func (l *Log) knowTxns() error {
-	if !l.controls.Load() {
+// rebuildTxnIndexes rebuilds and records the transaction indexes that the checkpoints lack. That must happen before the
+// recovery point passes their segments.
+func (l *Log) rebuildTxnIndexes() error {
+	if !l.hasMarkers.Load() {
 		return nil
 	}
 	for _, s := range l.segments.Load().sealed() {
@@ -401,7 +401,7 @@ func (l *Log) knowTxns() error {
 	return nil
 }
 
-// replay notes the producers of the batches of one segment from offset on and returns the first offset behind the
+// replay notes the producers of the batches of one segment from offset on and returns the first offset after the
 // segment. What damage hides is not known.
 func (l *Log) replay(s *segment, offset int64) (next int64, err error) {
 	next = s.end(l.end.Load())
@@ -423,8 +423,8 @@ func (l *Log) replay(s *segment, offset int64) (next int64, err error) {
 		if b.LastOffset() < offset {
 			return
 		}
-		if p, t := l.mu.producers.noteOf(l.mu.producers[b.ProducerID()], b); t != (turn{}) {
-			l.turned(in, p, b, t)
+		if p, t := l.mu.producers.update(l.mu.producers[b.ProducerID()], b); t != (txnChange{}) {
+			l.trackTxn(in, p, b, t)
 		}
 	})
 	if err == nil && in != nil && s.sealedSize.Load() >= 0 {

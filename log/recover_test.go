@@ -52,7 +52,7 @@ func (e *env) list(suffix string) (names []string) {
 
 const first = "00000000000000000000"
 
-// A3, A4: whatever a crash leaves behind the last whole batch, the log ends there and goes on from there.
+// Whatever a crash leaves after the last whole batch, the log ends there and goes on from there. (A3, A4)
 func TestTornTails(t *testing.T) {
 	tails := map[string]func(whole, last []byte) []byte{
 		"nothing":           func(whole, last []byte) []byte { return append(whole, last...) },
@@ -108,7 +108,7 @@ func TestTornTails(t *testing.T) {
 					}
 					l.Abandon()
 				}
-				// A6: a batch of the size of the lost one makes no stale bytes come back.
+				// A batch of the size of the lost one makes no stale bytes come back. (A6)
 				e.epoch++
 				l = e.open()
 				for i := len(want); i < 24; i++ {
@@ -125,7 +125,7 @@ func TestTornTails(t *testing.T) {
 	}
 }
 
-// A5: a batch that is written after an unclean open says so.
+// A batch that is written after an unclean open says so. (A5)
 func TestEpochRises(t *testing.T) {
 	e := memEnv(t)
 	l := e.open()
@@ -150,8 +150,8 @@ func TestEpochRises(t *testing.T) {
 	}
 }
 
-// A8: damage below the recovery point, in any field of any batch, is reported to who reads it, with its place, and to
-// nobody else; its bytes stay; what lies around it is read.
+// Damage below the recovery point, in any field of any batch, is reported to its readers only, with its place. Its
+// bytes stay, and the batches around it are read. (A8)
 func TestDamageBelowTheRecoveryPoint(t *testing.T) {
 	rng := testkit.Rand(t)
 	const n = 300
@@ -257,7 +257,7 @@ func TestDamageBelowTheRecoveryPoint(t *testing.T) {
 	}
 }
 
-// A8: a log that is shorter than its recovery point is reported at open, and nothing is changed.
+// A log that is shorter than its recovery point is reported at open, and nothing is changed. (A8)
 func TestLogShorterThanRecoveryPoint(t *testing.T) {
 	onAll(t, func(t *testing.T, e *env) {
 		l := e.open()
@@ -313,7 +313,7 @@ func TestSealedSegmentShortened(t *testing.T) {
 	}
 }
 
-// A directory of another life of the topic is not touched.
+// A directory of another topic id is not touched.
 func TestStrayDirectory(t *testing.T) {
 	e := memEnv(t)
 	l := e.open()

@@ -15,8 +15,8 @@ type Retention struct {
 	Now   int64         // wall clock in ms
 	Age   time.Duration // segments whose greatest timestamp is older go (retention.ms); negative: none does
 	Bytes int64         // the oldest segments go while the others hold so many bytes (retention.bytes); negative: none does
-	// Doubt is by how much Now may be too late. What would not have to go at Now-Doubt yet goes slowly: Most segments at
-	// a time, and never the active one.
+	// Doubt is how far Now may be ahead. Segments that have not expired at Now-Doubt are removed slowly: Most at a time,
+	// and never the active one.
 	Doubt time.Duration
 	Most  int
 }
@@ -32,20 +32,19 @@ type Removed struct {
 	Next int64
 }
 
-// Retain removes the segments that may go, from the oldest on: those before the log start offset, those that the others
-// leave no room for, and those that are too old. The last segment goes too, if it is full of records that are too old.
-// A timestamp from the far future does not count: then the time of the file's last change does. The log start offset is
-// durable before anything is removed; who reads a segment keeps it. Run again at the same moment it removes nothing
-// more, except what Doubt has held.
+// Retain removes segments from the oldest on: those before the log start offset, those above the size limit, and those
+// that are too old, the last one included. For timestamps in the far future the file's modification time counts. The
+// log start offset is durable before anything is removed, and readers keep their segments. A second call at the same
+// time removes only what Doubt has held back.
 //
-// It also rolls a segment of the age that Settings say, so that one that nobody appends to can go, or be compacted.
+// Retain also rolls a segment at Settings.SegmentAge, so that an idle one can be removed or compacted.
 func (l *Log) Retain(r Retention) (Removed, error) {
-	l.shape.Lock()
-	defer l.shape.Unlock()
+	l.segmentsMu.Lock()
+	defer l.segmentsMu.Unlock()
 	if err := l.usable(); err != nil {
 		return Removed{}, err
 	}
-	rerr := l.rollIdle(r) // of a full disk, for one: what is sealed can go all the same
+	rerr := l.rollIdle(r) // if it fails, on a full disk say, sealed segments can still go
 	if l.segments.Load().active == nil {
 		return Removed{Next: l.nextDue(r)}, rerr
 	}
@@ -56,10 +55,10 @@ func (l *Log) Retain(r Retention) (Removed, error) {
 	if n > 0 {
 		gone, err = l.removeUpTo(max(l.start.Load(), sealed[n-1].next))
 	} else {
-		err = l.sweep()
+		err = l.removeOrphans()
 	}
 	gone.Held, gone.Next = held, l.nextDue(r)
-	return gone, l.pressed(errors.Join(err, rerr))
+	return gone, l.wrapDiskFull(errors.Join(err, rerr))
 }
 
 // nextDue is when there is something to do again.
@@ -96,7 +95,7 @@ func (l *Log) Segments() int { return l.segments.Load().len() }
 
 // TrimTo makes offset the log start offset, and removes the segments before it: Kafka's DeleteRecords. Records that are
 // not durable yet are made durable first, so that the log start never leads the log's end. An offset before the log
-// start changes nothing; one behind the log end is kafka.ErrOffsetOutOfRange.
+// start changes nothing; one after the log end is kafka.ErrOffsetOutOfRange.
 func (l *Log) TrimTo(ctx context.Context, offset int64) error {
 	if offset <= l.start.Load() {
 		return nil
@@ -104,16 +103,16 @@ func (l *Log) TrimTo(ctx context.Context, offset int64) error {
 	if err := l.WaitDurable(ctx, offset); err != nil {
 		return err
 	}
-	l.shape.Lock()
-	defer l.shape.Unlock()
+	l.segmentsMu.Lock()
+	defer l.segmentsMu.Unlock()
 	if offset <= l.start.Load() {
 		return nil
 	}
 	_, err := l.removeUpTo(offset)
-	return l.pressed(err)
+	return l.wrapDiskFull(err)
 }
 
-// usable returns why the segments cannot be changed, nil if they can. shape is held.
+// usable returns why the segments cannot be changed, nil if they can. segmentsMu is held.
 func (l *Log) usable() error {
 	if l.closing.Load() {
 		return l.closedErr()
@@ -147,7 +146,7 @@ func (l *Log) expired(sealed []*segment, r Retention) (n, held int) {
 		s := sealed[i]
 		t, ok := l.greatestTime(s, r.Now)
 		if !ok {
-			continue // what cannot be read goes with the one behind it
+			continue // what cannot be read goes with the one after it
 		}
 		if r.Now-t <= r.Age.Milliseconds() {
 			break
@@ -161,7 +160,7 @@ func (l *Log) expired(sealed []*segment, r Retention) (n, held int) {
 	return n, maybe - n
 }
 
-// greatestTime is the greatest timestamp in a sealed segment, in ms; ok is false if nobody knows.
+// greatestTime is the greatest timestamp in a sealed segment, in ms; ok is false if it is unknown.
 func (l *Log) greatestTime(s *segment, now int64) (t int64, ok bool) {
 	if t, ok := l.recordedTime(s); ok && credible(t, now) {
 		return t, true
@@ -180,7 +179,7 @@ func (l *Log) recordedTime(s *segment) (t int64, ok bool) {
 	if err != nil {
 		return 0, false
 	}
-	x, err := l.loaded(s, f)
+	x, err := l.loadIndexes(s, f)
 	if err != nil || x.holes {
 		return 0, false
 	}
@@ -188,7 +187,7 @@ func (l *Log) recordedTime(s *segment) (t int64, ok bool) {
 	return last.Timestamp, ok
 }
 
-// rollIdle seals the active segment if it has come of age, or if all that it holds may go.
+// rollIdle seals the active segment if it has reached its age, or if all its records have expired.
 func (l *Log) rollIdle(r Retention) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -224,14 +223,14 @@ func (l *Log) lastTime(s *segment, now int64) int64 {
 	if err != nil {
 		return now
 	}
-	return info.ModTime.Add(unseenChange).UnixMilli()
+	return info.ModTime.Add(modTimeLag).UnixMilli()
 }
 
 const (
 	// farFuture is how far ahead of the wall clock a timestamp may be: clocks differ, and time goes on.
 	farFuture = time.Hour
-	// unseenChange is by how much the time of a mapped file's last change may be behind.
-	unseenChange = time.Minute
+	// modTimeLag is how far the modification time of a mapped file may lag.
+	modTimeLag = time.Minute
 )
 
 // credible reports whether t, in ms, can be the time of a record.
@@ -240,7 +239,7 @@ func credible(t, now int64) bool { return t >= 0 && t-now <= farFuture.Milliseco
 // rollNow begins a new segment though the active one has room.
 func (l *Log) rollNow(s *segment) error {
 	if !l.mu.marked {
-		if err := l.begin(); err != nil {
+		if err := l.markDirty(); err != nil {
 			return err
 		}
 	}
@@ -259,7 +258,7 @@ func (l *Log) allGone(s *segment, r Retention) bool {
 	return r.Now-l.lastTime(s, r.Now)-r.Doubt.Milliseconds() > r.Age.Milliseconds()
 }
 
-// removeUpTo makes start the log start offset and removes the segments before it. shape is held.
+// removeUpTo makes start the log start offset and removes the segments before it. segmentsMu is held.
 func (l *Log) removeUpTo(start int64) (Removed, error) {
 	if err := l.usable(); err != nil {
 		return Removed{}, err
@@ -283,26 +282,26 @@ func (l *Log) removeUpTo(start int64) (Removed, error) {
 	if len(old) > 0 {
 		l.mu.Lock()
 		l.segments.Store(l.segments.Load().without(old))
-		l.mu.unswept = true
+		l.mu.hasOrphans = true
 		l.mu.Unlock()
 		for _, s := range old {
 			s.disown()
 		}
-		if first := l.segments.Load().first(); l.controls.Load() && first != nil {
-			_ = l.o.Checkpoints.DropTxnIndexes(first.base) // what is left behind takes space and nothing else
+		if first := l.segments.Load().first(); l.hasMarkers.Load() && first != nil {
+			_ = l.o.Checkpoints.DropTxnIndexes(first.base) // stale keys only cost space
 		}
 	}
-	err := l.sweep()
+	err := l.removeOrphans()
 	for _, s := range old {
 		s.retire()
 	}
 	return gone, err
 }
 
-// sweep removes files that belong to no segment any more, if there may be some. shape is held.
-func (l *Log) sweep() error {
+// removeOrphans removes files that belong to no segment any more, if there may be some. segmentsMu is held.
+func (l *Log) removeOrphans() error {
 	l.mu.Lock()
-	due, extra, r := l.mu.unswept, l.mu.extra, l.segments.Load()
+	due, extra, r := l.mu.hasOrphans, l.mu.lastSnapshot, l.segments.Load()
 	l.mu.Unlock()
 	if !due || r.active == nil {
 		return nil
@@ -313,7 +312,7 @@ func (l *Log) sweep() error {
 	}
 	for _, i := range infos {
 		base, suffix, ok := parseName(i.Name)
-		// From the active segment on, the writer makes files before anybody knows of them.
+		// From the active segment on, the writer creates files before it publishes them.
 		if !ok || i.Dir || !isOwnName(i.Name) || base >= r.active.base || l.isBase(base) ||
 			suffix == suffixSnapshot && base == extra {
 			continue
@@ -326,7 +325,7 @@ func (l *Log) sweep() error {
 		return err
 	}
 	l.mu.Lock()
-	l.mu.unswept = false
+	l.mu.hasOrphans = false
 	l.mu.Unlock()
 	return nil
 }

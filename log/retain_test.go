@@ -67,7 +67,7 @@ func (e *env) whole(l *Log) {
 	}
 	for _, i := range infos {
 		base, suffix, ok := parseName(i.Name)
-		if !ok && i.Name == fileMetadata || suffix == suffixSnapshot && base == l.mu.extra {
+		if !ok && i.Name == fileMetadata || suffix == suffixSnapshot && base == l.mu.lastSnapshot {
 			continue
 		}
 		known := suffix == suffixLog || suffix == suffixIndex || suffix == suffixTimeIndex || suffix == suffixSnapshot
@@ -195,7 +195,7 @@ func TestRetain(t *testing.T) {
 	}
 }
 
-// A segment that nobody appends to is rolled when it has come of age, and goes, or can be compacted, like any other.
+// An idle segment is rolled at its age, and is then removed or compacted like any other.
 func TestRetainRollsByAge(t *testing.T) {
 	e := memEnv(t)
 	e.opts = func(o *Options) { o.SegmentAge = time.Hour }
@@ -235,8 +235,8 @@ func TestRetainRollsByAge(t *testing.T) {
 	}
 }
 
-// A11: the log start moves to any offset up to the end and never back, is kept before files go, and hides what is below
-// it.
+// The log start moves to any offset up to the end and never back, is kept before files go, and hides what is below it.
+// (A11)
 func TestTrimTo(t *testing.T) {
 	onAll(t, func(t *testing.T, e *env) {
 		e.opts = func(o *Options) { o.SegmentBytes = 1000 }
@@ -369,7 +369,7 @@ func (m *retainModel) retain(r Retention) (held int) {
 		}
 		last := a.time(r.Now)
 		if !credible(a.most, r.Now) {
-			last += unseenChange.Milliseconds()
+			last += modTimeLag.Milliseconds()
 		}
 		old := r.Age >= 0 && r.Now-last-r.Doubt.Milliseconds() > r.Age.Milliseconds()
 		if r.Now-first-r.Doubt.Milliseconds() > m.age || old || m.start == a.next && a.size >= reserveMin {
@@ -417,8 +417,8 @@ func (m *retainModel) retain(r Retention) (held int) {
 	return held
 }
 
-// A11: random logs are retained and trimmed as a list of segments is. The start never goes back, what is left is what
-// was appended, whatever way the log is opened again, and a second run at the same moment removes nothing.
+// Random logs are retained and trimmed as a list of segments is. The start never goes back, what is left is what was
+// appended, whatever way the log is opened again, and a second run at the same moment removes nothing. (A11)
 func TestRetainAsAModel(t *testing.T) {
 	n := testkit.Size(100, 400)
 	s := testkit.Seed(t)
@@ -554,8 +554,8 @@ func retainRun(t *testing.T, r *rand.Rand) (err error) {
 	return nil
 }
 
-// A8: of a damaged segment nobody knows the greatest timestamp, since the damage may hide it. It goes by the time of
-// its file's last change, and not by the older records that can still be read.
+// Damage may hide a segment's greatest timestamp. So it expires by its modification time, and not by its readable
+// records. (A8)
 func TestRetainKeepsADamagedSegment(t *testing.T) {
 	e := memEnv(t)
 	size := int64(len(plain(record{key: []byte("k"), value: make([]byte, 100)})))
@@ -576,4 +576,30 @@ func TestRetainKeepsADamagedSegment(t *testing.T) {
 	if gone := mustRetain(t, l, r); gone.Segments != 1 || gone.LogStart != 2 {
 		t.Fatalf("a damaged segment has not gone with its time: %+v", gone)
 	}
+}
+
+// On a full disk, on which the active segment cannot be rolled though it is due, retention removes what is sealed; with
+// space again it removes the rest. (F2)
+func TestRetainOnAFullDisk(t *testing.T) {
+	e, sim := simEnv(t)
+	each(e)
+	l := e.open()
+	defer l.Abandon()
+	aged(t, l, 100, 90, 80, 60)
+	wait(t, l)
+	r := keepAll()
+	r.Age = 50 * time.Hour
+	sim.SetFree(0)
+	gone, err := l.Retain(r)
+	if !errors.Is(err, kafka.ErrDiskFull) {
+		t.Fatalf("F2: %v", err)
+	}
+	if gone.Segments != 3 || l.StartOffset() != 3 || !slices.Equal(e.bases(), []int64{3}) {
+		t.Fatalf("F2: %+v, files %v", gone, e.bases())
+	}
+	sim.SetFree(-1)
+	if gone = mustRetain(t, l, r); gone.Segments != 1 || gone.LogStart != 4 {
+		t.Fatalf("F2: %+v", gone)
+	}
+	e.whole(l)
 }

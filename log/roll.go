@@ -10,7 +10,8 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// roll seals the active segment, if there is one, and makes the next, with room for a batch of size bytes.
+// roll seals the active segment, if there is one, and creates the next, with room for a batch of size bytes. The
+// recovery point moves in between, so a crash can tear only the last segment.
 func (l *Log) roll(old *segment, size int64) (*segment, error) {
 	end := l.end.Load()
 	if old != nil {
@@ -27,7 +28,7 @@ func (l *Log) roll(old *segment, size int64) (*segment, error) {
 	s := l.newSegment(end)
 	f, err := l.o.FS.Create(s.name(suffixLog), max(l.settings.Load().SegmentBytes, size))
 	if err != nil {
-		return nil, l.storage(err)
+		return nil, l.storageError(err)
 	}
 	s.setFile(f)
 	l.o.Files.opened(s, l)
@@ -40,7 +41,7 @@ func (l *Log) roll(old *segment, size int64) (*segment, error) {
 	}
 	l.mu.snapshot = 0
 	if old != nil {
-		old.seal(end)
+		old.markSealed(end)
 	}
 	l.segments.Store(l.segments.Load().with(s))
 	if old != nil && l.o.Events.Rolled != nil {
@@ -57,32 +58,31 @@ func (l *Log) seal(s *segment) error {
 	}
 	f, err := s.open()
 	if err != nil {
-		return l.storage(err)
+		return l.storageError(err)
 	}
 	if s.reserved != end {
 		if err := l.trim(s, f, end); err != nil {
-			return l.storage(err)
+			return l.storageError(err)
 		}
 	}
 	// The data first: the indexes are hints about it.
-	if err := l.syncAlone(f); err != nil {
+	if err := l.syncExclusive(f); err != nil {
 		return err
 	}
-	s.closeTimes()
+	s.sealTimeIndex()
 	if err := s.writeIndexes(l.o.FS, true); err != nil {
-		return l.storage(err)
+		return l.storageError(err)
 	}
 	next := l.end.Load()
 	if err := l.writeSnapshot(snapshot{next, l.mu.producers.encode(l.markers(s), l.owner(next))}, true); err != nil {
-		return l.storage(err)
+		return l.storageError(err)
 	}
 	_ = l.dropSnapshot(s) // it costs space and nothing else
 	s.sealedAt = end
 	return nil
 }
 
-// trim gives back what is reserved behind a segment's end. The file's time of last change stays that of its records, as
-// well as may be: retention may go by it.
+// trim frees the space reserved after a segment's end. It tries to keep the modification time, which retention may use.
 func (l *Log) trim(s *segment, f vfs.File, end int64) error {
 	info, serr := l.o.FS.Stat(s.name(suffixLog))
 	if err := f.Truncate(end); err != nil {
@@ -95,17 +95,16 @@ func (l *Log) trim(s *segment, f vfs.File, end int64) error {
 	return nil
 }
 
-// closeTimes adds the last entry of a sealed segment's time index: its greatest timestamp.
-func (s *segment) closeTimes() {
+// sealTimeIndex adds the last entry of a sealed segment's time index: its greatest timestamp.
+func (s *segment) sealTimeIndex() {
 	if s.maxTime.Timestamp >= 0 {
 		s.indexes.Load().times.Append(s.maxTime.Timestamp, s.maxTime.Offset)
 	}
 }
 
-// syncAlone makes everything published durable, of an active segment whose file leaders may be syncing too, one after
-// the other: of two syncs that run beside each other the kernel tells only one of an error, and a sync after one that
-// failed says nothing.
-func (l *Log) syncAlone(f vfs.File) error {
+// syncExclusive syncs the active segment, never at the same time as a group commit. Of two concurrent syncs the kernel
+// reports an error to only one, and a sync after a failed one proves nothing.
+func (l *Log) syncExclusive(f vfs.File) error {
 	l.flush.running <- struct{}{}
 	defer func() { <-l.flush.running }()
 	if err := l.Err(); err != nil {
@@ -135,7 +134,7 @@ func (l *Log) syncFile(f vfs.File) error {
 	return err
 }
 
-// writeIndexes brings the index files up to date: entries are added behind those that were saved.
+// writeIndexes brings the index files up to date: entries are added after those that were saved.
 func (s *segment) writeIndexes(fsys vfs.FS, sync bool) error {
 	x := s.indexes.Load()
 	n, m := x.offsets.Len(), x.times.Len()

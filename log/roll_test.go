@@ -45,6 +45,7 @@ func TestRollBySize(t *testing.T) {
 	}
 }
 
+// A segment rolls when its records span more than SegmentAge.
 func TestRollByAge(t *testing.T) {
 	e := memEnv(t)
 	e.opts = func(o *Options) { o.SegmentAge = time.Minute }
@@ -62,6 +63,7 @@ func TestRollByAge(t *testing.T) {
 	}
 }
 
+// A segment rolls when an index is full.
 func TestRollByFullIndex(t *testing.T) {
 	e := memEnv(t)
 	e.opts = func(o *Options) { o.IndexBytes = 10 * 8; o.IndexInterval = 1; o.SegmentBytes = 1 << 20 }

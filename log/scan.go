@@ -14,7 +14,7 @@ import (
 // scanner finds the end of a segment's batches. An invalid batch is one of three things:
 //
 //   - Damage, if no crash can have left it: it lies below the recovery point, or a later segment follows, or whole
-//     batches follow in an intact page cache. It stays in place, and the log goes on behind it.
+//     batches follow in an intact page cache. It stays in place, and the log goes on after it.
 //   - Unsupported, if it is whole and readers would refuse it: after a gap, of a leader epoch above the engine's, or
 //     of an old message format. A Kafka broker writes such files. The log is not opened, and no segment is changed.
 //   - Otherwise a torn tail. The log ends there.
@@ -23,10 +23,10 @@ type scanner struct {
 	s         *segment
 	w         walker
 	pos, next int64   // the position of the next batch, and the offset that is due there
-	later     []int64 // bases of the segments behind s
+	later     []int64 // bases of the segments after s
 	following bool    // a read-only log looks for new batches
 
-	damage []*kafka.CorruptError // passed over behind the recovery point
+	damage []*kafka.CorruptError // passed over after the recovery point
 	tail   bool                  // bytes that are not known to be zeros follow the last batch
 	sealed bool                  // the log goes on in the next segment
 }
@@ -35,16 +35,16 @@ func (l *Log) newScanner(s *segment, f vfs.File, pos, next int64, later []int64)
 	return &scanner{l: l, s: s, w: walker{f: f, limit: f.Size()}, pos: pos, next: next, later: later}
 }
 
-// scan opens s for writing, reads its batches from the recovery point on and moves the log end behind them. later are
-// the bases of the segments behind s.
+// scan opens s for writing, reads its batches from the recovery point on and moves the log end after them. later are
+// the bases of the segments after s.
 func (l *Log) scan(s *segment, later []int64) (*scanner, error) {
-	l.hold(s)
+	l.pin(s)
 	f, err := s.open()
 	if err != nil {
 		return nil, err
 	}
 	s.reserved = f.Size()
-	pos, next, err := l.resume(s, f, s.reserved)
+	pos, next, err := l.scanStart(s, f, s.reserved)
 	if err != nil {
 		return nil, err
 	}
@@ -67,7 +67,7 @@ func (l *Log) scan(s *segment, later []int64) (*scanner, error) {
 	return sc, err
 }
 
-// scanBatches moves behind the last valid batch, and enters all valid ones into the segment's indexes.
+// scanBatches moves after the last valid batch, and enters all valid ones into the segment's indexes.
 func (sc *scanner) scanBatches() (err error) {
 	defer vfs.Catch(vfs.Arm(), sc.w.f, &err)
 	o := &sc.l.o
@@ -82,7 +82,7 @@ func (sc *scanner) scanBatches() (err error) {
 		}
 		switch {
 		case bad == nil:
-			sc.s.note(b, sc.pos, sc.l.settings.Load().IndexInterval)
+			sc.s.indexBatch(b, sc.pos, sc.l.settings.Load().IndexInterval)
 			sc.pos, sc.next = sc.pos+int64(len(b)), b.LastOffset()+1
 		case !isDamage(bad):
 			err = bad
@@ -97,7 +97,7 @@ func (sc *scanner) scanBatches() (err error) {
 	return err
 }
 
-// passDurable moves behind damage below the recovery point, and reports whether it could. Readers report that damage.
+// passDurable moves after damage below the recovery point, and reports whether it could. Readers report that damage.
 func (sc *scanner) passDurable() (bool, error) {
 	rp := sc.l.o.RecoveryPoint
 	at, base, err := sc.w.resync(sc.pos, sc.next+1, rp)

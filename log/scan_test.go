@@ -231,8 +231,8 @@ func TestCopiedSegmentsAreAdopted(t *testing.T) {
 	}
 }
 
-// F4: a failed log comes back although nothing behind its durable end can be read, nor its hints, and the quarantine
-// takes no file. A new process does not know the durable end, and cuts no batch that it cannot read.
+// A failed log comes back although nothing after its durable end can be read, nor its hints, and the quarantine takes
+// no file. A new process does not know the durable end, and cuts no batch that it cannot read. (F4)
 func TestRecoveryNeedsNothingBehindTheDurableEnd(t *testing.T) {
 	for _, failing := range []vfs.OpKind{vfs.OpSync, vfs.OpWrite} {
 		sim := vfs.NewSim(1)

@@ -12,8 +12,7 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// segment is one file of batches with its indexes. A sealed segment's file is opened and its indexes are loaded when
-// somebody first needs them.
+// segment is one file of batches with its indexes. A sealed segment opens its file and loads its indexes on first use.
 type segment struct {
 	l    *Log
 	dir  string
@@ -23,24 +22,24 @@ type segment struct {
 	// into the next segment: a reader that loads the log end first and then sees -1 knows that everything below that end
 	// lies in this file.
 	sealedSize atomic.Int64
-	// next is the base offset of the segment behind a sealed one; set before sealedSize. The row may say otherwise of a
-	// segment that is not in it any more.
+	// next is the base offset of the segment after a sealed one; set before sealedSize. The segment list may say
+	// otherwise of a segment that is not in it any more.
 	next int64
-	// written is the position behind the last published batch; stored before the log end.
+	// written is the position after the last published batch; stored before the log end.
 	written atomic.Int64
 	indexes atomic.Pointer[indexes]
 	aborted atomic.Pointer[index.Aborted] // nil: not read, or empty
-	txns    atomic.Pointer[TxnIndex]      // of a sealed segment, what aborted is; nil: nobody knows
-	checked checked
+	txns    atomic.Pointer[TxnIndex]      // checksum of aborted, once sealed; nil: unknown
+	checked checkedRange
 
 	// refs counts the log's own reference and one for every reader; the last release closes the file. It is closing while
-	// the file is closed though the log has its reference: see closeCold.
+	// the file is closed though the log has its reference: see closeIdle.
 	refs atomic.Int64
-	used atomic.Bool // since Files last came by
+	used atomic.Bool // since the file budget last looked
 	mu   struct {
 		sync.Mutex      // opening and loading
-		disowned   bool // its names belong to others, or to nobody
-		dropped    bool // the log has given up its reference: those that there are, are of readers
+		disowned   bool // its files are removed or replaced
+		dropped    bool // only readers hold references
 	}
 	file atomic.Pointer[vfs.File]
 
@@ -50,22 +49,21 @@ type segment struct {
 	unindexed int64 // bytes since the last index entry
 	firstTime int64 // max timestamp of the first batch, for the segment's age
 	maxTime   index.TimeEntry
-	swapped   bool   // its file is still called .swap: of a log that is read only
-	id        uint64 // of its file, of a log that is read only: another one may take its name
-	// offset that is due at written, as far as the last segment of a log that is read only has been read
-	at       int64
-	damaged  bool                                  // compaction has found it so; guarded by Log.cleaning
-	reported bool                                  // compaction has said that it cannot read it; guarded by Log.cleaning
-	seen     int64                                 // when Retain first saw it active, in ms; 0: never
-	saved    struct{ offsets, times, aborted int } // entries in the index files
-	controls bool                                  // it has markers, or may have
+	swapped   bool   // read-only: its file is still called .swap
+	id        uint64 // read-only: identifies the file, whose name may be reused
+	// read-only: the offset that is due at written
+	at         int64
+	damaged    bool                                  // compaction has found it so; guarded by Log.compactMu
+	reported   bool                                  // compaction has said that it cannot read it; guarded by Log.compactMu
+	seen       int64                                 // when Retain first saw it active, in ms; 0: never
+	saved      struct{ offsets, times, aborted int } // entries in the index files
+	hasMarkers bool                                  // it has markers, or may have
 }
 
 type indexes struct {
 	offsets *index.Offsets
 	times   *index.Times
-	// holes: they were made anew from a log that does not hold all offsets of the segment, so they do not know its
-	// greatest timestamp.
+	// holes says that they were built from a damaged segment, so its greatest timestamp is unknown.
 	holes bool
 }
 
@@ -90,7 +88,7 @@ func (s *segment) name(suffix string) string {
 	return fileName(s.dir, s.base, suffix)
 }
 
-// closing is what refs is while closeCold works.
+// closing is what refs is while closeIdle works.
 const closing = math.MinInt64 / 2
 
 // acquire takes a reference, unless the segment is gone.
@@ -110,19 +108,19 @@ func (s *segment) acquire() bool {
 	}
 }
 
-// awaitClosed returns when closeCold, which has begun, has ended.
+// awaitClosed returns when closeIdle, which has begun, has ended.
 func (s *segment) awaitClosed() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 }
 
-// seal makes a segment one that is followed by another, whose base offset is next.
-func (s *segment) seal(next int64) {
+// markSealed makes a segment one that is followed by another, whose base offset is next.
+func (s *segment) markSealed(next int64) {
 	s.next = next
 	s.sealedSize.Store(s.written.Load())
 }
 
-// end is the offset behind the segment's last, end being the log's.
+// end is the offset after the segment's last, end being the log's.
 func (s *segment) end(end int64) int64 {
 	if s.sealedSize.Load() >= 0 {
 		return s.next
@@ -137,7 +135,7 @@ func (s *segment) disown() {
 	s.mu.disowned = true
 }
 
-// retire lets go of a segment that has been taken out of the row. Its readers keep it.
+// retire releases a segment that has been taken out of the segment list. Its readers keep it.
 func (s *segment) retire() {
 	s.disown()
 	if f := s.file.Load(); f != nil && sabotage.On(sabotage.Unmap) {
@@ -148,7 +146,7 @@ func (s *segment) retire() {
 
 // drop gives up the log's own reference.
 func (s *segment) drop() {
-	s.mu.Lock() // not while closeCold works
+	s.mu.Lock() // not while closeIdle works
 	defer s.mu.Unlock()
 	s.mu.dropped = true
 	s.release()
@@ -164,10 +162,10 @@ func (s *segment) release() {
 	}
 }
 
-// closeCold closes the file if only the log has a reference, and forgets the indexes that can be read again. What is in
-// the file is durable, and nobody is writing.
-func (s *segment) closeCold() bool {
-	if !s.mu.TryLock() { // somebody opens it, or reads its indexes: perhaps he who needs another file for that
+// closeIdle closes the file if only the log has a reference, and drops the indexes that can be read again. The file
+// must be durable, with no write in progress.
+func (s *segment) closeIdle() bool {
+	if !s.mu.TryLock() { // it is being opened or loaded, perhaps by the goroutine that needs another file
 		return false
 	}
 	defer s.mu.Unlock()
@@ -226,7 +224,7 @@ func (s *segment) openFile() (f vfs.File, err error) {
 		}
 	}
 	if err == nil && s.l.o.ReadOnly {
-		if err = s.l.stillThere(s); err != nil {
+		if err = s.l.checkSameFile(s); err != nil {
 			err = errors.Join(err, f.Close())
 		}
 	}

@@ -13,7 +13,7 @@ import (
 )
 
 // A producer snapshot holds the state of all producers before the offset in its name. It is Kafka's file, version 1,
-// with the older remembered batches behind the entries and under the same checksum; Kafka's tools stop reading at
+// with the older remembered batches after the entries and under the same checksum; Kafka's tools stop reading at
 // count.
 //
 //	+-------------+-----------+-----------+----------------------------------+
@@ -34,7 +34,7 @@ import (
 // The aborted transactions are those whose markers lie in the segment that is active, as in its .txnindex: that has no
 // checksum.
 //
-// The checksum covers everything behind it. A snapshot that does not check, or is not the one that its place and name
+// The checksum covers everything after it. A snapshot that does not check, or is not the one that its place and name
 // say, is deleted: it only saves time. Kafka's own have no owner and are not used: they say nothing of aborted
 // transactions.
 const (
@@ -49,20 +49,20 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 var errSnapshot = errors.New("broken producer snapshot")
 
-func (q *sequenced) appendTo(b []byte) []byte {
+func (q *batchMetadata) appendTo(b []byte) []byte {
 	b = binary.BigEndian.AppendUint32(b, uint32(q.lastSequence))
 	b = binary.BigEndian.AppendUint64(b, uint64(q.lastOffset))
 	b = binary.BigEndian.AppendUint32(b, uint32(q.offsetDelta))
 	return binary.BigEndian.AppendUint64(b, uint64(q.timestamp))
 }
 
-func readSequenced(b []byte) sequenced {
+func readBatchMetadata(b []byte) batchMetadata {
 	be := binary.BigEndian
-	return sequenced{int32(be.Uint32(b)), int64(be.Uint64(b[4:])), int32(be.Uint32(b[12:])), int64(be.Uint64(b[16:]))}
+	return batchMetadata{int32(be.Uint32(b)), int64(be.Uint64(b[4:])), int32(be.Uint32(b[12:])), int64(be.Uint64(b[16:]))}
 }
 
 // owner says whose state a snapshot holds, and up to where: a file that was copied, or that has changed places with
-// another, is not believed. It stands behind the older batches, under the checksum.
+// another, is not trusted. It stands after the older batches, under the checksum.
 func (l *Log) owner(offset int64) []byte {
 	b := append(make([]byte, 0, snapshotOwner), l.o.TopicID...)
 	b = binary.BigEndian.AppendUint32(b, uint32(l.o.TopicPartition.Partition))
@@ -73,11 +73,11 @@ func (l *Log) owner(offset int64) []byte {
 func (ps producers) encode(ms markers, owner []byte) []byte {
 	be := binary.BigEndian
 	all := ps.sorted()
-	b := make([]byte, snapshotHeader, snapshotHeader+len(all)*(snapshotEntry+1+(remembered-1)*snapshotOlder))
+	b := make([]byte, snapshotHeader, snapshotHeader+len(all)*(snapshotEntry+1+(retainedBatches-1)*snapshotOlder))
 	be.PutUint16(b, snapshotVersion)
 	be.PutUint32(b[6:], uint32(len(all)))
 	for _, p := range all {
-		q := sequenced{lastSequence: kafka.NoSequence, lastOffset: -1, timestamp: p.time}
+		q := batchMetadata{lastSequence: kafka.NoSequence, lastOffset: -1, timestamp: p.time}
 		if p.n > 0 {
 			q = *p.last()
 			q.timestamp = p.time
@@ -91,7 +91,7 @@ func (ps producers) encode(ms markers, owner []byte) []byte {
 	for _, p := range all {
 		older := max(p.n-1, 0)
 		b = append(b, byte(older))
-		for i := remembered - p.n; i < remembered-1; i++ {
+		for i := retainedBatches - p.n; i < retainedBatches-1; i++ {
 			b = p.batches[i].appendTo(b)
 		}
 	}
@@ -133,15 +133,15 @@ func decodeProducers(b []byte) (ps producers, ms markers, owner []byte, err erro
 		n := 0
 		if len(older) > 0 { // Kafka's own snapshots end with the entries
 			n, older = int(older[0]), older[1:]
-			if n >= remembered || n*snapshotOlder > len(older) {
+			if n >= retainedBatches || n*snapshotOlder > len(older) {
 				return broken("%d older batches", n)
 			}
 		}
 		for j := range n {
-			p.remember(readSequenced(older[j*snapshotOlder:]))
+			p.remember(readBatchMetadata(older[j*snapshotOlder:]))
 		}
 		older = older[n*snapshotOlder:]
-		q := readSequenced(e[10:])
+		q := readBatchMetadata(e[10:])
 		if p.time = q.timestamp; q.lastSequence != kafka.NoSequence {
 			p.remember(q)
 			p.at = q.lastOffset
@@ -177,12 +177,12 @@ func (l *Log) writeSnapshot(snap snapshot, sync bool) error {
 	if err := writeFile(l.o.FS, fileName(l.o.Dir, end, suffixSnapshot), snap.state, sync); err != nil {
 		return err
 	}
-	if old := l.mu.extra; old >= 0 && old != end && !l.isBase(old) {
+	if old := l.mu.lastSnapshot; old >= 0 && old != end && !l.isBase(old) {
 		if err := removeFile(l.o.FS, fileName(l.o.Dir, old, suffixSnapshot)); err != nil {
 			return err
 		}
 	}
-	l.mu.extra = end
+	l.mu.lastSnapshot = end
 	return nil
 }
 
@@ -190,7 +190,7 @@ func (l *Log) writeSnapshot(snap snapshot, sync bool) error {
 // damaged. All of them would take more space than the records where there are many producers.
 const keptSnapshots = 3
 
-// dropSnapshot removes the snapshot that has become one too many, now that there is one behind s.
+// dropSnapshot removes the snapshot that has become one too many, now that there is one after s.
 func (l *Log) dropSnapshot(s *segment) error {
 	old := l.segments.Load().before(s.base, keptSnapshots-1)
 	if old == nil {
@@ -217,8 +217,8 @@ func (l *Log) loadSnapshot(offsets []int64, end int64) (from int64, err error) {
 				return 0, err
 			}
 			if ps, ms, owner, err := decodeProducers(b); err == nil && bytes.Equal(owner, l.owner(at)) {
-				l.mu.producers, l.mu.extra, from = ps, at, at
-				l.takeMarkers(ms)
+				l.mu.producers, l.mu.lastSnapshot, from = ps, at, at
+				l.restoreTxns(ms)
 				kept = 1
 				continue
 			}

@@ -23,8 +23,8 @@ func (l *Log) OffsetForTime(t, limit int64) (found TimeOffset, ok bool, err erro
 	for {
 		r := l.segments.Load()
 		found, ok, err = l.offsetForTime(r, t, min(limit, l.end.Load()))
-		moved := errors.Is(err, errMoved) || errors.Is(err, kafka.ErrOffsetOutOfRange) // both: the row has changed
-		if !moved && !l.overtaken(err, r, nil) {
+		moved := errors.Is(err, errMoved) || errors.Is(err, kafka.ErrOffsetOutOfRange) // both: the segment list has changed
+		if !moved && !l.changedByWriter(err, r, nil) {
 			return found, ok, err
 		}
 		if l.closing.Load() {
@@ -33,7 +33,7 @@ func (l *Log) OffsetForTime(t, limit int64) (found TimeOffset, ok bool, err erro
 	}
 }
 
-func (l *Log) offsetForTime(r *row, t, limit int64) (found TimeOffset, ok bool, err error) {
+func (l *Log) offsetForTime(r *segmentList, t, limit int64) (found TimeOffset, ok bool, err error) {
 	start := l.start.Load()
 	if limit <= start {
 		return TimeOffset{}, false, nil
@@ -52,13 +52,13 @@ func (l *Log) offsetForTime(r *row, t, limit int64) (found TimeOffset, ok bool, 
 
 func (l *Log) timeInSegment(s *segment, t, limit int64) (found TimeOffset, ok bool, err error) {
 	c := l.NewCursor(max(s.base, l.start.Load()))
-	if err := c.stand(s); err != nil {
+	if err := c.openSegment(s); err != nil {
 		c.Close()
 		return TimeOffset{}, false, err
 	}
 	defer c.Close()
 	if sealed := s.sealedSize.Load() >= 0; sealed {
-		x, err := l.loaded(s, c.w.f)
+		x, err := l.loadIndexes(s, c.w.f)
 		if err != nil {
 			return TimeOffset{}, false, err
 		}
@@ -96,7 +96,7 @@ func greatest(x *indexes) index.TimeEntry {
 // index entry below t would say so, but one wrong entry would hide a record; starting from the one before costs
 // one more interval and survives any single wrong entry.
 func (l *Log) beforeTime(s *segment, f vfs.File, t int64) (offset int64, err error) {
-	x, err := l.loaded(s, f)
+	x, err := l.loadIndexes(s, f)
 	if err != nil {
 		return 0, err
 	}

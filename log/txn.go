@@ -11,8 +11,8 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// turn is what a batch means for the transaction of its producer.
-type turn struct {
+// txnChange is what a batch means for the transaction of its producer.
+type txnChange struct {
 	began  bool  // it is the first of one
 	marker bool  // it is a marker
 	ended  bool  // of one that was open
@@ -20,20 +20,20 @@ type turn struct {
 	first  int64 // offset of the transaction
 }
 
-// take brings the producer's transaction to where b, which is part of it or its marker, leaves it.
-func (p *producer) take(b batch.Batch) turn {
+// applyTxn applies a transactional batch or a marker to the producer's transaction.
+func (p *producer) applyTxn(b batch.Batch) txnChange {
 	if !b.Control() {
 		if p.first >= 0 {
-			return turn{}
+			return txnChange{}
 		}
 		p.first = b.BaseOffset()
-		return turn{began: true, first: p.first}
+		return txnChange{began: true, first: p.first}
 	}
 	m, err := b.Marker()
 	if err != nil {
-		return turn{} // a control record of another kind
+		return txnChange{} // a control record of another kind
 	}
-	t := turn{marker: true, ended: p.first >= 0, commit: m.Commit, first: p.first}
+	t := txnChange{marker: true, ended: p.first >= 0, commit: m.Commit, first: p.first}
 	p.coordinator = max(p.coordinator, m.CoordinatorEpoch)
 	p.first = -1
 	return t
@@ -49,32 +49,32 @@ func newOpenTxns() *btree.BTreeG[openTxn] {
 	return btree.NewG(8, func(a, b openTxn) bool { return a.first < b.first })
 }
 
-// open enters a transaction. mu is held.
-func (l *Log) open(p *producer) {
+// addOpenTxn enters a transaction. mu is held.
+func (l *Log) addOpenTxn(p *producer) {
 	if l.mu.open == nil {
 		l.mu.open = newOpenTxns()
 	}
 	l.mu.open.ReplaceOrInsert(openTxn{p.first, p})
-	l.undecided.Store(l.firstOpen())
+	l.firstUnstable.Store(l.firstOpen())
 }
 
-// turned takes note of what a batch means for transactions, before it is published. s is the segment whose index has to
-// know; nil: it does. mu is held.
-func (l *Log) turned(s *segment, p *producer, b batch.Batch, t turn) {
+// trackTxn updates the open transactions before a batch is published. An abort goes into the index of s, unless s is
+// nil. mu is held.
+func (l *Log) trackTxn(s *segment, p *producer, b batch.Batch, t txnChange) {
 	switch {
 	case t.began:
-		l.open(p) // before the end moves: see LastStableOffset
+		l.addOpenTxn(p) // before the end moves: see LastStableOffset
 		return
 	case !t.marker:
 		return
 	case t.ended:
 		l.mu.open.Delete(openTxn{first: t.first})
 	}
-	l.controls.Store(true)
+	l.hasMarkers.Store(true)
 	if s == nil {
 		return
 	}
-	s.controls = true
+	s.hasMarkers = true
 	if !t.ended || t.commit {
 		return
 	}
@@ -113,15 +113,15 @@ func (l *Log) LastStableOffset() int64 {
 	// In this order: a transaction that begins is counted before its first batch is published, one that ends after its
 	// marker is.
 	end := l.end.Load()
-	return min(end, l.undecided.Load())
+	return min(end, l.firstUnstable.Load())
 }
 
 // TxnEnd is the end of a transaction in this partition.
 type TxnEnd struct {
 	ProducerID int64
 	Epoch      int16 // of the transaction's batches
-	// MarkerEpoch is the producer's epoch from now on. If it is greater (KIP-890), a batch of the transaction that comes
-	// late is refused, and the same Ending a second time has no effect.
+	// MarkerEpoch is the producer's epoch from now on. If it is greater (KIP-890), late batches of the transaction are
+	// refused, and a repeated TxnEnd has no effect.
 	MarkerEpoch int16
 	batch.Marker
 }
@@ -159,7 +159,7 @@ func (l *Log) AppendMarker(e TxnEnd) (Appended, error) {
 	return l.write(p, e.Seal(nil, e.ProducerID, e.MarkerEpoch, l.o.now()))
 }
 
-// now is the wall clock in ms; 0 if nobody has said which.
+// now is the wall clock in ms; 0 without Options.Now.
 func (o *Options) now() int64 {
 	if o.Now == nil {
 		return 0
@@ -199,7 +199,7 @@ type ProducerState struct {
 	TxnStart         int64 // first offset of its open transaction, -1: none is open
 }
 
-// Producers returns what is known of producers, by id. A log that is read only does not follow them: see ReadProducers.
+// Producers returns what is known of producers, by id. A read-only log does not follow them: see ReadProducers.
 func (l *Log) Producers() []ProducerState {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -225,7 +225,7 @@ type markers struct {
 }
 
 // markers is what a snapshot in s, or at its end, says. mu is held.
-func (l *Log) markers(s *segment) markers { return markers{l.controls.Load(), s.aborted.Load()} }
+func (l *Log) markers(s *segment) markers { return markers{l.hasMarkers.Load(), s.aborted.Load()} }
 
 func (m markers) appendTo(b []byte) []byte {
 	if m.aborted == nil {
@@ -235,14 +235,14 @@ func (m markers) appendTo(b []byte) []byte {
 	return m.aborted.AppendTo(append(b, byte(n>>24), byte(n>>16), byte(n>>8), byte(n)), 0)
 }
 
-// takeMarkers takes over what a snapshot says, which producers are the log's already. Replay goes on from there.
-func (l *Log) takeMarkers(m markers) {
+// restoreTxns restores the transactions of a snapshot whose producers are loaded already.
+func (l *Log) restoreTxns(m markers) {
 	if m.any {
-		l.controls.Store(true)
+		l.hasMarkers.Store(true)
 	}
 	for _, p := range l.mu.producers {
 		if p.first >= 0 {
-			l.open(p)
+			l.addOpenTxn(p)
 		}
 	}
 	s := l.segments.Load().active
@@ -255,6 +255,6 @@ func (l *Log) takeMarkers(m markers) {
 	}
 	if x.Len() > 0 {
 		s.aborted.Store(x)
-		s.controls = true
+		s.hasMarkers = true
 	}
 }

@@ -169,7 +169,7 @@ func (m *txnMarks) DropTxnIndexes(base int64) error {
 	return m.write(false, func(c *checkpoints) error { return c.DropTxnIndexes(base) })
 }
 
-// fill appends a record that is nobody's until the log has a new segment.
+// fill appends records without a producer until the log has a new segment.
 func fill(t testing.TB, l *Log) {
 	t.Helper()
 	for n, i := l.Segments(), 0; l.Segments() == n; i++ {

@@ -8,7 +8,7 @@ import (
 	"github.com/runnelmq/runnel/internal/batch"
 )
 
-// TxnIndex is what has to be known of a sealed segment's transaction index, which has no checksum of its own.
+// TxnIndex is the checksum of a sealed segment's transaction index. The file has none of its own.
 type TxnIndex struct {
 	Entries int32
 	CRC     uint32 // CRC-32C of the entries
@@ -21,11 +21,11 @@ func sumOf(x *index.Aborted) TxnIndex {
 	return TxnIndex{int32(x.Len()), crc32.Checksum(x.AppendTo(nil, 0), castagnoli)}
 }
 
-// sealTxns says what a segment, which is about to be sealed, or has been read from its first batch on, holds of
-// transactions; if it has markers, the checkpoints are told. A recovery point behind it is recorded later.
+// sealTxns computes the TxnIndex of a complete segment, and records it if the segment has markers. The recovery point
+// passes the segment later.
 func (l *Log) sealTxns(s *segment) error {
 	t := sumOf(s.aborted.Load())
-	if s.controls {
+	if s.hasMarkers {
 		if err := l.o.Checkpoints.SetTxnIndex(s.base, t, false); err != nil {
 			return err
 		}
@@ -37,7 +37,7 @@ func (l *Log) sealTxns(s *segment) error {
 // Aborted appends the aborted transactions that have records from offset from up to upTo, which is not above the last
 // stable offset, and returns dst.
 func (l *Log) Aborted(dst []index.AbortedTxn, from, upTo int64) ([]index.AbortedTxn, error) {
-	if !l.controls.Load() {
+	if !l.hasMarkers.Load() {
 		return dst, nil
 	}
 	for {
@@ -51,8 +51,8 @@ func (l *Log) Aborted(dst []index.AbortedTxn, from, upTo int64) ([]index.Aborted
 	}
 }
 
-// abortedIn is Aborted by a row; errMoved: one of its segments has been taken away meanwhile.
-func (l *Log) abortedIn(r *row, dst []index.AbortedTxn, from, upTo int64) ([]index.AbortedTxn, error) {
+// abortedIn is Aborted by a segment list; errMoved: one of its segments has been taken away meanwhile.
+func (l *Log) abortedIn(r *segmentList, dst []index.AbortedTxn, from, upTo int64) ([]index.AbortedTxn, error) {
 	s := r.find(from)
 	if s == nil {
 		s = r.after(from)
@@ -65,7 +65,7 @@ func (l *Log) abortedIn(r *row, dst []index.AbortedTxn, from, upTo int64) ([]ind
 		if x != nil {
 			dst, done = x.Collect(dst, from, upTo)
 		}
-		for _, base := range l.unheard {
+		for _, base := range l.segmentsWithAborts {
 			if done || base <= s.base || r.at(base) != nil || s.sealedSize.Load() < 0 || base >= s.next {
 				continue
 			}
@@ -91,7 +91,7 @@ func (l *Log) abortedOfMissing(s *segment, base int64) (*index.Aborted, error) {
 	if err != nil {
 		return nil, err
 	}
-	x, err := l.loaded(s, f)
+	x, err := l.loadIndexes(s, f)
 	if err != nil || !x.holes || l.Skipped(base, s.next) {
 		return nil, err
 	}
@@ -112,7 +112,7 @@ func (l *Log) abortedOf(s *segment) (*index.Aborted, error) {
 		return x, nil
 	}
 	if !s.acquire() {
-		return nil, nil // it is gone, and nobody reads in it
+		return nil, nil // it is removed and has no readers
 	}
 	defer s.release()
 	x, err := l.readAborted(s)
@@ -151,8 +151,7 @@ func (l *Log) readAborted(s *segment) (*index.Aborted, error) {
 	return x, err
 }
 
-// rebuildAborted makes a segment's transaction index from the log: what is open at its start says the newest producer
-// snapshot before it, and what lies between.
+// rebuildAborted rebuilds a segment's transaction index by replaying the log from the newest snapshot before it.
 func (l *Log) rebuildAborted(s *segment, reason error) (*index.Aborted, error) {
 	ps, at, err := l.producersBefore(s)
 	if err != nil {
@@ -167,7 +166,7 @@ func (l *Log) rebuildAborted(s *segment, reason error) (*index.Aborted, error) {
 	x := index.NewAborted(s.base)
 	for ; at != nil && at.base <= s.base; at = l.segments.Load().after(at.base) {
 		if err := l.eachBatch(at, func(b batch.Batch) {
-			switch p, t := ps.noteOf(ps[b.ProducerID()], b); {
+			switch p, t := ps.update(ps[b.ProducerID()], b); {
 			case t.began:
 				open.ReplaceOrInsert(openTxn{t.first, p})
 			case t.ended:
@@ -189,7 +188,7 @@ func (l *Log) rebuildAborted(s *segment, reason error) (*index.Aborted, error) {
 	return x, l.saveAborted(s, x)
 }
 
-// saveAborted records an index that was made anew.
+// saveAborted records an index that was rebuilt.
 func (l *Log) saveAborted(s *segment, x *index.Aborted) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -31,13 +31,13 @@ func (l *Log) Verify(ctx context.Context, report func(*kafka.CorruptError)) erro
 			n := r.after(v.due)
 			if n == nil || n.base >= v.to {
 				v.found(v.l.newSegment(v.due), v.due, v.to, 0, errMissing)
-				if v.told(r, nil) {
+				if v.reportPending(r, nil) {
 					return v.err
 				}
 				continue
 			}
 			v.found(n, v.due, n.base, 0, errors.New("the segment before this one is missing"))
-			if v.told(r, nil) {
+			if v.reportPending(r, nil) {
 				v.due = n.base
 			}
 			continue
@@ -53,19 +53,19 @@ func (l *Log) Verify(ctx context.Context, report func(*kafka.CorruptError)) erro
 }
 
 type verifier struct {
-	l       *Log
-	ctx     context.Context
-	report  func(*kafka.CorruptError)
-	due, to int64
-	plain   []byte
-	plainer batch.Decompressor
-	pending []*kafka.CorruptError // found in one segment
-	err     error                 // why there is no going on
+	l            *Log
+	ctx          context.Context
+	report       func(*kafka.CorruptError)
+	due, to      int64
+	plain        []byte
+	decompressor batch.Decompressor
+	pending      []*kafka.CorruptError // found in one segment
+	err          error                 // ends Verify
 }
 
-// told reports what has been found in s, or in the row r, unless somebody has taken that away meanwhile: then it was
-// none.
-func (v *verifier) told(r *row, s *segment) bool {
+// reportPending reports the findings in s, or in r if s is nil. If those segments were removed meanwhile, it drops the
+// findings and returns false.
+func (v *verifier) reportPending(r *segmentList, s *segment) bool {
 	pending := v.pending
 	v.pending = nil
 	if len(pending) == 0 {
@@ -106,7 +106,7 @@ func (v *verifier) segment(s *segment) error {
 			return errMoved
 		}
 		v.found(s, max(v.due, s.base), end, 0, err)
-		if !v.told(nil, s) {
+		if !v.reportPending(nil, s) {
 			return errMoved
 		}
 		v.due = end
@@ -120,7 +120,7 @@ func (v *verifier) segment(s *segment) error {
 		v.indexes(s, f)
 	}
 	v.snapshot(s)
-	if !v.told(nil, s) {
+	if !v.reportPending(nil, s) {
 		return errMoved
 	}
 	v.due = end
@@ -161,7 +161,7 @@ func (v *verifier) batch(w *walker, pos, due int64) (b batch.Batch, err error) {
 	if b, err = w.wholeAt(pos, due, v.l.o.Epoch); err != nil {
 		return nil, err
 	}
-	plain, err := v.plainer.Decompress(b, &v.plain, MaxDecompressed)
+	plain, err := v.decompressor.Decompress(b, &v.plain, MaxDecompressed)
 	if err != nil {
 		return nil, err
 	}
@@ -179,8 +179,8 @@ func (w *walker) guardedResync(pos, least, most int64) (at, base int64, err erro
 
 // indexes checks the files of a segment that is whole, not what is loaded.
 func (v *verifier) indexes(s *segment, f vfs.File) {
-	v.l.shape.Lock()
-	defer v.l.shape.Unlock()
+	v.l.segmentsMu.Lock()
+	defer v.l.segmentsMu.Unlock()
 	if !v.l.segments.Load().has(s) || s.swapped {
 		return // the files are those of another segment
 	}

@@ -165,7 +165,7 @@ func walkTxns(f vfs.File, pos, due, limit int64, fn func(b batch.Batch)) error {
 	return readErr
 }
 
-// resync finds the first whole batch behind the bad one at pos whose base offset is from least to most. It returns
+// resync finds the first whole batch after the bad one at pos whose base offset is from least to most. It returns
 // limit and -1 if there is none.
 //
 // A record's value may itself be a batch. So where the bad batch has its header, a find inside it counts only if the

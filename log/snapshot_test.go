@@ -46,15 +46,15 @@ var testOwner = bytes.Repeat([]byte("o"), snapshotOwner)
 func known(ps producers, ms markers) (all []string) {
 	for _, p := range ps.sorted() {
 		all = append(all, fmt.Sprint(p.id, p.epoch, p.n, p.coordinator, p.first))
-		for _, q := range p.batches[remembered-p.n:] {
+		for _, q := range p.batches[retainedBatches-p.n:] {
 			all = append(all, fmt.Sprint(q.lastSequence, q.lastOffset, q.offsetDelta))
 		}
 	}
 	return append(all, fmt.Sprint(ms.any, ms.appendTo(nil)))
 }
 
-// C3: open transactions, coordinators and aborted transactions come back from a snapshot as they were; of one that has
-// been cut or changed nothing is believed.
+// Open transactions, coordinators and aborted transactions come back from a snapshot as they were; of one that has been
+// cut or changed nothing is trusted. (C3)
 func TestSnapshotOfTransactions(t *testing.T) {
 	for _, n := range []int64{0, 1, 40} {
 		ps, ms := txnState(n)
@@ -87,8 +87,8 @@ func resealed(b []byte) []byte {
 	return b
 }
 
-// C3: what stands behind the producers of a snapshot is whole, or nothing of it is believed, also if the checksum is
-// right.
+// What stands after the producers of a snapshot is whole, or nothing of it is trusted, also if the checksum is right.
+// (C3)
 func TestSnapshotWithATrailerThatDoesNotFit(t *testing.T) {
 	ps, ms := txnState(3)
 	whole := ps.encode(ms, testOwner)
@@ -112,8 +112,8 @@ func TestSnapshotWithATrailerThatDoesNotFit(t *testing.T) {
 	}
 }
 
-// C3, compatibility: a snapshot that was written before the log knew of transactions is read. In place of one of
-// Kafka's own, the log is.
+// A snapshot that was written before the log knew of transactions is read. In place of one of Kafka's own, the log is.
+// (C3)
 func TestSnapshotOfEarlierVersions(t *testing.T) {
 	e := memEnv(t)
 	e.opts = func(o *Options) { o.SegmentBytes = 1000 }
@@ -154,7 +154,7 @@ func TestSnapshotOfEarlierVersions(t *testing.T) {
 		}
 		e.edit(name, func([]byte) []byte { return resealed(b) })
 		l = e.open()
-		if from := l.mu.extra; (from == end) != (i == 0) {
+		if from := l.mu.lastSnapshot; (from == end) != (i == 0) {
 			t.Fatalf("%s: replay began at %d", what, from)
 		}
 		want := []ProducerState{{1, 0, 1, 1000, -1, -1}, {2, 5, 0, 1000, -1, -1}}

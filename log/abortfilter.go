@@ -8,22 +8,22 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// undone are aborted transactions, by producer, each producer's in the order of their offsets.
-type undone map[int64][]index.AbortedTxn
+// abortedSet holds aborted transactions by producer id, in offset order.
+type abortedSet map[int64][]index.AbortedTxn
 
-// take adds transactions, which come in the order of their markers.
-func (u *undone) take(ts []index.AbortedTxn) {
+// load sets the transactions, which come in the order of their markers.
+func (u *abortedSet) load(ts []index.AbortedTxn) {
 	if len(ts) == 0 {
 		return
 	}
-	*u = make(undone)
+	*u = make(abortedSet)
 	for _, t := range ts {
 		(*u)[t.ProducerID] = append((*u)[t.ProducerID], t)
 	}
 }
 
 // has reports whether a batch holds records of one of them.
-func (u undone) has(b batch.Batch) bool {
+func (u abortedSet) has(b batch.Batch) bool {
 	if len(u) == 0 || !b.Transactional() || b.Control() {
 		return false
 	}
@@ -37,16 +37,16 @@ func (u undone) has(b batch.Batch) bool {
 	return i < len(ts) && ts[i].FirstOffset <= b.BaseOffset()
 }
 
-// AbortFilter tells a reader of committed records which batches hold others. The zero value is ready; it is for one
-// reader that goes forward, and may be used again anywhere in the same log.
+// AbortFilter finds the aborted batches for one reader of committed records. The zero value is ready. It is fastest
+// when the reader moves forward, and works anywhere in the same log.
 type AbortFilter struct {
-	undone   undone
-	from, to int64 // offsets that undone is of
+	aborted  abortedSet
+	from, to int64 // offsets that the set covers
 	all      []index.AbortedTxn
 }
 
-// decidedAtOnce is of how many offsets it is remembered what was aborted: a transaction takes 32 bytes.
-const decidedAtOnce = 1 << 20
+// abortFilterSpan is how many offsets an AbortFilter covers at a time. A transaction takes 32 bytes.
+const abortFilterSpan = 1 << 20
 
 // Aborted reports whether a batch that c has just returned is of an aborted transaction; limit, which is behind the
 // batch, is not above the last stable offset.
@@ -56,18 +56,19 @@ func (d *AbortFilter) Aborted(c *Cursor, b batch.Batch, limit int64) (aborted bo
 		return false, nil
 	}
 	if base := b.BaseOffset(); base < d.from || b.LastOffset() >= d.to {
-		d.undone = nil
-		d.from, d.to = base, min(limit, max(base+decidedAtOnce, b.LastOffset()+1)) // the batch may be damaged, and say anything
+		d.aborted = nil
+		// the batch may be damaged, and say anything
+		d.from, d.to = base, min(limit, max(base+abortFilterSpan, b.LastOffset()+1))
 		if d.all, err = c.l.Aborted(d.all[:0], d.from, d.to); err != nil {
 			d.from, d.to = 0, 0
 			return false, err
 		}
 		if b.LastOffset() < c.l.start.Load() {
-			// the segment has been taken away meanwhile, and nobody knows any more what it says
+			// the segment has been removed meanwhile, with its index
 			d.from, d.to = 0, 0
 			return false, c.outOfRange(c.l.end.Load())
 		}
-		d.undone.take(d.all)
+		d.aborted.load(d.all)
 	}
-	return d.undone.has(b), nil
+	return d.aborted.has(b), nil
 }

@@ -43,7 +43,7 @@ func history(t testing.TB, e *env, rng *rand.Rand, n int) []record {
 	return all
 }
 
-// A13: the offset for a time is that of the first record at or after it, in offset order.
+// The offset for a time is that of the first record at or after it, in offset order. (A13)
 func TestOffsetForTimeIsALinearScan(t *testing.T) {
 	rng := testkit.Rand(t)
 	for range 20 {
@@ -62,7 +62,7 @@ func TestOffsetForTimeIsALinearScan(t *testing.T) {
 	}
 }
 
-// A13: also where all timestamps are 0, which no index entry can say.
+// Also where all timestamps are 0, which no index entry can say. (A13)
 func TestOffsetForTimeZero(t *testing.T) {
 	e := memEnv(t)
 	l := e.open()
@@ -114,7 +114,7 @@ func checkTimes(t testing.TB, l *Log, all []record, rng *rand.Rand, n int) {
 	}
 }
 
-// A14: whatever happens to an index file, the answers are the same.
+// Whatever happens to an index file, the answers are the same. (A14)
 func TestIndexesAreHints(t *testing.T) {
 	rng := testkit.Rand(t)
 	rounds := testkit.Size(10, 60)

@@ -14,8 +14,8 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// A4: readers that spin on the log's end while batches are appended, segments rolled and waited for see whole batches
-// in order, and nothing behind the end.
+// Readers that spin on the log's end while batches are appended, segments rolled and waited for see whole batches in
+// order, and nothing after the end. (A4)
 func TestReadersFollowTheEnd(t *testing.T) {
 	onAll(t, func(t *testing.T, e *env) {
 		e.opts = func(o *Options) { o.SegmentBytes = 32 << 10; o.IndexInterval = 500 }
@@ -114,7 +114,7 @@ func simEnv(t testing.TB) (*env, *vfs.Sim) {
 	return newEnv(t, s, "/d"), s
 }
 
-// Everybody who comes while a sync runs is covered by the next one: two syncs, however many they are.
+// All callers that arrive during a sync are covered by the next one: two syncs, however many they are.
 func TestGroupCommit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fsys := vfs.NewMemory()
@@ -136,7 +136,7 @@ func TestGroupCommit(t *testing.T) {
 			wg.Add(1)
 			go func() {
 				defer wg.Done()
-				ctx, cancel := context.WithCancel(t.Context()) // so that nobody leads himself
+				ctx, cancel := context.WithCancel(t.Context()) // so that no caller syncs on its own goroutine
 				defer cancel()
 				if err := l.WaitDurable(ctx, a.Last+1); err != nil {
 					t.Error(err)
@@ -158,8 +158,8 @@ func TestGroupCommit(t *testing.T) {
 	})
 }
 
-// F4: a sync that fails finishes the log: no acknowledgement, no second try, no roll behind it, and the durable end
-// stays.
+// A sync that fails finishes the log: no acknowledgement, no second try, no roll after it, and the durable end stays.
+// (F4)
 func TestFailedSync(t *testing.T) {
 	for _, forever := range []bool{false, true} {
 		t.Run(fmt.Sprint("forever=", forever), func(t *testing.T) {
@@ -220,7 +220,8 @@ func TestFailedSync(t *testing.T) {
 	}
 }
 
-// F2: an append that finds the disk full has no effect, and the first one after space has come back succeeds by itself.
+// An append that finds the disk full has no effect, and the first one after space has come back succeeds by itself.
+// (F2)
 func TestDiskFull(t *testing.T) {
 	e, sim := simEnv(t)
 	e.opts = func(o *Options) { o.SegmentBytes = 1 << 20 }
@@ -254,7 +255,7 @@ func TestDiskFull(t *testing.T) {
 	wantRecords(t, l, append(want, val(7, 1000)))
 }
 
-// F9: a batch larger than a segment gets one of its own.
+// A batch larger than a segment gets one of its own. (F9)
 func TestBatchLargerThanASegment(t *testing.T) {
 	onAll(t, func(t *testing.T, e *env) {
 		l := e.open()
@@ -275,8 +276,8 @@ func TestBatchLargerThanASegment(t *testing.T) {
 	})
 }
 
-// F4: sealing a segment does not sync beside a leader. The kernel tells one of two such syncs of an error; the other
-// would make durable what is not.
+// Sealing a segment does not sync beside a leader. The kernel tells one of two such syncs of an error; the other would
+// make durable what is not. (F4)
 func TestSealWaitsForTheSyncThatRuns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mem := vfs.NewMemory()

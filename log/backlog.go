@@ -8,17 +8,15 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// Backlog says what lies from offset from up to offset to: how many records, and the timestamp in ms of the first of
-// them, kafka.NoTimestamp if there is none. Offsets that hold no record do not count; nor do, if committed is set,
-// records of aborted transactions, and to is not above the last stable offset. It goes through the batches as far as
-// compaction has come, where there may be holes, and through all of them if there are markers; else it looks at one of
-// those behind.
+// Backlog counts the records in [from, to) and returns the first one's timestamp in ms, or kafka.NoTimestamp. With
+// committed, aborted records do not count, and to must not exceed the last stable offset. It reads the compacted
+// batches, which may have holes, and all batches if the log has markers. The rest is counted by offsets.
 func (l *Log) Backlog(from, to int64, committed bool) (records, oldest int64, err error) {
 	c := l.NewCursor(from)
 	defer c.Close()
 	oldest = kafka.NoTimestamp
 	var decided AbortFilter
-	dense := !l.controls.Load()
+	dense := !l.hasMarkers.Load()
 	for {
 		at := c.Offset()
 		b, err := c.Next(to)
@@ -75,8 +73,7 @@ func (l *Log) recordsIn(f vfs.File, b batch.Batch, from, to int64, read bool) (n
 	return n, first, it.Err()
 }
 
-// BytesFrom is how many bytes the log has from the batch that holds an offset on, if that is in its last segment;
-// before, it is more than anybody waits for.
+// BytesFrom returns the bytes from the batch that holds offset to the log end; math.MaxInt64 in a sealed segment.
 func (l *Log) BytesFrom(offset int64) (int64, error) {
 	c := l.NewCursor(offset)
 	defer c.Close()

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -88,8 +89,8 @@ func (e *env) reopenFailed(old *Log) (*Log, error) {
 	return Open(e.options())
 }
 
-// A6: an append that is under way when a sync fails has ended before the log is opened again, so that it cannot write
-// behind the end of the next one, and come up in the one after that.
+// An append that is under way when a sync fails has ended before the log is opened again, so that it cannot write after
+// the end of the next one, and come up in the one after that. (A6)
 func TestAppendUnderWayWhenASyncFails(t *testing.T) {
 	e, h := hooked(t)
 	l := e.open()
@@ -142,13 +143,13 @@ func TestAppendUnderWayWhenASyncFails(t *testing.T) {
 	e.epoch++
 	third := e.open()
 	if end := third.EndOffset(); end != 2 {
-		t.Fatalf("a record that no life had shown has come up: end %d", end)
+		t.Fatalf("a record that was never visible has come up: end %d", end)
 	}
 	third.Abandon()
 }
 
-// A8: what this process knows to be durable and the checkpoints do not is below the recovery point of a log that
-// failed: damage there is reported.
+// What this process knows to be durable and the checkpoints do not is below the recovery point of a log that failed:
+// damage there is reported. (A8)
 func TestDamageBelowTheDurableEndOfAFailedLog(t *testing.T) {
 	e, h := hooked(t)
 	l := e.open()
@@ -188,8 +189,7 @@ func TestDamageBelowTheDurableEndOfAFailedLog(t *testing.T) {
 	}
 }
 
-// A2: a sync that fails behind one that was good takes nothing from what that one has covered, though nobody has heard
-// of it yet.
+// A failed sync takes nothing from what the sync before it has covered, even if that is not acknowledged yet. (A2)
 func TestBelievedIncludesEverySync(t *testing.T) {
 	e, h := hooked(t)
 	l := e.open()
@@ -212,7 +212,7 @@ func TestBelievedIncludesEverySync(t *testing.T) {
 	l.Abandon()
 }
 
-// E3: an offset behind the log's end is not durable.
+// An offset after the log's end is not durable. (E3)
 func TestWaitDurableBeyondTheEnd(t *testing.T) {
 	l := memEnv(t).open()
 	defer l.Abandon()
@@ -235,8 +235,8 @@ func (m *moody) SetRecoveryPoint(offset int64, sync bool) error {
 	return m.checkpoints.SetRecoveryPoint(offset, sync)
 }
 
-// F4: a segment does not roll while the metadata store is down, and is sealed once however often that is tried; it
-// rolls when the store works.
+// A segment does not roll while the metadata store is down, and is sealed once however often that is tried; it rolls
+// when the store works. (F4)
 func TestRollWithoutCheckpoints(t *testing.T) {
 	e, h := hooked(t)
 	down := true
@@ -266,7 +266,7 @@ func TestRollWithoutCheckpoints(t *testing.T) {
 	e.close(l)
 }
 
-// A2: the next life does not believe what a failed sync has left, also if something else failed first.
+// The reopened log does not believe what a failed sync has left, also if something else failed first. (A2)
 func TestBelievedIfSomethingElseFailedFirst(t *testing.T) {
 	e, h := hooked(t)
 	l := e.open()
@@ -285,4 +285,51 @@ func TestBelievedIfSomethingElseFailedFirst(t *testing.T) {
 		t.Fatalf("believed up to %v", end)
 	}
 	l.Abandon()
+}
+
+// A log that fails while retention is at work is settled when that has ended: the reopened log begins where the log
+// does, and all its files are there. (A11)
+func TestSettleWaitsForRetain(t *testing.T) {
+	e := memEnv(t)
+	slow := slowStart{e.cp, make(chan struct{}), make(chan struct{})}
+	e.opts = func(o *Options) { o.SegmentBytes, o.Checkpoints = 1, slow }
+	l := e.open()
+	aged(t, l, 100, 90, 80, 1)
+	wait(t, l)
+	retained, settled := make(chan struct{}), make(chan struct{})
+	go func() {
+		defer close(retained)
+		r := keepAll()
+		r.Age = 50 * time.Hour
+		_, _ = l.Retain(r)
+	}()
+	<-slow.in
+	_ = l.fail(errors.New("disk"))
+	go func() {
+		defer close(settled)
+		l.Quiesce()
+	}()
+	for range 1000 {
+		runtime.Gosched()
+	}
+	select {
+	case <-settled:
+		t.Error("A11: the log is settled, and retention is at work")
+	default:
+	}
+	close(slow.on)
+	<-settled
+	<-retained
+	next, err := e.reopenFailed(l)
+	l.Abandon()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer next.Abandon()
+	if next.StartOffset() != 3 || e.cp.logStart != 3 {
+		t.Fatalf("A11: the log starts at %d, its checkpoint is %d", next.StartOffset(), e.cp.logStart)
+	}
+	if recs, err := readAll(next, 3); len(recs) != 1 || err != nil {
+		t.Fatalf("A11: %d records, %v", len(recs), err)
+	}
 }

@@ -12,10 +12,10 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// A12, B2, D1: logs with interleaved transactions, many of them over several segments, are compacted, and stopped at
-// every operation of the disk and of the metadata. Of each key the last committed record stays, whatever was aborted or
-// is undecided behind it; what was aborted goes; markers and open transactions stay; committed records are read as
-// before.
+// Logs with interleaved transactions, many of them over several segments, are compacted, and stopped at every operation
+// of the disk and of the metadata. Of each key the last committed record stays, whatever was aborted or is undecided
+// after it; what was aborted goes; markers and open transactions stay; committed records are read as before. (A12, B2,
+// D1)
 func TestCompactTransactionsAsAModel(t *testing.T) {
 	n := max(*txnHistories/25, 8)
 	s := testkit.Seed(t)

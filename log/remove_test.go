@@ -50,8 +50,7 @@ func severalSegments(t *testing.T) (*env, []string) {
 	return e, logs
 }
 
-// A segment that somebody has renamed to what compaction writes is not taken for half of a compaction: it is moved to
-// the quarantine and reported, each time.
+// A segment that a user has renamed to .cleaned is quarantined and reported, each time.
 func TestCleanedWithoutItsSources(t *testing.T) {
 	e, logs := severalSegments(t)
 	dir := path.Join(e.dir, "topics", "t-0")
@@ -104,7 +103,7 @@ func TestCleanedWhoseSourceHasExpired(t *testing.T) {
 	}
 }
 
-// Retention removes the files of a segment, and not what somebody has put beside them under a similar name.
+// Retention removes the files of a segment, and not a user's files of a similar name.
 func TestRetentionLeavesForeignFiles(t *testing.T) {
 	e, logs := severalSegments(t)
 	foreign := []string{logs[0] + ".bak", strings.TrimSuffix(logs[0], ".log") + ".txt", "notes"}
@@ -140,8 +139,8 @@ func TestQuarantineOfPartitionsOfALongName(t *testing.T) {
 	}
 }
 
-// Remove takes the files of the topic's log, says what else is there, and can be repeated wherever it was stopped. Of
-// another topic, or of nobody knows which, it takes nothing.
+// Remove removes the topic's log files, lists the rest, and can be repeated after any stop. With another topic id, or
+// none, it removes nothing.
 func TestRemove(t *testing.T) {
 	e, logs := severalSegments(t)
 	dir, own := path.Join(e.dir, "topics", "t-0"), e.options().TopicID

@@ -9,9 +9,9 @@ import (
 	"github.com/runnelmq/runnel/internal/testkit"
 )
 
-// B2: how many records lie between two offsets, and how old the first is, says a count of those that a reader would
-// get, of committed ones or of all: markers, holes of compaction, and for the one also records of aborted transactions,
-// do not count.
+// How many records lie between two offsets, and how old the first is, says a count of those that a reader would get, of
+// committed ones or of all: markers, holes of compaction, and for the one also records of aborted transactions, do not
+// count. (B2)
 func TestBehindOfTransactionsAsAModel(t *testing.T) {
 	n := max(*txnHistories/4, 20)
 	s := testkit.Seed(t)

@@ -9,10 +9,9 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// settleSwaps brings to an end what compaction had begun when the log was closed: what was being written is removed if
-// its sources are there, and else moved to the quarantine; what was complete takes the place of its sources. It returns
-// what is in the directory then.
-func (l *Log) settleSwaps(infos []vfs.Info) ([]vfs.Info, error) {
+// completeSwaps finishes an interrupted compaction and lists the directory again. A .swap replaces its sources. A
+// .cleaned is removed if its sources exist, and quarantined otherwise.
+func (l *Log) completeSwaps(infos []vfs.Info) ([]vfs.Info, error) {
 	changed := false
 	for _, i := range infos {
 		base, suffix, ok := parseName(i.Name)
@@ -22,9 +21,9 @@ func (l *Log) settleSwaps(infos []vfs.Info) ([]vfs.Info, error) {
 		changed = true
 		var err error
 		if suffix == suffixCleaned {
-			err = l.settleCleaned(infos, base)
+			err = l.discardCleaned(infos, base)
 		} else {
-			err = l.settleSwap(infos, base)
+			err = l.completeSwap(infos, base)
 		}
 		if err != nil {
 			return nil, err
@@ -36,9 +35,9 @@ func (l *Log) settleSwaps(infos []vfs.Info) ([]vfs.Info, error) {
 	return l.o.FS.List(l.o.Dir)
 }
 
-// settleCleaned removes what compaction was writing. Its sources stay until it has another name, but for segments
-// before the log start. If they are not there, somebody has given a segment this name.
-func (l *Log) settleCleaned(infos []vfs.Info, base int64) error {
+// discardCleaned removes a .cleaned file. Compaction keeps the sources until it renames the file, except those before
+// the log start. So a .cleaned without sources is a segment that a user has renamed.
+func (l *Log) discardCleaned(infos []vfs.Info, base int64) error {
 	name := fileName(l.o.Dir, base, suffixCleaned)
 	if slices.ContainsFunc(infos, func(i vfs.Info) bool {
 		b, suffix, ok := parseName(i.Name)
@@ -58,7 +57,7 @@ func (l *Log) quarantineFile(name string, base int64, reason error) error {
 	return err
 }
 
-func (l *Log) settleSwap(infos []vfs.Info, base int64) error {
+func (l *Log) completeSwap(infos []vfs.Info, base int64) error {
 	name := fileName(l.o.Dir, base, suffixSwap)
 	end, err := l.wholeUpTo(name, base)
 	if err != nil && !isDamage(err) {
@@ -95,8 +94,8 @@ func followed(infos []vfs.Info, base, end int64) bool {
 	})
 }
 
-// wholeUpTo reads a file of batches and returns the offset behind its last; with an error that isDamage knows, behind
-// the last one before the damage.
+// wholeUpTo reads a file of batches and returns the offset after its last; with an error that isDamage knows, after the
+// last one before the damage.
 func (l *Log) wholeUpTo(name string, base int64) (end int64, err error) {
 	f, err := l.o.FS.OpenRead(name)
 	if err != nil {

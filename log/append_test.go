@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// F16: any text as partition.metadata is a whole topic id or none, and what the log writes itself reads back.
+// Any text as partition.metadata is a whole topic id or none, and what the log writes itself reads back. (F16)
 func FuzzPartitionMetadata(f *testing.F) {
 	whole := metadataText("c7DQfDq17DMu4pIeFVZuHQ")
 	f.Add(whole)

@@ -1,0 +1,112 @@
+package log
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"testing"
+
+	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/kafka"
+)
+
+// A read-only log finds the producers that its writer knows, from the newest snapshot that is whole and the batches
+// after it, and passes over a batch that is damaged.
+func TestReadProducers(t *testing.T) {
+	e := memEnv(t)
+	e.opts = func(o *Options) { o.SegmentBytes = 1000 }
+	l := e.open()
+	defer l.Abandon()
+	for i := range int32(30) {
+		mustAppend(t, l, makeBatch([]record{val(int(i), 100)}, batch.Stamp{ProducerID: 1, BaseSequence: i}))
+		if i%7 == 0 {
+			mustAppend(t, l, txnBatch(int64(10+i), 0, 0, kv("k", "v")))
+			mustMark(t, l, ending(int64(10+i), 0, i%2 == 0))
+		}
+	}
+	mustAppend(t, l, txnBatch(5, 3, 0, kv("k", "open")))
+	want := fmt.Sprintf("%+v", l.Producers())
+
+	options := func() Options {
+		o := e.options()
+		o.ReadOnly, o.LogStart, o.RecoveryPoint, o.Dirty = true, UnknownStart, 0, false
+		return o
+	}
+	look := func(what string) {
+		t.Helper()
+		r, err := Open(options())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer r.Abandon()
+		if got, err := r.ReadProducers(); err != nil || fmt.Sprintf("%+v", got) != want {
+			t.Fatalf("%s: %+v, %v\nwant %s", what, got, err, want)
+		}
+	}
+	look("all is whole")
+	snapshots := e.list(suffixSnapshot)
+	newest := snapshots[len(snapshots)-1]
+	e.edit(newest, func(b []byte) []byte { b[len(b)-1]++; return b })
+	look("the newest snapshot is damaged")
+	for _, name := range snapshots {
+		e.edit(name, func([]byte) []byte { return nil })
+	}
+	look("no snapshot is whole")
+	e.edit(e.list(suffixLog)[0], func(b []byte) []byte { b[70]++; return b }) // a record of producer 1, which has later ones
+	look("a batch is damaged")
+}
+
+// Verify of a read-only log and cannot look again reports the damage that it has found, and does not say that it has
+// read everything. (F7)
+func TestVerifyThatCannotLookAgain(t *testing.T) {
+	e := cleanEnv(t)
+	l := e.open()
+	put(t, l, "a=1", "b=1", "c=1", "d=1")
+	e.close(l)
+	e.flip(1)
+	ro := e.readOnly()
+	defer ro.Abandon()
+	if err := e.fs.Remove(fileName(e.options().Dir, 3, suffixLog)); err != nil {
+		t.Fatal(err)
+	}
+	var found []int64
+	err := ro.Verify(t.Context(), func(d *kafka.CorruptError) { found = append(found, d.From) })
+	if err == nil || !slices.Contains(found, 1) {
+		t.Fatalf("F7: reported at %v, %v", found, err)
+	}
+}
+
+// The offset for a time, of a read-only log, is the writer's, also when that has compacted or deleted what was to be
+// looked at. (A13)
+func TestOffsetForTimeBesideAWriter(t *testing.T) {
+	for how, change := range map[string]func(t *testing.T, l *Log){
+		"deletes":  func(t *testing.T, l *Log) { _ = l.TrimTo(t.Context(), 4) },
+		"compacts": func(t *testing.T, l *Log) { mustCompact(t, l, 10_000) },
+		"merges": func(t *testing.T, l *Log) {
+			l.Configure(Settings{SegmentBytes: 64 << 10})
+			mustCompact(t, l, 10_000)
+		},
+	} {
+		t.Run(how, func(t *testing.T) {
+			e := memEnv(t)
+			size := int64(len(plain(record{key: []byte("a"), value: []byte("1"), ts: 1})))
+			e.opts = func(o *Options) { o.SegmentBytes = 2 * size }
+			l := e.open()
+			defer l.Abandon()
+			put(t, l, "a=1", "b=1", "b=2", "c=1", "a=2", "b=3", "d=1", "c=2", "x=1")
+			wait(t, l)
+			ro := e.readOnly(func(o *Options) { o.LogStart = UnknownStart })
+			defer ro.Abandon()
+			change(t, l)
+			for at := int64(999); at < 1010; at++ {
+				want, wok, err := l.OffsetForTime(at, math.MaxInt64)
+				if err != nil {
+					t.Fatal(err)
+				}
+				if got, ok, err := ro.OffsetForTime(at, math.MaxInt64); err != nil || got != want || ok != wok {
+					t.Fatalf("A13: time %d: %+v %v, want %+v %v; %v", at, got, ok, want, wok, err)
+				}
+			}
+		})
+	}
+}
