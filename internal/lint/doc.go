@@ -1,9 +1,9 @@
-// Package lint is a test: it reads every Go file of the module, whatever its build tags, and fails where the house (the
-// floors of the design) or one of its rules is broken. Nothing imports it.
+// Package lint is a test: it reads every Go file of the module, whatever its build tags, and fails where the layers
+// or one of the rules below are broken. Nothing imports it.
 //
-// The floors. A package may import the module's packages on lower floors and the bedrock. Arrows on one floor, and the
-// packages of each, are drawn in rules_test.go; a package that is not placed there is an error. Test files may import
-// stream/streamtest and internal/crashtest from any floor.
+// The layers. A package may import the module's packages on lower layers and the base. Imports within one layer, and
+// the packages of each, are listed in rules_test.go; a package that is not placed there is an error. Test files may
+// import stream/streamtest and internal/crashtest from any layer.
 //
 //	5   cmd/…  bench/…  examples/…  internal/lint     programs; packages of one program may import each other
 //	    internal/installtest
@@ -12,21 +12,23 @@
 //	2   log  group  txn
 //	1   index  internal/meta
 //	0   internal/vfs  internal/batch  internal/wheel
-//	    internal/kafka  internal/testkit              bedrock
+//	    internal/kafka  internal/testkit              base
 //
 // The rules, test files apart:
 //
-//	floors 0 to 3   pebble is imported by internal/meta and internal/vfs only
-//	floors 0 to 3   mmap-go, x/sys, syscall, unsafe, io/ioutil and the functions of os and path/filepath that touch
+//	layers 0 to 3   pebble is imported by internal/meta and internal/vfs only
+//	layers 0 to 3   mmap-go, x/sys, syscall, unsafe, io/ioutil and the functions of os and path/filepath that touch
 //	                files are used by internal/vfs only
-//	floors 0 to 4   the standard log is not imported, os.Exit is not called
+//	layers 0 to 4   the standard log is not imported, os.Exit is not called
 //	everywhere      franz-go is imported by stream/wire and stream/cluster only
 //	everywhere      internal/testkit is imported by internal/crashtest only
 //
 // The rules for all files:
 //
-//	the module's log is imported as rlog
-//	no test sleeps, save in virtual time (files named …_synctest_test.go)
+//	the module's log is imported without an alias
+//	a test that reaches time.Sleep also reaches synctest.Test or streamtest.Run, so that its time is virtual
+//	in stream, the files producer*.go and consumer*.go use nothing of each other
+//	comments and messages use no words for persons
 //	testing.Short is not used; every package with tests imports internal/testkit, which defines -long
 //	os, time and path/filepath are not imported by dot, since the rules above go by the name
 //

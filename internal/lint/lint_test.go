@@ -11,14 +11,14 @@ import (
 	_ "github.com/runnelmq/runnel/internal/testkit" // accepts -long
 )
 
-// The tree as it stands keeps to the floors and the rules.
+// The tree as it stands keeps to the layers and the rules.
 func TestHouse(t *testing.T) {
 	root := filepath.Join("..", "..")
 	mod, err := os.ReadFile(filepath.Join(root, "go.mod"))
 	if err != nil || !strings.HasPrefix(string(mod), "module "+module+"\n") {
 		t.Fatalf("%s is not the root of %s (%v)", root, module, err)
 	}
-	seen := map[string]bool{}
+	sources := map[string]string{}
 	acceptsLong := map[string]bool{"internal/testkit": true} // by package with tests
 	err = filepath.WalkDir(root, func(name string, d fs.DirEntry, err error) error {
 		if err != nil {
@@ -49,7 +49,7 @@ func TestHouse(t *testing.T) {
 		for _, f := range findings {
 			t.Error(f)
 		}
-		seen[rel] = true
+		sources[rel] = string(src)
 		if pkg := path.Dir(rel); strings.HasSuffix(rel, "_test.go") && !acceptsLong[pkg] {
 			acceptsLong[pkg] = strings.Contains(string(src), `"`+testkit+`"`)
 		}
@@ -58,13 +58,16 @@ func TestHouse(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	for _, f := range checkPackages(t, sources) {
+		t.Error(f)
+	}
 	for pkg, ok := range acceptsLong {
 		if !ok {
 			t.Errorf("the tests of %s do not accept -long: import internal/testkit, as _ if it is not used", pkg)
 		}
 	}
 	for _, name := range []string{"internal/lint/doc.go", "internal/wheel/wheel.go"} {
-		if !seen[name] {
+		if sources[name] == "" {
 			t.Errorf("%s was not read", name)
 		}
 	}
@@ -83,15 +86,14 @@ func isRead(dir, base string) bool {
 func TestRulesBite(t *testing.T) {
 	const (
 		up       = "upwards from"
-		sideways = "stands on the same floor"
-		unplaced = "stands on no floor"
+		sideways = "is in the same layer"
+		unplaced = "is in no layer"
 		pebble   = "pebble is for"
-		ground   = "is for internal/vfs"
+		system   = "is for internal/vfs"
 		exit     = "os.Exit is for"
 		stdlog   = "the standard log is for"
 		franz    = "franz-go is for"
-		asRlog   = "is imported as rlog"
-		sleeps   = "a test sleeps"
+		alias    = "is imported as log"
 		dot      = "is imported by dot"
 	)
 	imports := func(spec string) string { return "package p\nimport " + spec }
@@ -103,7 +105,7 @@ func TestRulesBite(t *testing.T) {
 		{"internal/vfs/a.go", own("index"), up},
 		{"internal/vfs/a.go", own("internal/batch"), sideways},
 		{"internal/kafka/a.go", own("internal/vfs"), up},
-		{"group/a.go", imports(`rlog "` + module + `/log"`), sideways},
+		{"group/a.go", own("log"), sideways},
 		{"txn/a.go", own("group"), sideways},
 		{"log/a.go", own("index"), ""},
 		{"log/a.go", own("stream"), up},
@@ -112,7 +114,7 @@ func TestRulesBite(t *testing.T) {
 		{"log/a_test.go", own("internal/crashtest"), ""},
 		{"log/a.go", own("stream/streamtest"), up},
 		{"log/a_linux_test.go", own("group"), sideways},
-		{"log/a_test.go", imports(`rlog "` + module + `/log"`), ""},
+		{"log/a_test.go", own("log"), ""},
 		{"stream/a.go", own("internal/broker"), ""},
 		{"internal/broker/a.go", own("stream"), sideways},
 		{"stream/wire/a.go", own("stream"), ""},
@@ -140,17 +142,17 @@ func TestRulesBite(t *testing.T) {
 		{"log/a_test.go", imports(`"github.com/cockroachdb/pebble/v2"`), ""},
 		{"bench/a.go", imports(`"github.com/cockroachdb/pebble/v2"`), ""},
 
-		{"internal/batch/a.go", imports(`"unsafe"`), ground},
-		{"log/a.go", imports(`"golang.org/x/sys/unix"`), ground},
-		{"log/a.go", imports(`mm "github.com/edsrzf/mmap-go"`), ground},
-		{"log/a.go", imports(`"syscall"`), ground},
+		{"internal/batch/a.go", imports(`"unsafe"`), system},
+		{"log/a.go", imports(`"golang.org/x/sys/unix"`), system},
+		{"log/a.go", imports(`mm "github.com/edsrzf/mmap-go"`), system},
+		{"log/a.go", imports(`"syscall"`), system},
 		{"internal/vfs/a.go", imports(`("unsafe"; "golang.org/x/sys/unix"; "github.com/edsrzf/mmap-go")`), ""},
 		{"log/a_test.go", imports(`"unsafe"`), ""},
 		{"stream/streamtest/a.go", imports(`"unsafe"`), ""},
-		{"log/a.go", uses("os", "os.Open"), ground},
-		{"internal/meta/a.go", uses("os", "func() { os.MkdirAll(``, 0) }"), ground},
-		{"stream/a.go", imports(`sys "os"`) + "\nvar _, _ = sys.ReadFile(``)", ground},
-		{"index/a.go", uses("path/filepath", "filepath.Glob"), ground},
+		{"log/a.go", uses("os", "os.Open"), system},
+		{"internal/meta/a.go", uses("os", "func() { os.MkdirAll(``, 0) }"), system},
+		{"stream/a.go", imports(`sys "os"`) + "\nvar _, _ = sys.ReadFile(``)", system},
+		{"index/a.go", uses("path/filepath", "filepath.Glob"), system},
 		{"log/a.go", uses("path/filepath", "filepath.Join(``)"), ""},
 		{"log/a.go", uses("os", "os.Getpid()"), ""},
 		{"log/a.go", "package p\nvar os struct{ Open int }\nvar _ = os.Open", ""},
@@ -174,17 +176,14 @@ func TestRulesBite(t *testing.T) {
 		{"stream/cluster/a.go", imports(`"github.com/twmb/franz-go/pkg/kgo"`), ""},
 		{"stream/a_test.go", imports(`"github.com/twmb/franz-go/pkg/kgo"`), ""},
 
-		{"internal/broker/a.go", own("log"), asRlog},
-		{"internal/broker/a.go", imports(`tape "` + module + `/log"`), asRlog},
-		{"internal/broker/a_test.go", own("log"), asRlog},
-		{"internal/broker/a.go", imports(`rlog "` + module + `/log"`), ""},
+		{"internal/broker/a.go", own("log"), ""},
+		{"internal/broker/a.go", imports(`tape "` + module + `/log"`), alias},
+		{"internal/broker/a_test.go", own("log"), ""},
 
-		{"log/a_test.go", uses("time", "func() { time.Sleep(1) }"), sleeps},
-		{"log/a_test.go", imports(`clock "time"`) + "\nvar _ = clock.Sleep", sleeps},
-		{"examples/queue/a_test.go", uses("time", "func() { time.Sleep(1) }"), sleeps},
-		{"log/a_synctest_test.go", uses("time", "func() { time.Sleep(1) }"), ""},
-		{"log/a.go", uses("time", "func() { time.Sleep(1) }"), ""},
-		{"log/a_test.go", uses("time", "time.Second"), ""},
+		{"log/a.go", "package p // " + "Whoever", "name the caller"},
+		{"log/a.go", `package p; const a = "held by ` + `nobody"`, "name the caller"},
+		{"log/a.go", "package p // the whole batch", ""},
+
 		{"log/a_test.go", imports(`. "time"`), dot},
 
 		{"log/a_test.go", uses("testing", "testing.Short()"), "not testing.Short"},

@@ -6,6 +6,7 @@ import (
 	"go/parser"
 	"go/token"
 	"path"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -17,17 +18,17 @@ const (
 )
 
 const (
-	bedrock = -1
-	library = 3 // the topmost floor of what every user links
-	faces   = 4 // the topmost floor of what a user can link
-	program = 5
+	base     = -1
+	library  = 3 // the topmost layer of what every user links
+	adapters = 4 // the topmost layer of what a user can link
+	program  = 5
 )
 
-// places says on which floor a package stands. A directory of the form "x/…" places all packages at and below x.
-var places = map[string]int{
-	"internal/kafka":    bedrock,
-	"internal/sabotage": bedrock,
-	"internal/testkit":  bedrock,
+// layers says which layer a package is in. A directory of the form "x/…" places all packages at and below x.
+var layers = map[string]int{
+	"internal/kafka":    base,
+	"internal/sabotage": base,
+	"internal/testkit":  base,
 
 	"internal/vfs":   0,
 	"internal/batch": 0,
@@ -56,12 +57,12 @@ var places = map[string]int{
 	"internal/installtest": program,
 }
 
-// arrows are the imports between packages on one floor.
-var arrows = map[string][]string{
+// sameLayer are the imports between packages on one layer.
+var sameLayer = map[string][]string{
 	"stream": {"internal/broker"},
 }
 
-// helpers are packages that test files import from any floor.
+// helpers are packages that test files import from any layer.
 var helpers = []string{"stream/streamtest", "internal/crashtest", "internal/testkit"}
 
 // fileFuncs are the functions that touch files.
@@ -72,20 +73,20 @@ var fileFuncs = map[string][]string{
 	"path/filepath": {"EvalSymlinks", "Glob", "Walk", "WalkDir"},
 }
 
-// floor returns the floor of a package; pkg is its directory below the module's root.
-func floor(pkg string) (int, bool) {
-	if n, ok := places[pkg]; ok {
+// layer returns the layer of a package; pkg is its directory below the module's root.
+func layer(pkg string) (int, bool) {
+	if n, ok := layers[pkg]; ok {
 		return n, true
 	}
 	for dir := pkg; dir != "."; dir = path.Dir(dir) {
-		if n, ok := places[dir+"/…"]; ok {
+		if n, ok := layers[dir+"/…"]; ok {
 			return n, true
 		}
 	}
 	return 0, false
 }
 
-// programOf names the program that a package of floor 5 is part of: bench, or a directory of cmd or examples.
+// programOf names the program that a package of layer 5 is part of: bench, or a directory of cmd or examples.
 func programOf(pkg string) string {
 	parts := strings.SplitN(pkg, "/", 3)
 	if len(parts) == 1 || parts[0] == "bench" {
@@ -101,8 +102,7 @@ func within(imp, pkg string) bool { return imp == pkg || strings.HasPrefix(imp, 
 type file struct {
 	pkg      string
 	test     bool
-	virtual  bool // runs in virtual time
-	floor    int
+	layer    int
 	fset     *token.FileSet
 	ast      *ast.File
 	findings []string
@@ -111,22 +111,21 @@ type file struct {
 // check inspects one file; name is its path below the module's root, src as for parser.ParseFile.
 func check(name string, src any) ([]string, error) {
 	f := &file{
-		pkg:     path.Dir(name),
-		test:    strings.HasSuffix(name, "_test.go"),
-		virtual: strings.HasSuffix(name, "_synctest_test.go"),
-		fset:    token.NewFileSet(),
+		pkg:  path.Dir(name),
+		test: strings.HasSuffix(name, "_test.go"),
+		fset: token.NewFileSet(),
 	}
-	parsed, err := parser.ParseFile(f.fset, name, src, parser.SkipObjectResolution)
+	parsed, err := parser.ParseFile(f.fset, name, src, parser.SkipObjectResolution|parser.ParseComments)
 	if err != nil {
 		return nil, err
 	}
 	f.ast = parsed
-	n, ok := floor(f.pkg)
+	n, ok := layer(f.pkg)
 	if !ok {
-		f.report(parsed.Package, "package %s stands on no floor: place it in internal/lint/rules_test.go", f.pkg)
+		f.report(parsed.Package, "package %s is in no layer: place it in internal/lint/rules_test.go", f.pkg)
 		return f.findings, nil
 	}
-	f.floor = n
+	f.layer = n
 	for _, spec := range parsed.Imports {
 		imp, err := strconv.Unquote(spec.Path.Value)
 		if err != nil {
@@ -139,7 +138,28 @@ func check(name string, src any) ([]string, error) {
 		f.checkImport(spec, imp, name)
 		f.checkUses(imp, name)
 	}
+	f.checkWords()
 	return f.findings, nil
+}
+
+var persons = regexp.MustCompile(`(?i)\b(wh(o|om|oever)|(no|some|any|every)body|h(e|im|is))\b`)
+
+// checkWords refuses words for persons in comments and messages.
+func (f *file) checkWords() {
+	look := func(pos token.Pos, text string) {
+		if word := persons.FindString(text); word != "" {
+			f.report(pos, "%q: name the caller, goroutine, reader or member", word)
+		}
+	}
+	for _, c := range f.ast.Comments {
+		look(c.Pos(), c.Text())
+	}
+	ast.Inspect(f.ast, func(n ast.Node) bool {
+		if lit, ok := n.(*ast.BasicLit); ok && strings.Contains(lit.Value, " ") {
+			look(lit.Pos(), lit.Value)
+		}
+		return true
+	})
 }
 
 func (f *file) report(pos token.Pos, format string, args ...any) {
@@ -148,10 +168,10 @@ func (f *file) report(pos token.Pos, format string, args ...any) {
 
 func (f *file) checkImport(spec *ast.ImportSpec, imp, name string) {
 	if imp == module || strings.HasPrefix(imp, module+"/") {
-		f.checkArrow(spec, strings.TrimPrefix(strings.TrimPrefix(imp, module), "/"))
+		f.checkLayers(spec, strings.TrimPrefix(strings.TrimPrefix(imp, module), "/"))
 	}
-	if imp == module+"/log" && name != "rlog" {
-		f.report(spec.Pos(), "the module's log is imported as rlog, not %s", name)
+	if imp == module+"/log" && name != "log" {
+		f.report(spec.Pos(), "the module's log is imported as log, not %s", name)
 	}
 	if name == "." && (imp == "time" || fileFuncs[imp] != nil) {
 		f.report(spec.Pos(), "%s is imported by dot", imp)
@@ -162,17 +182,17 @@ func (f *file) checkImport(spec *ast.ImportSpec, imp, name string) {
 	if imp == testkit && f.pkg != "internal/crashtest" {
 		f.report(spec.Pos(), "internal/testkit is for tests: it defines flags")
 	}
-	if f.floor <= library {
+	if f.layer <= library {
 		if within(imp, "github.com/cockroachdb/pebble") && f.pkg != "internal/meta" && f.pkg != "internal/vfs" {
 			f.report(spec.Pos(), "pebble is for internal/meta and internal/vfs")
 		}
-		for _, ground := range []string{"github.com/edsrzf/mmap-go", "golang.org/x/sys", "syscall", "unsafe", "io/ioutil"} {
-			if within(imp, ground) && f.pkg != "internal/vfs" {
+		for _, system := range []string{"github.com/edsrzf/mmap-go", "golang.org/x/sys", "syscall", "unsafe", "io/ioutil"} {
+			if within(imp, system) && f.pkg != "internal/vfs" {
 				f.report(spec.Pos(), "%s is for internal/vfs", imp)
 			}
 		}
 	}
-	if f.floor <= faces && imp == "log" {
+	if f.layer <= adapters && imp == "log" {
 		f.report(spec.Pos(), "the standard log is for programs: a library takes a *slog.Logger")
 	}
 	if within(imp, "github.com/twmb/franz-go") && f.pkg != "stream/wire" && f.pkg != "stream/cluster" {
@@ -180,33 +200,32 @@ func (f *file) checkImport(spec *ast.ImportSpec, imp, name string) {
 	}
 }
 
-// checkArrow checks an import of one package of the module by another.
-func (f *file) checkArrow(spec *ast.ImportSpec, to string) {
-	n, ok := floor(to)
+// checkLayers checks an import of one package of the module by another.
+func (f *file) checkLayers(spec *ast.ImportSpec, to string) {
+	n, ok := layer(to)
 	switch {
 	case !ok:
-		f.report(spec.Pos(), "imports %s, which stands on no floor", to)
-	case n < f.floor, to == f.pkg: // downwards; a test of the package's own surface
-	case slices.Contains(arrows[f.pkg], to):
+		f.report(spec.Pos(), "imports %s, which is in no layer", to)
+	case n < f.layer, to == f.pkg: // downwards; a test of the package's own surface
+	case slices.Contains(sameLayer[f.pkg], to):
 	case f.test && slices.Contains(helpers, to):
-	case n == program && f.floor == program && programOf(f.pkg) == programOf(to):
-	case n == f.floor:
-		f.report(spec.Pos(), "imports %s, which stands on the same floor (%d)", to, n)
+	case n == program && f.layer == program && programOf(f.pkg) == programOf(to):
+	case n == f.layer:
+		f.report(spec.Pos(), "imports %s, which is in the same layer (%d)", to, n)
 	default:
-		f.report(spec.Pos(), "imports %s on floor %d, upwards from floor %d", to, n, f.floor)
+		f.report(spec.Pos(), "imports %s on layer %d, upwards from layer %d", to, n, f.layer)
 	}
 }
 
 // checkUses checks what is used of an imported package.
 func (f *file) checkUses(imp, name string) {
-	sleep := imp == "time" && f.test && !f.virtual
-	exit := imp == "os" && !f.test && f.floor <= faces
+	exit := imp == "os" && !f.test && f.layer <= adapters
 	short := imp == "testing"
 	var files []string
-	if !f.test && f.floor <= library && f.pkg != "internal/vfs" {
+	if !f.test && f.layer <= library && f.pkg != "internal/vfs" {
 		files = fileFuncs[imp]
 	}
-	if !sleep && !exit && !short && files == nil {
+	if !exit && !short && files == nil {
 		return
 	}
 	ast.Inspect(f.ast, func(n ast.Node) bool {
@@ -218,8 +237,6 @@ func (f *file) checkUses(imp, name string) {
 			return true
 		}
 		switch used := sel.Sel.Name; {
-		case sleep && used == "Sleep":
-			f.report(sel.Pos(), "a test sleeps: wait for the event, or use virtual time in a _synctest_test.go file")
 		case short && used == "Short":
 			f.report(sel.Pos(), "the short form is the default: use internal/testkit, not testing.Short")
 		case exit && used == "Exit":
