@@ -63,7 +63,7 @@ func (b *bulkWork) limit(context.Context) (_ sample, err error) {
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
 	n := b.w.records(b.e)
-	c := startClock()
+	c := startStopwatch()
 	for _, log := range source.logs {
 		for len(log) > 0 {
 			m, err := f.Write(log[:min(len(log), bulkWrite)])

@@ -8,19 +8,19 @@ import (
 // A call sends one record and returns its offset when its level is reached.
 type call func(key, value []byte) (offset int64, err error)
 
-// callers are goroutines, one a lane, each of which sends the next record of its lane when the one before is
+// callers are goroutines, one a shard, each of which sends the next record of its shard when the one before is
 // acknowledged.
 type callers struct {
 	gen      *generator
 	calls    []call
-	receipts [][]int64 // the offsets that each lane was told
+	receipts [][]int64 // the offsets that each shard was told
 }
 
 // newCallers makes as many callers as calls; each has room for n receipts.
 func newCallers(g *generator, calls []call, n int) *callers {
 	c := &callers{gen: g, calls: calls, receipts: make([][]int64, len(calls))}
-	for lane := range c.receipts {
-		c.receipts[lane] = make([]int64, 0, n)
+	for shard := range c.receipts {
+		c.receipts[shard] = make([]int64, 0, n)
 	}
 	return c
 }
@@ -32,12 +32,12 @@ func (c *callers) run(n int, each bool) (sample, error) {
 	if each {
 		took = make([]time.Duration, n*len(c.calls))
 	}
-	clock := startClock()
-	lanes(len(c.calls), func(lane int) {
+	clock := startStopwatch()
+	eachShard(len(c.calls), func(shard int) {
 		if each {
-			errs[lane] = c.sendTimed(lane, took[lane*n:][:n])
+			errs[shard] = c.sendTimed(shard, took[shard*n:][:n])
 		} else {
-			errs[lane] = c.send(lane, n)
+			errs[shard] = c.send(shard, n)
 		}
 	})
 	taken := clock.stop(n * len(c.calls))
@@ -50,14 +50,14 @@ func (c *callers) run(n int, each bool) (sample, error) {
 	return taken, nil
 }
 
-func (c *callers) send(lane, n int) error {
-	call, told := c.calls[lane], c.receipts[lane]
-	defer func() { c.receipts[lane] = told }()
+func (c *callers) send(shard, n int) error {
+	call, told := c.calls[shard], c.receipts[shard]
+	defer func() { c.receipts[shard] = told }()
 	var key [keySize]byte
 	for range n {
 		i := len(told)
-		c.gen.key(&key, lane, i)
-		offset, err := call(key[:], c.gen.value(lane, i))
+		c.gen.key(&key, shard, i)
+		offset, err := call(key[:], c.gen.value(shard, i))
 		if err != nil {
 			return err
 		}
@@ -67,10 +67,10 @@ func (c *callers) send(lane, n int) error {
 }
 
 // sendTimed is send that fills took with the time of each call, the reading of the clock included.
-func (c *callers) sendTimed(lane int, took []time.Duration) error {
+func (c *callers) sendTimed(shard int, took []time.Duration) error {
 	last := time.Now()
 	for i := range took {
-		if err := c.send(lane, 1); err != nil {
+		if err := c.send(shard, 1); err != nil {
 			return err
 		}
 		now := time.Now()

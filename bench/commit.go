@@ -8,13 +8,13 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// COMMIT: every lane is a caller of CommitOffsets with a partition for itself, whose records are durable: it commits
+// COMMIT: every shard is a caller of CommitOffsets with a partition for itself, whose records are durable: it commits
 // the position behind each of them in turn. What it has committed is read back at once, on both sides, and the last
 // positions once more after everything has been closed and opened again.
 
 // commitGroups has each caller commit with a consumer, and a group, of its own.
 func commitGroups(_ context.Context, e *env, w *workload) (*job, error) {
-	return newCommitJob(e, w, w.lanes)
+	return newCommitJob(e, w, w.shards)
 }
 
 // commitOne has them share one.
@@ -37,20 +37,20 @@ type commitWork struct {
 	groups int
 }
 
-// groupOf names the group that a lane commits for.
-func (c *commitWork) groupOf(lane int) string { return fmt.Sprintf("group-%02d", lane%c.groups) }
+// groupOf names the group that a shard commits for.
+func (c *commitWork) groupOf(shard int) string { return fmt.Sprintf("group-%02d", shard%c.groups) }
 
-func partition(lane int) stream.TopicPartition { return tpOf(topic, lane) }
+func partition(shard int) stream.TopicPartition { return tpOf(topic, shard) }
 
 func (c *commitWork) runnel(ctx context.Context) (_ sample, err error) {
-	s, err := c.e.start(ctx, c.w.lanes)
+	s, err := c.e.start(ctx, c.w.shards)
 	if err != nil {
 		return sample{}, err
 	}
 	defer func() { err = errors.Join(err, s.close()) }()
-	n := c.w.perLane(c.e)
-	for lane := range c.w.lanes {
-		if err := fill(ctx, s.client, c.gen, lane, n); err != nil {
+	n := c.w.perShard(c.e)
+	for shard := range c.w.shards {
+		if err := fill(ctx, s.client, c.gen, shard, n); err != nil {
 			return sample{}, err
 		}
 	}
@@ -61,9 +61,9 @@ func (c *commitWork) runnel(ctx context.Context) (_ sample, err error) {
 		}
 		defer func() { err = errors.Join(err, consumers[i].Close(ctx)) }()
 	}
-	calls := make([]call, c.w.lanes)
-	for lane := range calls {
-		calls[lane] = commitCall(ctx, consumers[lane%c.groups], partition(lane))
+	calls := make([]call, c.w.shards)
+	for shard := range calls {
+		calls[shard] = commitCall(ctx, consumers[shard%c.groups], partition(shard))
 	}
 	taken, err := c.run(calls)
 	if err != nil {
@@ -72,9 +72,9 @@ func (c *commitWork) runnel(ctx context.Context) (_ sample, err error) {
 	if err := s.reopen(c.e); err != nil {
 		return sample{}, err
 	}
-	for lane := range c.w.lanes {
-		at, err := c.committed(ctx, s.client, lane)
-		if err = errors.Join(err, c.last(lane, at)); err != nil {
+	for shard := range c.w.shards {
+		at, err := c.committed(ctx, s.client, shard)
+		if err = errors.Join(err, c.checkLast(shard, at)); err != nil {
 			return sample{}, err
 		}
 	}
@@ -113,35 +113,35 @@ func commitCall(ctx context.Context, consumer stream.Consumer, tp stream.TopicPa
 
 // run has the callers commit, and compares what they were told.
 func (c *commitWork) run(calls []call) (sample, error) {
-	n := c.w.perLane(c.e)
+	n := c.w.perShard(c.e)
 	callers := newCallers(c.gen, calls, n)
 	taken, err := callers.run(n, true)
 	if err != nil {
 		return sample{}, err
 	}
-	for lane, told := range callers.receipts {
+	for shard, told := range callers.receipts {
 		for i, at := range told {
 			if at != int64(i+1) {
 				return sample{}, fmt.Errorf("partition %d of %s: offset %d is committed where %d was",
-					lane, c.groupOf(lane), at, i+1)
+					shard, c.groupOf(shard), at, i+1)
 			}
 		}
 	}
 	return taken, nil
 }
 
-// last compares what is there after everything has been opened again with the last commit of a lane.
-func (c *commitWork) last(lane int, at int64) error {
-	if n := c.w.perLane(c.e); at != int64(n) {
+// checkLast compares what is there after everything has been opened again with the last commit of a shard.
+func (c *commitWork) checkLast(shard int, at int64) error {
+	if n := c.w.perShard(c.e); at != int64(n) {
 		return fmt.Errorf("partition %d of %s: offset %d is committed after opening again where %d was",
-			lane, c.groupOf(lane), at, n)
+			shard, c.groupOf(shard), at, n)
 	}
 	return nil
 }
 
 // committed asks somebody who is not of the group.
-func (c *commitWork) committed(ctx context.Context, client stream.Client, lane int) (int64, error) {
-	group, tp := c.groupOf(lane), partition(lane)
+func (c *commitWork) committed(ctx context.Context, client stream.Client, shard int) (int64, error) {
+	group, tp := c.groupOf(shard), partition(shard)
 	infos, err := client.Admin().Groups(ctx, group)
 	if err != nil {
 		return 0, err

@@ -37,10 +37,10 @@ type consumeWork struct {
 	files   []*logFiles // of each partition
 }
 
-// newConsumeWork fills as many partitions as the workload has lanes.
+// newConsumeWork fills as many partitions as the workload has shards.
 func newConsumeWork(ctx context.Context, e *env, w *workload, borrow bool) (_ *consumeWork, err error) {
 	c := &consumeWork{w: w, e: e, gen: newGenerator(w.valueSize), borrow: borrow}
-	if c.session, err = e.start(ctx, w.lanes); err != nil {
+	if c.session, err = e.start(ctx, w.shards); err != nil {
 		return nil, err
 	}
 	defer func() {
@@ -48,13 +48,13 @@ func newConsumeWork(ctx context.Context, e *env, w *workload, borrow bool) (_ *c
 			err = errors.Join(err, c.close())
 		}
 	}()
-	for lane := range w.lanes {
-		n := w.perLane(e)
-		c.want = append(c.want, expected(c.gen, lane, n))
-		if err := fill(ctx, c.session.client, c.gen, lane, n); err != nil {
+	for shard := range w.shards {
+		n := w.perShard(e)
+		c.want = append(c.want, expected(c.gen, shard, n))
+		if err := fill(ctx, c.session.client, c.gen, shard, n); err != nil {
 			return nil, err
 		}
-		files, err := openLog(c.session.dir, lane)
+		files, err := openLog(c.session.dir, shard)
 		if err != nil {
 			return nil, err
 		}
@@ -93,9 +93,9 @@ func (c *consumeWork) close() error {
 // fillSize is how many records fill hands over at a time.
 const fillSize = 4096
 
-// fill sends the first n records of a lane to the partition of the same number. They are durable when it returns: the
+// fill sends the first n records of a shard to the partition of the same number. They are durable when it returns: the
 // last is waited for until it is synced.
-func fill(ctx context.Context, client stream.Client, g *generator, lane, n int) (err error) {
+func fill(ctx context.Context, client stream.Client, g *generator, shard, n int) (err error) {
 	p, err := client.NewProducer(ctx, stream.ProducerConfig{
 		Acks: stream.AcksWritten, Partitioner: stream.ManualPartitioner(),
 	})
@@ -109,8 +109,8 @@ func fill(ctx context.Context, client stream.Client, g *generator, lane, n int) 
 	for from := 0; from < n; from += fillSize {
 		rs = rs[:min(fillSize, n-from)]
 		for i := range rs {
-			g.key(&keys[i], lane, from+i)
-			rs[i] = stream.Record{Topic: topic, Partition: int32(lane), Key: keys[i][:], Value: g.value(lane, from+i)}
+			g.key(&keys[i], shard, from+i)
+			rs[i] = stream.Record{Topic: topic, Partition: int32(shard), Key: keys[i][:], Value: g.value(shard, from+i)}
 		}
 		if from+len(rs) == n {
 			rs[len(rs)-1].Acks = stream.AcksSynced
@@ -120,7 +120,7 @@ func fill(ctx context.Context, client stream.Client, g *generator, lane, n int) 
 		}
 		for i, r := range results {
 			if r.Receipt.Offset != int64(from+i) {
-				return fmt.Errorf("a receipt for offset %d where that for %d has to come", r.Receipt.Offset, from+i)
+				return fmt.Errorf("got a receipt for offset %d, want %d", r.Receipt.Offset, from+i)
 			}
 		}
 	}
@@ -136,17 +136,17 @@ func (c *consumeWork) runnel(ctx context.Context) (_ sample, err error) {
 	n := c.w.records(c.e)
 	dst := make([]stream.Record, pollSize)
 	var got tally
-	clock := startClock()
-	err = take(ctx, consumer, dst, n, func(rs []stream.Record) error {
+	clock := startStopwatch()
+	err = pollN(ctx, consumer, dst, n, func(rs []stream.Record) error {
 		got.addAll(rs)
 		return nil
 	})
 	taken := clock.stop(n)
 	if err == nil {
-		err = ended(ctx, consumer, dst)
+		err = checkAtEnd(ctx, consumer, dst)
 	}
 	if err == nil {
-		err = c.same([]tally{got})
+		err = c.checkTallies([]tally{got})
 	}
 	if err != nil {
 		return sample{}, err
@@ -155,8 +155,8 @@ func (c *consumeWork) runnel(ctx context.Context) (_ sample, err error) {
 	return taken, err
 }
 
-// same compares the tallies of a timed pass with what they have to be.
-func (c *consumeWork) same(got []tally) error {
+// checkTallies compares the tallies of a timed pass with what they have to be.
+func (c *consumeWork) checkTallies(got []tally) error {
 	for p, want := range c.want {
 		if got[p] != want {
 			return fmt.Errorf("partition %d: the tally of %d records is %x where that of %d has to be %x",
@@ -171,8 +171,8 @@ func (c *consumeWork) limit(checksums bool) (sample, error) {
 	got := make([]tally, len(c.files))
 	readers := max(1, c.w.members)
 	errs := make([]error, readers)
-	clock := startClock()
-	lanes(readers, func(reader int) {
+	clock := startStopwatch()
+	eachShard(readers, func(reader int) {
 		for p := reader; p < len(c.files) && errs[reader] == nil; p += readers {
 			got[p], errs[reader] = c.decodeAll(p, checksums)
 		}
@@ -181,7 +181,7 @@ func (c *consumeWork) limit(checksums bool) (sample, error) {
 	if err := errors.Join(errs...); err != nil {
 		return sample{}, err
 	}
-	if err := c.same(got); err != nil {
+	if err := c.checkTallies(got); err != nil {
 		return sample{}, err
 	}
 	for p, files := range c.files {
@@ -191,10 +191,10 @@ func (c *consumeWork) limit(checksums bool) (sample, error) {
 				return sample{}, err
 			}
 		}
-		if err := check.done(c.w.perLane(c.e)); err != nil {
+		if err := check.done(c.w.perShard(c.e)); err != nil {
 			return sample{}, err
 		}
-		taken.read += c.w.perLane(c.e)
+		taken.read += c.w.perShard(c.e)
 	}
 	return taken, nil
 }

@@ -30,30 +30,30 @@ type groupWork struct {
 }
 
 // group returns readers that are a group nobody has been in.
-func (g *groupWork) group(parts []*part) *groupReaders {
+func (g *groupWork) group(parts []*partitionReader) *groupReaders {
 	g.groups++
 	return newGroupReaders(g.session.client, fmt.Sprintf("group-%d", g.groups), g.borrow, parts)
 }
 
 func (g *groupWork) runnel(ctx context.Context) (sample, error) {
-	end := int64(g.w.perLane(g.e))
-	got := make([]tally, g.w.lanes)
-	tallied := make([]*part, g.w.lanes)
+	end := int64(g.w.perShard(g.e))
+	got := make([]tally, g.w.shards)
+	tallied := make([]*partitionReader, g.w.shards)
 	for p := range tallied {
-		tallied[p] = &part{end: end, take: got[p].takeAll}
+		tallied[p] = &partitionReader{end: end, take: got[p].consume}
 	}
 	taken, err := g.group(tallied).read(ctx, g.w.members)
 	if err == nil {
-		err = g.same(got)
+		err = g.checkTallies(got)
 	}
 	if err != nil {
 		return sample{}, err
 	}
-	checks := make([]*checker, g.w.lanes)
-	compared := make([]*part, g.w.lanes)
+	checks := make([]*checker, g.w.shards)
+	compared := make([]*partitionReader, g.w.shards)
 	for p := range compared {
 		checks[p] = newChecker(g.gen, p, 1)
-		compared[p] = &part{end: end, take: checks[p].takeAll}
+		compared[p] = &partitionReader{end: end, take: checks[p].consume}
 	}
 	if _, err := g.group(compared).read(ctx, g.w.members); err != nil {
 		return sample{}, err

@@ -36,15 +36,15 @@ type endToEndWork struct {
 }
 
 func (w *endToEndWork) transits() []*transit {
-	ts := make([]*transit, w.w.lanes)
-	for lane := range ts {
-		ts[lane] = newTransit(w.gen, lane, w.w.lanes, w.w.extra(w.e), w.w.perLane(w.e))
+	ts := make([]*transit, w.w.shards)
+	for shard := range ts {
+		ts[shard] = newTransit(w.gen, shard, w.w.shards, w.w.extra(w.e), w.w.perShard(w.e))
 	}
 	return ts
 }
 
 func (w *endToEndWork) runnel(ctx context.Context) (_ sample, err error) {
-	s, err := w.e.start(ctx, w.w.lanes)
+	s, err := w.e.start(ctx, w.w.shards)
 	if err != nil {
 		return sample{}, err
 	}
@@ -58,8 +58,8 @@ func (w *endToEndWork) runnel(ctx context.Context) (_ sample, err error) {
 	if err != nil {
 		return sample{}, err
 	}
-	taken, err := runAll(ctx, w.transits(), func(lane int) link {
-		r := &stream.Record{Topic: topic, Partition: int32(lane)}
+	taken, err := runAll(ctx, w.transits(), func(shard int) link {
+		r := &stream.Record{Topic: topic, Partition: int32(shard)}
 		return link{
 			send: func(key, value []byte) (int64, error) {
 				r.Key, r.Value = key, value
@@ -67,14 +67,14 @@ func (w *endToEndWork) runnel(ctx context.Context) (_ sample, err error) {
 				return receipt.Offset, err
 			},
 			close:   func() {},
-			receive: func(ctx context.Context, t *transit) error { return receive(ctx, members[lane], t) },
+			receive: func(ctx context.Context, t *transit) error { return receive(ctx, members[shard], t) },
 		}
 	})
 	if err = errors.Join(err, producer.Close(ctx)); err != nil {
 		return sample{}, err
 	}
-	for lane := range w.w.lanes {
-		n, err := s.readBack(ctx, lane, false, newChecker(w.gen, lane, 1), w.w.written(w.e)/w.w.lanes)
+	for shard := range w.w.shards {
+		n, err := s.readBack(ctx, shard, false, newChecker(w.gen, shard, 1), w.w.written(w.e)/w.w.shards)
 		if err != nil {
 			return sample{}, err
 		}
@@ -85,26 +85,26 @@ func (w *endToEndWork) runnel(ctx context.Context) (_ sample, err error) {
 
 // members returns the members of a group, by the partition that each of them has.
 func (w *endToEndWork) members(ctx context.Context, s *session) (of []stream.Consumer, leave func() error, err error) {
-	all := make([]stream.Consumer, 0, w.w.lanes)
+	all := make([]stream.Consumer, 0, w.w.shards)
 	leave = func() (err error) {
 		for _, c := range all {
 			err = errors.Join(err, c.Close(ctx))
 		}
 		return err
 	}
-	for range w.w.lanes {
+	for range w.w.shards {
 		c, err := s.client.NewConsumer(ctx, stream.ConsumerConfig{
-			Group: "group", Topics: []string{topic}, Reset: stream.ResetEarliest, MaxWait: patience,
+			Group: "group", Topics: []string{topic}, Reset: stream.ResetEarliest, MaxWait: stallTimeout,
 		})
 		if err != nil {
 			return nil, leave, err
 		}
 		all = append(all, c)
 	}
-	of = make([]stream.Consumer, w.w.lanes)
+	of = make([]stream.Consumer, w.w.shards)
 	for begin := time.Now(); slices.Contains(of, nil); {
-		if time.Since(begin) > patience {
-			return nil, leave, errors.New("the members of the group do not come to have a partition each")
+		if time.Since(begin) > stallTimeout {
+			return nil, leave, errors.New("the members of the group did not get one partition each")
 		}
 		clear(of)
 		for _, c := range all {
@@ -125,14 +125,14 @@ func (w *endToEndWork) members(ctx context.Context, s *session) (of []stream.Con
 // receive polls until all records have arrived.
 func receive(ctx context.Context, consumer poller, t *transit) error {
 	dst := make([]stream.Record, pollSize)
-	for !t.all() {
+	for !t.allArrived() {
 		n, err := consumer.PollInto(ctx, dst)
 		now := time.Now()
 		if err != nil {
 			return err
 		}
 		if n == 0 {
-			return fmt.Errorf("nothing has come for %v behind %d of %d records", patience, len(t.took), len(t.sent))
+			return fmt.Errorf("no records for %v after %d of %d records", stallTimeout, len(t.took), len(t.sent))
 		}
 		for i := range dst[:n] {
 			if err := t.arrived(now, dst[i].Key, dst[i].Value, dst[i].Offset); err != nil {
@@ -185,18 +185,18 @@ func (w *endToEndWork) mapped(ctx context.Context) (_ sample, err error) {
 		return sample{}, err
 	}
 	defer func() { err = errors.Join(err, remove()) }()
-	n := w.w.written(w.e) / w.w.lanes
-	logs := make([]*limitLog, w.w.lanes)
-	for lane := range logs {
-		s, err := newSpace(filepath.Join(dir, fmt.Sprint("limit-", lane)), limitLogSize(n, keySize+w.gen.size, 1))
+	n := w.w.written(w.e) / w.w.shards
+	logs := make([]*limitLog, w.w.shards)
+	for shard := range logs {
+		s, err := newSpace(filepath.Join(dir, fmt.Sprint("limit-", shard)), limitLogSize(n, keySize+w.gen.size, 1))
 		if err != nil {
 			return sample{}, err
 		}
 		defer s.close()
-		logs[lane] = newLimitLog(s)
+		logs[shard] = newLimitLog(s)
 	}
-	taken, err := runAll(ctx, w.transits(), func(lane int) link {
-		l, wake := logs[lane], make(chan struct{}, 1)
+	taken, err := runAll(ctx, w.transits(), func(shard int) link {
+		l, wake := logs[shard], make(chan struct{}, 1)
 		return link{
 			send: func(key, value []byte) (int64, error) {
 				offset, err := l.AppendOne(key, value)
@@ -215,8 +215,8 @@ func (w *endToEndWork) mapped(ctx context.Context) (_ sample, err error) {
 		return sample{}, err
 	}
 	taken.how = logs[0].s.how
-	for lane, l := range logs {
-		check := newChecker(w.gen, lane, 1)
+	for shard, l := range logs {
+		check := newChecker(w.gen, shard, 1)
 		if err := errors.Join(checkLog(l.published(), check), check.done(n)); err != nil {
 			return sample{}, err
 		}

@@ -78,7 +78,7 @@ func ownerships() []fault {
 	}
 	return []fault{
 		hear("two owners", listener{revoked: func(stream.RebalanceListener, []stream.TopicPartition) {}}),
-		hear("a partition that nobody has had is taken away",
+		hear("a partition that was never assigned is revoked",
 			listener{revoked: func(l stream.RebalanceListener, tps []stream.TopicPartition) {
 				l.Revoked(tps)
 				l.Revoked(tps[:1])
@@ -96,7 +96,7 @@ func ownerships() []fault {
 			name: "a member has a partition less",
 			has:  func(tps []stream.TopicPartition) []stream.TopicPartition { return tps[1:] },
 		},
-		{name: "the group gives a partition to nobody", groups: func(infos []stream.GroupInfo) {
+		{name: "the group leaves a partition unassigned", groups: func(infos []stream.GroupInfo) {
 			for _, info := range infos {
 				for i, m := range info.Members {
 					info.Members[i].Assignment = m.Assignment[:max(0, len(m.Assignment)-1)]
@@ -128,7 +128,7 @@ func TestOwners(t *testing.T) {
 		return tps
 	}
 	o := newOwners(7)
-	a, b := owner{o, 1}, owner{o, 2}
+	a, b := ownerListener{o, 1}, ownerListener{o, 2}
 	settled := o.expect(2)
 	heard := func() (is bool, err error) {
 		select {
@@ -154,7 +154,7 @@ func TestOwners(t *testing.T) {
 			t.Errorf("step %d: settled %v, %v", i, is, err)
 		}
 	}
-	if got := o.held(1); !slices.Equal(got, tps(0, 4)) {
+	if got := o.ownedBy(1); !slices.Equal(got, tps(0, 4)) {
 		t.Errorf("the first has %v", got)
 	}
 	settled = o.expect(2)
@@ -168,7 +168,7 @@ func TestOwners(t *testing.T) {
 	}
 	o = newOwners(7)
 	settled = o.expect(1)
-	owner{o, 1}.Lost(tps(0, 1))
+	ownerListener{o, 1}.Lost(tps(0, 1))
 	if _, err := heard(); err == nil {
 		t.Error("lost partitions are not noticed")
 	}

@@ -123,25 +123,25 @@ func TestPlaces(t *testing.T) {
 			continue
 		}
 		x := &txnWork{e: &env{factor: 0.01}, w: w}
-		next := make([]int, w.lanes)
+		next := make([]int, w.shards)
 		for i := range w.records(x.e) {
 			for k := range w.each {
-				lane, number := x.place(i, k)
-				if number != next[lane] {
-					t.Fatalf("%s: record %d of lane %d where %d has to come", w.name, number, lane, next[lane])
+				shard, number := x.locate(i, k)
+				if number != next[shard] {
+					t.Fatalf("%s: record %d of shard %d where %d has to come", w.name, number, shard, next[shard])
 				}
-				next[lane]++
+				next[shard]++
 			}
 		}
-		if least, most := slices.Min(next), slices.Max(next); least != most || least != x.perLane() {
-			t.Errorf("%s: lanes have from %d to %d records, want %d", w.name, least, most, x.perLane())
+		if least, most := slices.Min(next), slices.Max(next); least != most || least != x.perShard() {
+			t.Errorf("%s: shards have from %d to %d records, want %d", w.name, least, most, x.perShard())
 		}
 	}
 }
 
 // A promise that was kept with an error is no receipt.
 func TestTold(t *testing.T) {
-	told := newTold(2, 1)
+	told := newReceiptLog(2, 1)
 	told.promise(stream.Receipt{Partition: 1, Offset: 7}, nil)
 	told.promise(stream.Receipt{Offset: 8}, stream.ErrDiskFull)
 	told.promise(stream.Receipt{}, stream.ErrClosed)

@@ -11,15 +11,15 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// patience is how long nothing may happen before a run is given up.
-const patience = 10 * time.Second
+// stallTimeout is how long nothing may happen before a run is given up.
+const stallTimeout = 10 * time.Second
 
 // idleWait is how long a member of a group waits in a poll: so long nothing must come behind the last records.
 const idleWait = 20 * time.Millisecond
 
-// A part is a partition that a group reads, from its first record up to end. Its records come to take in one order,
+// A partitionReader is a partition that a group reads, from its first record up to end. Its records come to take in one order,
 // whoever of the members has them.
-type part struct {
+type partitionReader struct {
 	end  int64
 	take func(partition int, rs []stream.Record) error
 
@@ -31,18 +31,18 @@ type part struct {
 type groupReaders struct {
 	client stream.Client
 	config stream.ConsumerConfig
-	parts  []*part
+	parts  []*partitionReader
 
 	records int           // of all partitions
 	left    atomic.Int32  // partitions whose ends have not come
 	moved   atomic.Int64  // when records last came, since clock.begin
-	clock   clock         // runs from the joining
+	clock   stopwatch     // runs from the joining
 	taken   sample        // until the last record; set by who has got it
 	failed  chan struct{} // closed when a member has failed
 	once    sync.Once
 }
 
-func newGroupReaders(client stream.Client, group string, borrow bool, parts []*part) *groupReaders {
+func newGroupReaders(client stream.Client, group string, borrow bool, parts []*partitionReader) *groupReaders {
 	g := &groupReaders{
 		client: client, parts: parts, failed: make(chan struct{}),
 		config: stream.ConsumerConfig{
@@ -60,20 +60,20 @@ func newGroupReaders(client stream.Client, group string, borrow bool, parts []*p
 // is all of it then.
 func (g *groupReaders) read(ctx context.Context, members int) (sample, error) {
 	errs := make([]error, members)
-	g.clock = startClock()
-	lanes(members, func(i int) {
-		if errs[i] = g.member(ctx); errs[i] != nil {
+	g.clock = startStopwatch()
+	eachShard(members, func(i int) {
+		if errs[i] = g.runMember(ctx); errs[i] != nil {
 			g.once.Do(func() { close(g.failed) })
 		}
 	})
 	if err := errors.Join(errs...); err != nil {
 		return sample{}, err
 	}
-	return g.taken, g.committed(ctx)
+	return g.taken, g.checkCommitted(ctx)
 }
 
-// member joins, reads, and leaves when all partitions are at their ends.
-func (g *groupReaders) member(ctx context.Context) (err error) {
+// runMember joins, reads, and leaves when all partitions are at their ends.
+func (g *groupReaders) runMember(ctx context.Context) (err error) {
 	consumer, err := g.client.NewConsumer(ctx, g.config)
 	if err != nil {
 		return err
@@ -83,7 +83,7 @@ func (g *groupReaders) member(ctx context.Context) (err error) {
 	for {
 		n, err := consumer.PollInto(ctx, dst)
 		if err == nil {
-			err = g.take(dst[:n])
+			err = g.dispatch(dst[:n])
 		}
 		if err != nil || n == 0 && g.left.Load() == 0 {
 			return err
@@ -93,15 +93,15 @@ func (g *groupReaders) member(ctx context.Context) (err error) {
 			return nil
 		default:
 		}
-		if n == 0 && time.Since(g.clock.begin)-time.Duration(g.moved.Load()) > patience {
-			return fmt.Errorf("nothing has come for %v, and %d of %d partitions are not at their ends",
-				patience, g.left.Load(), len(g.parts))
+		if n == 0 && time.Since(g.clock.begin)-time.Duration(g.moved.Load()) > stallTimeout {
+			return fmt.Errorf("no records for %v, and %d of %d partitions are not at their ends",
+				stallTimeout, g.left.Load(), len(g.parts))
 		}
 	}
 }
 
-// take gives the records of a poll to their partitions.
-func (g *groupReaders) take(rs []stream.Record) error {
+// dispatch gives the records of a poll to their partitions.
+func (g *groupReaders) dispatch(rs []stream.Record) error {
 	for len(rs) > 0 {
 		p, n := rs[0].Partition, 1
 		for n < len(rs) && rs[n].Partition == p {
@@ -110,7 +110,7 @@ func (g *groupReaders) take(rs []stream.Record) error {
 		if int(p) >= len(g.parts) {
 			return fmt.Errorf("a record of partition %d, of which there are %d", p, len(g.parts))
 		}
-		if err := g.takeOf(int(p), rs[:n]); err != nil {
+		if err := g.dispatchPartition(int(p), rs[:n]); err != nil {
 			return err
 		}
 		rs = rs[n:]
@@ -118,7 +118,7 @@ func (g *groupReaders) take(rs []stream.Record) error {
 	return nil
 }
 
-func (g *groupReaders) takeOf(partition int, rs []stream.Record) error {
+func (g *groupReaders) dispatchPartition(partition int, rs []stream.Record) error {
 	p := g.parts[partition]
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -140,8 +140,8 @@ func (g *groupReaders) takeOf(partition int, rs []stream.Record) error {
 	return nil
 }
 
-// committed says whether the group stands at the end of every partition, as after automatic commits it has to.
-func (g *groupReaders) committed(ctx context.Context) error {
+// checkCommitted says whether the group stands at the end of every partition, as after automatic commits it has to.
+func (g *groupReaders) checkCommitted(ctx context.Context) error {
 	infos, err := g.client.Admin().Groups(ctx, g.config.Group)
 	if err != nil {
 		return err
@@ -156,15 +156,15 @@ func (g *groupReaders) committed(ctx context.Context) error {
 	return nil
 }
 
-// takeAll adds the records of a partition.
-func (t *tally) takeAll(_ int, rs []stream.Record) error {
+// consume adds the records of a partition.
+func (t *tally) consume(_ int, rs []stream.Record) error {
 	sum := *t // and not in place: the members' tallies lie beside each other
 	sum.addAll(rs)
 	*t = sum
 	return nil
 }
 
-// takeAll compares the records of a partition.
-func (c *checker) takeAll(partition int, rs []stream.Record) error {
+// consume compares the records of a partition.
+func (c *checker) consume(partition int, rs []stream.Record) error {
 	return compare(rs, tpOf(topic, partition), c)
 }

@@ -31,7 +31,7 @@ func (e *env) syncedBlocks(n, row int) (_ sample, err error) {
 	defer func() { err = errors.Join(err, f.Close()) }()
 	gen := newGenerator(syncedBlock)
 	took := make([]time.Duration, n)
-	c := startClock()
+	c := startStopwatch()
 	for i := range took {
 		begin := time.Now()
 		for b := range row {

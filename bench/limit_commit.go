@@ -13,7 +13,7 @@ type commitLog struct {
 	f    *os.File
 	open struct {
 		sync.Mutex
-		*gathering // nil: nobody waits
+		*commitGroup // nil: nobody waits
 	}
 	write struct {
 		sync.Mutex
@@ -22,8 +22,8 @@ type commitLog struct {
 	}
 }
 
-// A gathering is the records that go in one write. base and err are set before done is closed.
-type gathering struct {
+// A commitGroup is the records that go in one write. base and err are set before done is closed.
+type commitGroup struct {
 	batch []byte
 	count int
 	base  int64
@@ -34,10 +34,10 @@ type gathering struct {
 // AppendOne returns when the record is synced.
 func (l *commitLog) AppendOne(key, value []byte) (int64, error) {
 	l.open.Lock()
-	g, first := l.open.gathering, false
+	g, first := l.open.commitGroup, false
 	if g == nil {
-		g, first = &gathering{done: make(chan struct{})}, true
-		l.open.gathering = g
+		g, first = &commitGroup{done: make(chan struct{})}, true
+		l.open.commitGroup = g
 	}
 	mine := int64(g.count)
 	g.add(key, value)
@@ -50,7 +50,7 @@ func (l *commitLog) AppendOne(key, value []byte) (int64, error) {
 	return g.base + mine, g.err
 }
 
-func (g *gathering) add(key, value []byte) {
+func (g *commitGroup) add(key, value []byte) {
 	at := max(len(g.batch), batchHeader)
 	if most := at + recordBound(len(key)+len(value)); cap(g.batch) < most {
 		grown := make([]byte, at, max(2*most, batchTarget))
@@ -61,10 +61,10 @@ func (g *gathering) add(key, value []byte) {
 	g.count++
 }
 
-func (l *commitLog) commit(g *gathering) {
+func (l *commitLog) commit(g *commitGroup) {
 	w := &l.write
 	w.Lock()
-	l.wait(g)
+	l.gather(g)
 	g.base = w.base
 	seal(g.batch, g.base, g.count, time.Now().UnixMilli())
 	if _, g.err = l.f.WriteAt(g.batch, w.at); g.err == nil {
@@ -76,14 +76,14 @@ func (l *commitLog) commit(g *gathering) {
 	close(g.done)
 }
 
-// wait lets those come that the write before has woken, for as long as yielding brings some, and ends the gathering. A
+// gather lets those come that the write before has woken, for as long as yielding brings some, and ends the gathering. A
 // leader who did not would sync for himself and a few, and the others would wait for two syncs: that is a third slower.
-func (l *commitLog) wait(g *gathering) {
+func (l *commitLog) gather(g *commitGroup) {
 	for before := 0; ; {
 		l.open.Lock()
 		count := g.count
 		if count == before {
-			l.open.gathering = nil // whoever comes now begins the next one
+			l.open.commitGroup = nil // whoever comes now begins the next one
 		}
 		l.open.Unlock()
 		if count == before {

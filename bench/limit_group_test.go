@@ -17,7 +17,7 @@ func TestCommitsAreOfOneSize(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := &commitWork{e: e, w: &workload{lanes: 1, count: 1}, gen: newGenerator(100), groups: 1}
+	c := &commitWork{e: e, w: &workload{shards: 1, count: 1}, gen: newGenerator(100), groups: 1}
 	if err := fill(t.Context(), s.client, c.gen, 0, 1); err != nil {
 		t.Fatal(err)
 	}
@@ -31,7 +31,7 @@ func TestCommitsAreOfOneSize(t *testing.T) {
 	if err := s.client.Close(); err != nil {
 		t.Fatal(err)
 	}
-	db, err := pebble.Open(filepath.Join(s.dir, "meta"), &pebble.Options{Logger: quiet{}, ReadOnly: true})
+	db, err := pebble.Open(filepath.Join(s.dir, "meta"), &pebble.Options{Logger: quietLogger{}, ReadOnly: true})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -17,17 +17,17 @@ const (
 	offsetValueSize = 20
 )
 
-// quiet is a logger for a database that nobody watches.
-type quiet struct{}
+// quietLogger is a logger for a database that nobody watches.
+type quietLogger struct{}
 
-func (quiet) Infof(string, ...any)  {}
-func (quiet) Errorf(string, ...any) {}
+func (quietLogger) Infof(string, ...any)  {}
+func (quietLogger) Errorf(string, ...any) {}
 
 // Fatalf is called where pebble cannot go on.
-func (quiet) Fatalf(format string, args ...any) { panic(fmt.Sprintf(format, args...)) }
+func (quietLogger) Fatalf(format string, args ...any) { panic(fmt.Sprintf(format, args...)) }
 
 func openPebble(dir string) (*pebble.DB, error) {
-	return pebble.Open(dir, &pebble.Options{Logger: quiet{}})
+	return pebble.Open(dir, &pebble.Options{Logger: quietLogger{}})
 }
 
 func (c *commitWork) pebble(context.Context) (_ sample, err error) {
@@ -41,9 +41,9 @@ func (c *commitWork) pebble(context.Context) (_ sample, err error) {
 	if err != nil {
 		return sample{}, err
 	}
-	calls := make([]call, c.w.lanes)
-	for lane := range calls {
-		calls[lane] = setCall(db, c.offsetKey(lane))
+	calls := make([]call, c.w.shards)
+	for shard := range calls {
+		calls[shard] = setCall(db, c.offsetKey(shard))
 	}
 	taken, err := c.run(calls)
 	if err = errors.Join(err, db.Close()); err != nil {
@@ -53,9 +53,9 @@ func (c *commitWork) pebble(context.Context) (_ sample, err error) {
 		return sample{}, err
 	}
 	defer func() { err = errors.Join(err, db.Close()) }()
-	for lane := range c.w.lanes {
-		at, err := getOffset(db, c.offsetKey(lane))
-		if err = errors.Join(err, c.last(lane, at)); err != nil {
+	for shard := range c.w.shards {
+		at, err := getOffset(db, c.offsetKey(shard))
+		if err = errors.Join(err, c.checkLast(shard, at)); err != nil {
 			return sample{}, err
 		}
 	}
@@ -63,11 +63,11 @@ func (c *commitWork) pebble(context.Context) (_ sample, err error) {
 	return taken, nil
 }
 
-// offsetKey is a key of a lane's own, as long as Runnel's.
-func (c *commitWork) offsetKey(lane int) []byte {
-	key := make([]byte, offsetKeySize, offsetKeySize+len(c.groupOf(lane)))
-	binary.BigEndian.PutUint32(key[17:], uint32(lane))
-	return append(key, c.groupOf(lane)...)
+// offsetKey is a key of a shard's own, as long as Runnel's.
+func (c *commitWork) offsetKey(shard int) []byte {
+	key := make([]byte, offsetKeySize, offsetKeySize+len(c.groupOf(shard)))
+	binary.BigEndian.PutUint32(key[17:], uint32(shard))
+	return append(key, c.groupOf(shard)...)
 }
 
 // setCall is commitCall for pebble.

@@ -117,17 +117,17 @@ func TestRecords(t *testing.T) {
 		}
 		seen := map[[keySize]byte]bool{}
 		for i := range 1000 {
-			for lane := range 3 {
+			for shard := range 3 {
 				var k, again [keySize]byte
-				a.key(&k, lane, i)
-				b.key(&again, lane, i)
-				gotLane, gotI, ok := origin(k[:])
-				if k != again || seen[k] || !ok || gotLane != lane || gotI != i {
-					t.Fatalf("lane %d, record %d: keys %x and %x", lane, i, k, again)
+				a.key(&k, shard, i)
+				b.key(&again, shard, i)
+				gotShard, gotI, ok := origin(k[:])
+				if k != again || seen[k] || !ok || gotShard != shard || gotI != i {
+					t.Fatalf("shard %d, record %d: keys %x and %x", shard, i, k, again)
 				}
 				seen[k] = true
-				if v := a.value(lane, i); len(v) != size || !bytes.Equal(v, b.value(lane, i)) {
-					t.Fatalf("lane %d, record %d: values %q and %q", lane, i, v, b.value(lane, i))
+				if v := a.value(shard, i); len(v) != size || !bytes.Equal(v, b.value(shard, i)) {
+					t.Fatalf("shard %d, record %d: values %q and %q", shard, i, v, b.value(shard, i))
 				}
 			}
 			if _, err := w.Write(a.value(0, i)); err != nil {

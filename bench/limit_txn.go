@@ -24,9 +24,9 @@ type txnLog struct {
 }
 
 // commit writes the batches that are not empty, and then the decision.
-func (l *txnLog) commit(batches []gathering) error {
+func (l *txnLog) commit(batches []commitGroup) error {
 	errs := make([]error, len(batches))
-	lanes(len(batches), func(p int) {
+	eachShard(len(batches), func(p int) {
 		if batches[p].count > 0 {
 			errs[p] = l.write(p, &batches[p])
 		}
@@ -40,7 +40,7 @@ func (l *txnLog) commit(batches []gathering) error {
 	return datasync(l.decisions)
 }
 
-func (l *txnLog) write(p int, g *gathering) error {
+func (l *txnLog) write(p int, g *commitGroup) error {
 	seal(g.batch, l.base[p], g.count, time.Now().UnixMilli())
 	if _, err := l.parts[p].WriteAt(g.batch, l.at[p]); err != nil {
 		return err
@@ -57,16 +57,16 @@ func (t *txnWork) limit(context.Context) (_ sample, err error) {
 		return sample{}, err
 	}
 	defer func() { err = errors.Join(err, remove()) }()
-	l := &txnLog{at: make([]int64, t.w.lanes), base: make([]int64, t.w.lanes)}
+	l := &txnLog{at: make([]int64, t.w.shards), base: make([]int64, t.w.shards)}
 	how := ""
 	open := func(name string, size int) *os.File {
 		f, reserved, openErr := openReserved(filepath.Join(dir, name), size)
 		err, how = errors.Join(err, openErr), reserved
 		return f
 	}
-	for lane := range t.w.lanes {
-		l.parts = append(l.parts, open(fmt.Sprint(lane), limitLogSize(t.perLane(), keySize+t.gen.size,
-			max(1, t.w.each/t.w.lanes))))
+	for shard := range t.w.shards {
+		l.parts = append(l.parts, open(fmt.Sprint(shard), limitLogSize(t.perShard(), keySize+t.gen.size,
+			max(1, t.w.each/t.w.shards))))
 	}
 	l.decisions = open("decisions", t.w.records(t.e)*decisionSize)
 	for _, f := range append(l.parts, l.decisions) {
@@ -75,13 +75,13 @@ func (t *txnWork) limit(context.Context) (_ sample, err error) {
 	if err != nil {
 		return sample{}, err
 	}
-	batches := make([]gathering, t.w.lanes)
+	batches := make([]commitGroup, t.w.shards)
 	var key [keySize]byte
 	taken, err := t.run(func(i int) error {
 		for k := range t.w.each {
-			lane, number := t.place(i, k)
-			t.gen.key(&key, lane, number)
-			batches[lane].add(key[:], t.gen.value(lane, number))
+			shard, number := t.locate(i, k)
+			t.gen.key(&key, shard, number)
+			batches[shard].add(key[:], t.gen.value(shard, number))
 		}
 		return l.commit(batches)
 	})
@@ -90,16 +90,16 @@ func (t *txnWork) limit(context.Context) (_ sample, err error) {
 	}
 	taken.how = how
 	read := 0
-	for lane, f := range l.parts {
+	for shard, f := range l.parts {
 		written, err := os.ReadFile(f.Name())
 		if err != nil {
 			return sample{}, err
 		}
-		check := newChecker(t.gen, lane, 1)
-		if err := errors.Join(checkLog(written, check), check.done(t.perLane())); err != nil {
+		check := newChecker(t.gen, shard, 1)
+		if err := errors.Join(checkLog(written, check), check.done(t.perShard())); err != nil {
 			return sample{}, err
 		}
-		read += t.perLane()
+		read += t.perShard()
 	}
 	taken.read = read / t.w.each
 	return taken, nil

@@ -28,22 +28,22 @@ type side struct {
 	run   func(ctx context.Context) (sample, error)
 }
 
-// A clock runs from start to stop, and counts allocations.
-type clock struct {
+// A stopwatch runs from start to stop, and counts allocations.
+type stopwatch struct {
 	begin   time.Time
 	mallocs uint64
 }
 
-// startClock collects garbage first, so that nobody pays for what was before.
-func startClock() clock {
+// startStopwatch collects garbage first, so that nobody pays for what was before.
+func startStopwatch() stopwatch {
 	runtime.GC()
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
-	return clock{time.Now(), m.Mallocs}
+	return stopwatch{time.Now(), m.Mallocs}
 }
 
 // stop returns the time and the allocations of n records.
-func (c clock) stop(n int) sample {
+func (c stopwatch) stop(n int) sample {
 	took := time.Since(c.begin)
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)

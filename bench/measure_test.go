@@ -77,7 +77,7 @@ func TestPromises(t *testing.T) {
 		{"two exchanged", []int64{0, 2, 1}, nil, false},
 		{"an error", []int64{0, 1, 2}, failed, false},
 	} {
-		var p promises
+		var p receiptCounter
 		for i, offset := range c.offsets {
 			var err error
 			if i == 1 {
@@ -85,7 +85,7 @@ func TestPromises(t *testing.T) {
 			}
 			p.promise(stream.Receipt{Offset: offset}, err)
 		}
-		if err := p.kept(3); (err == nil) != c.ok || c.err != nil && !errors.Is(err, c.err) {
+		if err := p.check(3); (err == nil) != c.ok || c.err != nil && !errors.Is(err, c.err) {
 			t.Errorf("%s: %v", c.name, err)
 		}
 	}

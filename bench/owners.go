@@ -12,15 +12,15 @@ import (
 // one.
 type owners struct {
 	mu      sync.Mutex
-	of      []int       // the number of each partition's owner, 0: none
-	has     map[int]int // how many partitions a member has, without those that have none
-	members int         // that have to share them
-	settled chan moment // gets one when they do; nil: nobody waits
-	err     error       // the first thing that was wrong
+	of      []int             // the number of each partition's owner, 0: none
+	has     map[int]int       // how many partitions a member has, without those that have none
+	members int               // that have to share them
+	settled chan stableResult // gets one when they do; nil: nobody waits
+	err     error             // the first thing that was wrong
 }
 
-// A moment is when a group has settled, or why it never will.
-type moment struct {
+// A stableResult is when a group has settled, or why it never will.
+type stableResult struct {
 	at  time.Time
 	err error
 }
@@ -31,13 +31,13 @@ func newOwners(partitions int) *owners {
 
 // expect returns where it will be told when so many members share all partitions evenly. The group must not be like
 // that already.
-func (o *owners) expect(members int) <-chan moment {
+func (o *owners) expect(members int) <-chan stableResult {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.members, o.settled = members, make(chan moment, 1)
+	o.members, o.settled = members, make(chan stableResult, 1)
 	settled := o.settled
 	if o.err != nil {
-		o.tell()
+		o.notify()
 	}
 	return settled
 }
@@ -46,27 +46,27 @@ func (o *owners) expect(members int) <-chan moment {
 func (o *owners) fail(err error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.wrong(err)
-	o.tell()
+	o.failLocked(err)
+	o.notify()
 }
 
-func (o *owners) wrong(err error) {
+func (o *owners) failLocked(err error) {
 	if o.err == nil {
 		o.err = err
 	}
 }
 
-// tell tells who waits; o.mu is held.
-func (o *owners) tell() {
-	if o.settled != nil && (o.err != nil || o.shared()) {
-		o.settled <- moment{time.Now(), o.err}
+// notify tells who waits; o.mu is held.
+func (o *owners) notify() {
+	if o.settled != nil && (o.err != nil || o.balanced()) {
+		o.settled <- stableResult{time.Now(), o.err}
 		o.settled = nil
 	}
 }
 
-// shared says whether every partition has an owner, and no member more than another but for the remainder; o.mu is
+// balanced says whether every partition has an owner, and no member more than another but for the remainder; o.mu is
 // held.
-func (o *owners) shared() bool {
+func (o *owners) balanced() bool {
 	if len(o.has) != min(o.members, len(o.of)) {
 		return false
 	}
@@ -80,8 +80,8 @@ func (o *owners) shared() bool {
 	return all == len(o.of)
 }
 
-// held lists the partitions of a member.
-func (o *owners) held(member int) (tps []stream.TopicPartition) {
+// ownedBy lists the partitions of a member.
+func (o *owners) ownedBy(member int) (tps []stream.TopicPartition) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for p, owner := range o.of {
@@ -92,17 +92,17 @@ func (o *owners) held(member int) (tps []stream.TopicPartition) {
 	return tps
 }
 
-// change moves partitions from one owner to another; 0 is nobody.
-func (o *owners) change(tps []stream.TopicPartition, from, to int) {
+// transfer moves partitions from one owner to another; 0 is nobody.
+func (o *owners) transfer(tps []stream.TopicPartition, from, to int) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for _, tp := range tps {
 		if tp.Topic != topic || int(tp.Partition) >= len(o.of) {
-			o.wrong(fmt.Errorf("%v is no partition of the group", tp))
+			o.failLocked(fmt.Errorf("%v is not a partition of the group", tp))
 			continue
 		}
 		if is := o.of[tp.Partition]; is != from {
-			o.wrong(fmt.Errorf("%v goes from member %d to member %d while member %d has it (0: nobody)", tp, from, to, is))
+			o.failLocked(fmt.Errorf("%v goes from member %d to member %d while member %d has it (0: none)", tp, from, to, is))
 		}
 		o.of[tp.Partition] = to
 		if o.has[from]--; o.has[from] <= 0 {
@@ -112,22 +112,22 @@ func (o *owners) change(tps []stream.TopicPartition, from, to int) {
 			o.has[to]++
 		}
 	}
-	o.tell()
+	o.notify()
 }
 
 // A member's listener.
-type owner struct {
+type ownerListener struct {
 	all    *owners
 	number int // from 1 on
 }
 
-var _ stream.RebalanceListener = owner{}
+var _ stream.RebalanceListener = ownerListener{}
 
-func (o owner) Assigned(tps []stream.TopicPartition) { o.all.change(tps, 0, o.number) }
+func (o ownerListener) Assigned(tps []stream.TopicPartition) { o.all.transfer(tps, 0, o.number) }
 
-func (o owner) Revoked(tps []stream.TopicPartition) { o.all.change(tps, o.number, 0) }
+func (o ownerListener) Revoked(tps []stream.TopicPartition) { o.all.transfer(tps, o.number, 0) }
 
 // Lost is never right here: all members poll.
-func (o owner) Lost(tps []stream.TopicPartition) {
+func (o ownerListener) Lost(tps []stream.TopicPartition) {
 	o.all.fail(fmt.Errorf("member %d has lost %v", o.number, tps))
 }

@@ -41,12 +41,12 @@ func TestGroupThatStopsIsGivenUp(t *testing.T) {
 	early := deliveries()[slices.IndexFunc(deliveries(), func(f fault) bool { return f.name == "an end too early" })]
 	inVirtualTime(t, early, 2, func(t *testing.T, _ *env, s *session) {
 		g := newGenerator(100)
-		parts := make([]*part, 2)
+		parts := make([]*partitionReader, 2)
 		for p := range parts {
 			if err := fill(t.Context(), s.client, g, p, 100); err != nil {
 				t.Fatal(err)
 			}
-			parts[p] = &part{end: 100, take: newChecker(g, p, 1).takeAll}
+			parts[p] = &partitionReader{end: 100, take: newChecker(g, p, 1).consume}
 		}
 		_, err := newGroupReaders(s.client, "group", false, parts).read(t.Context(), 2)
 		wantGivenUp(t, err, "2 of 2 partitions are not at their ends")
@@ -64,7 +64,7 @@ func TestRecordThatDoesNotArriveIsGivenUp(t *testing.T) {
 			t.Fatal(err)
 		}
 		consumer, err := s.client.NewConsumer(t.Context(), stream.ConsumerConfig{
-			Group: "group", Topics: []string{topic}, Reset: stream.ResetEarliest, MaxWait: patience,
+			Group: "group", Topics: []string{topic}, Reset: stream.ResetEarliest, MaxWait: stallTimeout,
 		})
 		if err != nil {
 			t.Fatal(err)

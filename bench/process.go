@@ -19,14 +19,14 @@ func processCopies(_ context.Context, e *env, w *workload) (*job, error) {
 	p := &processWork{e: e, w: w, gen: newGenerator(w.valueSize)}
 	loop := func(acks stream.Acks) func(context.Context) (sample, error) {
 		return func(ctx context.Context) (sample, error) {
-			return p.copy(ctx, func(ctx context.Context, s *session, told *told) (sample, error) {
+			return p.runCopy(ctx, func(ctx context.Context, s *session, told *receiptLog) (sample, error) {
 				return p.atLeastOnce(ctx, s, told, acks)
 			})
 		}
 	}
 	return &job{
 		sides: []side{
-			{runnelLabel, func(ctx context.Context) (sample, error) { return p.copy(ctx, p.exactlyOnce) }},
+			{runnelLabel, func(ctx context.Context) (sample, error) { return p.runCopy(ctx, p.exactlyOnce) }},
 			{"Runnel, at least once, whatever happens: Poll, Produce (synced), Flush, Commit", loop(stream.AcksSynced)},
 			{"Runnel, at least once unless the power fails: Poll, Produce (written), Flush, Commit", loop(stream.AcksWritten)},
 		},
@@ -40,25 +40,25 @@ type processWork struct {
 	gen *generator
 }
 
-// copy fills a topic, has it copied, and compares the copies and how far the group has come.
-func (p *processWork) copy(
-	ctx context.Context, work func(context.Context, *session, *told) (sample, error),
+// runCopy fills a topic, has it copied, and compares the copies and how far the group has come.
+func (p *processWork) runCopy(
+	ctx context.Context, work func(context.Context, *session, *receiptLog) (sample, error),
 ) (_ sample, err error) {
-	s, err := p.e.start(ctx, p.w.lanes)
+	s, err := p.e.start(ctx, p.w.shards)
 	if err != nil {
 		return sample{}, err
 	}
 	defer func() { err = errors.Join(err, s.close()) }()
-	if err := s.client.Admin().CreateTopic(ctx, copies, stream.TopicConfig{Partitions: p.w.lanes}); err != nil {
+	if err := s.client.Admin().CreateTopic(ctx, copies, stream.TopicConfig{Partitions: p.w.shards}); err != nil {
 		return sample{}, err
 	}
-	n := p.w.perLane(p.e)
-	for lane := range p.w.lanes {
-		if err := fill(ctx, s.client, p.gen, lane, n); err != nil {
+	n := p.w.perShard(p.e)
+	for shard := range p.w.shards {
+		if err := fill(ctx, s.client, p.gen, shard, n); err != nil {
 			return sample{}, err
 		}
 	}
-	told := newTold(p.w.lanes, n)
+	told := newReceiptLog(p.w.shards, n)
 	taken, err := work(ctx, s, told)
 	if err = errors.Join(err, told.err); err != nil {
 		return sample{}, err
@@ -67,17 +67,17 @@ func (p *processWork) copy(
 	if err != nil {
 		return sample{}, err
 	}
-	for lane := range p.w.lanes {
-		check := newChecker(p.gen, lane, 1)
-		check.markers, check.receipts = true, told.offsets[lane:lane+1]
-		read, err := s.readCommitted(ctx, tpOf(copies, lane), check, n)
+	for shard := range p.w.shards {
+		check := newChecker(p.gen, shard, 1)
+		check.markers, check.receipts = true, told.offsets[shard:shard+1]
+		read, err := s.readCommitted(ctx, tpOf(copies, shard), check, n)
 		if err != nil {
 			return sample{}, err
 		}
 		taken.read += read
-		if at := infos[0].Offsets[tpOf(topic, lane)].Offset; at != int64(n) {
+		if at := infos[0].Offsets[tpOf(topic, shard)].Offset; at != int64(n) {
 			return sample{}, fmt.Errorf("partition %d: the group has committed offset %d where %d records were copied",
-				lane, at, n)
+				shard, at, n)
 		}
 	}
 	return taken, nil
@@ -85,19 +85,21 @@ func (p *processWork) copy(
 
 func (p *processWork) consumer() stream.ConsumerConfig {
 	return stream.ConsumerConfig{
-		Group: copies, Topics: []string{topic}, Reset: stream.ResetEarliest, ManualCommit: true, MaxWait: patience,
+		Group: copies, Topics: []string{topic}, Reset: stream.ResetEarliest, ManualCommit: true, MaxWait: stallTimeout,
 	}
 }
 
-// ends counts partitions of which the last record has come.
-type ends struct {
+// endCounter counts partitions of which the last record has come.
+type endCounter struct {
 	last int64 // offset of the last record of each
 	came map[int32]bool
 }
 
-func (p *processWork) ends() *ends { return &ends{int64(p.w.perLane(p.e)) - 1, map[int32]bool{}} }
+func (p *processWork) ends() *endCounter {
+	return &endCounter{int64(p.w.perShard(p.e)) - 1, map[int32]bool{}}
+}
 
-func (e *ends) see(rs []stream.Record) {
+func (e *endCounter) observe(rs []stream.Record) {
 	for i := range rs {
 		if rs[i].Offset >= e.last {
 			e.came[rs[i].Partition] = true
@@ -109,7 +111,7 @@ func (e *ends) see(rs []stream.Record) {
 var errCopied = errors.New("all is copied")
 
 // exactlyOnce ends when Process comes with what was sent behind the last record, as it does when it has committed that.
-func (p *processWork) exactlyOnce(ctx context.Context, s *session, told *told) (taken sample, err error) {
+func (p *processWork) exactlyOnce(ctx context.Context, s *session, told *receiptLog) (taken sample, err error) {
 	behind, err := s.client.NewProducer(ctx, stream.ProducerConfig{
 		Acks: stream.AcksWritten, Partitioner: stream.ManualPartitioner(),
 	})
@@ -118,7 +120,7 @@ func (p *processWork) exactlyOnce(ctx context.Context, s *session, told *told) (
 	}
 	defer func() { err = errors.Join(err, behind.Close(ctx)) }()
 	e, promise := p.ends(), told.promise
-	c := startClock()
+	c := startStopwatch()
 	err = s.client.Process(ctx, stream.ProcessConfig{
 		Producer:   stream.ProducerConfig{TransactionalID: copies, Partitioner: stream.ManualPartitioner()},
 		Consumer:   p.consumer(),
@@ -129,7 +131,7 @@ func (p *processWork) exactlyOnce(ctx context.Context, s *session, told *told) (
 			return errCopied
 		}
 		send(ctx, tx, rs, promise)
-		if e.see(rs); len(e.came) < p.w.lanes {
+		if e.observe(rs); len(e.came) < p.w.shards {
 			return nil
 		}
 		_, err := behind.ProduceSync(ctx, &stream.Record{Topic: topic})
@@ -149,9 +151,9 @@ func send(ctx context.Context, to stream.Sender, rs []stream.Record, promise fun
 	}
 }
 
-func (p *processWork) atLeastOnce(ctx context.Context, s *session, told *told, acks stream.Acks) (_ sample, err error) {
+func (p *processWork) atLeastOnce(ctx context.Context, s *session, told *receiptLog, acks stream.Acks) (_ sample, err error) {
 	e, promise := p.ends(), told.promise
-	c := startClock()
+	c := startStopwatch()
 	producer, err := s.client.NewProducer(ctx, stream.ProducerConfig{Acks: acks, Partitioner: stream.ManualPartitioner()})
 	if err != nil {
 		return sample{}, err
@@ -162,16 +164,16 @@ func (p *processWork) atLeastOnce(ctx context.Context, s *session, told *told, a
 		return sample{}, err
 	}
 	defer func() { err = errors.Join(err, consumer.Close(ctx)) }()
-	for len(e.came) < p.w.lanes {
+	for len(e.came) < p.w.shards {
 		rs, err := consumer.Poll(ctx, pollSize)
 		if err == nil && len(rs) == 0 {
-			err = fmt.Errorf("nothing has come for %v", patience)
+			err = fmt.Errorf("no records for %v", stallTimeout)
 		}
 		if err != nil {
 			return sample{}, err
 		}
 		send(ctx, producer, rs, promise)
-		e.see(rs)
+		e.observe(rs)
 		if err := producer.Flush(ctx); err != nil {
 			return sample{}, err
 		}

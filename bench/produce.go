@@ -10,7 +10,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// P1 to P3: every lane is a producer with a partition for itself.
+// P1 to P3: every shard is a producer with a partition for itself.
 
 func produceAsync(_ context.Context, e *env, w *workload) (*job, error) {
 	p := &asyncWork{e: e, w: w, gen: newGenerator(w.valueSize)}
@@ -30,15 +30,15 @@ type asyncWork struct {
 	gen *generator
 }
 
-// promises counts the receipts of one producer. They come one at a time, and the producer's Flush comes behind them.
-type promises struct {
+// receiptCounter counts the receipts of one producer. They come one at a time, and the producer's Flush comes behind them.
+type receiptCounter struct {
 	next int64 // the offset that comes next
 	err  error // the first that was wrong
 }
 
-func (p *promises) keep(offset int64, err error) {
+func (p *receiptCounter) add(offset int64, err error) {
 	if err == nil && offset != p.next {
-		err = fmt.Errorf("a receipt for offset %d where that for %d has to come", offset, p.next)
+		err = fmt.Errorf("got a receipt for offset %d, want %d", offset, p.next)
 	}
 	if err != nil && p.err == nil {
 		p.err = err
@@ -46,10 +46,10 @@ func (p *promises) keep(offset int64, err error) {
 	p.next++
 }
 
-func (p *promises) promise(r stream.Receipt, err error) { p.keep(r.Offset, err) }
+func (p *receiptCounter) promise(r stream.Receipt, err error) { p.add(r.Offset, err) }
 
-// kept says whether n promises have been kept.
-func (p *promises) kept(n int) error {
+// check says whether n promises have been kept.
+func (p *receiptCounter) check(n int) error {
 	if p.err == nil && p.next != int64(n) {
 		return fmt.Errorf("%d receipts for %d records", p.next, n)
 	}
@@ -57,7 +57,7 @@ func (p *promises) kept(n int) error {
 }
 
 func (p *asyncWork) runnel(ctx context.Context) (_ sample, err error) {
-	s, err := p.e.start(ctx, p.w.lanes)
+	s, err := p.e.start(ctx, p.w.shards)
 	if err != nil {
 		return sample{}, err
 	}
@@ -67,29 +67,29 @@ func (p *asyncWork) runnel(ctx context.Context) (_ sample, err error) {
 
 // produce runs the clock for all producers, and reads everything back.
 func (p *asyncWork) produce(ctx context.Context, s *session) (sample, error) {
-	n := p.w.perLane(p.e)
-	producers := make([]stream.Producer, p.w.lanes)
-	for lane := range producers {
+	n := p.w.perShard(p.e)
+	producers := make([]stream.Producer, p.w.shards)
+	for shard := range producers {
 		var err error
-		producers[lane], err = s.client.NewProducer(ctx, stream.ProducerConfig{
+		producers[shard], err = s.client.NewProducer(ctx, stream.ProducerConfig{
 			Acks: p.w.acks, Partitioner: stream.ManualPartitioner(),
 		})
 		if err != nil {
 			return sample{}, err
 		}
 	}
-	errs := make([]error, p.w.lanes)
-	c := startClock()
-	lanes(p.w.lanes, func(lane int) { errs[lane] = sendAsync(ctx, producers[lane], p.gen, lane, n) })
-	taken := c.stop(n * p.w.lanes)
+	errs := make([]error, p.w.shards)
+	c := startStopwatch()
+	eachShard(p.w.shards, func(shard int) { errs[shard] = sendAsync(ctx, producers[shard], p.gen, shard, n) })
+	taken := c.stop(n * p.w.shards)
 	for _, producer := range producers {
 		errs = append(errs, producer.Close(ctx))
 	}
 	if err := errors.Join(errs...); err != nil {
 		return sample{}, err
 	}
-	for lane := range p.w.lanes {
-		read, err := s.readBack(ctx, lane, false, newChecker(p.gen, lane, 1), n)
+	for shard := range p.w.shards {
+		read, err := s.readBack(ctx, shard, false, newChecker(p.gen, shard, 1), n)
 		if err != nil {
 			return sample{}, err
 		}
@@ -98,31 +98,31 @@ func (p *asyncWork) produce(ctx context.Context, s *session) (sample, error) {
 	return taken, nil
 }
 
-// lanes runs work for every lane at once, and waits.
-func lanes(n int, work func(lane int)) {
+// eachShard runs work for every shard at once, and waits.
+func eachShard(n int, work func(shard int)) {
 	var wg sync.WaitGroup
-	for lane := range n {
-		wg.Go(func() { work(lane) })
+	for shard := range n {
+		wg.Go(func() { work(shard) })
 	}
 	wg.Wait()
 }
 
-// sendAsync sends the first n records of a lane to the partition of the same number, and returns when their promises
+// sendAsync sends the first n records of a shard to the partition of the same number, and returns when their promises
 // have been kept.
-func sendAsync(ctx context.Context, p stream.Producer, g *generator, lane, n int) error {
-	var kept promises
+func sendAsync(ctx context.Context, p stream.Producer, g *generator, shard, n int) error {
+	var kept receiptCounter
 	promise := kept.promise
 	var key [keySize]byte
-	r := stream.Record{Topic: topic, Partition: int32(lane), Key: key[:]}
+	r := stream.Record{Topic: topic, Partition: int32(shard), Key: key[:]}
 	for i := range n {
-		g.key(&key, lane, i)
-		r.Value = g.value(lane, i)
+		g.key(&key, shard, i)
+		r.Value = g.value(shard, i)
 		p.Produce(ctx, &r, promise)
 	}
 	if err := p.Flush(ctx); err != nil {
 		return err
 	}
-	return kept.kept(n)
+	return kept.check(n)
 }
 
 // limit does the same with a limitLog for each producer.
@@ -132,27 +132,27 @@ func (p *asyncWork) limit(context.Context) (_ sample, err error) {
 		return sample{}, err
 	}
 	defer func() { err = errors.Join(err, remove()) }()
-	n := p.w.perLane(p.e)
-	logs := make([]*limitLog, p.w.lanes)
-	for lane := range logs {
+	n := p.w.perShard(p.e)
+	logs := make([]*limitLog, p.w.shards)
+	for shard := range logs {
 		size := keySize + p.gen.size
-		s, err := newSpace(filepath.Join(dir, fmt.Sprint(lane)), limitLogSize(n, size, batchTarget/recordBound(size)))
+		s, err := newSpace(filepath.Join(dir, fmt.Sprint(shard)), limitLogSize(n, size, batchTarget/recordBound(size)))
 		if err != nil {
 			return sample{}, err
 		}
 		defer func() { err = errors.Join(err, s.close()) }()
-		logs[lane] = newLimitLog(s)
+		logs[shard] = newLimitLog(s)
 	}
-	errs := make([]error, p.w.lanes)
-	c := startClock()
-	lanes(p.w.lanes, func(lane int) { errs[lane] = appendAsync(logs[lane], p.gen, lane, n) })
-	taken := c.stop(n * p.w.lanes)
+	errs := make([]error, p.w.shards)
+	c := startStopwatch()
+	eachShard(p.w.shards, func(shard int) { errs[shard] = appendAsync(logs[shard], p.gen, shard, n) })
+	taken := c.stop(n * p.w.shards)
 	taken.how = logs[0].s.how
 	if err := errors.Join(errs...); err != nil {
 		return sample{}, err
 	}
-	for lane, l := range logs {
-		check := newChecker(p.gen, lane, 1)
+	for shard, l := range logs {
+		check := newChecker(p.gen, shard, 1)
 		if err := checkLog(l.published(), check); err != nil {
 			return sample{}, err
 		}
@@ -165,16 +165,16 @@ func (p *asyncWork) limit(context.Context) (_ sample, err error) {
 }
 
 // appendAsync is sendAsync for the limit.
-func appendAsync(a appender, g *generator, lane, n int) error {
-	var kept promises
-	promise := kept.keep
+func appendAsync(a appender, g *generator, shard, n int) error {
+	var kept receiptCounter
+	promise := kept.add
 	var key [keySize]byte
 	for i := range n {
-		g.key(&key, lane, i)
-		if err := a.Append(key[:], g.value(lane, i), promise); err != nil {
+		g.key(&key, shard, i)
+		if err := a.Append(key[:], g.value(shard, i), promise); err != nil {
 			return err
 		}
 	}
 	a.Flush()
-	return kept.kept(n)
+	return kept.check(n)
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// P4 and P5: every lane is a caller that waits for each of its records; all share one producer and one partition.
+// P4 and P5: every shard is a caller that waits for each of its records; all share one producer and one partition.
 
 type syncWork struct {
 	e   *env
@@ -41,7 +41,7 @@ func produceSynced(_ context.Context, e *env, w *workload) (*job, error) {
 // run has the callers send the records of the clock and those besides. Where single calls are measured apart, they are
 // the ones besides.
 func (p *syncWork) run(c *callers) (sample, error) {
-	n, extra := p.w.perLane(p.e), p.w.extra(p.e)
+	n, extra := p.w.perShard(p.e), p.w.extra(p.e)
 	taken, err := c.run(n, extra == 0)
 	if err != nil || extra == 0 {
 		return taken, err
@@ -51,8 +51,8 @@ func (p *syncWork) run(c *callers) (sample, error) {
 	return taken, err
 }
 
-// perLane is how many records a lane has in all.
-func (p *syncWork) perLane() int { return p.w.perLane(p.e) + p.w.extra(p.e) }
+// perShard is how many records a shard has in all.
+func (p *syncWork) perShard() int { return p.w.perShard(p.e) + p.w.extra(p.e) }
 
 func (p *syncWork) runnel(ctx context.Context) (_ sample, err error) {
 	s, err := p.e.start(ctx, 1)
@@ -64,21 +64,21 @@ func (p *syncWork) runnel(ctx context.Context) (_ sample, err error) {
 	if err != nil {
 		return sample{}, err
 	}
-	calls := make([]call, p.w.lanes)
-	for lane := range calls {
+	calls := make([]call, p.w.shards)
+	for shard := range calls {
 		r := &stream.Record{Topic: topic}
-		calls[lane] = func(key, value []byte) (int64, error) {
+		calls[shard] = func(key, value []byte) (int64, error) {
 			r.Key, r.Value = key, value
 			receipt, err := producer.ProduceSync(ctx, r)
 			return receipt.Offset, err
 		}
 	}
-	c := newCallers(p.gen, calls, p.perLane())
+	c := newCallers(p.gen, calls, p.perShard())
 	taken, err := p.run(c)
 	if err = errors.Join(err, producer.Close(ctx)); err != nil {
 		return sample{}, err
 	}
-	taken.read, err = s.readBack(ctx, 0, false, c.checker(), p.perLane())
+	taken.read, err = s.readBack(ctx, 0, false, c.checker(), p.perShard())
 	return taken, err
 }
 
@@ -89,14 +89,14 @@ func (p *syncWork) limitWritten(context.Context) (_ sample, err error) {
 		return sample{}, err
 	}
 	defer func() { err = errors.Join(err, remove()) }()
-	s, err := newSpace(filepath.Join(dir, "limit"), limitLogSize(p.perLane(), keySize+p.gen.size, 1))
+	s, err := newSpace(filepath.Join(dir, "limit"), limitLogSize(p.perShard(), keySize+p.gen.size, 1))
 	if err != nil {
 		return sample{}, err
 	}
 	defer func() { err = errors.Join(err, s.close()) }()
 	l := newLimitLog(s)
 	var a appender = l
-	c := newCallers(p.gen, []call{a.AppendOne}, p.perLane())
+	c := newCallers(p.gen, []call{a.AppendOne}, p.perShard())
 	taken, err := p.run(c)
 	if err != nil {
 		return sample{}, err
@@ -113,17 +113,17 @@ func (p *syncWork) limitSynced(context.Context) (_ sample, err error) {
 		return sample{}, err
 	}
 	defer func() { err = errors.Join(err, remove()) }()
-	f, how, err := openReserved(filepath.Join(dir, "limit"), limitLogSize(p.perLane()*p.w.lanes, keySize+p.gen.size, 1))
+	f, how, err := openReserved(filepath.Join(dir, "limit"), limitLogSize(p.perShard()*p.w.shards, keySize+p.gen.size, 1))
 	if err != nil {
 		return sample{}, err
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
 	l := &commitLog{f: f}
-	calls := make([]call, p.w.lanes)
-	for lane := range calls {
-		calls[lane] = l.AppendOne
+	calls := make([]call, p.w.shards)
+	for shard := range calls {
+		calls[shard] = l.AppendOne
 	}
-	c := newCallers(p.gen, calls, p.perLane())
+	c := newCallers(p.gen, calls, p.perShard())
 	taken, err := p.run(c)
 	if err != nil {
 		return sample{}, err
@@ -143,5 +143,5 @@ func (p *syncWork) check(c *callers, log []byte) (int, error) {
 	if err := checkLog(log, check); err != nil {
 		return 0, err
 	}
-	return p.perLane() * p.w.lanes, check.done(p.perLane())
+	return p.perShard() * p.w.shards, check.done(p.perShard())
 }

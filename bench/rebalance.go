@@ -30,7 +30,7 @@ func newRebalanceJob(ctx context.Context, e *env, w *workload, leaving bool) (_ 
 	others := w.members - 1
 	_, err = r.await(ctx, others, func() error {
 		errs := make([]error, others)
-		lanes(others, func(i int) { errs[i] = r.join(ctx) })
+		eachShard(others, func(i int) { errs[i] = r.join(ctx) })
 		return errors.Join(errs...)
 	})
 	if err != nil {
@@ -66,12 +66,12 @@ func (r *rebalanceWork) close() error {
 // it.
 func (r *rebalanceWork) await(ctx context.Context, members int, change func() error) (sample, error) {
 	settled := r.owners.expect(members)
-	c := startClock()
+	c := startStopwatch()
 	err := change()
 	if err != nil {
 		return sample{}, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, stallTimeout)
 	defer cancel()
 	select {
 	case m := <-settled:
@@ -80,7 +80,7 @@ func (r *rebalanceWork) await(ctx context.Context, members int, change func() er
 		if m.err != nil {
 			return sample{}, m.err
 		}
-		return taken, r.stable(ctx)
+		return taken, r.awaitStable(ctx)
 	case <-ctx.Done():
 		return sample{}, fmt.Errorf("a group of %d members has not settled: %w", members, ctx.Err())
 	}

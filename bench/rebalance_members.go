@@ -26,7 +26,7 @@ func (r *rebalanceWork) join(ctx context.Context) error {
 	r.mu.Unlock()
 	var err error
 	m.consumer, err = r.session.client.NewConsumer(ctx, stream.ConsumerConfig{
-		Group: rebalanceGroup, Topics: []string{topic}, Reset: stream.ResetEarliest, Listener: owner{r.owners, m.number},
+		Group: rebalanceGroup, Topics: []string{topic}, Reset: stream.ResetEarliest, Listener: ownerListener{r.owners, m.number},
 	})
 	if err != nil {
 		return err
@@ -63,8 +63,8 @@ func (m *member) close(ctx context.Context) error {
 	return err
 }
 
-// stable waits until all members are in one generation, and compares who has what there.
-func (r *rebalanceWork) stable(ctx context.Context) error {
+// awaitStable waits until all members are in one generation, and compares who has what there.
+func (r *rebalanceWork) awaitStable(ctx context.Context) error {
 	for {
 		infos, err := r.session.client.Admin().Groups(context.WithoutCancel(ctx), rebalanceGroup)
 		if err != nil {
@@ -73,7 +73,7 @@ func (r *rebalanceWork) stable(ctx context.Context) error {
 		if info := infos[0]; info.State == "Stable" && !slices.ContainsFunc(r.members, func(m *member) bool {
 			return m.consumer.Group().Generation != info.Generation
 		}) {
-			return r.compare(info)
+			return r.checkAssignments(info)
 		}
 		select {
 		case <-time.After(time.Millisecond):
@@ -84,9 +84,9 @@ func (r *rebalanceWork) stable(ctx context.Context) error {
 	}
 }
 
-// compare compares what the group says with what the members say and have been told. That is all partitions, evenly,
+// checkAssignments compares what the group says with what the members say and have been told. That is all partitions, evenly,
 // each once.
-func (r *rebalanceWork) compare(info stream.GroupInfo) error {
+func (r *rebalanceWork) checkAssignments(info stream.GroupInfo) error {
 	if len(info.Members) != len(r.members) {
 		return fmt.Errorf("a group of %d members says that it has %d", len(r.members), len(info.Members))
 	}
@@ -96,7 +96,7 @@ func (r *rebalanceWork) compare(info stream.GroupInfo) error {
 		if i < 0 {
 			return fmt.Errorf("the group does not know member %d", m.number)
 		}
-		told := r.owners.held(m.number)
+		told := r.owners.ownedBy(m.number)
 		if has := m.consumer.Assignment(); !slices.Equal(has, told) {
 			return fmt.Errorf("member %d has %v and has been told of %v", m.number, has, told)
 		}

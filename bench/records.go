@@ -5,14 +5,14 @@ import (
 	"math/rand/v2"
 )
 
-// keySize is the size of every key: the record's number, its lane, and a mix of both.
+// keySize is the size of every key: the record's number, its shard, and a mix of both.
 const keySize = 16
 
 // valuesSize is about how many bytes of values a generator keeps: they fit into a second-level cache.
 const valuesSize = 384 << 10
 
-// A generator makes records that depend on nothing but their lane and number, so that whoever reads them back can
-// compute what they have to be. A lane is the row of records of one sender. A generator is read-only.
+// A generator makes records that depend on nothing but their shard and number, so that whoever reads them back can
+// compute what they have to be. A shard is the row of records of one sender. A generator is read-only.
 type generator struct {
 	size   int // of a value
 	values [][]byte
@@ -55,20 +55,20 @@ func fillText(v []byte, r *rand.Rand) {
 	}
 }
 
-// key stores the key of a lane's record number i in k.
-func (g *generator) key(k *[keySize]byte, lane, i int) {
+// key stores the key of a shard's record number i in k.
+func (g *generator) key(k *[keySize]byte, shard, i int) {
 	binary.BigEndian.PutUint64(k[:], uint64(i))
-	binary.BigEndian.PutUint32(k[8:], uint32(lane))
-	binary.BigEndian.PutUint32(k[12:], (uint32(i)+uint32(lane)*977)*2654435761)
+	binary.BigEndian.PutUint32(k[8:], uint32(shard))
+	binary.BigEndian.PutUint32(k[12:], (uint32(i)+uint32(shard)*977)*2654435761)
 }
 
-// value returns the value of a lane's record number i, which is shared: nobody may change it.
-func (g *generator) value(lane, i int) []byte {
-	return g.values[(i+lane*17)&(len(g.values)-1)]
+// value returns the value of a shard's record number i, which is shared: nobody may change it.
+func (g *generator) value(shard, i int) []byte {
+	return g.values[(i+shard*17)&(len(g.values)-1)]
 }
 
-// origin returns what a key says of its lane and number.
-func origin(key []byte) (lane, i int, ok bool) {
+// origin returns what a key says of its shard and number.
+func origin(key []byte) (shard, i int, ok bool) {
 	if len(key) != keySize {
 		return 0, 0, false
 	}

@@ -68,8 +68,8 @@ func (r *result) ratio(limit figures) float64 {
 	return r.Rate / limit.Rate
 }
 
-// compare sets the ratio to the workload that w names, if it has run.
-func (r *result) compare(w *workload, earlier []*result) {
+// setRatioTo sets the ratio to the workload that w names, if it has run.
+func (r *result) setRatioTo(w *workload, earlier []*result) {
 	for _, other := range earlier {
 		if other.Name == w.ratioTo {
 			r.RatioTo, r.RateRatio = other.Name, r.Rate/other.Rate

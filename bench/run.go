@@ -120,7 +120,7 @@ func (c *config) bench(
 		if err != nil {
 			return fmt.Errorf("%s: %w", w.name, err)
 		}
-		r.compare(w, results)
+		r.setRatioTo(w, results)
 		results = append(results, r)
 		if c.json {
 			if err := printJSON(stdout, r); err != nil {

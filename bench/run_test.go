@@ -71,7 +71,7 @@ func TestEveryWorkload(t *testing.T) {
 		if r.Name != w.name || r.Description != w.description || !r.Verified {
 			t.Errorf("%s: name %q, description %q, verified %v", w.name, r.Name, r.Description, r.Verified)
 		}
-		if r.Records < w.lanes || r.ReadBack < r.Records || w.valueSize > 0 && r.Bytes != r.Records*(keySize+w.valueSize) ||
+		if r.Records < w.shards || r.ReadBack < r.Records || w.valueSize > 0 && r.Bytes != r.Records*(keySize+w.valueSize) ||
 			w.valueSize == 0 && r.Bytes != 0 {
 			t.Errorf("%s: %d records, %d read back, %d bytes", w.name, r.Records, r.ReadBack, r.Bytes)
 		}
@@ -192,7 +192,7 @@ func TestUnverifiedIsNoResult(t *testing.T) {
 			close: noClose,
 		}
 		w := &workload{
-			name: "X", lanes: 1, count: 10, prepare: func(context.Context, *env, *workload) (*job, error) { return fake, nil },
+			name: "X", shards: 1, count: 10, prepare: func(context.Context, *env, *workload) (*job, error) { return fake, nil },
 		}
 		r, err := measure(t.Context(), &env{factor: 1}, w, 1)
 		if want := fmt.Sprintf("%d records read back of 10", read); r != nil || err == nil ||

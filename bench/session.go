@@ -77,15 +77,15 @@ type poller interface {
 	PollInto(ctx context.Context, dst []stream.Record) (int, error)
 }
 
-// take polls until it has n records or more, and hands over each poll's.
-func take(ctx context.Context, p poller, dst []stream.Record, n int, each func(rs []stream.Record) error) error {
+// pollN polls until it has n records or more, and hands over each poll's.
+func pollN(ctx context.Context, p poller, dst []stream.Record, n int, each func(rs []stream.Record) error) error {
 	for got := 0; got < n; {
 		m, err := p.PollInto(ctx, dst)
 		if err != nil {
 			return err
 		}
 		if m == 0 {
-			return fmt.Errorf("the log ends behind %d of %d records", got, n)
+			return fmt.Errorf("the log ends after %d of %d records", got, n)
 		}
 		if err := each(dst[:m]); err != nil {
 			return err
@@ -95,8 +95,8 @@ func take(ctx context.Context, p poller, dst []stream.Record, n int, each func(r
 	return nil
 }
 
-// ended says whether there is nothing more to be read.
-func ended(ctx context.Context, p poller, dst []stream.Record) error {
+// checkAtEnd says whether there is nothing more to be read.
+func checkAtEnd(ctx context.Context, p poller, dst []stream.Record) error {
 	n, err := p.PollInto(ctx, dst)
 	if err == nil && n > 0 {
 		err = fmt.Errorf("there are more records than were sent: offset %d", dst[0].Offset)
@@ -104,33 +104,33 @@ func ended(ctx context.Context, p poller, dst []stream.Record) error {
 	return err
 }
 
-// readBack gives all records of a partition to a checker and looks whether that is all, perLane records a lane. It
+// readBack gives all records of a partition to a checker and looks whether that is all, perShard records a shard. It
 // returns how many they were.
-func (s *session) readBack(ctx context.Context, partition int, borrow bool, c *checker, perLane int) (n int, err error) {
-	return s.readBackOf(ctx, tpOf(topic, partition), stream.ConsumerConfig{Borrow: borrow}, c, perLane)
+func (s *session) readBack(ctx context.Context, partition int, borrow bool, c *checker, perShard int) (n int, err error) {
+	return s.readBackOf(ctx, tpOf(topic, partition), stream.ConsumerConfig{Borrow: borrow}, c, perShard)
 }
 
 // readCommitted is readBack by a reader of committed records.
-func (s *session) readCommitted(ctx context.Context, tp stream.TopicPartition, c *checker, perLane int) (int, error) {
-	return s.readBackOf(ctx, tp, stream.ConsumerConfig{Isolation: stream.ReadCommitted}, c, perLane)
+func (s *session) readCommitted(ctx context.Context, tp stream.TopicPartition, c *checker, perShard int) (int, error) {
+	return s.readBackOf(ctx, tp, stream.ConsumerConfig{Isolation: stream.ReadCommitted}, c, perShard)
 }
 
 func (s *session) readBackOf(
-	ctx context.Context, tp stream.TopicPartition, config stream.ConsumerConfig, c *checker, perLane int,
+	ctx context.Context, tp stream.TopicPartition, config stream.ConsumerConfig, c *checker, perShard int,
 ) (n int, err error) {
 	consumer, err := s.consumerOf(ctx, tp, config)
 	if err != nil {
 		return 0, err
 	}
 	defer func() { err = errors.Join(err, consumer.Close(ctx)) }()
-	n = perLane * len(c.next)
+	n = perShard * len(c.next)
 	dst := make([]stream.Record, pollSize)
-	err = take(ctx, consumer, dst, n, func(rs []stream.Record) error { return compare(rs, tp, c) })
+	err = pollN(ctx, consumer, dst, n, func(rs []stream.Record) error { return compare(rs, tp, c) })
 	if err == nil {
-		err = ended(ctx, consumer, dst)
+		err = checkAtEnd(ctx, consumer, dst)
 	}
 	if err == nil {
-		err = c.done(perLane)
+		err = c.done(perShard)
 	}
 	return n, err
 }

@@ -28,11 +28,11 @@ type space struct {
 // reached tells the helper how far the writer has come.
 func (s *space) reached(at int) {
 	if at >= s.next {
-		s.tell(at)
+		s.wakeHelper(at)
 	}
 }
 
-func (s *space) tell(at int) {
+func (s *space) wakeHelper(at int) {
 	s.next = at + aheadStep
 	s.at.Store(int64(at))
 	if s.kick == nil {
@@ -44,8 +44,8 @@ func (s *space) tell(at int) {
 	}
 }
 
-// help is the helper: it populates up to aheadWindow ahead of the writer until kick is closed, or a page cannot be had.
-func (s *space) help(populate func([]byte) error, done int) {
+// populateLoop is the helper: it populates up to aheadWindow ahead of the writer until kick is closed, or a page cannot be had.
+func (s *space) populateLoop(populate func([]byte) error, done int) {
 	defer close(s.ended)
 	for range s.kick {
 		for {

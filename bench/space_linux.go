@@ -39,7 +39,7 @@ func newSpace(name string, size int) (_ *space, err error) {
 	}
 	s.how += ", pages ahead"
 	s.kick, s.ended = make(chan struct{}, 1), make(chan struct{})
-	go s.help(populate, first)
+	go s.populateLoop(populate, first)
 	return s, nil
 }
 

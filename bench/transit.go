@@ -24,11 +24,11 @@ type link struct {
 	receive func(ctx context.Context, t *transit) error
 }
 
-// A transit is records of a lane on their way: the time of each is taken from when it is due to when its reader has it
+// A transit is records of a shard on their way: the time of each is taken from when it is due to when its reader has it
 // in hand, so that what holds up those before it counts.
 type transit struct {
 	gen    *generator
-	lane   int
+	shard   int
 	burst  int // records in a tick
 	warm   int // of the records, which come before the others and whose times do not count
 	begin  time.Time
@@ -38,17 +38,17 @@ type transit struct {
 	warmed chan struct{}   // closed when the first warm ones have
 }
 
-// newTransit returns the transit of one of so many lanes, which have the pace together.
-func newTransit(g *generator, lane, lanes, warm, n int) *transit {
+// newTransit returns the transit of one of so many shards, which have the pace together.
+func newTransit(g *generator, shard, shards, warm, n int) *transit {
 	return &transit{
-		gen: g, lane: lane, burst: perTick / lanes, warm: warm, begin: time.Now(), sent: make([]atomic.Int64, warm+n),
-		check: newChecker(g, lane, 1), took: make([]time.Duration, 0, warm+n), warmed: make(chan struct{}),
+		gen: g, shard: shard, burst: perTick / shards, warm: warm, begin: time.Now(), sent: make([]atomic.Int64, warm+n),
+		check: newChecker(g, shard, 1), took: make([]time.Duration, 0, warm+n), warmed: make(chan struct{}),
 	}
 }
 
 // arrived takes a record that its reader had in hand at a moment.
 func (t *transit) arrived(now time.Time, key, value []byte, offset int64) error {
-	if t.all() {
+	if t.allArrived() {
 		return fmt.Errorf("offset %d: there are more records than were sent", offset)
 	}
 	if err := t.check.add(key, value, offset); err != nil {
@@ -61,8 +61,8 @@ func (t *transit) arrived(now time.Time, key, value []byte, offset int64) error 
 	return nil
 }
 
-// all says whether every record has arrived.
-func (t *transit) all() bool { return len(t.took) == len(t.sent) }
+// allArrived says whether every record has arrived.
+func (t *transit) allArrived() bool { return len(t.took) == len(t.sent) }
 
 // run sends and receives. The clock runs from when the warm records have arrived to when the last one has.
 func (t *transit) run(ctx context.Context, l link) (sample, error) {
@@ -83,7 +83,7 @@ func (t *transit) run(ctx context.Context, l link) (sample, error) {
 		case <-ended:
 		}
 	}
-	c := startClock()
+	c := startStopwatch()
 	if sent == nil {
 		sent = t.send(ctx, l.send, t.warm, len(t.sent))
 	}
@@ -96,7 +96,7 @@ func (t *transit) run(ctx context.Context, l link) (sample, error) {
 	if err := errors.Join(received, sent); err != nil {
 		return sample{}, err
 	}
-	if !t.all() {
+	if !t.allArrived() {
 		return sample{}, fmt.Errorf("%d records of %d have arrived", len(t.took), len(t.sent))
 	}
 	taken.percentiles(t.took[t.warm:])
@@ -117,15 +117,15 @@ func (t *transit) send(ctx context.Context, send call, from, to int) error {
 			return err
 		}
 		for end := min(i+t.burst, to); i < end; i++ {
-			t.gen.key(&key, t.lane, i)
-			value := t.gen.value(t.lane, i)
+			t.gen.key(&key, t.shard, i)
+			value := t.gen.value(t.shard, i)
 			t.sent[i].Store(int64(at.Sub(t.begin)))
 			offset, err := send(key[:], value)
 			if err != nil {
 				return err
 			}
 			if offset != int64(i) {
-				return fmt.Errorf("a receipt for offset %d where that for %d has to come", offset, i)
+				return fmt.Errorf("got a receipt for offset %d, want %d", offset, i)
 			}
 		}
 	}
@@ -133,10 +133,10 @@ func (t *transit) send(ctx context.Context, send call, from, to int) error {
 }
 
 // runAll runs transits beside each other. The times are those of all their records.
-func runAll(ctx context.Context, ts []*transit, to func(lane int) link) (sample, error) {
+func runAll(ctx context.Context, ts []*transit, to func(shard int) link) (sample, error) {
 	samples, errs := make([]sample, len(ts)), make([]error, len(ts))
-	lanes(len(ts), func(lane int) {
-		samples[lane], errs[lane] = ts[lane].run(ctx, to(lane))
+	eachShard(len(ts), func(shard int) {
+		samples[shard], errs[shard] = ts[shard].run(ctx, to(shard))
 	})
 	if err := errors.Join(errs...); err != nil {
 		return sample{}, err

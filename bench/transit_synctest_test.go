@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// A parcel is a record in a link of the tests.
-type parcel struct {
+// A linkRecord is a record in a link of the tests.
+type linkRecord struct {
 	key, value []byte
 	offset     int64
 	sent       time.Time
@@ -18,12 +18,12 @@ type parcel struct {
 
 // testLink is a link whose reader has every record in hand so long after it was sent. change may do something to what
 // was sent.
-func testLink(delay time.Duration, change func(p parcel) []parcel) link {
-	ch := make(chan parcel, 1000)
+func testLink(delay time.Duration, change func(p linkRecord) []linkRecord) link {
+	ch := make(chan linkRecord, 1000)
 	next := int64(0)
 	return link{
 		send: func(key, value []byte) (int64, error) {
-			for _, p := range change(parcel{slices.Clone(key), slices.Clone(value), next, time.Now()}) {
+			for _, p := range change(linkRecord{slices.Clone(key), slices.Clone(value), next, time.Now()}) {
 				ch <- p
 			}
 			next++
@@ -44,18 +44,18 @@ func testLink(delay time.Duration, change func(p parcel) []parcel) link {
 	}
 }
 
-func unchanged(p parcel) []parcel { return []parcel{p} }
+func unchanged(p linkRecord) []linkRecord { return []linkRecord{p} }
 
 // Times are those from when each record is due to its arrival, the warm ones apart; records are sent at the pace.
 func TestTransit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const n, delay = 10 * 50, 7 * time.Millisecond
 		tr := newTransit(newGenerator(100), 0, 1, 20, n)
-		taken, err := tr.run(t.Context(), testLink(delay, func(p parcel) []parcel {
+		taken, err := tr.run(t.Context(), testLink(delay, func(p linkRecord) []linkRecord {
 			if p.offset < 20 {
 				p.sent = p.sent.Add(time.Hour) // a slow start
 			}
-			return []parcel{p}
+			return []linkRecord{p}
 		}))
 		if err != nil {
 			t.Fatal(err)
@@ -74,11 +74,11 @@ func TestTransit(t *testing.T) {
 func TestTransitCatchesUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := newTransit(newGenerator(100), 0, 1, 1, 10*50)
-		taken, err := tr.run(t.Context(), testLink(0, func(p parcel) []parcel {
+		taken, err := tr.run(t.Context(), testLink(0, func(p linkRecord) []linkRecord {
 			if p.offset == 120 {
 				<-time.After(5 * tick)
 			}
-			return []parcel{p}
+			return []linkRecord{p}
 		}))
 		if err != nil {
 			t.Fatal(err)
@@ -98,19 +98,19 @@ func TestFaultyLinkIsNoticed(t *testing.T) {
 	var key [keySize]byte
 	g := newGenerator(100)
 	g.key(&key, 0, n)
-	behind := parcel{key[:], g.value(0, n), n, time.Time{}}
-	for name, change := range map[string]func(p parcel) []parcel{
-		"lost":      func(p parcel) []parcel { return nil },
-		"doubled":   func(p parcel) []parcel { return []parcel{p, p} },
-		"changed":   func(p parcel) []parcel { p.value[3] ^= 1; return []parcel{p} },
-		"renamed":   func(p parcel) []parcel { p.key[15] ^= 1; return []parcel{p} },
-		"one more":  func(p parcel) []parcel { return []parcel{p, behind} },
-		"misplaced": func(p parcel) []parcel { p.offset++; return []parcel{p} },
+	behind := linkRecord{key[:], g.value(0, n), n, time.Time{}}
+	for name, change := range map[string]func(p linkRecord) []linkRecord{
+		"lost":      func(p linkRecord) []linkRecord { return nil },
+		"doubled":   func(p linkRecord) []linkRecord { return []linkRecord{p, p} },
+		"changed":   func(p linkRecord) []linkRecord { p.value[3] ^= 1; return []linkRecord{p} },
+		"renamed":   func(p linkRecord) []linkRecord { p.key[15] ^= 1; return []linkRecord{p} },
+		"one more":  func(p linkRecord) []linkRecord { return []linkRecord{p, behind} },
+		"misplaced": func(p linkRecord) []linkRecord { p.offset++; return []linkRecord{p} },
 	} {
 		for _, at := range []int64{0, 77, n - 1} {
 			synctest.Test(t, func(t *testing.T) {
 				tr := newTransit(newGenerator(100), 0, 1, 10, n-10)
-				_, err := tr.run(t.Context(), testLink(0, func(p parcel) []parcel {
+				_, err := tr.run(t.Context(), testLink(0, func(p linkRecord) []linkRecord {
 					if p.offset == at {
 						return change(p)
 					}

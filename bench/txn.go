@@ -8,7 +8,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// TXN: one producer commits one transaction after the other. Every lane is a partition, and the records go to them in
+// TXN: one producer commits one transaction after the other. Every shard is a partition, and the records go to them in
 // turn.
 
 func transact(_ context.Context, e *env, w *workload) (*job, error) {
@@ -32,20 +32,20 @@ type txnWork struct {
 	gen *generator
 }
 
-// perLane is how many records a lane has.
-func (t *txnWork) perLane() int { return t.w.perLane(t.e) * t.w.each }
+// perShard is how many records a shard has.
+func (t *txnWork) perShard() int { return t.w.perShard(t.e) * t.w.each }
 
-// place says which lane, and which number there, record k of transaction i has.
-func (t *txnWork) place(i, k int) (lane, number int) {
+// locate says which shard, and which number there, record k of transaction i has.
+func (t *txnWork) locate(i, k int) (shard, number int) {
 	n := i*t.w.each + k
-	return n % t.w.lanes, n / t.w.lanes
+	return n % t.w.shards, n / t.w.shards
 }
 
 // run has all transactions made, one after the other, and takes the time of each.
 func (t *txnWork) run(transaction func(i int) error) (sample, error) {
 	n := t.w.records(t.e)
 	took := make([]time.Duration, n)
-	c := startClock()
+	c := startStopwatch()
 	last := time.Now()
 	for i := range took {
 		if err := transaction(i); err != nil {
@@ -60,7 +60,7 @@ func (t *txnWork) run(transaction func(i int) error) (sample, error) {
 }
 
 func (t *txnWork) runnel(ctx context.Context) (_ sample, err error) {
-	s, err := t.e.start(ctx, t.w.lanes)
+	s, err := t.e.start(ctx, t.w.shards)
 	if err != nil {
 		return sample{}, err
 	}
@@ -71,7 +71,7 @@ func (t *txnWork) runnel(ctx context.Context) (_ sample, err error) {
 	if err != nil {
 		return sample{}, err
 	}
-	told := newTold(t.w.lanes, t.perLane())
+	told := newReceiptLog(t.w.shards, t.perShard())
 	promise := told.promise
 	var key [keySize]byte
 	r := stream.Record{Topic: topic, Key: key[:]}
@@ -81,9 +81,9 @@ func (t *txnWork) runnel(ctx context.Context) (_ sample, err error) {
 			return err
 		}
 		for k := range t.w.each {
-			lane, number := t.place(i, k)
-			t.gen.key(&key, lane, number)
-			r.Partition, r.Value = int32(lane), t.gen.value(lane, number)
+			shard, number := t.locate(i, k)
+			t.gen.key(&key, shard, number)
+			r.Partition, r.Value = int32(shard), t.gen.value(shard, number)
 			tx.Produce(ctx, &r, promise)
 		}
 		return tx.Commit(ctx)
@@ -92,10 +92,10 @@ func (t *txnWork) runnel(ctx context.Context) (_ sample, err error) {
 		return sample{}, err
 	}
 	read := 0
-	for lane := range t.w.lanes {
-		check := newChecker(t.gen, lane, 1)
-		check.markers, check.receipts = true, told.offsets[lane:lane+1]
-		n, err := s.readCommitted(ctx, tpOf(topic, lane), check, t.perLane())
+	for shard := range t.w.shards {
+		check := newChecker(t.gen, shard, 1)
+		check.markers, check.receipts = true, told.offsets[shard:shard+1]
+		n, err := s.readCommitted(ctx, tpOf(topic, shard), check, t.perShard())
 		if err != nil {
 			return sample{}, err
 		}
@@ -105,21 +105,21 @@ func (t *txnWork) runnel(ctx context.Context) (_ sample, err error) {
 	return taken, nil
 }
 
-// told is what the promises of one producer have said.
-type told struct {
+// receiptLog is what the promises of one producer have said.
+type receiptLog struct {
 	offsets [][]int64 // of the records of each partition, in their order
 	err     error     // the first
 }
 
-func newTold(partitions, n int) *told {
-	t := &told{offsets: make([][]int64, partitions)}
+func newReceiptLog(partitions, n int) *receiptLog {
+	t := &receiptLog{offsets: make([][]int64, partitions)}
 	for p := range t.offsets {
 		t.offsets[p] = make([]int64, 0, n)
 	}
 	return t
 }
 
-func (t *told) promise(r stream.Receipt, err error) {
+func (t *receiptLog) promise(r stream.Receipt, err error) {
 	switch {
 	case err == nil:
 		t.offsets[r.Partition] = append(t.offsets[r.Partition], r.Offset)

@@ -9,20 +9,20 @@ import (
 )
 
 // A checker is given the records of one partition in order, and compares every byte of them with what the generator
-// makes. It knows that offsets go up from 0, by one but for markers, that each lane's records come in order, and that
+// makes. It knows that offsets go up from 0, by one but for markers, that each shard's records come in order, and that
 // there is nothing else.
 type checker struct {
 	gen      *generator
-	first    int       // the lowest lane
-	next     []int     // the number of the next record of each lane
-	receipts [][]int64 // nil, or the offset that each lane's sender was told for each of its records
+	first    int       // the lowest shard
+	next     []int     // the number of the next record of each shard
+	receipts [][]int64 // nil, or the offset that each shard's sender was told for each of its records
 	offset   int64     // of the next record
 	markers  bool      // offsets may be left out, since markers of transactions have them
 }
 
-// newChecker returns a checker of the lanes from first on.
-func newChecker(g *generator, first, lanes int) *checker {
-	return &checker{gen: g, first: first, next: make([]int, lanes)}
+// newChecker returns a checker of the shards from first on.
+func newChecker(g *generator, first, shards int) *checker {
+	return &checker{gen: g, first: first, next: make([]int, shards)}
 }
 
 func (c *checker) add(key, value []byte, offset int64) error {
@@ -30,34 +30,34 @@ func (c *checker) add(key, value []byte, offset int64) error {
 		return fmt.Errorf("offset %d follows where %d has to", offset, c.offset)
 	}
 	c.offset = offset + 1
-	lane, i, ok := origin(key)
-	if !ok || lane < c.first || lane-c.first >= len(c.next) {
+	shard, i, ok := origin(key)
+	if !ok || shard < c.first || shard-c.first >= len(c.next) {
 		return fmt.Errorf("offset %d: key %x is none that was sent here", offset, key)
 	}
-	want := c.next[lane-c.first]
+	want := c.next[shard-c.first]
 	if i != want {
-		return fmt.Errorf("offset %d: record %d of lane %d where record %d has to be", offset, i, lane, want)
+		return fmt.Errorf("offset %d: record %d of shard %d where record %d has to be", offset, i, shard, want)
 	}
-	c.next[lane-c.first]++
+	c.next[shard-c.first]++
 	var k [keySize]byte
-	c.gen.key(&k, lane, i)
-	if !bytes.Equal(key, k[:]) || !bytes.Equal(value, c.gen.value(lane, i)) {
-		return fmt.Errorf("offset %d: record %d of lane %d has other bytes than were sent", offset, i, lane)
+	c.gen.key(&k, shard, i)
+	if !bytes.Equal(key, k[:]) || !bytes.Equal(value, c.gen.value(shard, i)) {
+		return fmt.Errorf("offset %d: record %d of shard %d has other bytes than were sent", offset, i, shard)
 	}
 	if c.receipts != nil {
-		told := c.receipts[lane-c.first]
+		told := c.receipts[shard-c.first]
 		if i >= len(told) || told[i] != offset {
-			return fmt.Errorf("offset %d: its sender has no receipt that says so for record %d of lane %d", offset, i, lane)
+			return fmt.Errorf("offset %d: its sender has no receipt that says so for record %d of shard %d", offset, i, shard)
 		}
 	}
 	return nil
 }
 
-// done says whether each lane has come to its end, perLane records.
-func (c *checker) done(perLane int) error {
+// done says whether each shard has come to its end, perShard records.
+func (c *checker) done(perShard int) error {
 	for i, n := range c.next {
-		if n != perLane {
-			return fmt.Errorf("%d records of lane %d where %d were sent", n, c.first+i, perLane)
+		if n != perShard {
+			return fmt.Errorf("%d records of shard %d where %d were sent", n, c.first+i, perShard)
 		}
 	}
 	return nil
@@ -79,13 +79,13 @@ func (t *tally) add(key, value []byte, offset int64) {
 	t.sum += uint64(value[t.records%len(value)]) + uint64(len(value))<<8 + uint64(offset)<<20
 }
 
-// expected is the tally of the first n records of a lane that has a partition for itself.
-func expected(g *generator, lane, n int) tally {
+// expected is the tally of the first n records of a shard that has a partition for itself.
+func expected(g *generator, shard, n int) tally {
 	var t tally
 	var k [keySize]byte
 	for i := range n {
-		g.key(&k, lane, i)
-		t.add(k[:], g.value(lane, i), int64(i))
+		g.key(&k, shard, i)
+		t.add(k[:], g.value(shard, i), int64(i))
 	}
 	return t
 }

@@ -19,11 +19,11 @@ type workload struct {
 	description string
 	acks        stream.Acks
 	valueSize   int
-	lanes       int    // partitions, producers or callers, each with an equal share of the records
+	shards       int    // partitions, producers or callers, each with an equal share of the records
 	members     int    // of the consumer group
 	count       int    // records, rebalances, commits or transactions that the clock runs for, with -n 1
 	each        int    // records of a transaction, which counts as one then
-	least       int    // of the clock's records of each lane, with any -n; 0: 1
+	least       int    // of the clock's records of each shard, with any -n; 0: 1
 	more        int    // records written besides, with -n 1: for what is measured apart, or before
 	ratioOfP50  bool   // the measure is the median of single times, and not the rate
 	ratioTo     string // a workload whose rate is the measure of this one, too
@@ -43,158 +43,158 @@ func noClose() error { return nil }
 var workloads = []*workload{
 	{
 		name: "P1", description: "produce async, 1 producer, 100 B values", acks: stream.AcksWritten, valueSize: 100,
-		lanes: 1, count: 3_000_000, prepare: produceAsync,
+		shards: 1, count: 3_000_000, prepare: produceAsync,
 	},
 	{
 		name: "P2", description: "produce async, 4 producers, 4 partitions, 100 B values", acks: stream.AcksWritten,
-		valueSize: 100, lanes: 4, count: 3_000_000, ratioTo: "P1", prepare: produceAsync,
+		valueSize: 100, shards: 4, count: 3_000_000, ratioTo: "P1", prepare: produceAsync,
 	},
 	{
 		name: "P3", description: "produce async, 1 producer, 1 KiB values", acks: stream.AcksWritten, valueSize: 1 << 10,
-		lanes: 1, count: 500_000, prepare: produceAsync,
+		shards: 1, count: 500_000, prepare: produceAsync,
 	},
 	{
-		name: "P4", description: "ProduceSync, 1 caller, 100 B values", acks: stream.AcksWritten, valueSize: 100, lanes: 1,
+		name: "P4", description: "ProduceSync, 1 caller, 100 B values", acks: stream.AcksWritten, valueSize: 100, shards: 1,
 		count: 1_000_000, more: 250_000, prepare: produceSync,
 	},
 	{
-		name: "P5/1", description: "ProduceSync, 1 caller, 100 B values", acks: stream.AcksSynced, valueSize: 100, lanes: 1,
+		name: "P5/1", description: "ProduceSync, 1 caller, 100 B values", acks: stream.AcksSynced, valueSize: 100, shards: 1,
 		count: 4_000, prepare: produceSynced,
 	},
 	{
 		name: "P5/16", description: "ProduceSync, 16 callers, 100 B values", acks: stream.AcksSynced, valueSize: 100,
-		lanes: 16, count: 32_000, prepare: produceSynced,
+		shards: 16, count: 32_000, prepare: produceSynced,
 	},
 	{
 		name: "P5/64", description: "ProduceSync, 64 callers, 100 B values", acks: stream.AcksSynced, valueSize: 100,
-		lanes: 64, count: 96_000, prepare: produceSynced,
+		shards: 64, count: 96_000, prepare: produceSynced,
 	},
 	{
 		name: "P6", description: "produce async in bulk, 1 producer, 100 B values", acks: stream.AcksSynced, valueSize: 100,
-		lanes: 1, count: 2_000_000, prepare: produceBulk,
+		shards: 1, count: 2_000_000, prepare: produceBulk,
 	},
 	{
-		name: "P7", description: "consume owned records with PollInto, 100 B values", valueSize: 100, lanes: 1,
+		name: "P7", description: "consume owned records with PollInto, 100 B values", valueSize: 100, shards: 1,
 		count: 3_000_000, prepare: consumeOwned,
 	},
 	{
-		name: "P8", description: "consume borrowed records with PollInto, 100 B values", valueSize: 100, lanes: 1,
+		name: "P8", description: "consume borrowed records with PollInto, 100 B values", valueSize: 100, shards: 1,
 		count: 3_000_000, prepare: consumeBorrowed,
 	},
 	{
-		name: "P7/g1", description: "as P7, 4 partitions, a group of 1 member", valueSize: 100, lanes: 4, members: 1,
+		name: "P7/g1", description: "as P7, 4 partitions, a group of 1 member", valueSize: 100, shards: 4, members: 1,
 		count: 2_000_000, prepare: consumeGroupOwned,
 	},
 	{
-		name: "P7/g4", description: "as P7, 4 partitions, a group of 4 members", valueSize: 100, lanes: 4, members: 4,
+		name: "P7/g4", description: "as P7, 4 partitions, a group of 4 members", valueSize: 100, shards: 4, members: 4,
 		count: 2_000_000, ratioTo: "P7/g1", prepare: consumeGroupOwned,
 	},
 	{
-		name: "P8/g1", description: "as P8, 4 partitions, a group of 1 member", valueSize: 100, lanes: 4, members: 1,
+		name: "P8/g1", description: "as P8, 4 partitions, a group of 1 member", valueSize: 100, shards: 4, members: 1,
 		count: 2_000_000, prepare: consumeGroupBorrowed,
 	},
 	{
-		name: "P8/g4", description: "as P8, 4 partitions, a group of 4 members", valueSize: 100, lanes: 4, members: 4,
+		name: "P8/g4", description: "as P8, 4 partitions, a group of 4 members", valueSize: 100, shards: 4, members: 4,
 		count: 2_000_000, ratioTo: "P8/g1", prepare: consumeGroupBorrowed,
 	},
 	{
 		name: "P9", description: "end to end at 50 000 records/s, ProduceSync to a group of 1, 100 B values",
-		acks: stream.AcksWritten, valueSize: 100, lanes: 1, members: 1, count: 25_000, more: 5_000, ratioOfP50: true,
+		acks: stream.AcksWritten, valueSize: 100, shards: 1, members: 1, count: 25_000, more: 5_000, ratioOfP50: true,
 		prepare: endToEnd,
 	},
 	{
 		name: "P9/g4", description: "end to end at 48 000 records/s, 4 callers of ProduceSync, 4 partitions, a group of " +
-			"4, 100 B values", acks: stream.AcksWritten, valueSize: 100, lanes: 4, members: 4, count: 25_000, more: 5_000,
+			"4, 100 B values", acks: stream.AcksWritten, valueSize: 100, shards: 4, members: 4, count: 25_000, more: 5_000,
 		ratioOfP50: true, prepare: endToEnd,
 	},
 	{
-		name: "REBALANCE/2/join", description: "a member joins 1 polling member, 100 partitions", lanes: 1, members: 2,
+		name: "REBALANCE/2/join", description: "a member joins 1 polling member, 100 partitions", shards: 1, members: 2,
 		count: 40, prepare: rebalanceJoin,
 	},
 	{
-		name: "REBALANCE/2/leave", description: "a member leaves 1 polling member, 100 partitions", lanes: 1, members: 2,
+		name: "REBALANCE/2/leave", description: "a member leaves 1 polling member, 100 partitions", shards: 1, members: 2,
 		count: 40, prepare: rebalanceLeave,
 	},
 	{
-		name: "REBALANCE/10/join", description: "a member joins 9 polling members, 100 partitions", lanes: 1, members: 10,
+		name: "REBALANCE/10/join", description: "a member joins 9 polling members, 100 partitions", shards: 1, members: 10,
 		count: 20, prepare: rebalanceJoin,
 	},
 	{
-		name: "REBALANCE/10/leave", description: "a member leaves 9 polling members, 100 partitions", lanes: 1, members: 10,
+		name: "REBALANCE/10/leave", description: "a member leaves 9 polling members, 100 partitions", shards: 1, members: 10,
 		count: 20, prepare: rebalanceLeave,
 	},
 	{
-		name: "REBALANCE/100/join", description: "a member joins 99 polling members, 100 partitions", lanes: 1,
+		name: "REBALANCE/100/join", description: "a member joins 99 polling members, 100 partitions", shards: 1,
 		members: 100, count: 10, prepare: rebalanceJoin,
 	},
 	{
-		name: "REBALANCE/100/leave", description: "a member leaves 99 polling members, 100 partitions", lanes: 1,
+		name: "REBALANCE/100/leave", description: "a member leaves 99 polling members, 100 partitions", shards: 1,
 		members: 100, count: 10, prepare: rebalanceLeave,
 	},
 	{
-		name: "COMMIT/1", description: "CommitOffsets of 1 partition, 1 consumer", acks: stream.AcksSynced, lanes: 1,
+		name: "COMMIT/1", description: "CommitOffsets of 1 partition, 1 consumer", acks: stream.AcksSynced, shards: 1,
 		count: 2_000, prepare: commitGroups,
 	},
 	{
 		name: "COMMIT/16", description: "CommitOffsets of 1 partition, 16 consumers of different groups",
-		acks: stream.AcksSynced, lanes: 16, count: 16_000, prepare: commitGroups,
+		acks: stream.AcksSynced, shards: 16, count: 16_000, prepare: commitGroups,
 	},
 	{
 		name: "COMMIT/16/one", description: "CommitOffsets of 1 partition, 16 goroutines of one consumer",
-		acks: stream.AcksSynced, lanes: 16, count: 16_000, prepare: commitOne,
+		acks: stream.AcksSynced, shards: 16, count: 16_000, prepare: commitOne,
 	},
 	{
-		name: "TXN/1/p1", description: "transactions of 1 record of 100 B, 1 partition", acks: stream.AcksSynced, lanes: 1,
+		name: "TXN/1/p1", description: "transactions of 1 record of 100 B, 1 partition", acks: stream.AcksSynced, shards: 1,
 		each: 1, least: 4, count: 1_000, prepare: transact,
 	},
 	{
 		name: "TXN/1/p10", description: "transactions of 1 record of 100 B, to 10 partitions in turn",
-		acks: stream.AcksSynced, lanes: 10, each: 1, least: 4, count: 1_000, prepare: transact,
+		acks: stream.AcksSynced, shards: 10, each: 1, least: 4, count: 1_000, prepare: transact,
 	},
 	{
 		name: "TXN/100/p1", description: "transactions of 100 records of 100 B, 1 partition", acks: stream.AcksSynced,
-		lanes: 1, each: 100, least: 4, count: 1_000, prepare: transact,
+		shards: 1, each: 100, least: 4, count: 1_000, prepare: transact,
 	},
 	{
 		name: "TXN/100/p10", description: "transactions of 100 records of 100 B, 10 partitions", acks: stream.AcksSynced,
-		lanes: 10, each: 100, count: 500, prepare: transact,
+		shards: 10, each: 100, count: 500, prepare: transact,
 	},
 	{
 		name: "TXN/10000/p1", description: "transactions of 10 000 records of 100 B, 1 partition", acks: stream.AcksSynced,
-		lanes: 1, each: 10_000, least: 2, count: 100, prepare: transact,
+		shards: 1, each: 10_000, least: 2, count: 100, prepare: transact,
 	},
 	{
 		name: "TXN/10000/p10", description: "transactions of 10 000 records of 100 B, 10 partitions",
-		acks: stream.AcksSynced, lanes: 10, each: 10_000, count: 100, prepare: transact,
+		acks: stream.AcksSynced, shards: 10, each: 10_000, count: 100, prepare: transact,
 	},
 	{
 		name: "PROCESS/p1", description: "Process of up to 2048 records of 100 B at a time, from 1 partition to 1",
-		acks: stream.AcksSynced, valueSize: 100, lanes: 1, count: 500_000, prepare: processCopies,
+		acks: stream.AcksSynced, valueSize: 100, shards: 1, count: 500_000, prepare: processCopies,
 	},
 	{
 		name: "PROCESS/p10", description: "Process of up to 2048 records of 100 B at a time, from 10 partitions to 10",
-		acks: stream.AcksSynced, valueSize: 100, lanes: 10, count: 500_000, prepare: processCopies,
+		acks: stream.AcksSynced, valueSize: 100, shards: 10, count: 500_000, prepare: processCopies,
 	},
 }
 
-// perLane is how many records of the clock's each lane has.
-func (w *workload) perLane(e *env) int {
-	return max(1, w.least, int(float64(w.count)*e.factor)/w.lanes)
+// perShard is how many records of the clock's each shard has.
+func (w *workload) perShard(e *env) int {
+	return max(1, w.least, int(float64(w.count)*e.factor)/w.shards)
 }
 
 // records is how many records the clock runs for.
-func (w *workload) records(e *env) int { return w.perLane(e) * w.lanes }
+func (w *workload) records(e *env) int { return w.perShard(e) * w.shards }
 
-// extra is how many records each lane writes besides.
+// extra is how many records each shard writes besides.
 func (w *workload) extra(e *env) int {
 	if w.more == 0 {
 		return 0
 	}
-	return max(1, int(float64(w.more)*e.factor)/w.lanes)
+	return max(1, int(float64(w.more)*e.factor)/w.shards)
 }
 
 // written is how many records are written in all, and have to be read back.
-func (w *workload) written(e *env) int { return w.records(e) + w.extra(e)*w.lanes }
+func (w *workload) written(e *env) int { return w.records(e) + w.extra(e)*w.shards }
 
 // bytes is how many bytes of keys and values the clock's records have.
 func (w *workload) bytes(e *env) int {

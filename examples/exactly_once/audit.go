@@ -91,14 +91,14 @@ func (b *books) read(ctx context.Context, client stream.Client, topic string) (e
 	}
 	defer func() { err = errors.Join(err, c.Close(ctx)) }()
 	return drain(ctx, c, func(r *stream.Record) error {
-		if err := b.take(r); err != nil {
+		if err := b.add(r); err != nil {
 			return fmt.Errorf("%w: %w", errAudit, err)
 		}
 		return nil
 	})
 }
 
-func (b *books) take(r *stream.Record) error {
+func (b *books) add(r *stream.Record) error {
 	switch r.Topic {
 	case transfers:
 		t, err := readTransfer(r)
@@ -121,10 +121,10 @@ func (b *books) take(r *stream.Record) error {
 func (b *books) replay() (r report, err error) {
 	balances := map[account]cents{}
 	for a := range b.accounts {
-		if err := b.next(a, statement{balance: opening}); err != nil {
+		if err := b.next(a, statement{balance: openingBalance}); err != nil {
 			return r, err
 		}
-		balances[a] = opening
+		balances[a] = openingBalance
 	}
 	decided := map[int32]int64{} // in each partition of transfers
 	for i := range b.outcomes {
@@ -177,7 +177,7 @@ func (b *books) replay() (r report, err error) {
 		}
 	}
 	r.accounts, r.waiting = len(balances), len(b.transfers)-len(b.outcomes)
-	if want := opening * cents(r.accounts); r.sum != want {
+	if want := openingBalance * cents(r.accounts); r.sum != want {
 		return r, fmt.Errorf("%d accounts have %v in all, and had %v in the beginning", r.accounts, r.sum, want)
 	}
 	return r, nil

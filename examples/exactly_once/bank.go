@@ -12,8 +12,8 @@ import (
 // name is the transactional id and the group of the bank.
 const name = "bank"
 
-// opening is the balance with which an account is opened.
-const opening cents = 100_00
+// openingBalance is the balance with which an account is opened.
+const openingBalance cents = 100_00
 
 // perTransaction is how many transfers are applied together at most.
 const perTransaction = 100
@@ -58,7 +58,7 @@ func open(ctx context.Context, p stream.Producer, accounts int) error {
 		return err
 	}
 	for i := range accounts {
-		r := balanceRecord(accountOf(i), opening)
+		r := balanceRecord(accountOf(i), openingBalance)
 		tx.Produce(ctx, &r, nil) // what fails fails Commit
 	}
 	return tx.Commit(ctx)

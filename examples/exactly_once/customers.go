@@ -8,11 +8,11 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// atOnce is how many transfers customers send before they wait for the outcomes, at most.
-const atOnce = 100
+// maxInFlight is how many transfers customers send before they wait for the outcomes, at most.
+const maxInFlight = 100
 
-// largest is the greatest amount of a transfer: above it many are refused, and few of them else.
-const largest = 80_00
+// maxAmount is the greatest amount of a transfer: above it many are refused, and few of them else.
+const maxAmount = 80_00
 
 // customers make transfers and count outcomes.
 type customers struct {
@@ -59,8 +59,8 @@ func (c *customers) run(ctx context.Context, n int) error {
 		if err := c.wait(ctx); err != nil || n == 0 {
 			return err
 		}
-		rs := make([]stream.Record, 0, atOnce)
-		for range min(n, 1+c.rnd.IntN(atOnce)) {
+		rs := make([]stream.Record, 0, maxInFlight)
+		for range min(n, 1+c.rnd.IntN(maxInFlight)) {
 			r, err := c.transfer().record()
 			if err != nil {
 				return err
@@ -101,5 +101,5 @@ func (c *customers) transfer() transfer {
 	if to >= from {
 		to++
 	}
-	return transfer{From: c.accounts[from], To: c.accounts[to], Amount: 1 + cents(c.rnd.Int64N(largest))}
+	return transfer{From: c.accounts[from], To: c.accounts[to], Amount: 1 + cents(c.rnd.Int64N(maxAmount))}
 }

@@ -24,18 +24,18 @@ const (
 	firstLimit = 400 * time.Millisecond
 )
 
-// killed runs the program again and again in a process of its own, kills that at a random moment, and audits what is
+// runWithKills runs the program again and again in a process of its own, kills that at a random moment, and audits what is
 // there. The last run, in this process, decides on what is waiting.
-func (c *config) killed(ctx context.Context, stdout io.Writer) error {
+func (c *config) runWithKills(ctx context.Context, stdout io.Writer) error {
 	rnd := rand.New(rand.NewPCG(c.seed, 1))
 	limit := firstLimit
 	var before report
 	for kill := 1; kill <= c.kills; kill++ {
 		life := time.Duration(rnd.Int64N(int64(limit)))
-		if err := c.child(ctx, life, rnd.Uint64()); err != nil {
+		if err := c.runChild(ctx, life, rnd.Uint64()); err != nil {
 			return err
 		}
-		r, err := c.reopened(ctx)
+		r, err := c.auditAfterKill(ctx)
 		if err != nil {
 			return fmt.Errorf("after kill %d: %w", kill, err)
 		}
@@ -47,7 +47,7 @@ func (c *config) killed(ctx context.Context, stdout io.Writer) error {
 	}
 	last := *c
 	last.transfers = 0
-	r, _, err := last.once(ctx)
+	r, _, err := last.runOnce(ctx)
 	if err != nil {
 		return fmt.Errorf("after %d kills, the last run: %w", c.kills, err)
 	}
@@ -55,8 +55,8 @@ func (c *config) killed(ctx context.Context, stdout io.Writer) error {
 	return nil
 }
 
-// child runs the program, and kills it after a time.
-func (c *config) child(ctx context.Context, life time.Duration, seed uint64) error {
+// runChild runs the program, and kills it after a time.
+func (c *config) runChild(ctx context.Context, life time.Duration, seed uint64) error {
 	self, err := os.Executable()
 	if err != nil {
 		return err
@@ -84,8 +84,8 @@ func (c *config) child(ctx context.Context, life time.Duration, seed uint64) err
 	return fmt.Errorf("a run has ended by itself: %v: %s", cmd.ProcessState, said.Bytes())
 }
 
-// reopened audits the bank after a kill.
-func (c *config) reopened(ctx context.Context) (r report, err error) {
+// auditAfterKill audits the bank after a kill.
+func (c *config) auditAfterKill(ctx context.Context) (r report, err error) {
 	eng, err := stream.Open(c.dir, nil)
 	if err != nil {
 		return report{}, err

@@ -126,7 +126,7 @@ func TestVerdictAndDirectory(t *testing.T) {
 	}
 	dir := filepath.Join(tmp, "bank")
 	serve(t, dir, 100)
-	forge(t, dir, balanceRecord(accountOf(0), opening+1))
+	forge(t, dir, balanceRecord(accountOf(0), openingBalance+1))
 	for _, args := range [][]string{nil, {"-kills", "1"}} {
 		cmd, stdout, stderr := program(append(args, "-dir", dir)...)
 		cmd.Run()

@@ -110,9 +110,9 @@ func (c *config) run(ctx context.Context, stdout io.Writer) (err error) {
 	}
 	fmt.Fprintf(stdout, "bank in %s, -seed %d\n", c.dir, c.seed)
 	if c.kills > 0 {
-		return c.killed(ctx, stdout)
+		return c.runWithKills(ctx, stdout)
 	}
-	r, took, err := c.once(ctx)
+	r, took, err := c.runOnce(ctx)
 	if err != nil {
 		return err
 	}

@@ -22,7 +22,7 @@ func bankIn(dir string, n int) *config {
 // serve runs the bank in this process.
 func serve(t *testing.T, dir string, n int) report {
 	t.Helper()
-	r, _, err := bankIn(dir, n).once(t.Context())
+	r, _, err := bankIn(dir, n).runOnce(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -75,7 +75,7 @@ func TestRuns(t *testing.T) {
 	for _, n := range []int{0, 1, 700, 0, 300} {
 		total += n
 		r := serve(t, dir, n)
-		if r.accounts != 5 || r.sum != 5*opening || r.applied+r.refused != total || r.waiting != 0 {
+		if r.accounts != 5 || r.sum != 5*openingBalance || r.applied+r.refused != total || r.waiting != 0 {
 			t.Errorf("after %d transfers: %v", total, r)
 		}
 		if total > 1 && (r.refused == 0 || r.applied == 0) {
@@ -101,7 +101,7 @@ func TestAccountsStay(t *testing.T) {
 	serve(t, dir, 10)
 	c := bankIn(dir, 10)
 	c.accounts = 50
-	if r, _, err := c.once(t.Context()); err != nil || r.accounts != 5 {
+	if r, _, err := c.runOnce(t.Context()); err != nil || r.accounts != 5 {
 		t.Errorf("%v, %v", r, err)
 	}
 }
@@ -177,9 +177,9 @@ func TestOpenTransactionIsNotSeen(t *testing.T) {
 func TestForgedRecordsAreFound(t *testing.T) {
 	tmp := t.TempDir()
 	for name, r := range map[string]stream.Record{
-		"a balance":                     balanceRecord(accountOf(1), opening),
-		"a balance after a transfer":    balanceRecord(accountOf(1), opening, id{0, 0}),
-		"an account":                    balanceRecord(accountOf(7), opening-1),
+		"a balance":                     balanceRecord(accountOf(1), openingBalance),
+		"a balance after a transfer":    balanceRecord(accountOf(1), openingBalance, id{0, 0}),
+		"an account":                    balanceRecord(accountOf(7), openingBalance-1),
 		"an outcome twice":              outcomeRecord(id{0, 0}, applied),
 		"an outcome of no transfer":     outcomeRecord(id{0, 1 << 40}, refused),
 		"an outcome of something else":  {Topic: outcomes, Key: []byte("x"), Value: []byte(applied)},

@@ -9,8 +9,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// once runs the bank until all transfers are decided on, audits it, and says how long the first took.
-func (c *config) once(ctx context.Context) (r report, took time.Duration, err error) {
+// runOnce runs the bank until all transfers are decided on, audits it, and says how long the first took.
+func (c *config) runOnce(ctx context.Context) (r report, took time.Duration, err error) {
 	eng, err := stream.Open(c.dir, nil)
 	if err != nil {
 		return report{}, 0, err

@@ -61,8 +61,8 @@ func bombs(t testing.TB) []bomb {
 	}
 }
 
-// boasts only say that they are large.
-func boasts() []bomb {
+// falseSizes only say that they are large.
+func falseSizes() []bomb {
 	return []bomb{
 		{"lz4 that says 2^63", LZ4, []byte("\x04\x22\x4d\x18\x68\x70\x00\x00\x00\x00\x00\x00\x00\x80\x0b\x00\x00\x00\x00")},
 		{"zstd that says 10 GiB", Zstd, []byte("\x28\xb5\x2f\xfd\xe0\x00\x00\x00\x80\x02\x00\x00\x00\x01\x00\x00")},
@@ -83,7 +83,7 @@ func TestBombs(t *testing.T) {
 		own   = 12 << 20 // of a decoder
 	)
 	b := sample()
-	for _, bomb := range append(bombs(t), boasts()...) {
+	for _, bomb := range append(bombs(t), falseSizes()...) {
 		t.Run(bomb.name, func(t *testing.T) {
 			packed := withRecords(b, bomb.codec, bomb.records)
 			var buf []byte

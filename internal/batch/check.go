@@ -87,7 +87,7 @@ func validateHeader(h Batch) error {
 	hasProducer := h.ProducerID() >= 0
 	switch {
 	case attributes&^(codecMask|AttrLogAppendTime|AttrTransactional|AttrControl|AttrDeleteHorizon) != 0:
-		return fmt.Errorf("%w: attributes %#04x have bits that mean nothing", ErrHeader, uint16(attributes))
+		return fmt.Errorf("%w: attributes %#04x have unknown bits", ErrHeader, uint16(attributes))
 	case h.Control():
 		return fmt.Errorf("%w: a client cannot append control records", ErrHeader)
 	case attributes&AttrDeleteHorizon != 0:

@@ -110,7 +110,7 @@ func FuzzPlain(f *testing.F) {
 			f.Add(byte(c)|8<<3, []byte(b[HeaderSize:]))
 		}
 	}
-	for _, boast := range boasts() {
+	for _, boast := range falseSizes() {
 		f.Add(byte(boast.codec)|2<<3, boast.records)
 	}
 	f.Fuzz(func(t *testing.T, choice byte, records []byte) {

@@ -46,9 +46,9 @@ func read(b Batch, next func(*Iter, *Record) bool) (all []got, err error) {
 // nextWide is Iter.Next without its fast path.
 func nextWide(it *Iter, r *Record) bool {
 	if it.left <= 0 {
-		return it.finish()
+		return it.checkEnd()
 	}
-	return it.next(r)
+	return it.nextSlow(r)
 }
 
 // reseal makes whole what a test changed: the length field and the checksum.

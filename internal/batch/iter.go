@@ -134,7 +134,7 @@ func (b Batch) Iter() Iter {
 // from malformed bytes, and r is as it was.
 func (it *Iter) Next(r *Record) bool {
 	if it.left <= 0 {
-		return it.finish()
+		return it.checkEnd()
 	}
 	// Most records have a key and a value below 8 KiB: every varint takes one or two bytes. Those are read here, with
 	// one load for all that stands before the key; whatever is different in any way is left to next.
@@ -142,51 +142,51 @@ func (it *Iter) Next(r *Record) bool {
 	// Twelve bytes are a length of two, attributes, three more varints of two, and one to spare.
 	b, pos := it.b, it.pos
 	if pos > len(b)-12 {
-		return it.next(r)
+		return it.nextSlow(r)
 	}
-	length, n, ok := short(binary.LittleEndian.Uint64(b[pos:]))
+	length, n, ok := shortVarint(binary.LittleEndian.Uint64(b[pos:]))
 	pos += n
 	end := pos + int(length>>1)
 	if !ok || length&1 != 0 || end > len(b) {
-		return it.next(r)
+		return it.nextSlow(r)
 	}
 	w := binary.LittleEndian.Uint64(b[pos:]) >> 8 // the attributes say nothing
-	delta, n, ok1 := short(w)
+	delta, n, ok1 := shortVarint(w)
 	w >>= n * 8
 	pos += 1 + n
-	place, n, ok2 := short(w)
+	place, n, ok2 := shortVarint(w)
 	w >>= n * 8
 	pos += n
-	size, n, ok3 := short(w)
+	size, n, ok3 := shortVarint(w)
 	pos += n
 	offset := int(place >> 1)
 	if !ok1 || !ok2 || !ok3 || place&1 != 0 || offset <= it.lastDelta || offset > it.maxDelta {
-		return it.next(r)
+		return it.nextSlow(r)
 	}
 	var key, value []byte
 	if size != null {
 		stop := pos + int(size>>1)
 		if size&1 != 0 || stop > end {
-			return it.next(r)
+			return it.nextSlow(r)
 		}
 		key = b[pos:stop:stop]
 		pos = stop
 	}
 	if pos > len(b)-2 {
-		return it.next(r)
+		return it.nextSlow(r)
 	}
-	size, n, ok = short(uint64(binary.LittleEndian.Uint16(b[pos:])))
+	size, n, ok = shortVarint(uint64(binary.LittleEndian.Uint16(b[pos:])))
 	pos += n
 	if size != null {
 		stop := pos + int(size>>1)
 		if size&1 != 0 || stop > end {
-			return it.next(r)
+			return it.nextSlow(r)
 		}
 		value = b[pos:stop:stop]
 		pos = stop
 	}
 	if !ok || pos >= end || b[pos]&0x81 != 0 {
-		return it.next(r)
+		return it.nextSlow(r)
 	}
 	headerCount := int(b[pos] >> 1)
 	pos++
@@ -196,7 +196,7 @@ func (it *Iter) Next(r *Record) bool {
 		pos = skipHeaders(b[:end], pos, headerCount)
 	}
 	if pos != end {
-		return it.next(r)
+		return it.nextSlow(r)
 	}
 
 	it.pos = end
@@ -208,8 +208,8 @@ func (it *Iter) Next(r *Record) bool {
 	return true
 }
 
-// next is Next for any record. It alone tells what is wrong with one.
-func (it *Iter) next(r *Record) bool {
+// nextSlow is Next for any record. It alone tells what is wrong with one.
+func (it *Iter) nextSlow(r *Record) bool {
 	p, i := it.frame()
 	if i < 0 {
 		return it.fail("bad length")
@@ -258,10 +258,10 @@ func (it *Iter) next(r *Record) bool {
 // Skip passes over the next record, of which it reads only the length, and reports whether there was one.
 func (it *Iter) Skip() bool {
 	if it.left <= 0 {
-		return it.finish()
+		return it.checkEnd()
 	}
 	if i := it.pos; i <= len(it.b)-2 {
-		length, n, ok := short(uint64(binary.LittleEndian.Uint16(it.b[i:])))
+		length, n, ok := shortVarint(uint64(binary.LittleEndian.Uint16(it.b[i:])))
 		if end := i + n + int(length>>1); ok && length&1 == 0 && end <= len(it.b) {
 			it.pos = end
 			it.left--
@@ -290,8 +290,8 @@ func (it *Iter) frame() (p []byte, i int) {
 	return it.b[: i+n : i+n], i
 }
 
-// finish checks that nothing follows the last record.
-func (it *Iter) finish() bool {
+// checkEnd checks that nothing follows the last record.
+func (it *Iter) checkEnd() bool {
 	if it.err == nil && it.pos != len(it.b) {
 		it.err = fmt.Errorf("%w: %d bytes after the last one", ErrRecord, len(it.b)-it.pos)
 	}

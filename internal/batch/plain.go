@@ -39,7 +39,7 @@ func (d *Decompressor) Decompress(b Batch, buf *[]byte, limit int) (Batch, error
 	}
 	limit = min(max(limit, 0), maxRecords)
 	packed := b[HeaderSize:]
-	out := grow((*buf)[:0], HeaderSize+times(len(packed), 4, limit))
+	out := grow((*buf)[:0], HeaderSize+mulCapped(len(packed), 4, limit))
 	out = append(out, b[:HeaderSize]...)
 	var err error
 	switch {
@@ -56,7 +56,7 @@ func (d *Decompressor) Decompress(b Batch, buf *[]byte, limit int) (Batch, error
 		out, err = d.unzstd(out, packed, limit)
 	}
 	*buf = out
-	if err == errBeyond {
+	if err == errOverLimit {
 		return nil, fmt.Errorf("%w: %d bytes of %s give more than %d", ErrTooLarge, len(packed), codec, limit)
 	}
 	if err != nil {
@@ -68,8 +68,8 @@ func (d *Decompressor) Decompress(b Batch, buf *[]byte, limit int) (Batch, error
 	return plain, nil
 }
 
-// errBeyond says that there is more to decompress than the limit allows.
-var errBeyond = errors.New("beyond the limit")
+// errOverLimit says that there is more to decompress than the limit allows.
+var errOverLimit = errors.New("beyond the limit")
 
 // grow returns p with a capacity of at least size.
 func grow(p []byte, size int) []byte {
@@ -81,8 +81,8 @@ func grow(p []byte, size int) []byte {
 	return grown
 }
 
-// times returns n times factor, or most if that is less.
-func times(n, factor, most int) int {
+// mulCapped returns n times factor, or most if that is less.
+func mulCapped(n, factor, most int) int {
 	if n > most/factor {
 		return most
 	}
@@ -150,7 +150,7 @@ func (d *Decompressor) unzstd(dst, src []byte, limit int) ([]byte, error) {
 	var head zstd.Header
 	if err := head.Decode(src); err == nil && head.HasFCS {
 		if head.FrameContentSize > uint64(limit) {
-			return dst, errBeyond
+			return dst, errOverLimit
 		}
 		size = max(size, int(head.FrameContentSize))
 	}
@@ -160,12 +160,12 @@ func (d *Decompressor) unzstd(dst, src []byte, limit int) ([]byte, error) {
 		out, err := d.zstd.DecodeAll(src, dst[at:at:at+size])
 		exceeded := errors.Is(err, zstd.ErrDecoderSizeExceeded)
 		if err != nil && size < most && (exceeded || len(out)+zstdBlock > size) {
-			size = max(times(size, 4, most), size+zstdBlock)
+			size = max(mulCapped(size, 4, most), size+zstdBlock)
 			continue
 		}
 		switch {
 		case exceeded, len(out) > limit:
-			return dst, errBeyond
+			return dst, errOverLimit
 		case err != nil:
 			return dst, err
 		}
@@ -178,13 +178,13 @@ func readAll(dst []byte, r io.Reader, limit int) ([]byte, error) {
 	end := len(dst) + limit + 1
 	for {
 		if len(dst) == cap(dst) {
-			dst = grow(dst, times(cap(dst), 2, end))
+			dst = grow(dst, mulCapped(cap(dst), 2, end))
 		}
 		n, err := r.Read(dst[len(dst):min(cap(dst), end)])
 		dst = dst[:len(dst)+n]
 		switch {
 		case len(dst) == end:
-			return dst, errBeyond
+			return dst, errOverLimit
 		case err == io.EOF:
 			return dst, nil
 		case err != nil:

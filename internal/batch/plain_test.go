@@ -45,15 +45,15 @@ func TestDamagedCompression(t *testing.T) {
 		out := packed(t, NewCompressor(c, 0), b)
 		var buf []byte
 		for n := HeaderSize; n < len(out); n++ {
-			if err := readPacked(withRecords(out, c, out[HeaderSize:n]), &buf); err == nil {
-				t.Errorf("%s: nobody notices that %d bytes of %d are left", c, n, len(out))
+			if err := readCompressed(withRecords(out, c, out[HeaderSize:n]), &buf); err == nil {
+				t.Errorf("%s: no error with only %d bytes of %d", c, n, len(out))
 			}
 		}
 		noticed := 0
 		for bit := HeaderSize * 8; bit < len(out)*8; bit++ {
 			damaged := bytes.Clone(out)
 			damaged[bit/8] ^= 1 << (bit % 8)
-			err := readPacked(damaged, &buf)
+			err := readCompressed(damaged, &buf)
 			if err == nil {
 				continue
 			}
@@ -120,8 +120,8 @@ func TestBatchesDoNotSeeEachOther(t *testing.T) {
 	}
 }
 
-// readPacked reads all of b as a consumer does.
-func readPacked(b Batch, buf *[]byte) error {
+// readCompressed reads all of b as a consumer does.
+func readCompressed(b Batch, buf *[]byte) error {
 	plain, err := new(Decompressor).Decompress(b, buf, 1<<20)
 	if err != nil {
 		return err

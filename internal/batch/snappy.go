@@ -32,7 +32,7 @@ func appendSnappy(dst, src []byte) []byte {
 		at := len(dst) + 4
 		need := at + s2.MaxEncodedLen(len(block))
 		if cap(dst) < need {
-			dst = grow(dst, max(need, times(cap(dst), 2, math.MaxInt)))
+			dst = grow(dst, max(need, mulCapped(cap(dst), 2, math.MaxInt)))
 		}
 		packed := s2.EncodeSnappy(dst[at:need], block)
 		binary.BigEndian.PutUint32(dst[at-4:at], uint32(len(packed)))
@@ -76,14 +76,14 @@ func unsnappyBlock(dst, src []byte, limit int) ([]byte, error) {
 		return dst, err
 	}
 	if n > limit {
-		return dst, errBeyond
+		return dst, errOverLimit
 	}
 	if n/64 > len(src)/3 {
 		return dst, snappy.ErrCorrupt
 	}
 	at := len(dst)
 	if cap(dst) < at+n {
-		dst = grow(dst, max(at+n, times(cap(dst), 2, at+limit)))
+		dst = grow(dst, max(at+n, mulCapped(cap(dst), 2, at+limit)))
 	}
 	if _, err := snappy.DecodeStrict(dst[at:at:at+n], src); err != nil {
 		return dst, err

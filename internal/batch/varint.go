@@ -43,9 +43,9 @@ func putWide(p []byte, i int, u uint64) int {
 // null is the length of null, -1, before its zigzag is undone.
 const null = 1
 
-// short reads a varint of one or two bytes off the low end of w, before its zigzag is undone, and returns its size in
+// shortVarint reads a varint of one or two bytes off the low end of w, before its zigzag is undone, and returns its size in
 // bytes. ok is false if it is wider.
-func short(w uint64) (u uint64, size int, ok bool) {
+func shortVarint(w uint64) (u uint64, size int, ok bool) {
 	if w&0x80 == 0 {
 		return w & 0x7f, 1, true
 	}

@@ -42,7 +42,7 @@ func FuzzVarint(f *testing.F) {
 			t.Fatalf("%d reads back as %d, next %d of %d", v, unzigzag(u), next, end)
 		}
 		if w := binary.LittleEndian.Uint64(append(out, 0, 0)[:8]); end <= 2 {
-			if u, size, ok := short(w); !ok || size != end || unzigzag(u) != v {
+			if u, size, ok := shortVarint(w); !ok || size != end || unzigzag(u) != v {
 				t.Fatalf("%d reads short as %d, %d bytes, %t", v, unzigzag(u), size, ok)
 			}
 		}

@@ -126,7 +126,7 @@ func testLocked(t *testing.T, v FS, dir string) {
 	for range 200 {
 		l, err := v.Lock(name)
 		if err != nil {
-			t.Errorf("a lock that nobody holds: %v", err)
+			t.Errorf("a free lock: %v", err)
 			break
 		}
 		testkit.Check(t, l.Close())

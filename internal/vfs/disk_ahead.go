@@ -35,8 +35,8 @@ type aheadState struct {
 	synced atomic.Bool // since the writer last asked
 }
 
-// crossed is called by the writer when a write ends beyond f.cross: it has come to f.next, or there was a sync.
-func (f *diskFile) crossed(end int64) {
+// onCross is called by the writer when a write ends beyond f.cross: it has come to f.next, or there was a sync.
+func (f *diskFile) onCross(end int64) {
 	a := &f.ahead
 	if a.off.Load() || f.fs.ahead.off.Load() {
 		f.cross.Store(math.MaxInt64)
@@ -44,10 +44,10 @@ func (f *diskFile) crossed(end int64) {
 	}
 	if a.synced.Load() {
 		a.synced.Store(false)
-		f.synced(end)
+		f.resizeWindow(end)
 	}
 	if end > f.next {
-		f.ask(end)
+		f.requestAhead(end)
 	}
 	f.cross.Store(f.next)
 	if a.synced.Load() { // and its store of cross may have been before ours
@@ -55,9 +55,9 @@ func (f *diskFile) crossed(end int64) {
 	}
 }
 
-// synced fits the window to what is written between syncs. The sync has made all pages read-only again: behind a bulk
+// resizeWindow fits the window to what is written between syncs. The sync has made all pages read-only again: behind a bulk
 // writer those ahead are made writable at once, behind a slow one that would only make the next sync larger.
-func (f *diskFile) synced(end int64) {
+func (f *diskFile) resizeWindow(end int64) {
 	f.windowMax = min(max((end-f.syncMark)/8, minWindow), maxWindow)
 	f.syncMark = end
 	f.window = min(f.window, f.windowMax)
@@ -68,8 +68,8 @@ func (f *diskFile) synced(end int64) {
 	}
 }
 
-// ask moves the target, and has the helper look.
-func (f *diskFile) ask(end int64) {
+// requestAhead moves the target, and has the helper look.
+func (f *diskFile) requestAhead(end int64) {
 	a := &f.ahead
 	from, done := end, a.done.Load()
 	if done < min(a.target.Load(), end+f.window/2) {
@@ -88,25 +88,25 @@ func (f *diskFile) ask(end int64) {
 	f.fs.ahead.kick(f)
 }
 
-// syncedAhead is called after a sync, beside the writer.
-func (f *diskFile) syncedAhead() {
+// noteSync is called after a sync, beside the writer.
+func (f *diskFile) noteSync() {
 	f.ahead.synced.Store(true)
 	f.cross.Store(0)
 }
 
-// letGoFrom is how many bytes behind the writer make it worth taking them out of its mapping before a sync.
-const letGoFrom = 256 << 10
+// minUnpopulate is how many bytes behind the writer make it worth taking them out of its mapping before a sync.
+const minUnpopulate = 256 << 10
 
-// letGo takes the pages that the writer has left behind out of its mapping, in one step, before they are synced. A sync
+// unpopulateWritten takes the pages that the writer has left behind out of its mapping, in one step, before they are synced. A sync
 // makes every page that is mapped for writing read-only, and interrupts the writer's processor for each: appends that
 // run beside a sync of 64 MiB took 6 µs for every page of it. The pages stay dirty in the page cache; one that is
 // stored to again is mapped again.
-func (f *diskFile) letGo() {
+func (f *diskFile) unpopulateWritten() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	m := f.writer.Load()
 	to := f.ahead.pos.Load() &^ (f.fs.ahead.page - 1)
-	if m == nil || to-f.mu.kept < letGoFrom || to > int64(len(m.data)) {
+	if m == nil || to-f.mu.kept < minUnpopulate || to > int64(len(m.data)) {
 		return
 	}
 	unpopulate(m.data[f.mu.kept:to])

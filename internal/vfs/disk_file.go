@@ -68,7 +68,7 @@ func (f *diskFile) WriteAt(p []byte, off int64) (int, error) {
 		return f.pwrite(p, off)
 	}
 	if end > f.cross.Load() {
-		f.crossed(end)
+		f.onCross(end)
 	}
 	return f.store(p, off)
 }
@@ -116,13 +116,13 @@ func (f *diskFile) mapLate(off int64) {
 
 func (f *diskFile) Size() int64 {
 	if !f.write { // somebody else may be writing it
-		return f.grown()
+		return f.refreshSize()
 	}
 	return f.size.Load()
 }
 
-// grown asks the file system for the size of a file that another opener may be writing.
-func (f *diskFile) grown() int64 {
+// refreshSize asks the file system for the size of a file that another opener may be writing.
+func (f *diskFile) refreshSize() int64 {
 	if st, err := f.osf.Stat(); err == nil {
 		f.size.Store(st.Size())
 	}
@@ -207,12 +207,12 @@ func (f *diskFile) Sync() error {
 	if !f.write {
 		return errReadOnly("sync", f.name)
 	}
-	f.letGo()
+	f.unpopulateWritten()
 	if err := datasync(f.osf); err != nil {
 		noteFailedSync(f.name)
 		return spaceError(pathError("sync", f.name, err))
 	}
-	f.syncedAhead()
+	f.noteSync()
 	return nil
 }
 

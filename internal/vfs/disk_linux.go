@@ -52,11 +52,11 @@ func mapBudget() int64 {
 }
 
 func allocate(f *os.File, from, to int64) error {
-	return uninterrupted(func() error { return unix.Fallocate(int(f.Fd()), 0, from, to-from) })
+	return ignoringEINTR(func() error { return unix.Fallocate(int(f.Fd()), 0, from, to-from) })
 }
 
 func datasync(f *os.File) error {
-	return uninterrupted(func() error { return unix.Fdatasync(int(f.Fd())) })
+	return ignoringEINTR(func() error { return unix.Fdatasync(int(f.Fd())) })
 }
 
 // dropCache also takes the pages out of the mappings, because the kernel keeps what is mapped. On a shared mapping of
@@ -70,7 +70,7 @@ func dropCache(f *os.File, off int64, maps ...*mapping) error {
 		}
 	}
 	off &^= int64(os.Getpagesize()) - 1 // the kernel keeps a page that is only partly in the range
-	err := uninterrupted(func() error { return unix.Fadvise(int(f.Fd()), off, 0, unix.FADV_DONTNEED) })
+	err := ignoringEINTR(func() error { return unix.Fadvise(int(f.Fd()), off, 0, unix.FADV_DONTNEED) })
 	if err != nil {
 		return pathError("fadvise", f.Name(), err)
 	}
@@ -87,7 +87,7 @@ func unpopulate(b []byte) { _ = unix.Madvise(b, unix.MADV_DONTNEED) }
 // isNoPopulate recognises a kernel before 5.14.
 func isNoPopulate(err error) bool { return err == syscall.EINVAL }
 
-func uninterrupted(call func() error) error {
+func ignoringEINTR(call func() error) error {
 	for {
 		if err := call(); err != unix.EINTR {
 			return err

@@ -90,7 +90,7 @@ func TestDiskLockRefusedByASharedLock(t *testing.T) {
 	_, err := d.Lock(name)
 	var locked *LockedError
 	if !errors.As(err, &locked) || locked.PID != 0 {
-		t.Fatalf("error %v, want one that names nobody", err)
+		t.Fatalf("error %v, want one that names no holder", err)
 	}
 	testkit.Check(t, f.Close())
 	testkit.Check(t, testkit.Must(d.Lock(name))(t).Close())

@@ -31,10 +31,10 @@ const Unlimited = 1 << 50
 
 // errReadOnly is what a file opened by OpenRead says to its would-be writer.
 func errReadOnly(op, name string) error {
-	return &fs.PathError{Op: op, Path: name, Err: fmt.Errorf("opened for reading: %w", fs.ErrPermission)}
+	return &fs.PathError{Op: op, Path: name, Err: fmt.Errorf("opened read-only: %w", fs.ErrPermission)}
 }
 
-func errBeyond(name string, off int64, n int, size int64) error {
+func errOutOfRange(name string, off int64, n int, size int64) error {
 	return fmt.Errorf("%s: %d bytes at %d reach beyond the size %d: %w", name, n, off, size, io.ErrUnexpectedEOF)
 }
 
@@ -50,7 +50,7 @@ func readWindow(r io.ReaderAt, name string, off int64, n int, buf *[]byte) ([]by
 	p := (*buf)[:n]
 	if got, err := r.ReadAt(p, off); got < n {
 		if err == io.EOF {
-			return nil, errBeyond(name, off, n, off+int64(got))
+			return nil, errOutOfRange(name, off, n, off+int64(got))
 		}
 		return nil, err
 	}

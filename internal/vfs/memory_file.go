@@ -63,8 +63,8 @@ func (d *memData) chunk(i int) []byte {
 	return nil
 }
 
-// own returns chunk i for writing.
-func (d *memData) own(i int, size int64) []byte {
+// writableChunk returns chunk i for writing.
+func (d *memData) writableChunk(i int, size int64) []byte {
 	if c := d.chunk(i); c != nil {
 		return c
 	}
@@ -92,7 +92,7 @@ func (d *memData) writeAt(p []byte, off int64) {
 	}
 	for at := off; len(p) > 0; {
 		i, start, size := chunkOf(at)
-		n := copy(d.own(i, size)[at-start:], p)
+		n := copy(d.writableChunk(i, size)[at-start:], p)
 		p = p[n:]
 		at += int64(n)
 		if at > d.size.Load() {
@@ -193,7 +193,7 @@ func (f *memFile) Window(off int64, n int, buf *[]byte) ([]byte, error) {
 		return nil, err
 	}
 	if size := f.data.size.Load(); off < 0 || n < 0 || off > size || int64(n) > size-off {
-		return nil, errBeyond(f.name, off, n, size)
+		return nil, errOutOfRange(f.name, off, n, size)
 	}
 	i, start, size := chunkOf(off)
 	if from, to := off-start, off-start+int64(n); to <= size {

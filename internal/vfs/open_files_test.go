@@ -13,7 +13,7 @@ func TestMaxOpenIsCounted(t *testing.T) {
 	for name, v := range map[string]FS{"memory": NewMemory(), "sim": NewSim(1)} {
 		t.Run(name, func(t *testing.T) {
 			if n := v.MaxOpen(); n != 0 {
-				t.Fatalf("a limit of %d nobody has set", n)
+				t.Fatalf("a limit of %d before any was set", n)
 			}
 			put(t, v, "f", "content")
 			v.(interface{ SetMaxOpen(int) }).SetMaxOpen(3)

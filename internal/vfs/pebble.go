@@ -13,10 +13,10 @@ import (
 )
 
 // pebbleFS is Memory or Sim as pebble sees it: the same files, and on a Sim every change is one of its operations.
-type pebbleFS struct{ fs pebbleGround }
+type pebbleFS struct{ fs linkFS }
 
-// pebbleGround is what pebble needs of a file system beyond FS.
-type pebbleGround interface {
+// linkFS is what pebble needs of a file system beyond FS.
+type linkFS interface {
 	FS
 	// link gives a file a second name. Pebble's checkpoints do that.
 	link(oldname, newname string) error

@@ -17,7 +17,7 @@ func ReadOnly(fsys FS) FS { return readOnly{fsys} }
 type readOnly struct{ FS }
 
 func errReadOnlyFS(op, name string) error {
-	return &fs.PathError{Op: op, Path: name, Err: fmt.Errorf("the file system is for reading: %w", fs.ErrPermission)}
+	return &fs.PathError{Op: op, Path: name, Err: fmt.Errorf("the file system is read-only: %w", fs.ErrPermission)}
 }
 
 func (readOnly) Create(name string, _ int64) (File, error) { return nil, errReadOnlyFS("create", name) }

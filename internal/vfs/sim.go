@@ -213,8 +213,8 @@ func (s *Sim) mutate(describe func() Op, do func() error, fail func(error) error
 	return err
 }
 
-// reading asks the rule about a read.
-func (s *Sim) reading(kind OpKind, h *simHandle, off int64, n int) error {
+// injectRead asks the rule about a read.
+func (s *Sim) injectRead(kind OpKind, h *simHandle, off int64, n int) error {
 	rule := s.rule.Load()
 	if rule == nil {
 		return nil
@@ -252,11 +252,11 @@ func (st *simState) writeSome(r *rand.Rand, p float64) {
 	})
 	i := r.IntN(len(st.busy) + 1)
 	if i < len(st.busy) {
-		st.busy[i].settle(r.Uint64(), r.Float64())
+		st.busy[i].persistSome(r.Uint64(), r.Float64())
 		return
 	}
 	if len(st.queue) > 0 {
 		k := r.IntN(len(st.queue))
-		st.commit(st.needed(k+1, st.queue[k].edits[0].dir))
+		st.commit(st.dependencies(k+1, st.queue[k].edits[0].dir))
 	}
 }

@@ -187,9 +187,9 @@ func (st *simState) free(n *simNode) {
 	}
 }
 
-// needed marks the operations of the queue that must become durable with those of dirs before index end: the earlier
+// dependencies marks the operations of the queue that must become durable with those of dirs before index end: the earlier
 // ones of the same directories, and because a rename belongs to two, so on.
-func (st *simState) needed(end int, dirs ...*simNode) []bool {
+func (st *simState) dependencies(end int, dirs ...*simNode) []bool {
 	marks := make([]bool, len(st.queue))
 	for i := end - 1; i >= 0; i-- {
 		op := st.queue[i]

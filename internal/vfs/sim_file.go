@@ -47,7 +47,7 @@ func (h *simHandle) mutate(kind OpKind, off int64, n int, do func() error, fail 
 }
 
 func (h *simHandle) ReadAt(p []byte, off int64) (int, error) {
-	if err := h.fs.reading(OpRead, h, off, len(p)); err != nil {
+	if err := h.fs.injectRead(OpRead, h, off, len(p)); err != nil {
 		return 0, err
 	}
 	return h.readAt(p, off)
@@ -95,11 +95,11 @@ func (h *simHandle) WriteAt(p []byte, off int64) (n int, err error) {
 
 // Window always copies: the pages of a Sim change in place.
 func (h *simHandle) Window(off int64, n int, buf *[]byte) ([]byte, error) {
-	if err := h.fs.reading(OpWindow, h, off, n); err != nil {
+	if err := h.fs.injectRead(OpWindow, h, off, n); err != nil {
 		return nil, err
 	}
 	if size := h.Size(); off < 0 || n < 0 || off > size || int64(n) > size-off {
-		return nil, errBeyond(h.name, off, n, size)
+		return nil, errOutOfRange(h.name, off, n, size)
 	}
 	return readWindow(windowReader{h}, h.name, off, n, buf)
 }
@@ -139,7 +139,7 @@ func (h *simHandle) Sync() error {
 		h.node.sync()
 		return nil
 	}, func(injected error) error {
-		h.node.lose()
+		h.node.failSync()
 		return injected
 	})
 }

@@ -95,7 +95,7 @@ func (s *Sim) SyncDir(dir string) error {
 	return s.mutate(nameOp(OpSyncDir, dir), func() error {
 		n, err := s.mu.findDir("syncdir", dir)
 		if err == nil {
-			s.mu.commit(s.mu.needed(len(s.mu.queue), n))
+			s.mu.commit(s.mu.dependencies(len(s.mu.queue), n))
 		}
 		return err
 	}, nil)

@@ -87,8 +87,8 @@ func setPage(t []*simPage, shared *bool, i int32, p *simPage) []*simPage {
 	return t
 }
 
-// own returns page i of the live table for writing.
-func (n *simNode) own(i int32, o *simOwner) *simPage {
+// writablePage returns page i of the live table for writing.
+func (n *simNode) writablePage(i int32, o *simOwner) *simPage {
 	p := pageAt(n.pages, i)
 	if p != nil && p.owner == o {
 		return p
@@ -112,10 +112,10 @@ func (n *simNode) mark(i int32, mask uint8) {
 		n.dirty = make(map[int32]uint8)
 	}
 	n.dirty[i] |= mask
-	n.unlose(i, mask) // what is written again will be written out again
+	n.clearLost(i, mask) // what is written again will be written out again
 }
 
-func (n *simNode) unlose(i int32, mask uint8) {
+func (n *simNode) clearLost(i int32, mask uint8) {
 	if left := n.lost[i] &^ mask; left != 0 {
 		n.lost[i] = left
 	} else {
@@ -126,7 +126,7 @@ func (n *simNode) unlose(i int32, mask uint8) {
 func (n *simNode) write(p []byte, off int64, o *simOwner) {
 	for len(p) > 0 {
 		i, in := int32(off/simPageSize), off%simPageSize
-		c := copy(n.own(i, o).data[in:], p)
+		c := copy(n.writablePage(i, o).data[in:], p)
 		n.mark(i, sectorsOf(in, in+int64(c)))
 		p, off = p[c:], off+int64(c)
 	}
@@ -152,7 +152,7 @@ func (n *simNode) shrink(size int64, o *simOwner) {
 	first := int32(size / simPageSize)
 	if in := size % simPageSize; in > 0 {
 		if pageAt(n.pages, first) != nil {
-			clear(n.own(first, o).data[in:])
+			clear(n.writablePage(first, o).data[in:])
 		}
 		if pageAt(n.pages, first) != nil || pageAt(n.durablePages, first) != nil {
 			n.mark(first, sectorsOf(in, simPageSize))
@@ -229,8 +229,8 @@ func (n *simNode) sync() {
 	n.durableSize = n.size
 }
 
-// lose is a sync that failed: what was dirty now counts as clean, and the disk does not have it.
-func (n *simNode) lose() {
+// failSync is a sync that failed: what was dirty now counts as clean, and the disk does not have it.
+func (n *simNode) failSync() {
 	if n.parent != nil {
 		n.parent.failedSyncs++
 	}
@@ -252,8 +252,8 @@ func (n *simNode) dropCache() {
 	clear(n.lost)
 }
 
-// settle makes a drawn share of what is pending durable.
-func (n *simNode) settle(seed uint64, share float64) {
+// persistSome makes a drawn share of what is pending durable.
+func (n *simNode) persistSome(seed uint64, share float64) {
 	for i, mask := range n.dirty {
 		if kept := drawSectors(seed, uint64(i), share, mask); kept != 0 {
 			n.flush(i, kept)

@@ -18,8 +18,8 @@ var delayStep = testkit.SizeFlag("delaystep", 256, 32,
 	"one in so many of the delays of the highest level of TestFiresAtEveryDelay (3) "+
 		"and of TestFiresAtEveryDelayAlone (2) is tried; 1: all of them")
 
-// A shot is a timer, and what became of it.
-type shot struct {
+// A trackedTimer is a timer, and what became of it.
+type trackedTimer struct {
 	timer   *Timer
 	delay   time.Duration
 	want    time.Duration // all times are since the wheel's tick 0
@@ -27,9 +27,9 @@ type shot struct {
 	firings atomic.Int64
 }
 
-// shoot arms a new timer now, at the time that is given.
-func shoot(w *Wheel, begin time.Time, now, delay time.Duration) *shot {
-	s := &shot{delay: delay, want: now}
+// armTracked arms a new timer now, at the time that is given.
+func armTracked(w *Wheel, begin time.Time, now, delay time.Duration) *trackedTimer {
+	s := &trackedTimer{delay: delay, want: now}
 	if delay > 0 {
 		s.want = (now + delay + tick - 1).Truncate(tick)
 	}
@@ -41,10 +41,10 @@ func shoot(w *Wheel, begin time.Time, now, delay time.Duration) *shot {
 	return s
 }
 
-// checkShots waits until long after the last timer and checks that each has fired once, at its tick.
-func checkShots(t *testing.T, begin time.Time, shots []*shot) {
+// checkFired waits until long after the last timer and checks that each has fired once, at its tick.
+func checkFired(t *testing.T, begin time.Time, shots []*trackedTimer) {
 	t.Helper()
-	last := slices.MaxFunc(shots, func(a, b *shot) int { return cmp.Compare(a.want, b.want) }).want
+	last := slices.MaxFunc(shots, func(a, b *trackedTimer) int { return cmp.Compare(a.want, b.want) }).want
 	time.Sleep(time.Until(begin.Add(2*last + time.Hour)))
 	synctest.Wait()
 	for _, s := range shots {
@@ -97,14 +97,14 @@ func fireTogether(t *testing.T, phases []time.Duration, delays func() []time.Dur
 	t.Helper()
 	bubble(t, func(t *testing.T, w *Wheel) {
 		begin := time.Now()
-		var shots []*shot
+		var shots []*trackedTimer
 		for _, now := range phases {
 			time.Sleep(time.Until(begin.Add(now)))
 			for _, d := range delays() {
-				shots = append(shots, shoot(w, begin, now, d))
+				shots = append(shots, armTracked(w, begin, now, d))
 			}
 		}
-		checkShots(t, begin, shots)
+		checkFired(t, begin, shots)
 		checkNoTimer(t, w)
 	})
 }
@@ -128,11 +128,11 @@ func fireAlone(t *testing.T, now time.Duration, delays []time.Duration, idle boo
 				}
 			}
 			time.Sleep(now)
-			var shots []*shot
+			var shots []*trackedTimer
 			for i, d := range some {
-				shots = append(shots, shoot(wheels[i], begin, now, d))
+				shots = append(shots, armTracked(wheels[i], begin, now, d))
 			}
-			checkShots(t, begin, shots)
+			checkFired(t, begin, shots)
 			for _, w := range wheels {
 				checkNoTimer(t, w)
 			}

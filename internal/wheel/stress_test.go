@@ -19,14 +19,14 @@ var manyTimers = flag.Int("timers", 1_000_000,
 	"timers of TestManyTimers, without -long or with the race detector at most 200 000; "+
 		"a tenth of them is pending at once")
 
-// A storm is timers that come and go, in real time.
-type storm struct {
+// A stress is timers that come and go, in real time.
+type stress struct {
 	w     *Wheel
 	begin time.Time
-	live  []atomic.Pointer[drop]             // the timers that may be pending
-	last  [stormThreads]atomic.Pointer[drop] // of each goroutine the one that it armed last
-	left  atomic.Int64                       // timers that have neither fired nor been cancelled
-	over  chan struct{}                      // closed when none is left
+	live  []atomic.Pointer[stressTimer]             // the timers that may be pending
+	last  [stormThreads]atomic.Pointer[stressTimer] // of each goroutine the one that it armed last
+	left  atomic.Int64                              // timers that have neither fired nor been cancelled
+	over  chan struct{}                             // closed when none is left
 
 	armed, fired, cancelled, refused, peak atomic.Int64
 	early, again                           atomic.Int64 // timers that fired too early, that came to another end
@@ -34,15 +34,15 @@ type storm struct {
 
 const stormThreads = 16
 
-// A drop is one timer of a storm.
-type drop struct {
+// A stressTimer is one timer of a storm.
+type stressTimer struct {
 	timer Timer
 	due   time.Duration // it may not fire earlier, counted since the storm's begin
 	ends  atomic.Int32  // how often it has fired or been cancelled
 }
 
-func (s *storm) add(delay time.Duration) *drop {
-	d := &drop{due: time.Since(s.begin) + delay}
+func (s *stress) add(delay time.Duration) *stressTimer {
+	d := &stressTimer{due: time.Since(s.begin) + delay}
 	d.timer.Init(func() {
 		if time.Since(s.begin) < d.due {
 			s.early.Add(1)
@@ -55,7 +55,7 @@ func (s *storm) add(delay time.Duration) *drop {
 	return d
 }
 
-func (s *storm) cancel(d *drop) {
+func (s *stress) cancel(d *stressTimer) {
 	if d == nil {
 		return
 	}
@@ -67,7 +67,7 @@ func (s *storm) cancel(d *drop) {
 	s.end(d)
 }
 
-func (s *storm) end(d *drop) {
+func (s *stress) end(d *stressTimer) {
 	if d.ends.Add(1) != 1 {
 		s.again.Add(1)
 		return
@@ -78,7 +78,7 @@ func (s *storm) end(d *drop) {
 }
 
 // run is one of the goroutines, which has n timers to arm.
-func (s *storm) run(r *rand.Rand, self, n int, longest time.Duration) {
+func (s *stress) run(r *rand.Rand, self, n int, longest time.Duration) {
 	for i := range n {
 		slot := &s.live[r.IntN(len(s.live))]
 		s.cancel(slot.Swap(nil)) // before the next is armed: no more are pending than may be
@@ -121,9 +121,9 @@ func TestManyTimers(t *testing.T) {
 	longest := max(100*time.Millisecond, time.Duration(n)*400*time.Nanosecond)
 
 	r := testkit.Rand(t)
-	s := &storm{w: New(Options{OnPanic: func(v any) { t.Errorf("panic: %v", v) }}), begin: time.Now()}
+	s := &stress{w: New(Options{OnPanic: func(v any) { t.Errorf("panic: %v", v) }}), begin: time.Now()}
 	defer s.w.Close()
-	s.live = make([]atomic.Pointer[drop], n/10)
+	s.live = make([]atomic.Pointer[stressTimer], n/10)
 	s.left.Store(int64(n))
 	s.over = make(chan struct{})
 	var wg sync.WaitGroup

@@ -52,8 +52,8 @@ func (l *list) push(t *Timer) {
 	t.prev.next, l.root.prev = t, t
 }
 
-// take moves all timers of o to the end of l.
-func (l *list) take(o *list) {
+// pushAll moves all timers of o to the end of l.
+func (l *list) pushAll(o *list) {
 	if o.empty() {
 		return
 	}
@@ -223,7 +223,7 @@ func (w *Wheel) advance(n int64) {
 func (w *Wheel) place(t *Timer) {
 	if t.when <= w.mu.now {
 		w.mu.ready.push(t)
-		w.start()
+		w.startWorker()
 		return
 	}
 	l := w.mu.levels[0]
@@ -255,7 +255,7 @@ func (w *Wheel) clock() {
 	alarm := time.NewTimer(0)
 	defer alarm.Stop()
 	for {
-		d, ok := w.turn()
+		d, ok := w.expireBuckets()
 		if !ok {
 			return
 		}
@@ -270,9 +270,9 @@ func (w *Wheel) clock() {
 	}
 }
 
-// turn moves down all buckets that have begun and returns how long it is until the next one begins (never without any),
+// expireBuckets moves down all buckets that have begun and returns how long it is until the next one begins (never without any),
 // or false when the wheel is closed.
-func (w *Wheel) turn() (time.Duration, bool) {
+func (w *Wheel) expireBuckets() (time.Duration, bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.mu.sleep = awake
@@ -281,7 +281,7 @@ func (w *Wheel) turn() (time.Duration, bool) {
 			return 0, false
 		}
 		for len(w.mu.queue) > 0 && w.mu.queue[0].empty() {
-			w.drop()
+			w.popBucket()
 		}
 		if len(w.mu.queue) == 0 {
 			w.mu.sleep = never
@@ -292,21 +292,21 @@ func (w *Wheel) turn() (time.Duration, bool) {
 			w.mu.sleep = b.begin
 			return time.Duration(b.begin)*tick - now, true
 		}
-		w.down(b)
+		w.cascade(b)
 		// Let the others in. Buckets that they fill begin later than b, so b stays on top until it is empty.
 		w.mu.Unlock()
 		w.mu.Lock()
 	}
 }
 
-// down moves timers of b, the first bucket in the queue, which has begun, and drops b when none is left.
-func (w *Wheel) down(b *bucket) {
+// cascade moves timers of b, the first bucket in the queue, which has begun, and drops b when none is left.
+func (w *Wheel) cascade(b *bucket) {
 	if b.begin > w.mu.now {
 		w.advance(b.begin)
 	}
 	if b.level.width == 1 {
-		w.mu.ready.take(&b.list)
-		w.start()
+		w.mu.ready.pushAll(&b.list)
+		w.startWorker()
 	}
 	for i := 0; i < moveBatch && !b.empty(); i++ {
 		t := b.root.next
@@ -314,9 +314,9 @@ func (w *Wheel) down(b *bucket) {
 		w.place(t)
 	}
 	if b.empty() {
-		w.drop()
+		w.popBucket()
 	}
 }
 
-// drop removes the first bucket from the queue.
-func (w *Wheel) drop() { heap.Pop(&w.mu.queue).(*bucket).queued = false }
+// popBucket removes the first bucket from the queue.
+func (w *Wheel) popBucket() { heap.Pop(&w.mu.queue).(*bucket).queued = false }

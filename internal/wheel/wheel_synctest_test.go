@@ -321,7 +321,7 @@ func TestScheduleWhileClockIsLate(t *testing.T) {
 			return c
 		}
 		turn := func() time.Duration {
-			d, _ := w.turn()
+			d, _ := w.expireBuckets()
 			synctest.Wait()
 			return d
 		}

@@ -30,8 +30,8 @@ func spread(i int) time.Duration {
 // shuffled is an order in which neighbours in a bucket are not neighbours in memory.
 func shuffled(live int) []int { return rand.New(rand.NewPCG(1, 2)).Perm(live) }
 
-// must ends a benchmark in which a timer that has to be pending is not.
-func must(b *testing.B, pending bool) {
+// mustBePending ends a benchmark in which a timer that has to be pending is not.
+func mustBePending(b *testing.B, pending bool) {
 	if !pending {
 		b.Fatal("a timer is not pending")
 	}
@@ -52,7 +52,7 @@ func benchmarkWheel(b *testing.B, live int) {
 		for b.Loop() {
 			timer := NewTimer(func() {})
 			w.Schedule(timer, timeout)
-			must(b, w.Cancel(timer))
+			mustBePending(b, w.Cancel(timer))
 		}
 	})
 	b.Run("again", func(b *testing.B) {
@@ -60,7 +60,7 @@ func benchmarkWheel(b *testing.B, live int) {
 		b.ReportAllocs()
 		for b.Loop() {
 			w.Schedule(timer, timeout)
-			must(b, w.Cancel(timer))
+			mustBePending(b, w.Cancel(timer))
 		}
 	})
 	b.Run("parallel", func(b *testing.B) {
@@ -81,12 +81,12 @@ func benchmarkWheel(b *testing.B, live int) {
 		r := rand.New(rand.NewPCG(3, 4))
 		for b.Loop() {
 			i := r.IntN(live)
-			must(b, w.Cancel(timers[i]))
+			mustBePending(b, w.Cancel(timers[i]))
 			w.Schedule(timers[i], spread(i))
 		}
 	})
 	for _, timer := range timers {
-		must(b, w.Cancel(timer))
+		mustBePending(b, w.Cancel(timer))
 	}
 }
 
@@ -101,7 +101,7 @@ func benchmarkAfterFunc(b *testing.B, live int) {
 	b.Run("new", func(b *testing.B) {
 		b.ReportAllocs()
 		for b.Loop() {
-			must(b, time.AfterFunc(timeout, func() {}).Stop())
+			mustBePending(b, time.AfterFunc(timeout, func() {}).Stop())
 		}
 	})
 	b.Run("again", func(b *testing.B) {
@@ -109,7 +109,7 @@ func benchmarkAfterFunc(b *testing.B, live int) {
 		b.ReportAllocs()
 		for b.Loop() {
 			timer.Reset(timeout)
-			must(b, timer.Stop())
+			mustBePending(b, timer.Stop())
 		}
 	})
 	b.Run("parallel", func(b *testing.B) {
@@ -130,12 +130,12 @@ func benchmarkAfterFunc(b *testing.B, live int) {
 		r := rand.New(rand.NewPCG(3, 4))
 		for b.Loop() {
 			i := r.IntN(live)
-			must(b, timers[i].Stop())
+			mustBePending(b, timers[i].Stop())
 			timers[i].Reset(spread(i))
 		}
 	})
 	for _, timer := range timers {
-		must(b, timer.Stop())
+		mustBePending(b, timer.Stop())
 	}
 }
 

@@ -1,11 +1,11 @@
 package wheel
 
-// start starts a worker if there is a timer for it and no other worker is on its way. The caller holds mu.
+// startWorker starts a worker if there is a timer for it and no other worker is on its way. The caller holds mu.
 //
 // One at a time is enough: a worker that takes a timer and leaves others behind starts the next worker before it calls
 // the function. So somebody comes for the rest even if that function never returns; and when the functions are quick,
 // the workers that exist take all timers before many more have come.
-func (w *Wheel) start() {
+func (w *Wheel) startWorker() {
 	if w.mu.starting || w.mu.closed || w.mu.ready.empty() {
 		return
 	}
@@ -18,16 +18,16 @@ func (w *Wheel) start() {
 // is in.
 func (w *Wheel) work() {
 	defer w.running.Done() // also when a function calls runtime.Goexit
-	f, ok := w.next(true)
+	f, ok := w.nextReady(true)
 	for ok {
 		w.call(f)
-		f, ok = w.next(false)
+		f, ok = w.nextReady(false)
 	}
 }
 
-// next takes the first timer that is ready and returns its function, or false if there is none. It is where a timer
+// nextReady takes the first timer that is ready and returns its function, or false if there is none. It is where a timer
 // stops being pending: from here on Cancel reports false.
-func (w *Wheel) next(fresh bool) (func(), bool) {
+func (w *Wheel) nextReady(fresh bool) (func(), bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if fresh {
@@ -38,7 +38,7 @@ func (w *Wheel) next(fresh bool) (func(), bool) {
 	}
 	t := w.mu.ready.root.next
 	t.unlink()
-	w.start()
+	w.startWorker()
 	return t.fn, true
 }
 
@@ -46,13 +46,13 @@ func (w *Wheel) next(fresh bool) (func(), bool) {
 func (w *Wheel) call(f func()) {
 	defer func() {
 		if v := recover(); v != nil {
-			w.report(v)
+			w.reportPanic(v)
 		}
 	}()
 	f()
 }
 
-func (w *Wheel) report(v any) {
+func (w *Wheel) reportPanic(v any) {
 	if w.onPanic == nil {
 		return
 	}
