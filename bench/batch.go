@@ -10,8 +10,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// The limit loops have an encoder and a decoder of their own for RecordBatch v2, so that nothing of what they are a
-// limit for is in them.
+// The limit loops have their own encoder and decoder for RecordBatch v2, so that they share no code with Runnel.
 
 const (
 	batchHeader = 61       // bytes before the first record

@@ -13,10 +13,10 @@ type call func(key, value []byte) (offset int64, err error)
 type callers struct {
 	gen      *generator
 	calls    []call
-	receipts [][]int64 // the offsets that each shard was told
+	receipts [][]int64 // the offsets in each shard's receipts
 }
 
-// newCallers makes as many callers as calls; each has room for n receipts.
+// newCallers creates as many callers as calls; each has room for n receipts.
 func newCallers(g *generator, calls []call, n int) *callers {
 	c := &callers{gen: g, calls: calls, receipts: make([][]int64, len(calls))}
 	for shard := range c.receipts {
@@ -25,7 +25,7 @@ func newCallers(g *generator, calls []call, n int) *callers {
 	return c
 }
 
-// run has each caller send its next n records. Only if each is set, the clock is read for every call.
+// run has each caller send its next n records. Single calls are timed only if each is set.
 func (c *callers) run(n int, each bool) (sample, error) {
 	errs := make([]error, len(c.calls))
 	took := make([]time.Duration, 0)

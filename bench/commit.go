@@ -8,9 +8,9 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// COMMIT: every shard is a caller of CommitOffsets with a partition for itself, whose records are durable: it commits
-// the position behind each of them in turn. What it has committed is read back at once, on both sides, and the last
-// positions once more after everything has been closed and opened again.
+// COMMIT: every shard is a caller of CommitOffsets with its own partition of durable records. It commits the position
+// after each record in turn. Both sides read each commit back at once, and the last positions again after closing and
+// reopening.
 
 // commitGroups has each caller commit with a consumer, and a group, of its own.
 func commitGroups(_ context.Context, e *env, w *workload) (*job, error) {
@@ -96,7 +96,7 @@ func committer(ctx context.Context, s *session, group string) (stream.Consumer, 
 	return consumer, nil
 }
 
-// commitCall commits the position behind one record after the other, and returns where the group stands then.
+// commitCall commits the position after each record in turn, and returns the group's committed offset.
 func commitCall(ctx context.Context, consumer stream.Consumer, tp stream.TopicPartition) call {
 	o := stream.Offsets{}
 	next := int64(0)
@@ -111,7 +111,7 @@ func commitCall(ctx context.Context, consumer stream.Consumer, tp stream.TopicPa
 	}
 }
 
-// run has the callers commit, and compares what they were told.
+// run has the callers commit, and checks the offsets that they read back.
 func (c *commitWork) run(calls []call) (sample, error) {
 	n := c.w.perShard(c.e)
 	callers := newCallers(c.gen, calls, n)
@@ -130,7 +130,7 @@ func (c *commitWork) run(calls []call) (sample, error) {
 	return taken, nil
 }
 
-// checkLast compares what is there after everything has been opened again with the last commit of a shard.
+// checkLast compares the offset found after reopening with the last commit of a shard.
 func (c *commitWork) checkLast(shard int, at int64) error {
 	if n := c.w.perShard(c.e); at != int64(n) {
 		return fmt.Errorf("partition %d of %s: offset %d is committed after opening again where %d was",
@@ -139,7 +139,7 @@ func (c *commitWork) checkLast(shard int, at int64) error {
 	return nil
 }
 
-// committed asks somebody who is not of the group.
+// committed reads the committed offset from outside the group.
 func (c *commitWork) committed(ctx context.Context, client stream.Client, shard int) (int64, error) {
 	group, tp := c.groupOf(shard), partition(shard)
 	infos, err := client.Admin().Groups(ctx, group)

@@ -155,7 +155,7 @@ func (c *consumeWork) runnel(ctx context.Context) (_ sample, err error) {
 	return taken, err
 }
 
-// checkTallies compares the tallies of a timed pass with what they have to be.
+// checkTallies compares the tallies of a timed pass with the expected ones.
 func (c *consumeWork) checkTallies(got []tally) error {
 	for p, want := range c.want {
 		if got[p] != want {

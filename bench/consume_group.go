@@ -29,7 +29,7 @@ type groupWork struct {
 	groups int // that have read
 }
 
-// group returns readers that are a group nobody has been in.
+// group returns readers that form a new group.
 func (g *groupWork) group(parts []*partitionReader) *groupReaders {
 	g.groups++
 	return newGroupReaders(g.session.client, fmt.Sprintf("group-%d", g.groups), g.borrow, parts)

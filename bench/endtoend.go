@@ -178,7 +178,7 @@ func (w *endToEndWork) channel(ctx context.Context) (sample, error) {
 	return taken, err
 }
 
-// mapped is what a log does for this at the least: the log of P4's limit, whose reader decodes in place.
+// mapped does the minimum that a log must do here: it is the log of P4's limit, with a reader that decodes in place.
 func (w *endToEndWork) mapped(ctx context.Context) (_ sample, err error) {
 	dir, remove, err := w.e.scratch()
 	if err != nil {
@@ -225,7 +225,7 @@ func (w *endToEndWork) mapped(ctx context.Context) (_ sample, err error) {
 	return taken, nil
 }
 
-// follow reads a log as it grows, until nobody wakes it any more.
+// follow reads a log as it grows, until the wake-ups end.
 func follow(l *limitLog, wake <-chan struct{}, t *transit) error {
 	var rs []stream.Record
 	at := 0

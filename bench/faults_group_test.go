@@ -67,7 +67,7 @@ func (l *listener) Revoked(tps []stream.TopicPartition) {
 	l.revoked(l.RebalanceListener, tps)
 }
 
-// ownerships are faults of who has which partition.
+// ownerships are faults in the ownership of partitions.
 func ownerships() []fault {
 	hear := func(name string, l listener) fault {
 		return fault{name: name, listen: func(inner stream.RebalanceListener) stream.RebalanceListener {
@@ -118,8 +118,7 @@ func ownerships() []fault {
 	}
 }
 
-// A group that has its partitions is not taken for settled while one has no owner, or one member has more than its
-// share.
+// A group does not count as stable while a partition has no owner, or a member has more than its share.
 func TestOwners(t *testing.T) {
 	tps := func(from, to int32) (tps []stream.TopicPartition) {
 		for p := from; p < to; p++ {
@@ -143,10 +142,10 @@ func TestOwners(t *testing.T) {
 		settled bool
 	}{
 		{func() { a.Assigned(tps(0, 7)) }, false}, // the other one has nothing
-		{func() { a.Revoked(tps(2, 7)) }, false},  // nobody has them
+		{func() { a.Revoked(tps(2, 7)) }, false},  // they have no owner
 		{func() { b.Assigned(tps(2, 7)) }, false}, // 2 and 5
 		{func() { b.Revoked(tps(2, 4)) }, false},
-		{func() { a.Assigned(tps(2, 3)) }, false}, // 3 and 3, and one that nobody has
+		{func() { a.Assigned(tps(2, 3)) }, false}, // 3 and 3, and one without an owner
 		{func() { a.Assigned(tps(3, 4)) }, true},  // 4 and 3
 	} {
 		s.do()

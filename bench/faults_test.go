@@ -30,7 +30,7 @@ type fault struct {
 // victim is the offset of the record that something happens to.
 const victim = 3
 
-// at finds the record of an offset, or the first one behind it if that is a marker's.
+// at finds the record of an offset, or the first one after it if that is a marker's.
 func at(rs []stream.Record, offset int64) int {
 	i := slices.IndexFunc(rs, func(r stream.Record) bool { return r.Offset >= offset })
 	if i == 0 && rs[0].Offset != offset {
@@ -364,8 +364,8 @@ func faultsOf(w *workload) (all []fault) {
 	return all
 }
 
-// What is lost, doubled, exchanged or wrong anywhere between those who send, read, commit or share and the log is
-// noticed by every workload: exit status 1, and no result.
+// Every workload notices what is lost, duplicated, reordered or wrong in producing, reading, committing or assigning.
+// It exits with status 1 and prints no result.
 func TestFaultIsNoResult(t *testing.T) {
 	for _, w := range workloads {
 		if !testkit.Long() && w.name != "P1" {
@@ -389,14 +389,14 @@ func TestFaultIsNoResult(t *testing.T) {
 	}
 }
 
-// What a timed pass over records has delivered is compared too, and not only what the pass behind it has.
+// What a timed pass over records has delivered is compared too, and not only what the pass after it has.
 func TestFaultInTimedPassIsNoResult(t *testing.T) {
 	testkit.LongOnly(t, "runs dozens of workloads on disk")
 	for name, readers := range map[string]int{"P8": 1, "P8/g1": 1, "P8/g4": 4} {
 		for _, f := range deliveries() {
 			switch {
 			case f.name == "another value" || f.name == "another key" || f.name == "a header" || f.name == "another topic":
-				continue // only the pass behind it looks at all bytes
+				continue // only the pass after it looks at all bytes
 			case f.name == "an end too early" && name != "P8":
 				continue // a group is given up when it has waited for too long: TestGroupThatStopsIsGivenUp
 			}

@@ -139,7 +139,7 @@ func TestPlaces(t *testing.T) {
 	}
 }
 
-// A promise that was kept with an error is no receipt.
+// A callback with an error does not count as a receipt.
 func TestTold(t *testing.T) {
 	told := newReceiptLog(2, 1)
 	told.promise(stream.Receipt{Partition: 1, Offset: 7}, nil)

@@ -11,14 +11,14 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// stallTimeout is how long nothing may happen before a run is given up.
+// stallTimeout is how long a run may make no progress before it fails.
 const stallTimeout = 10 * time.Second
 
-// idleWait is how long a member of a group waits in a poll: so long nothing must come behind the last records.
+// idleWait is how long a group member waits in a poll. No record may arrive for this long after the last ones.
 const idleWait = 20 * time.Millisecond
 
-// A partitionReader is a partition that a group reads, from its first record up to end. Its records come to take in one order,
-// whoever of the members has them.
+// A partitionReader is a partition that a group reads, from its first record up to end. Its records are passed to take
+// in order, whichever member polls them.
 type partitionReader struct {
 	end  int64
 	take func(partition int, rs []stream.Record) error
@@ -34,10 +34,10 @@ type groupReaders struct {
 	parts  []*partitionReader
 
 	records int           // of all partitions
-	left    atomic.Int32  // partitions whose ends have not come
+	left    atomic.Int32  // partitions not yet read to the end
 	moved   atomic.Int64  // when records last came, since clock.begin
-	clock   stopwatch     // runs from the joining
-	taken   sample        // until the last record; set by who has got it
+	clock   stopwatch     // starts when the members join
+	taken   sample        // until the last record; set by the member that got it
 	failed  chan struct{} // closed when a member has failed
 	once    sync.Once
 }
@@ -56,8 +56,7 @@ func newGroupReaders(client stream.Client, group string, borrow bool, parts []*p
 	return g
 }
 
-// read returns when the members have read everything, have found no more, and have left. What the group has committed
-// is all of it then.
+// read returns when the members have read everything, found no more, and left. The group has then committed everything.
 func (g *groupReaders) read(ctx context.Context, members int) (sample, error) {
 	errs := make([]error, members)
 	g.clock = startStopwatch()
@@ -100,7 +99,7 @@ func (g *groupReaders) runMember(ctx context.Context) (err error) {
 	}
 }
 
-// dispatch gives the records of a poll to their partitions.
+// dispatch passes the records of a poll to their partitions.
 func (g *groupReaders) dispatch(rs []stream.Record) error {
 	for len(rs) > 0 {
 		p, n := rs[0].Partition, 1
@@ -140,7 +139,7 @@ func (g *groupReaders) dispatchPartition(partition int, rs []stream.Record) erro
 	return nil
 }
 
-// checkCommitted says whether the group stands at the end of every partition, as after automatic commits it has to.
+// checkCommitted checks that automatic commits have brought the group to the end of every partition.
 func (g *groupReaders) checkCommitted(ctx context.Context) error {
 	infos, err := g.client.Admin().Groups(ctx, g.config.Group)
 	if err != nil {
@@ -158,7 +157,7 @@ func (g *groupReaders) checkCommitted(ctx context.Context) error {
 
 // consume adds the records of a partition.
 func (t *tally) consume(_ int, rs []stream.Record) error {
-	sum := *t // and not in place: the members' tallies lie beside each other
+	sum := *t // and not in place: the members' tallies lie concurrently
 	sum.addAll(rs)
 	*t = sum
 	return nil

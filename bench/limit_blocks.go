@@ -56,7 +56,7 @@ func (e *env) syncedBlocks(n, row int) (_ sample, err error) {
 	return taken, err
 }
 
-// sameBlocks says whether a file is the first n values of the generator.
+// sameBlocks reports whether a file is the first n values of the generator.
 func sameBlocks(file []byte, g *generator, n int) (int, error) {
 	for i := range n {
 		if len(file) < g.size || !slices.Equal(file[:g.size], g.value(0, i)) {

@@ -7,13 +7,13 @@ import (
 	"time"
 )
 
-// commitLog is the least that a log does for AcksSynced: whoever comes first writes what has gathered while the write
-// before was under way, one batch in one write, and syncs it for all who wait.
+// commitLog is the minimum that a log does for AcksSynced. The first caller becomes the leader: it writes the records
+// that gathered during the previous write, as one batch in one write, and syncs for all waiters.
 type commitLog struct {
 	f    *os.File
 	open struct {
 		sync.Mutex
-		*commitGroup // nil: nobody waits
+		*commitGroup // nil if there are no waiters
 	}
 	write struct {
 		sync.Mutex
@@ -76,14 +76,14 @@ func (l *commitLog) commit(g *commitGroup) {
 	close(g.done)
 }
 
-// gather lets those come that the write before has woken, for as long as yielding brings some, and ends the gathering. A
-// leader who did not would sync for himself and a few, and the others would wait for two syncs: that is a third slower.
+// gather yields for as long as that brings in callers woken by the previous write, then closes the group. Otherwise the
+// leader would sync for only a few callers and the others would wait for two syncs, which is a third slower.
 func (l *commitLog) gather(g *commitGroup) {
 	for before := 0; ; {
 		l.open.Lock()
 		count := g.count
 		if count == before {
-			l.open.commitGroup = nil // whoever comes now begins the next one
+			l.open.commitGroup = nil // the next caller starts a new group
 		}
 		l.open.Unlock()
 		if count == before {

@@ -17,7 +17,7 @@ const (
 	offsetValueSize = 20
 )
 
-// quietLogger is a logger for a database that nobody watches.
+// quietLogger discards pebble's log messages.
 type quietLogger struct{}
 
 func (quietLogger) Infof(string, ...any)  {}

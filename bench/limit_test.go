@@ -85,7 +85,7 @@ func TestFaultyLimitIsNoticed(t *testing.T) {
 	}
 }
 
-// A log that is full says so, and writes nothing behind its room.
+// A log that is full says so, and writes nothing after its room.
 func TestLimitFull(t *testing.T) {
 	s, err := newSpace(filepath.Join(t.TempDir(), "limit"), 4<<10)
 	if err != nil {

@@ -12,9 +12,9 @@ import (
 // decisionSize is about what Runnel's store writes for the decision on a transaction in a few partitions.
 const decisionSize = 256
 
-// txnLog is the least that a transaction takes: what goes to each partition is a batch in a file of its own, which are
-// synced all at once; and when that is done, a decision in another file is. No markers, and so nobody could tell what
-// is decided before he has read that.
+// txnLog is the minimum that a transaction costs. Each partition's records are one batch in a file of its own, and
+// these files are synced concurrently. Then a decision is synced in another file. There are no markers, so a reader
+// would need that file to know the outcome.
 type txnLog struct {
 	parts     []*os.File
 	at        []int64 // where the next batch of each goes

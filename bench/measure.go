@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// A sample is what one side of a workload has made of one round.
+// A sample is the measurement of one side of a workload in one round.
 type sample struct {
 	seconds  float64
 	read     int           // records that were read back and found to be what was sent
@@ -21,8 +21,8 @@ type sample struct {
 // runnelLabel is the label of the first side.
 const runnelLabel = "Runnel"
 
-// A side is one of those that are compared in a workload. Its run does the work once, from a clean start, and returns
-// an error unless everything it wrote was read back.
+// A side is one of the implementations that a workload compares. Its run does the work once, from a clean start, and
+// returns an error unless everything it wrote was read back.
 type side struct {
 	label string
 	run   func(ctx context.Context) (sample, error)
@@ -34,7 +34,7 @@ type stopwatch struct {
 	mallocs uint64
 }
 
-// startStopwatch collects garbage first, so that nobody pays for what was before.
+// startStopwatch collects garbage first, so that no side pays for earlier work.
 func startStopwatch() stopwatch {
 	runtime.GC()
 	var m runtime.MemStats
@@ -92,7 +92,7 @@ func measure(ctx context.Context, e *env, w *workload, rounds int) (_ *result, e
 	return newResult(e, w, all), nil
 }
 
-// summarize makes a side's figures of its rounds.
+// summarize computes a side's figures from its rounds.
 func summarize(label string, samples []sample, records int) figures {
 	of := func(get func(sample) float64) []float64 {
 		all := make([]float64, len(samples))

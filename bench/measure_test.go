@@ -60,8 +60,7 @@ func TestSummarize(t *testing.T) {
 	}
 }
 
-// A record whose promise has not been kept is noticed, and so is one whose promise has been kept twice or with an
-// error.
+// A callback that never runs, runs twice or reports an error is noticed.
 func TestPromises(t *testing.T) {
 	failed := errors.New("failed")
 	for _, c := range []struct {

@@ -8,18 +8,17 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// owners is what the members of a group have been told of who has which partition of the topic. At no time may two have
-// one.
+// owners tracks the owner of each partition, as reported to the members' listeners. A partition must never have two.
 type owners struct {
 	mu      sync.Mutex
 	of      []int             // the number of each partition's owner, 0: none
 	has     map[int]int       // how many partitions a member has, without those that have none
 	members int               // that have to share them
-	settled chan stableResult // gets one when they do; nil: nobody waits
-	err     error             // the first thing that was wrong
+	settled chan stableResult // receives once they do; nil if there is no waiter
+	err     error             // the first error
 }
 
-// A stableResult is when a group has settled, or why it never will.
+// A stableResult is the time at which a group became stable, or the reason why it never will.
 type stableResult struct {
 	at  time.Time
 	err error
@@ -29,8 +28,8 @@ func newOwners(partitions int) *owners {
 	return &owners{of: make([]int, partitions), has: map[int]int{}}
 }
 
-// expect returns where it will be told when so many members share all partitions evenly. The group must not be like
-// that already.
+// expect returns a channel that receives when that many members share all partitions evenly. The group must not be in
+// that state already.
 func (o *owners) expect(members int) <-chan stableResult {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -42,7 +41,7 @@ func (o *owners) expect(members int) <-chan stableResult {
 	return settled
 }
 
-// fail makes whoever waits, and will wait, hear of an error.
+// fail reports an error to the current waiter and to later ones.
 func (o *owners) fail(err error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -56,7 +55,7 @@ func (o *owners) failLocked(err error) {
 	}
 }
 
-// notify tells who waits; o.mu is held.
+// notify wakes the waiter; o.mu is held.
 func (o *owners) notify() {
 	if o.settled != nil && (o.err != nil || o.balanced()) {
 		o.settled <- stableResult{time.Now(), o.err}
@@ -64,7 +63,7 @@ func (o *owners) notify() {
 	}
 }
 
-// balanced says whether every partition has an owner, and no member more than another but for the remainder; o.mu is
+// balanced reports whether every partition has an owner, and no member more than another but for the remainder; o.mu is
 // held.
 func (o *owners) balanced() bool {
 	if len(o.has) != min(o.members, len(o.of)) {
@@ -92,7 +91,7 @@ func (o *owners) ownedBy(member int) (tps []stream.TopicPartition) {
 	return tps
 }
 
-// transfer moves partitions from one owner to another; 0 is nobody.
+// transfer moves partitions from one owner to another; 0 means no owner.
 func (o *owners) transfer(tps []stream.TopicPartition, from, to int) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -115,7 +114,7 @@ func (o *owners) transfer(tps []stream.TopicPartition, from, to int) {
 	o.notify()
 }
 
-// A member's listener.
+// An ownerListener is the rebalance listener of one member.
 type ownerListener struct {
 	all    *owners
 	number int // from 1 on

@@ -51,7 +51,7 @@ func printTable(w io.Writer, results []*result) error {
 	return err
 }
 
-// printLimits says what the limits of a workload are and what they have done, behind its name in so many columns.
+// printLimits describes the limits of a workload and their figures, after its name padded to the given width.
 func printLimits(b *strings.Builder, r *result, width int) {
 	if r.Label != runnelLabel {
 		fmt.Fprintf(b, "%-*s  %s\n", width, r.Name, r.Label)

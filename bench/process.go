@@ -8,9 +8,9 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// PROCESS: a group of one reads all partitions of one topic and sends each record, as it is, to the partition of the
-// same number of another: by Process, exactly once, and beside that by the loop that a program would write which does
-// without, at least once. Both commit for each poll.
+// PROCESS: a group of one member copies every record of one topic to the same partition of another. One side uses
+// Process (exactly once), the other the loop that a program would write without it (at least once). Both commit once
+// per poll.
 
 // copies is the topic that they write to, and the group.
 const copies = "copies"
@@ -40,7 +40,7 @@ type processWork struct {
 	gen *generator
 }
 
-// runCopy fills a topic, has it copied, and compares the copies and how far the group has come.
+// runCopy fills a topic, has it copied, and checks the copies and the group's committed offsets.
 func (p *processWork) runCopy(
 	ctx context.Context, work func(context.Context, *session, *receiptLog) (sample, error),
 ) (_ sample, err error) {
@@ -110,7 +110,7 @@ func (e *endCounter) observe(rs []stream.Record) {
 // errCopied ends Process.
 var errCopied = errors.New("all is copied")
 
-// exactlyOnce ends when Process comes with what was sent behind the last record, as it does when it has committed that.
+// exactlyOnce ends when Process delivers the extra record sent after the last one: the last one is committed by then.
 func (p *processWork) exactlyOnce(ctx context.Context, s *session, told *receiptLog) (taken sample, err error) {
 	behind, err := s.client.NewProducer(ctx, stream.ProducerConfig{
 		Acks: stream.AcksWritten, Partitioner: stream.ManualPartitioner(),
@@ -151,7 +151,9 @@ func send(ctx context.Context, to stream.Sender, rs []stream.Record, promise fun
 	}
 }
 
-func (p *processWork) atLeastOnce(ctx context.Context, s *session, told *receiptLog, acks stream.Acks) (_ sample, err error) {
+func (p *processWork) atLeastOnce(
+	ctx context.Context, s *session, told *receiptLog, acks stream.Acks,
+) (_ sample, err error) {
 	e, promise := p.ends(), told.promise
 	c := startStopwatch()
 	producer, err := s.client.NewProducer(ctx, stream.ProducerConfig{Acks: acks, Partitioner: stream.ManualPartitioner()})
@@ -177,7 +179,7 @@ func (p *processWork) atLeastOnce(ctx context.Context, s *session, told *receipt
 		if err := producer.Flush(ctx); err != nil {
 			return sample{}, err
 		}
-		if told.err != nil { // promises have run
+		if told.err != nil { // the callbacks have run
 			return sample{}, told.err
 		}
 		if err := consumer.Commit(ctx); err != nil {

@@ -10,7 +10,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// P1 to P3: every shard is a producer with a partition for itself.
+// P1 to P3: every shard is a producer with a partition of its own.
 
 func produceAsync(_ context.Context, e *env, w *workload) (*job, error) {
 	p := &asyncWork{e: e, w: w, gen: newGenerator(w.valueSize)}
@@ -30,7 +30,7 @@ type asyncWork struct {
 	gen *generator
 }
 
-// receiptCounter counts the receipts of one producer. They come one at a time, and the producer's Flush comes behind them.
+// receiptCounter counts the receipts of one producer. They arrive one at a time, before its Flush returns.
 type receiptCounter struct {
 	next int64 // the offset that comes next
 	err  error // the first that was wrong
@@ -48,7 +48,7 @@ func (p *receiptCounter) add(offset int64, err error) {
 
 func (p *receiptCounter) promise(r stream.Receipt, err error) { p.add(r.Offset, err) }
 
-// check says whether n promises have been kept.
+// check verifies that n callbacks have run without error.
 func (p *receiptCounter) check(n int) error {
 	if p.err == nil && p.next != int64(n) {
 		return fmt.Errorf("%d receipts for %d records", p.next, n)
@@ -107,8 +107,7 @@ func eachShard(n int, work func(shard int)) {
 	wg.Wait()
 }
 
-// sendAsync sends the first n records of a shard to the partition of the same number, and returns when their promises
-// have been kept.
+// sendAsync sends the first n records of a shard to the partition of the same number, and waits for their callbacks.
 func sendAsync(ctx context.Context, p stream.Producer, g *generator, shard, n int) error {
 	var kept receiptCounter
 	promise := kept.promise

@@ -38,8 +38,8 @@ func produceSynced(_ context.Context, e *env, w *workload) (*job, error) {
 	}, nil
 }
 
-// run has the callers send the records of the clock and those besides. Where single calls are measured apart, they are
-// the ones besides.
+// run has the callers send the timed records and the extra ones. If single calls are timed separately, the extra
+// records are used for that.
 func (p *syncWork) run(c *callers) (sample, error) {
 	n, extra := p.w.perShard(p.e), p.w.extra(p.e)
 	taken, err := c.run(n, extra == 0)
@@ -137,7 +137,7 @@ func (p *syncWork) limitSynced(context.Context) (_ sample, err error) {
 	return taken, err
 }
 
-// check compares a limit's log with what the callers have sent and been told.
+// check compares a limit's log with the callers' records and receipts.
 func (p *syncWork) check(c *callers, log []byte) (int, error) {
 	check := c.checker()
 	if err := checkLog(log, check); err != nil {

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// REBALANCE: members of one group poll a topic without records. One more joins, and leaves; the time of one of both is
-// taken, until every partition has its owner again.
+// REBALANCE: members of one group poll an empty topic. One more member joins and leaves. Either the join or the leave
+// is timed, until every partition has an owner again.
 
 // sharedPartitions is how many partitions the members share.
 const sharedPartitions = 100
@@ -45,7 +45,7 @@ func newRebalanceJob(ctx context.Context, e *env, w *workload, leaving bool) (_ 
 type rebalanceWork struct {
 	e       *env
 	w       *workload
-	leaving bool // its time is taken, and not that of joining
+	leaving bool // time the leave instead of the join
 	session *session
 	owners  *owners
 
@@ -62,8 +62,8 @@ func (r *rebalanceWork) close() error {
 	return errors.Join(append(errs, r.session.close())...)
 }
 
-// await takes the time from a change to when so many members share the partitions, and compares what everybody says of
-// it.
+// await measures the time from a change until that many members share the partitions, and checks that the group and its
+// members agree.
 func (r *rebalanceWork) await(ctx context.Context, members int, change func() error) (sample, error) {
 	settled := r.owners.expect(members)
 	c := startStopwatch()

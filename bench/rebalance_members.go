@@ -26,7 +26,8 @@ func (r *rebalanceWork) join(ctx context.Context) error {
 	r.mu.Unlock()
 	var err error
 	m.consumer, err = r.session.client.NewConsumer(ctx, stream.ConsumerConfig{
-		Group: rebalanceGroup, Topics: []string{topic}, Reset: stream.ResetEarliest, Listener: ownerListener{r.owners, m.number},
+		Group: rebalanceGroup, Topics: []string{topic}, Reset: stream.ResetEarliest,
+		Listener: ownerListener{r.owners, m.number},
 	})
 	if err != nil {
 		return err
@@ -63,7 +64,7 @@ func (m *member) close(ctx context.Context) error {
 	return err
 }
 
-// awaitStable waits until all members are in one generation, and compares who has what there.
+// awaitStable waits until all members are in one generation, and checks their assignments.
 func (r *rebalanceWork) awaitStable(ctx context.Context) error {
 	for {
 		infos, err := r.session.client.Admin().Groups(context.WithoutCancel(ctx), rebalanceGroup)
@@ -84,8 +85,8 @@ func (r *rebalanceWork) awaitStable(ctx context.Context) error {
 	}
 }
 
-// checkAssignments compares what the group says with what the members say and have been told. That is all partitions, evenly,
-// each once.
+// checkAssignments checks that the group, the members and their listeners agree. Every partition is assigned once, and
+// the shares are even.
 func (r *rebalanceWork) checkAssignments(info stream.GroupInfo) error {
 	if len(info.Members) != len(r.members) {
 		return fmt.Errorf("a group of %d members says that it has %d", len(r.members), len(info.Members))

@@ -11,8 +11,8 @@ const keySize = 16
 // valuesSize is about how many bytes of values a generator keeps: they fit into a second-level cache.
 const valuesSize = 384 << 10
 
-// A generator makes records that depend on nothing but their shard and number, so that whoever reads them back can
-// compute what they have to be. A shard is the row of records of one sender. A generator is read-only.
+// A generator creates records that depend only on their shard and number, so that a reader can compute what to expect.
+// A shard is the sequence of records of one sender. A generator is read-only.
 type generator struct {
 	size   int // of a value
 	values [][]byte
@@ -62,7 +62,7 @@ func (g *generator) key(k *[keySize]byte, shard, i int) {
 	binary.BigEndian.PutUint32(k[12:], (uint32(i)+uint32(shard)*977)*2654435761)
 }
 
-// value returns the value of a shard's record number i, which is shared: nobody may change it.
+// value returns the value of a shard's record number i. It is shared and must not be modified.
 func (g *generator) value(shard, i int) []byte {
 	return g.values[(i+shard*17)&(len(g.values)-1)]
 }

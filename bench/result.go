@@ -77,7 +77,7 @@ func (r *result) setRatioTo(w *workload, earlier []*result) {
 	}
 }
 
-// An environment is what figures of different runs cannot be compared without.
+// An environment holds what is needed to compare the figures of different runs.
 type environment struct {
 	Go         string `json:"go"`
 	OS         string `json:"os"`

@@ -165,7 +165,7 @@ func TestProfiles(t *testing.T) {
 	}
 }
 
-// Who interrupts a run gets no results of half of it, and his disk back.
+// An interrupted run prints no partial results and removes its files.
 func TestInterrupted(t *testing.T) {
 	dir := t.TempDir()
 	ctx, cancel := context.WithCancel(t.Context())

@@ -95,7 +95,7 @@ func pollN(ctx context.Context, p poller, dst []stream.Record, n int, each func(
 	return nil
 }
 
-// checkAtEnd says whether there is nothing more to be read.
+// checkAtEnd checks that there is nothing more to read.
 func checkAtEnd(ctx context.Context, p poller, dst []stream.Record) error {
 	n, err := p.PollInto(ctx, dst)
 	if err == nil && n > 0 {
@@ -104,8 +104,8 @@ func checkAtEnd(ctx context.Context, p poller, dst []stream.Record) error {
 	return err
 }
 
-// readBack gives all records of a partition to a checker and looks whether that is all, perShard records a shard. It
-// returns how many they were.
+// readBack passes all records of a partition to a checker, expecting perShard records of each shard and no more. It
+// returns their number.
 func (s *session) readBack(ctx context.Context, partition int, borrow bool, c *checker, perShard int) (n int, err error) {
 	return s.readBackOf(ctx, tpOf(topic, partition), stream.ConsumerConfig{Borrow: borrow}, c, perShard)
 }

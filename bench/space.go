@@ -44,13 +44,14 @@ func (s *space) wakeHelper(at int) {
 	}
 }
 
-// populateLoop is the helper: it populates up to aheadWindow ahead of the writer until kick is closed, or a page cannot be had.
+// populateLoop is the helper: it populates up to aheadWindow ahead of the writer until kick is closed, or a page cannot
+// be had.
 func (s *space) populateLoop(populate func([]byte) error, done int) {
 	defer close(s.ended)
 	for range s.kick {
 		for {
 			at := int(s.at.Load())
-			done = max(done, at&^(aheadStep-1)) // a writer who has overtaken it has had the faults before
+			done = max(done, at&^(aheadStep-1)) // a writer that has overtaken the helper has already taken those faults
 			to := min(done+aheadStep, len(s.bytes))
 			if done >= to || done >= at+aheadWindow {
 				break
@@ -72,7 +73,7 @@ func (s *space) close() error {
 	return s.unmap()
 }
 
-// openReserved makes a file with blocks for size bytes reserved, as the log does for its segments, and says how far
+// openReserved creates a file with blocks for size bytes reserved, as the log does for its segments, and says how far
 // that went.
 func openReserved(name string, size int) (f *os.File, how string, err error) {
 	if f, err = os.Create(name); err != nil {

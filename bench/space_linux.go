@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// newSpace makes the file and maps it. The first window is populated before the clock runs, as it would be in the
+// newSpace creates the file and maps it. The first window is populated before the clock runs, as it would be in the
 // middle of a log.
 func newSpace(name string, size int) (_ *space, err error) {
 	f, err := os.Create(name)

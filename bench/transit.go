@@ -16,7 +16,7 @@ const (
 	perTick = int(pace * tick / time.Second)
 )
 
-// A link is a way from one sender to one reader, who runs beside it.
+// A link connects one sender to one concurrent reader.
 type link struct {
 	send  call
 	close func() // nothing more is sent
@@ -24,11 +24,11 @@ type link struct {
 	receive func(ctx context.Context, t *transit) error
 }
 
-// A transit is records of a shard on their way: the time of each is taken from when it is due to when its reader has it
-// in hand, so that what holds up those before it counts.
+// A transit measures the latency of one shard's records, from when each is due until its reader has it. So a delay of
+// earlier records counts too.
 type transit struct {
 	gen    *generator
-	shard   int
+	shard  int
 	burst  int // records in a tick
 	warm   int // of the records, which come before the others and whose times do not count
 	begin  time.Time
@@ -38,7 +38,7 @@ type transit struct {
 	warmed chan struct{}   // closed when the first warm ones have
 }
 
-// newTransit returns the transit of one of so many shards, which have the pace together.
+// newTransit returns the transit of one shard. The given number of shards share the pace.
 func newTransit(g *generator, shard, shards, warm, n int) *transit {
 	return &transit{
 		gen: g, shard: shard, burst: perTick / shards, warm: warm, begin: time.Now(), sent: make([]atomic.Int64, warm+n),
@@ -46,7 +46,7 @@ func newTransit(g *generator, shard, shards, warm, n int) *transit {
 	}
 }
 
-// arrived takes a record that its reader had in hand at a moment.
+// arrived notes that the reader got a record at the given time.
 func (t *transit) arrived(now time.Time, key, value []byte, offset int64) error {
 	if t.allArrived() {
 		return fmt.Errorf("offset %d: there are more records than were sent", offset)
@@ -61,7 +61,7 @@ func (t *transit) arrived(now time.Time, key, value []byte, offset int64) error 
 	return nil
 }
 
-// allArrived says whether every record has arrived.
+// allArrived reports whether every record has arrived.
 func (t *transit) allArrived() bool { return len(t.took) == len(t.sent) }
 
 // run sends and receives. The clock runs from when the warm records have arrived to when the last one has.
@@ -132,7 +132,7 @@ func (t *transit) send(ctx context.Context, send call, from, to int) error {
 	return nil
 }
 
-// runAll runs transits beside each other. The times are those of all their records.
+// runAll runs transits concurrently. The times are those of all their records.
 func runAll(ctx context.Context, ts []*transit, to func(shard int) link) (sample, error) {
 	samples, errs := make([]sample, len(ts)), make([]error, len(ts))
 	eachShard(len(ts), func(shard int) {

@@ -41,7 +41,7 @@ func (t *txnWork) locate(i, k int) (shard, number int) {
 	return n % t.w.shards, n / t.w.shards
 }
 
-// run has all transactions made, one after the other, and takes the time of each.
+// run runs all transactions in sequence and times each.
 func (t *txnWork) run(transaction func(i int) error) (sample, error) {
 	n := t.w.records(t.e)
 	took := make([]time.Duration, n)
@@ -105,7 +105,7 @@ func (t *txnWork) runnel(ctx context.Context) (_ sample, err error) {
 	return taken, nil
 }
 
-// receiptLog is what the promises of one producer have said.
+// receiptLog collects what the callbacks of one producer report.
 type receiptLog struct {
 	offsets [][]int64 // of the records of each partition, in their order
 	err     error     // the first

@@ -53,7 +53,7 @@ func (c *checker) add(key, value []byte, offset int64) error {
 	return nil
 }
 
-// done says whether each shard has come to its end, perShard records.
+// done reports whether each shard has come to its end, perShard records.
 func (c *checker) done(perShard int) error {
 	for i, n := range c.next {
 		if n != perShard {
@@ -79,7 +79,7 @@ func (t *tally) add(key, value []byte, offset int64) {
 	t.sum += uint64(value[t.records%len(value)]) + uint64(len(value))<<8 + uint64(offset)<<20
 }
 
-// expected is the tally of the first n records of a shard that has a partition for itself.
+// expected is the tally of the first n records of a shard that has a partition of its own.
 func expected(g *generator, shard, n int) tally {
 	var t tally
 	var k [keySize]byte

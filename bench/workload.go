@@ -19,11 +19,11 @@ type workload struct {
 	description string
 	acks        stream.Acks
 	valueSize   int
-	shards       int    // partitions, producers or callers, each with an equal share of the records
+	shards      int    // partitions, producers or callers, each with an equal share of the records
 	members     int    // of the consumer group
 	count       int    // records, rebalances, commits or transactions that the clock runs for, with -n 1
 	each        int    // records of a transaction, which counts as one then
-	least       int    // of the clock's records of each shard, with any -n; 0: 1
+	least       int    // timed records of each shard, with any -n; 0 means 1
 	more        int    // records written besides, with -n 1: for what is measured apart, or before
 	ratioOfP50  bool   // the measure is the median of single times, and not the rate
 	ratioTo     string // a workload whose rate is the measure of this one, too
@@ -177,12 +177,12 @@ var workloads = []*workload{
 	},
 }
 
-// perShard is how many records of the clock's each shard has.
+// perShard is the number of timed records of each shard.
 func (w *workload) perShard(e *env) int {
 	return max(1, w.least, int(float64(w.count)*e.factor)/w.shards)
 }
 
-// records is how many records the clock runs for.
+// records is the number of timed records.
 func (w *workload) records(e *env) int { return w.perShard(e) * w.shards }
 
 // extra is how many records each shard writes besides.
@@ -196,7 +196,7 @@ func (w *workload) extra(e *env) int {
 // written is how many records are written in all, and have to be read back.
 func (w *workload) written(e *env) int { return w.records(e) + w.extra(e)*w.shards }
 
-// bytes is how many bytes of keys and values the clock's records have.
+// bytes is the size of the keys and values of the timed records.
 func (w *workload) bytes(e *env) int {
 	if w.valueSize == 0 {
 		return 0
@@ -232,7 +232,7 @@ type env struct {
 	about  environment
 }
 
-// scratch makes a new directory; its remover is called when its owner is done with it.
+// scratch creates a new directory; its remover is called when its owner is done with it.
 func (e *env) scratch() (dir string, remove func() error, err error) {
 	dir, err = os.MkdirTemp(e.dir, "run-")
 	return dir, func() error { return os.RemoveAll(dir) }, err

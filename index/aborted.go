@@ -11,7 +11,7 @@ type AbortedTxn struct {
 	ProducerID       int64
 	FirstOffset      int64
 	LastOffset       int64 // the marker's
-	LastStableOffset int64 // after this abort: up to there nothing is undecided. At most the offset behind the marker
+	LastStableOffset int64 // after this abort: no transaction is open below it. At most the offset after the marker
 }
 
 // Aborted is the index of the transactions whose abort markers lie in one segment, on the heap. One goroutine calls
@@ -25,8 +25,9 @@ type Aborted struct {
 // NewAborted returns an empty index of the segment whose first offset is base.
 func NewAborted(base int64) *Aborted { return &Aborted{base: base} }
 
-// LoadAborted makes an index from the content of its file, of which nothing is kept. The error matches ErrBroken if the
-// size is not a whole number of entries, if an entry has a version that is not 0, and if it is one that Append refuses.
+// LoadAborted builds an index from the content of its file, and does not retain that slice. The error matches ErrBroken
+// if the size is not a whole number of entries, if an entry has a version that is not 0, and if it is one that Append
+// refuses.
 func LoadAborted(base int64, data []byte) (*Aborted, error) {
 	if len(data)%AbortedEntrySize != 0 {
 		return nil, fmt.Errorf("%w: transaction index of %d bytes, which %d does not divide",
@@ -52,8 +53,8 @@ func LoadAborted(base int64, data []byte) (*Aborted, error) {
 }
 
 // Append adds a transaction and reports whether it was kept. It is not kept, and nothing changes, if its last offset
-// does not rise or is below the base, if its first offset is negative or above the last one, if its last stable offset
-// is negative or more than one above the last one, and if the producer id is negative.
+// does not increase or is below the base, if its first offset is negative or above the last one, if its last stable
+// offset is negative or more than one above the last one, and if the producer id is negative.
 func (x *Aborted) Append(t AbortedTxn) bool {
 	last := int64(math.MinInt64)
 	if v := x.entries.view(); len(v) > 0 {
@@ -88,9 +89,9 @@ func lookupAborted(v []AbortedTxn, offset int64) int {
 	return lastTrue(len(v), func(i int) bool { return v[i].LastOffset < offset }) + 1
 }
 
-// Collect appends the transactions that have records with offsets from from up to upTo, which is not one of them, and
-// returns dst. done says that no segment behind this one can hold another: its transactions all begin at upTo or later.
-// Whoever reads from from on asks its segment and those behind it until one is done.
+// Collect appends the transactions that have records in the offset range [from, upTo) and returns dst. done reports
+// that no later segment can hold another one, because all their transactions begin at upTo or later. A reader asks the
+// segment of from, then the following ones until one is done.
 func (x *Aborted) Collect(dst []AbortedTxn, from, upTo int64) (_ []AbortedTxn, done bool) {
 	v := x.entries.view()
 	// An entry that ends before from has a last stable offset that is not above from: none of those makes done true.
@@ -108,7 +109,8 @@ func (x *Aborted) Collect(dst []AbortedTxn, from, upTo int64) (_ []AbortedTxn, d
 // TruncateTo keeps the first n entries, or all if there are fewer. No reader and no Append may run at the same time.
 func (x *Aborted) TruncateTo(n int) { x.entries.truncate(n) }
 
-// AppendTo appends the entries from number from on in the form of the file and returns dst. It may run beside Append.
+// AppendTo appends the entries from number from on in the form of the file and returns dst. It may run concurrently
+// with Append.
 func (x *Aborted) AppendTo(dst []byte, from int) []byte {
 	v := x.entries.view()
 	for _, t := range v[min(max(from, 0), len(v)):] {

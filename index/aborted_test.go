@@ -69,8 +69,8 @@ func (h *history) collect(from, upTo int64) (found []AbortedTxn) {
 	return found
 }
 
-// B2: a reader is told of every aborted transaction that has records in what it reads, also of those whose marker lies
-// in a later segment, and of none that has not.
+// A reader is told of every aborted transaction that has records in what it reads, also of those whose marker lies
+// in a later segment, and of none that has not (B2).
 func TestCollectFindsWhatIsAborted(t *testing.T) {
 	eachSeed(t, func(t *testing.T, rng *rand.Rand) {
 		h := randomHistory(rng)
@@ -236,7 +236,7 @@ func TestCollectDoesNotAllocate(t *testing.T) {
 	}
 }
 
-// F16: what loads has entries that Append takes, and is saved as it was.
+// An index that loads has only entries that Append accepts, and is saved unchanged (F16).
 func FuzzAborted(f *testing.F) {
 	x := NewAborted(0)
 	x.Append(AbortedTxn{7, 40, 41, 42})

@@ -2,7 +2,7 @@ package index
 
 import "sync/atomic"
 
-// column is a row of entries with one writer and any number of readers that take no lock.
+// column is a sequence of entries with one writer and any number of readers that take no lock.
 //
 // The writer stores an entry into its slot and then publishes it by raising count. A reader loads count first and the
 // slots second. Walk through the interleavings:

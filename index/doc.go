@@ -5,14 +5,15 @@
 //
 // # Invariants
 //
-//   - Entries strictly rise: in an offset index by offset and by position, in a time index by timestamp and by offset.
+//   - Entries strictly increase: in an offset index by offset and by position, in a time index by timestamp and by
+//     offset.
 //   - An entry's offset is the last offset of a batch. In the offset index its position is where that batch starts; in
 //     the time index its timestamp is the greatest of that batch and greater than all of the segment before.
-//   - The entries of a transaction index strictly rise by their last offset, which is where the abort marker is. The
-//     first offset may lie in an earlier segment.
+//   - The entries of a transaction index strictly increase by their last offset, which is where the abort marker is.
+//     The first offset may lie in an earlier segment.
 //   - One goroutine appends; any number read at the same time, without a lock, and see a prefix of what was appended.
-//   - A sparse index is a hint. An entry is believed only if the valid batch that it names confirms it (Confirms,
-//     ConfirmsTime); a missing entry costs a longer scan and never a wrong answer, and all can be made anew from the
+//   - A sparse index is a hint. An entry is trusted only if the valid batch that it names confirms it (Confirms,
+//     ConfirmsTime); a missing entry costs a longer scan and never a wrong answer, and all can be rebuilt from the
 //     log.
 //
 // # Format
@@ -39,10 +40,10 @@
 //
 // # What is not guaranteed
 //
-// There is no checksum. Loading a sparse index finds entries that do not rise, and nothing else: that an entry is true
-// is found when it is used. One batch proves an offset entry; of a time entry it proves that this timestamp stands at
-// this offset, but not that no greater or equal one stands before.
+// There is no checksum. Loading a sparse index finds entries that do not increase, and nothing else: that an entry is
+// true is found when it is used. One batch proves an offset entry; of a time entry it proves that this timestamp stands
+// at this offset, but not that no greater or equal one stands before.
 //
-// A transaction index is no hint: a reader believes it, and shows the records of a transaction that is missing in it.
-// Loading finds entries that cannot be true; whoever cannot trust the file makes it anew from the log.
+// A transaction index is not a hint: a reader trusts it, and shows the records of a transaction that is missing in it.
+// Loading finds entries that cannot be true; a caller that cannot trust the file rebuilds it from the log.
 package index

@@ -14,7 +14,7 @@ func Example() {
 	i, ok := x.Lookup(1050) // where to start looking for offset 1050
 	fmt.Println(ok, x.At(i).Pos)
 
-	_, ok = x.Lookup(1039) // before the first entry: start at the begin
+	_, ok = x.Lookup(1039) // before the first entry: start at the beginning
 	fmt.Println(ok)
 
 	loaded, err := index.LoadOffsets(1000, x.AppendTo(nil, 0))

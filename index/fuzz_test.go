@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// What loads has entries that rise, and its file form is the file without the zeros at its end.
+// What loads has entries that increase, and its file form is the file without the zeros at its end.
 
 func FuzzLoadOffsets(f *testing.F) {
 	x := NewOffsets(0)

@@ -19,7 +19,7 @@ const (
 	AbortedEntrySize = 34
 )
 
-// ErrBroken says that a file cannot be an index of its segment and has to be made anew from the log.
+// ErrBroken says that a file cannot be an index of its segment and has to be rebuilt from the log.
 var ErrBroken = errors.New("index is broken")
 
 // Confirms reports whether b, the valid batch at e.Pos, is the one that e names.

@@ -21,7 +21,7 @@ var (
 	rounds  = testkit.SizeFlag("rounds", 100, 300, "number of seeds of the model tests")
 )
 
-// eachSeed runs f with a source of chance for each seed, and names the seed of a failure.
+// eachSeed runs f with a random source for each seed, and names the seed of a failure.
 func eachSeed(t *testing.T, f func(t *testing.T, rng *rand.Rand)) {
 	for s := testkit.SeedOr(1); s < testkit.SeedOr(1)+uint64(*rounds) && !t.Failed(); s++ {
 		func() {
@@ -35,7 +35,7 @@ func eachSeed(t *testing.T, f func(t *testing.T, rng *rand.Rand)) {
 	}
 }
 
-// A14: an offset index that a log fills answers as a linear scan of the log does.
+// An offset index that a log fills answers as a linear scan of the log does (A14).
 func TestOffsetsAnswerAsAScan(t *testing.T) {
 	eachSeed(t, func(t *testing.T, rng *rand.Rand) {
 		base := []int64{0, 1, 1 << 40, math.MaxInt64 - math.MaxInt32}[rng.IntN(4)]
@@ -63,7 +63,7 @@ func TestOffsetsAnswerAsAScan(t *testing.T) {
 		}
 		checkOffsets(t, x, want)
 
-		// A13, A14: what was saved comes back, with and without reserved space.
+		// What was saved comes back, with and without reserved space (A13, A14).
 		data := x.AppendTo([]byte("kept"), 0)
 		if len(data) != 4+OffsetEntrySize*len(want) || string(data[:4]) != "kept" {
 			t.Fatalf("file form has %d bytes of %d entries", len(data), len(want))
@@ -134,8 +134,8 @@ func wantLookup[K int32 | int64](
 	}
 }
 
-// A13: a time index keeps only what is later than all before it, and answers as a linear scan does, with timestamps
-// of clients that go backwards, are equal, or lie in the far future.
+// A time index keeps only what is later than all before it, and answers as a linear scan does, with timestamps
+// of clients that go backwards, are equal, or lie in the far future (A13).
 func TestTimesAnswerAsAScan(t *testing.T) {
 	eachSeed(t, func(t *testing.T, rng *rand.Rand) {
 		base := []int64{0, 1, 1 << 40, math.MaxInt64 - math.MaxInt32}[rng.IntN(4)]
@@ -328,7 +328,7 @@ func TestLoadRefuses(t *testing.T) {
 	const base = 1000
 	for _, c := range []struct {
 		name string
-		hex  string // entries of an offset index, or behind "t" of a time index
+		hex  string // entries of an offset index, or after "t" of a time index
 		text string // of the error; none: it is taken
 		n    int
 	}{

@@ -6,7 +6,8 @@ import (
 	"math"
 )
 
-// OffsetEntry says that the batch at position Pos of the segment has Offset as its last offset.
+// OffsetEntry says that the batch at position Pos of the segment has Offset as its last offset. This is Kafka's form.
+// The batch says the same of itself, so one read confirms an entry.
 type OffsetEntry struct {
 	Offset int64
 	Pos    int32 // bytes from the start of the segment
@@ -19,8 +20,8 @@ type Offsets struct {
 	entries column[offsetSlot]
 }
 
-// offsetSlot is an entry as it is in the file: relative offset above, position below. Both rise, and both are positive
-// int32, so that slots compare as the entries do.
+// offsetSlot is an entry as it is in the file: relative offset above, position below. Both increase, and both are
+// positive int32, so that slots compare as the entries do.
 type offsetSlot uint64
 
 func (s offsetSlot) relative() int64 { return int64(s >> 32) }
@@ -29,9 +30,9 @@ func (s offsetSlot) pos() int32      { return int32(uint32(s)) }
 // NewOffsets returns an empty index of the segment whose first offset is base.
 func NewOffsets(base int64) *Offsets { return &Offsets{base: base} }
 
-// LoadOffsets makes an index from the content of its file, of which nothing is kept. Zeros at the end are cut. The
-// error matches ErrBroken if the size is not a whole number of entries or the entries do not strictly rise from the
-// base on.
+// LoadOffsets builds an index from the content of its file, and does not retain that slice. Zeros at the end are cut.
+// The error matches ErrBroken if the size is not a whole number of entries or the entries do not strictly increase from
+// the base on.
 func LoadOffsets(base int64, data []byte) (*Offsets, error) {
 	if len(data)%OffsetEntrySize != 0 {
 		return nil, fmt.Errorf("%w: offset index of %d bytes, which %d does not divide", ErrBroken, len(data), OffsetEntrySize)
@@ -56,8 +57,8 @@ func LoadOffsets(base int64, data []byte) (*Offsets, error) {
 }
 
 // Append adds an entry and reports whether it was kept. It is not kept, and nothing changes, if offset or position do
-// not rise, if the offset is below the base or 2^31 or more above it, if the position is negative, and if both are the
-// segment's start, as that is no news. What is not kept costs a reader a longer scan and nothing else.
+// not increase, if the offset is below the base or 2^31 or more above it, if the position is negative, and if both are
+// the segment's start, as that adds no information. What is not kept costs a reader a longer scan and nothing else.
 func (x *Offsets) Append(offset int64, pos int32) bool {
 	relative := offset - x.base
 	if offset < x.base || relative < 0 || relative > math.MaxInt32 || pos < 0 || relative == 0 && pos == 0 {
@@ -94,7 +95,7 @@ func (x *Offsets) Last() (OffsetEntry, bool) {
 	return x.entry(v[len(v)-1]), true
 }
 
-// Lookup returns the greatest entry whose offset is at most offset. Without one, start at the segment's begin. The
+// Lookup returns the greatest entry whose offset is at most offset. Without one, start at the segment's start. The
 // batch that holds offset does not lie before the entry's position.
 func (x *Offsets) Lookup(offset int64) (i int, ok bool) {
 	v := x.entries.view()
@@ -116,7 +117,8 @@ func (x *Offsets) LookupPos(pos int32) (i int, ok bool) {
 // TruncateTo keeps the first n entries, or all if there are fewer. No reader and no Append may run at the same time.
 func (x *Offsets) TruncateTo(n int) { x.entries.truncate(n) }
 
-// AppendTo appends the entries from number from on in the form of the file and returns dst. It may run beside Append.
+// AppendTo appends the entries from number from on in the form of the file and returns dst. It may run concurrently
+// with Append.
 func (x *Offsets) AppendTo(dst []byte, from int) []byte {
 	v := x.entries.view()
 	for _, s := range v[min(max(from, 0), len(v)):] {

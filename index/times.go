@@ -28,9 +28,9 @@ type timeSlot struct {
 // NewTimes returns an empty index of the segment whose first offset is base.
 func NewTimes(base int64) *Times { return &Times{base: base} }
 
-// LoadTimes makes an index from the content of its file, of which nothing is kept. Zeros at the end are cut. The error
-// matches ErrBroken if the size is not a whole number of entries or the entries do not strictly rise, from the base and
-// from the time 0 on.
+// LoadTimes builds an index from the content of its file, and does not retain that slice. Zeros at the end are cut. The
+// error matches ErrBroken if the size is not a whole number of entries or the entries do not strictly increase, from
+// the base and from the time 0 on.
 func LoadTimes(base int64, data []byte) (*Times, error) {
 	if len(data)%TimeEntrySize != 0 {
 		return nil, fmt.Errorf("%w: time index of %d bytes, which %d does not divide", ErrBroken, len(data), TimeEntrySize)
@@ -56,8 +56,8 @@ func LoadTimes(base int64, data []byte) (*Times, error) {
 }
 
 // Append adds an entry and reports whether it was kept. It is not kept, and nothing changes, if timestamp or offset do
-// not rise, if the timestamp is negative, if the offset is below the base or 2^31 or more above it, and if it is the
-// time 0 at the base, as that is no news.
+// not increase, if the timestamp is negative, if the offset is below the base or 2^31 or more above it, and if it is
+// the time 0 at the base, as that adds no information.
 func (x *Times) Append(timestamp, offset int64) bool {
 	relative := offset - x.base
 	if timestamp < 0 || offset < x.base || relative < 0 || relative > math.MaxInt32 || timestamp == 0 && relative == 0 {
@@ -96,7 +96,7 @@ func (x *Times) Last() (TimeEntry, bool) {
 	return x.entry(v[len(v)-1]), true
 }
 
-// Lookup returns the greatest entry whose timestamp is at most timestamp. Without one, start at the segment's begin.
+// Lookup returns the greatest entry whose timestamp is at most timestamp. Without one, start at the segment's start.
 // The first record of that timestamp or a greater one does not lie before the batch that the entry names.
 func (x *Times) Lookup(timestamp int64) (i int, ok bool) {
 	v := x.entries.view()
@@ -118,7 +118,8 @@ func (x *Times) LookupOffset(offset int64) (i int, ok bool) {
 // TruncateTo keeps the first n entries, or all if there are fewer. No reader and no Append may run at the same time.
 func (x *Times) TruncateTo(n int) { x.entries.truncate(n) }
 
-// AppendTo appends the entries from number from on in the form of the file and returns dst. It may run beside Append.
+// AppendTo appends the entries from number from on in the form of the file and returns dst. It may run concurrently
+// with Append.
 func (x *Times) AppendTo(dst []byte, from int) []byte {
 	v := x.entries.view()
 	for _, s := range v[min(max(from, 0), len(v)):] {

@@ -10,7 +10,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// errAudit: something was lost, came twice, or is not what the transfers make of it.
+// errAudit means that something was lost, duplicated, or does not follow from the transfers.
 var errAudit = errors.New("the audit failed")
 
 // A report is what an audit has found to be right.
@@ -40,11 +40,11 @@ type books struct {
 	transfers map[id]transfer
 	outcomes  []stream.Record
 	accounts  map[account][]statement
-	committed map[int32]int64 // how far the group has come in each partition of transfers
+	committed map[int32]int64 // the group's committed offset in each partition of transfers
 }
 
-// audit replays all outcomes in their order, and compares every balance with what it has to be behind every single
-// transfer. So no moment is left out at which the sum could have been another one.
+// audit replays all outcomes in order and checks the balances after every single transfer, so the total is verified at
+// every step.
 func audit(ctx context.Context, client stream.Client) (report, error) {
 	b, err := readBooks(ctx, client)
 	if err != nil {
@@ -61,7 +61,7 @@ func readBooks(ctx context.Context, client stream.Client) (*books, error) {
 	b := &books{transfers: map[id]transfer{}, accounts: map[account][]statement{}, committed: map[int32]int64{}}
 	infos, err := client.Admin().Groups(ctx, name)
 	if errors.Is(err, stream.ErrUnknownGroup) {
-		infos, err = nil, nil // killed before the group was
+		infos, err = nil, nil // killed before the group existed
 	}
 	if err != nil {
 		return nil, err
@@ -75,7 +75,7 @@ func readBooks(ctx context.Context, client stream.Client) (*books, error) {
 	if err != nil {
 		return nil, err
 	}
-	for _, t := range topics { // a run that was killed early has not made all of them
+	for _, t := range topics { // a run that was killed early has not created all of them
 		if err := b.read(ctx, client, t.Name); err != nil {
 			return nil, err
 		}

@@ -18,14 +18,13 @@ const openingBalance cents = 100_00
 // perTransaction is how many transfers are applied together at most.
 const perTransaction = 100
 
-// A bank applies transfers. It keeps nothing that a kill could take: its table is what a reader of committed records
-// has seen.
+// A bank applies transfers. It has no state that a kill could lose: its table is built from committed records.
 type bank struct {
 	balances map[account]cents
 	reader   stream.Consumer // of checking and savings, from their beginning on
 }
 
-// newBank makes topics and accounts unless they are there.
+// newBank creates topics and accounts unless they are there.
 func newBank(ctx context.Context, client stream.Client, accounts int) (_ *bank, err error) {
 	for topic, n := range partitions {
 		err := client.Admin().CreateTopic(ctx, topic, stream.TopicConfig{Partitions: n})
@@ -59,7 +58,7 @@ func open(ctx context.Context, p stream.Producer, accounts int) error {
 	}
 	for i := range accounts {
 		r := balanceRecord(accountOf(i), openingBalance)
-		tx.Produce(ctx, &r, nil) // what fails fails Commit
+		tx.Produce(ctx, &r, nil) // a failure here makes Commit fail
 	}
 	return tx.Commit(ctx)
 }
@@ -135,7 +134,7 @@ func (b *bank) apply(ctx context.Context, tx stream.Txn, rs []stream.Record) err
 			}
 		}
 		r := outcomeRecord(transfer, outcome)
-		tx.Produce(ctx, &r, nil) // what fails makes Process abort, and call again
+		tx.Produce(ctx, &r, nil) // a failure here makes Process abort and call again
 	}
 	return nil
 }

@@ -41,8 +41,8 @@ func newCustomers(ctx context.Context, client stream.Client, accounts int, rnd *
 	for _, end := range ends {
 		c.sent += end.Offset
 	}
-	// A transfer that was sent is there after a kill; one that was not is nobody's loss. A power cut takes no transfer
-	// that was applied: a group does not commit more than what is durable.
+	// A transfer that was sent survives a kill, and one that was not sent moves no money. A power cut loses no applied
+	// transfer: a group commits only what is durable.
 	if c.producer, err = client.NewProducer(ctx, stream.ProducerConfig{Acks: stream.AcksWritten}); err != nil {
 		return nil, err
 	}
@@ -95,7 +95,7 @@ func (c *customers) wait(ctx context.Context) error {
 	return nil
 }
 
-// transfer makes one up.
+// transfer returns a random transfer.
 func (c *customers) transfer() transfer {
 	from, to := c.rnd.IntN(len(c.accounts)), c.rnd.IntN(len(c.accounts)-1)
 	if to >= from {

@@ -24,8 +24,8 @@ const (
 	firstLimit = 400 * time.Millisecond
 )
 
-// runWithKills runs the program again and again in a process of its own, kills that at a random moment, and audits what is
-// there. The last run, in this process, decides on what is waiting.
+// runWithKills runs the program again and again in a process of its own, kills that at a random moment, and audits what
+// is there. The last run, in this process, decides on what is waiting.
 func (c *config) runWithKills(ctx context.Context, stdout io.Writer) error {
 	rnd := rand.New(rand.NewPCG(c.seed, 1))
 	limit := firstLimit
@@ -63,7 +63,7 @@ func (c *config) runChild(ctx context.Context, life time.Duration, seed uint64) 
 	}
 	cmd := exec.CommandContext(ctx, self, "-dir", c.dir, "-accounts", strconv.Itoa(c.accounts), "-transfers",
 		strconv.Itoa(endless), "-seed", strconv.FormatUint(seed, 10))
-	var said bytes.Buffer // by somebody who fails
+	var said bytes.Buffer // if the child fails
 	cmd.Stderr = &said
 	if err := cmd.Start(); err != nil {
 		return err

@@ -39,8 +39,8 @@ func program(args ...string) (cmd *exec.Cmd, stdout, stderr *bytes.Buffer) {
 	return cmd, stdout, stderr
 }
 
-// D1, D5: whenever it is killed, what readers of committed records see is what the transfers that the group has
-// committed make of the opening balances, behind every single one of them; and the run after that goes on from there.
+// After a kill at any moment, the committed balances follow from the opening balances and the transfers that the group
+// has committed, at every step. The next run continues from there (D1, D5).
 func TestKilledRunsApplyEachTransferOnce(t *testing.T) {
 	kills := testkit.Size(4, 12)
 	cmd, stdout, stderr := program("-dir", filepath.Join(t.TempDir(), "bank"), "-kills", fmt.Sprint(kills), "-seed",
@@ -65,7 +65,7 @@ func TestKilledRunsApplyEachTransferOnce(t *testing.T) {
 	}
 }
 
-// Somebody who stops a run gets the prompt back, and finds the bank in order.
+// An interrupted run exits and leaves the bank consistent.
 func TestInterrupt(t *testing.T) {
 	testkit.LongOnly(t, "needs a quiet machine: the program must start within 300 ms")
 	if runtime.GOOS == "windows" {
@@ -110,8 +110,8 @@ func TestFlagErrors(t *testing.T) {
 	}
 }
 
-// The directory that nobody asked for is gone afterwards, unless there is something to be looked into; a bank that is
-// wrong is not called right, whether runs are killed or not.
+// The temporary directory is removed unless there is a failure to look into. An inconsistent bank fails the audit, with
+// or without kills.
 func TestVerdictAndDirectory(t *testing.T) {
 	testkit.LongOnly(t, "runs the program at its full size")
 	tmp := t.TempDir()

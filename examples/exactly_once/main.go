@@ -69,7 +69,7 @@ func main() {
 		c.seed = uint64(time.Now().UnixNano())
 	}
 
-	// The first Ctrl-C ends the run in order, the second one at once.
+	// The first Ctrl-C stops the run cleanly; the second one exits at once.
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	context.AfterFunc(ctx, stop)
 	os.Exit(c.main(ctx))
@@ -100,7 +100,7 @@ func (c *config) main(ctx context.Context) int {
 	return 1
 }
 
-// run makes a temporary directory, if none was given, and does what the flags ask for.
+// run creates a temporary directory, if none was given, and does what the flags ask for.
 func (c *config) run(ctx context.Context, stdout io.Writer) (err error) {
 	if c.dir == "" {
 		c.temporary = true

@@ -125,7 +125,7 @@ func (c *flakyClient) Process(
 	})
 }
 
-// D1, D5: transfers of a transaction that was aborted come again, and what it has made of the balances is forgotten.
+// Transfers of a transaction that was aborted come again, and what it has made of the balances is forgotten (D1, D5).
 func TestAbortedTransactionsChangeNothing(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "bank")
 	with(t, dir, func(eng *stream.Engine) {
@@ -140,7 +140,7 @@ func TestAbortedTransactionsChangeNothing(t *testing.T) {
 	})
 }
 
-// D1: what is open when the auditor comes, he does not see; nor does the next run, which aborts it.
+// The audit does not see an open transaction. Nor does the next run, which aborts it (D1).
 func TestOpenTransactionIsNotSeen(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "bank")
 	before := serve(t, dir, 100)
@@ -191,7 +191,7 @@ func TestForgedRecordsAreFound(t *testing.T) {
 		forge(t, dir, r)
 		wantAuditFails(t, dir)
 	}
-	// A transfer that a customer has made and nobody has decided on is right.
+	// A transfer that is not decided yet passes the audit.
 	dir := filepath.Join(tmp, "transfer")
 	serve(t, dir, 50)
 	r, err := transfer{From: accountOf(0), To: accountOf(1), Amount: 1}.record()
@@ -265,7 +265,7 @@ func (b *books) change(from, to string) {
 	b.outcomes[i].Value = []byte(to)
 }
 
-// The rule: nobody pays what he does not have, or less than nothing, and no money goes nowhere.
+// No account pays more than its balance or a negative amount, and no money disappears.
 func TestAllowed(t *testing.T) {
 	balances := map[account]cents{"checking/0": 100, "savings/1": 0}
 	for _, c := range []struct {

@@ -11,7 +11,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// The topics. Every account lies in one of the first two; its records are its balances, one behind the other.
+// The topics. Every account is in one of the first two; its records are its successive balances.
 const (
 	checking  = "checking"
 	savings   = "savings"
@@ -76,7 +76,7 @@ func readTransfer(r *stream.Record) (t transfer, err error) {
 	return t, err
 }
 
-// An id names a transfer by where it lies.
+// An id identifies a transfer by its position in the topic.
 type id struct {
 	partition int32
 	offset    int64

@@ -26,7 +26,7 @@ func (c *config) runOnce(ctx context.Context) (r report, took time.Duration, err
 	return r, took, err
 }
 
-// serve runs customers and bank beside each other.
+// serve runs customers and bank concurrently.
 func (c *config) serve(ctx context.Context, client stream.Client) error {
 	b, err := newBank(ctx, client, c.accounts)
 	if err != nil {

@@ -116,7 +116,7 @@ func TestInterruptEndsInOrder(t *testing.T) {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	// Somebody types without end; when the program says that it has counted, it is interrupted.
+	// The input never ends. The program is interrupted once it reports a count.
 	go func() {
 		for err := error(nil); err == nil; {
 			_, err = io.WriteString(stdin, "a\n")

@@ -5,7 +5,7 @@
 //
 // It takes lines from files, or from standard input if none is named, and
 //
-//  1. opens an engine in DIR and makes a topic with four partitions           (run.go)
+//  1. opens an engine in DIR and creates a topic with four partitions         (run.go)
 //  2. finds out which lines are in the topic already                          (resume.go)
 //  3. produces the others, in batches; its first word is a line's key         (produce.go)
 //  4. meanwhile consumes them and commits how far it has come                 (count.go)
@@ -54,7 +54,7 @@ func main() {
 		os.Exit(2)
 	}
 
-	// The first Ctrl-C ends the run in order, the second one at once.
+	// The first Ctrl-C stops the run cleanly; the second one exits at once.
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	context.AfterFunc(ctx, stop)
 

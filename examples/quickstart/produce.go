@@ -12,7 +12,7 @@ import (
 
 // A call of ProduceAll sends at most this many lines, and this many bytes of them unless it is a single line. Whatever
 // goes wrong, a partition never has a line without those before it, since a record of a named producer that fails holds
-// back those behind it: LastSequence tells the truth.
+// back those after it: LastSequence tells the truth.
 const (
 	callLines = 2000
 	callBytes = 200_000
@@ -59,7 +59,7 @@ func produce(ctx context.Context, p stream.Producer, topic string, in *input, do
 		}
 		rs = append(rs, record(topic, text, in))
 		size += len(text)
-		// Somebody may be typing: what is there is sent before waiting for more.
+		// The input may be interactive: send what has been read before waiting for more.
 		if len(rs) == callLines || !in.ready() {
 			if err := send(); err != nil {
 				return err

@@ -26,8 +26,8 @@ func run(ctx context.Context, dir string, files []string, stdin io.Reader, stdou
 	defer func() { err = errors.Join(err, eng.Close()) }()
 
 	// What survives a power cut? Lines of files may be lost from the topic, because they can be read again: AcksWritten
-	// survives kill -9, and LastSequence falls back together with the log. Nobody can give the lines of standard input
-	// back: AcksSynced, the default, has them on the disk before more is read.
+	// survives kill -9, and LastSequence falls back together with the log. Standard input cannot be read again, so
+	// AcksSynced, the default, puts its lines on disk before more are read.
 	topic, acks := "lines", stream.AcksWritten
 	if len(files) == 0 {
 		topic, acks = "stdin", stream.AcksSynced

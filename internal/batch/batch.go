@@ -13,7 +13,7 @@ const HeaderSize = 61
 // PeekSize is the number of bytes that Peek needs to see.
 const PeekSize = 17
 
-// Where the fields lie, and what they say.
+// Positions and values of the header fields.
 const (
 	posBaseOffset      = 0
 	posLength          = 8
@@ -176,7 +176,8 @@ func (b Batch) SetAppendTime(ms int64) {
 	b.finish()
 }
 
-// SetOffset stores base offset and leader epoch. Neither is covered by the checksum.
+// SetOffset stores base offset and leader epoch. The checksum covers neither, so a broker need not compute it again. In
+// turn, a valid checksum does not prove them: readers must check that each batch follows the previous one.
 func (b Batch) SetOffset(base int64, epoch int32) {
 	binary.BigEndian.PutUint64(b[posBaseOffset:], uint64(base))
 	binary.BigEndian.PutUint32(b[posLeaderEpoch:], uint32(epoch))

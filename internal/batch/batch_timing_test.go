@@ -7,7 +7,7 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// The record of these benchmarks is that of docs and issues: a key of 16 bytes, a value of 100.
+// These benchmarks use the record of the documented figures: a key of 16 bytes, a value of 100.
 var (
 	timingKey   = []byte("0123456789abcdef")
 	timingValue = []byte("the quick brown fox jumps over the lazy dog, then over another one, and over a third one for luck ...")[:100]

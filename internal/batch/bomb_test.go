@@ -61,7 +61,7 @@ func bombs(t testing.TB) []bomb {
 	}
 }
 
-// falseSizes only say that they are large.
+// falseSizes only claim to be large.
 func falseSizes() []bomb {
 	return []bomb{
 		{"lz4 that says 2^63", LZ4, []byte("\x04\x22\x4d\x18\x68\x70\x00\x00\x00\x00\x00\x00\x00\x80\x0b\x00\x00\x00\x00")},
@@ -76,7 +76,7 @@ func falseSizes() []bomb {
 	}
 }
 
-// F9: a bomb costs little more memory than the limit, and ends in an error.
+// A bomb costs little more memory than the limit, and ends in an error (F9).
 func TestBombs(t *testing.T) {
 	const (
 		limit = 8 << 20

@@ -6,7 +6,7 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// Stamp is what a batch's header says beside what its records tell.
+// Stamp holds the header fields that do not follow from the records.
 type Stamp struct {
 	ProducerID    int64 // -1 if there is none
 	ProducerEpoch int16 // -1 if there is none
@@ -24,7 +24,7 @@ func NoProducer() Stamp {
 // Builder encodes records into one batch. Call Reset first, then Append, then Seal. It does not allocate while the
 // buffer has room. It is not safe for concurrent use.
 //
-// The builder does not limit the size: whoever appends keeps Len plus SizeOf within what the log takes, and in any case
+// The builder does not limit the size: the caller keeps Len plus SizeOf within what the log takes, and in any case
 // within 2^31-1.
 type Builder struct {
 	buf           []byte // header's space, then the records so far
@@ -150,7 +150,7 @@ func (b *Builder) Seal(s Stamp) Batch {
 	return p
 }
 
-// bodySize returns the size of a record behind its length, whose two deltas take the given number of bytes.
+// bodySize returns the size of a record after its length, whose two deltas take the given number of bytes.
 func bodySize(deltas int, key, value []byte, headers []kafka.Header) int {
 	n := 1 + deltas + fieldSize(key) + fieldSize(value) + lengthSize(len(headers))
 	for i := range headers {
@@ -162,7 +162,7 @@ func bodySize(deltas int, key, value []byte, headers []kafka.Header) int {
 // fieldSize returns the size of f with its length. Null's length, -1, takes one byte as 0 does.
 func fieldSize(f []byte) int { return lengthSize(len(f)) + len(f) }
 
-// putField stores f with its length in p from i on and returns the position behind it.
+// putField stores f with its length in p from i on and returns the position after it.
 func putField(p []byte, i int, f []byte) int {
 	if f == nil {
 		p[i] = null

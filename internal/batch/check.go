@@ -62,8 +62,8 @@ func Check(b []byte) error {
 
 // Validate returns an error unless b is a batch that a client may append: it passes Check, it uses no bit that is the
 // broker's to set, it has at least one record, its producer fields agree, and each record parses, has the offset of its
-// place and a timestamp that the header knows. Every byte is read. buf and limit are Plain's, and so is the batch that
-// is returned: its records can be read.
+// place and a timestamp that the header knows. Every byte is read. buf and limit are Decompress's, and so is the batch
+// that is returned: its records can be read.
 //
 // As in Kafka, a base sequence without a producer id means nothing and may be anything: clients do send 0 there.
 func Validate(b []byte, buf *[]byte, limit int) (plain Batch, err error) {

@@ -61,7 +61,7 @@ func TestPeek(t *testing.T) {
 }
 
 // TestCheckAndValidate has a failing case for each thing that they look at. A change is made first and the length and
-// checksum are then mended, unless raw is set.
+// checksum are then fixed, unless raw is set.
 func TestCheckAndValidate(t *testing.T) {
 	with := func(at int, bytes ...byte) func([]byte) []byte {
 		return func(b []byte) []byte { copy(b[at:], bytes); return b }

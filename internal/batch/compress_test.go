@@ -21,7 +21,7 @@ var (
 	rounds = testkit.SizeFlag("rounds", 20, 60, "number of seeds of the random tests")
 )
 
-// eachSeed runs f with a source of chance for each seed, and names the seed of a failure.
+// eachSeed runs f with a random source for each seed, and names the seed of a failure.
 func eachSeed(t *testing.T, f func(t *testing.T, rng *rand.Rand)) {
 	for s := testkit.SeedOr(1); s < testkit.SeedOr(1)+uint64(*rounds) && !t.Failed(); s++ {
 		func() {
@@ -120,7 +120,7 @@ func TestEmptyBatchesStayPlain(t *testing.T) {
 		if out := packed(t, NewCompressor(c, 0), filler); !bytes.Equal(out, filler) {
 			t.Errorf("%s: got %x", c, out)
 		}
-		b := bytes.Clone(filler) // as nobody writes it
+		b := bytes.Clone(filler) // no client writes this
 		Batch(b).setCodec(c)
 		var buf []byte
 		plain, err := new(Decompressor).Decompress(Batch(reseal(b)), &buf, 0)

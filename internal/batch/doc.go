@@ -7,13 +7,13 @@
 //     yields what was appended, in order.
 //   - Reading never panics, never reads outside the batch and never allocates per record, whatever the bytes are.
 //     Malformed bytes end in an error that matches one of the sentinels.
-//   - The records that an Iter yields have strictly rising offsets between BaseOffset and LastOffset.
+//   - The records that an Iter yields have strictly increasing offsets between BaseOffset and LastOffset.
 //   - Base offset and leader epoch lie outside the checksum: SetOffset changes them in place and the batch stays valid.
 //   - Decompressing never gives or allocates much more than the caller's limit, whatever the bytes are or say.
 //   - What Filter makes of a batch has the records that were kept, at their offsets and with their timestamps, and
 //     takes the same offsets as before; Filler takes the place of batches that are gone. Both pass Check.
 //   - No function keeps a slice that it was given, except Builder.Reset (until the next Reset) and Batch.Iter (the
-//     records alias the batch). What Plain returns aliases its buffer, what Filter.Apply returns the filter.
+//     records alias the batch). What Decompress returns aliases its buffer, what Filter.Apply returns the filter.
 //
 // # Format
 //
@@ -41,7 +41,7 @@
 //	             |           |         |         |           | time     |         |
 //	             +-----------+---------+---------+-----------+----------+---------+
 //
-// A record is a row of zigzag varints and bytes; the length counts what follows it, a length of -1 is null:
+// A record is a sequence of zigzag varints and bytes; the length counts what follows it, a length of -1 is null:
 //
 //	+--------+------+-----------+--------+---------+-----+-----------+-------+---------+--------------------------+
 //	| length | 0    | timestamp | offset | key     | key | value     | value | headers | {key length, key,        |
@@ -63,8 +63,8 @@
 //
 // A valid checksum finds accidents, not forgery. Check parses no record; Iter does, as it goes. The record's own
 // attributes byte, a base sequence without a producer id, and the length of a varint (an overlong one is read) are
-// ignored, as Kafka ignores them. The checksum is that of the bytes as they are stored: what Plain gives does not pass
-// Check. Damage that a codec does not notice (none of them needs a checksum) is found by Iter, or not at all.
+// ignored, as Kafka ignores them. The checksum is that of the bytes as they are stored: what Decompress gives does not
+// pass Check. Damage that a codec does not notice (none of them needs a checksum) is found by Iter, or not at all.
 //
 // Compressed bytes are those of Kafka's Java client in form, not one by one: encoders differ, and so do their levels.
 package batch

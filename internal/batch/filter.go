@@ -137,8 +137,10 @@ func appendRebased(dst, record []byte, delta int64) []byte {
 }
 
 // Filler returns a batch without records, producer and timestamp that takes the offsets [from, to): at least one and at
-// most 2^31. It is in the memory of dst, contents ignored, which is grown if it is too small. Where compaction has
-// removed whole batches, a filler lets the next one follow the one before.
+// most 2^31. It reuses the memory of dst, which is grown if it is too small.
+//
+// A filler replaces batches that compaction has removed, so every batch follows the previous one. If gaps were allowed,
+// as in Kafka, a damaged base offset could not be told from a gap.
 func Filler(dst []byte, from, to int64, epoch int32) Batch {
 	stamp := NoProducer()
 	stamp.BaseOffset, stamp.LeaderEpoch = from, epoch

@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// A12: what Filter leaves is what decoding, dropping records and reading the header's description by hand leave: for
-// all codecs, with gaps from before, log append time, and every combination of horizons.
+// What Filter leaves is what decoding, dropping records and reading the header's description by hand leave: for
+// all codecs, with gaps from before, log append time, and every combination of horizons (A12).
 func TestFilterAgainstAModel(t *testing.T) {
 	var f Filter // its memory is used again and again, whatever the codec
 	eachSeed(t, func(t *testing.T, rng *rand.Rand) {
@@ -144,7 +144,7 @@ func TestFilterDoesNotAllocate(t *testing.T) {
 	}
 }
 
-// A12: a filler takes exactly the offsets that it is made for, and nothing else is in it.
+// A filler takes exactly the offsets that it is made for, and nothing else is in it (A12).
 func TestFiller(t *testing.T) {
 	room := make([]byte, 0, HeaderSize)
 	for _, c := range []struct{ from, to int64 }{

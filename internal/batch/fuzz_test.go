@@ -101,8 +101,8 @@ func FuzzValidate(f *testing.F) {
 	})
 }
 
-// F9, F16: whatever stands where compressed records should, Plain gives records that can be read, within the limit, or
-// an error of its kinds, in memory that the limit bounds. The first byte chooses codec and limit.
+// Whatever stands where compressed records should, Decompress gives records that can be read, within the limit, or
+// an error of its kinds, in memory that the limit bounds. The first byte chooses codec and limit (F9, F16).
 func FuzzPlain(f *testing.F) {
 	for _, v := range vectors() {
 		for _, c := range codecs[1:] {
@@ -156,7 +156,7 @@ func FuzzPlain(f *testing.F) {
 	})
 }
 
-// FuzzIter reads bytes that nobody has checked.
+// FuzzIter reads unchecked bytes.
 func FuzzIter(f *testing.F) {
 	addVectors(f)
 	f.Fuzz(func(t *testing.T, p []byte) {

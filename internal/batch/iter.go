@@ -44,14 +44,14 @@ func (r *Record) Header(key string) (value []byte, ok bool) {
 	return value, ok
 }
 
-// header reads the header at i in p, which skipHeaders has found to be good, and returns the position behind it.
+// header reads the header at i in p, which skipHeaders has found to be good, and returns the position after it.
 func header(p []byte, i int) (key, value []byte, next int) {
 	key, i = field(p, i)
 	value, i = field(p, i)
 	return key, value, i
 }
 
-// skipHeaders returns the position behind the n headers at i in p, or -1 if they do not parse. A key cannot be null.
+// skipHeaders returns the position after the n headers at i in p, or -1 if they do not parse. A key cannot be null.
 func skipHeaders(p []byte, i, n int) int {
 	if n > (len(p)-i)/2 { // each takes two bytes at least; and the doubled count must not overflow
 		return -1
@@ -89,7 +89,7 @@ func field(p []byte, i int) (f []byte, next int) {
 }
 
 // Iter walks over the records of a batch. It is a plain value that allocates nothing; it is not safe for concurrent
-// use, but each copy walks for itself.
+// use, but each copy has its own position.
 type Iter struct {
 	b         []byte
 	pos       int   // where the next record starts
@@ -103,7 +103,7 @@ type Iter struct {
 }
 
 // Iter returns an iterator that stands before the first record. b is one batch that passed Check; other bytes give an
-// error sooner or later, and no harm. Compressed records are an error: Plain makes them readable.
+// error sooner or later, and no harm. Compressed records are an error: Decompress makes them readable.
 func (b Batch) Iter() Iter {
 	if len(b) < HeaderSize {
 		return Iter{err: fmt.Errorf("%w: %d bytes of %d", ErrShort, len(b), HeaderSize)}
@@ -137,7 +137,7 @@ func (it *Iter) Next(r *Record) bool {
 		return it.checkEnd()
 	}
 	// Most records have a key and a value below 8 KiB: every varint takes one or two bytes. Those are read here, with
-	// one load for all that stands before the key; whatever is different in any way is left to next.
+	// one load for all that stands before the key; whatever is different in any way is left to nextSlow.
 	//
 	// Twelve bytes are a length of two, attributes, three more varints of two, and one to spare.
 	b, pos := it.b, it.pos
@@ -208,7 +208,7 @@ func (it *Iter) Next(r *Record) bool {
 	return true
 }
 
-// nextSlow is Next for any record. It alone tells what is wrong with one.
+// nextSlow is Next for any record. It is the only path that reports what is wrong with one.
 func (it *Iter) nextSlow(r *Record) bool {
 	p, i := it.frame()
 	if i < 0 {

@@ -107,8 +107,8 @@ func TestReadsWhatJavaWrites(t *testing.T) {
 	}
 }
 
-// A12: Filter makes of a batch what Kafka's log cleaner makes of it. Batches that are not compressed are equal byte for
-// byte, the others in what a reader finds.
+// Filter makes of a batch what Kafka's log cleaner makes of it. Batches that are not compressed are equal byte for
+// byte, the others in what a reader finds (A12).
 func TestFiltersAsJavaDoes(t *testing.T) {
 	const horizon = 1_700_086_400_000
 	var f Filter

@@ -6,5 +6,5 @@ import (
 	"go.uber.org/goleak"
 )
 
-// F1: encoders and decoders leave no goroutine behind, though nobody closes them.
+// Encoders and decoders leak no goroutine, though they are never closed (F1).
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

@@ -13,11 +13,14 @@ import (
 	"github.com/pierrec/lz4/v4"
 )
 
-// maxRecords is the greatest limit of Plain: what a batch can hold, less what lets sums of sizes fit an int32.
+// maxRecords is the greatest limit of Decompress: what a batch can hold, less what lets sums of sizes fit an int32.
 const maxRecords = math.MaxInt32 - 1<<20
 
 // Decompressor decompresses the records of batches. It keeps its decoders from batch to batch, has no goroutine and
 // nothing to close, and is not safe for concurrent use. The zero value is ready.
+//
+// Each caller owns its decoders. A zstd decoder has a channel: a package-wide pool could carry it across the border of
+// a synctest bubble, and using it there would end the process.
 type Decompressor struct {
 	gzip *gzipDecoder
 	zstd *zstd.Decoder

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// F9: a limit is exact, for each codec.
+// A limit is exact, for each codec (F9).
 func TestPlainLimit(t *testing.T) {
 	for _, size := range []int{100, 5000, 64 << 10, 1<<20 + 7} {
 		b := build(NoProducer(), rec{5, nil, bytes.Repeat([]byte("runnel "), size)[:size], nil})
@@ -36,8 +36,8 @@ func TestPlainLimit(t *testing.T) {
 	}
 }
 
-// F16: compressed bytes that are cut, or have a changed bit, give an error that can be told or records that parse;
-// never a panic, and never an error of another kind.
+// Compressed bytes that are cut, or have a changed bit, give an error that can be told or records that parse;
+// never a panic, and never an error of another kind (F16).
 func TestDamagedCompression(t *testing.T) {
 	recs := []rec{{1000, []byte("key"), bytes.Repeat([]byte("value "), 30), nil}, {1001, nil, []byte("another"), nil}}
 	b := build(NoProducer(), recs...)
@@ -96,7 +96,7 @@ func TestDamagedCompression(t *testing.T) {
 	}
 }
 
-// F9: an lz4 block that copies from before its frame does not get at what the decoder has met in another batch.
+// An lz4 block that copies from before its frame does not get at what the decoder has met in another batch (F9).
 func TestBatchesDoNotSeeEachOther(t *testing.T) {
 	frame := func(block string) (packed Batch, err error) {
 		for sum := range 256 { // the header's checksum, of dependent blocks of 64 KiB

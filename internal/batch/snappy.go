@@ -10,7 +10,7 @@ import (
 	"github.com/klauspost/compress/snappy"
 )
 
-// Kafka's snappy is that of a Java library, xerial's: blocks of snappy, each behind its length, after a header that
+// Kafka's snappy is that of a Java library, xerial's: blocks of snappy, each after its length, after a header that
 // says so. Other clients send one block and no header.
 //
 //	+----------------------------+---------+------------+  +---------------+--------------+
@@ -69,7 +69,7 @@ func unsnappy(dst, src []byte, limit int) ([]byte, error) {
 	return dst, nil
 }
 
-// unsnappyBlock believes a block's length only as far as a block can be worth: its best element gives 64 bytes for 3.
+// unsnappyBlock trusts a block's stated length only up to the best possible ratio, 64 bytes for 3.
 func unsnappyBlock(dst, src []byte, limit int) ([]byte, error) {
 	n, err := snappy.DecodedLen(src)
 	if err != nil {

@@ -16,7 +16,7 @@ func uvarintSize(u uint64) int { return (bits.Len64(u|1)*9 + 64) >> 6 }
 // lengthSize returns the number of bytes that the length n takes.
 func lengthSize(n int) int { return uvarintSize(uint64(n) << 1) }
 
-// putUvarint stores u in p from i on and returns the position behind it.
+// putUvarint stores u in p from i on and returns the position after it.
 func putUvarint(p []byte, i int, u uint64) int {
 	if u < 1<<7 {
 		p[i] = byte(u)
@@ -43,8 +43,8 @@ func putWide(p []byte, i int, u uint64) int {
 // null is the length of null, -1, before its zigzag is undone.
 const null = 1
 
-// shortVarint reads a varint of one or two bytes off the low end of w, before its zigzag is undone, and returns its size in
-// bytes. ok is false if it is wider.
+// shortVarint reads a varint of one or two bytes off the low end of w, before its zigzag is undone, and returns its
+// size in bytes. ok is false if it is wider.
 func shortVarint(w uint64) (u uint64, size int, ok bool) {
 	if w&0x80 == 0 {
 		return w & 0x7f, 1, true

@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// F16: any bytes as a varint are what package encoding/binary reads, as long as that fits, or none; and what is written
-// reads back.
+// Any bytes as a varint are what package encoding/binary reads, as long as that fits, or none; and what is written
+// reads back (F16).
 func FuzzVarint(f *testing.F) {
 	f.Add([]byte{}, int64(0))
 	f.Add([]byte{0x80}, int64(-1))

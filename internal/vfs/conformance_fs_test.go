@@ -76,7 +76,7 @@ func testLock(t *testing.T, v FS, dir string) {
 	}
 }
 
-// F6: Locked sees a lock that is held and no other, and is in nobody's way.
+// Locked reports exactly the locks that are held, and never makes a Lock fail (F6).
 func testLocked(t *testing.T, v FS, dir string) {
 	name := path.Join(dir, "LOCK")
 	want := func(held bool) {

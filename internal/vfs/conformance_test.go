@@ -15,7 +15,7 @@ import (
 	"github.com/runnelmq/runnel/internal/testkit"
 )
 
-// What every ground must do alike.
+// What every file system must do alike.
 func TestConformance(t *testing.T) {
 	t.Run("disk", func(t *testing.T) { testFS(t, NewDisk(), filepath.ToSlash(t.TempDir())) })
 	t.Run("disk unmapped", func(t *testing.T) {
@@ -68,7 +68,7 @@ func wantIs(t testing.TB, err, target error) {
 	}
 }
 
-// put makes a file with the given content.
+// put creates a file with the given content.
 func put(t testing.TB, v FS, name, content string) {
 	t.Helper()
 	f := testkit.Must(v.Create(name, 1<<20))(t)

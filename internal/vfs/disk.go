@@ -20,7 +20,7 @@ type disk struct {
 	maxMaps int64        // and how many may
 }
 
-// NewDisk returns this machine's file system. Inside a testing/synctest bubble make it inside the bubble: its
+// NewDisk returns this machine's file system. For use in a testing/synctest bubble, call it inside the bubble: its
 // helper goroutine belongs there.
 func NewDisk() FS { return newDisk() }
 
@@ -108,7 +108,7 @@ func (d *disk) List(dir string) ([]Info, error) {
 	return infos, nil
 }
 
-// infoOf gives a directory no size and no time: what stat says there is an affair of the file system.
+// infoOf gives a directory no size and no time, because those vary between file systems.
 func infoOf(st fs.FileInfo) Info {
 	if st.IsDir() {
 		return Info{Name: st.Name(), Dir: true}
@@ -142,7 +142,7 @@ func (d *disk) Close() error {
 	return nil
 }
 
-// spaceError gives errors of a full disk their identity.
+// spaceError makes errors of a full disk match ErrNoSpace.
 func spaceError(err error) error {
 	if err != nil && isNoSpace(err) {
 		return &noSpaceError{err}

@@ -16,10 +16,9 @@ import (
 // written between two syncs.
 const (
 	minWindow = 256 << 10 // 64 KiB cost 64 callers that sync a sixth of their speed
-	maxWindow = 4 << 20   // a sync interrupts the writer for every page of it, see letGo: not more than bulk needs
+	maxWindow = 4 << 20   // no more than bulk writes need: a sync interrupts the writer for every page, see unpopulateWritten
 	askEvery  = 1 << 20   // bytes, at most: so that the helper knows well where the writer is
-	// most that is populated in one call: Close, Truncate and whoever runs on the same processor may have to wait for
-	// it
+	// most that one call populates: Close, Truncate and other goroutines on the same processor may have to wait for it
 	aheadStep  = 64 << 10
 	aheadAfter = 16 << 10 // a file that never gets this far is not worth it
 	aheadQueue = 64
@@ -55,8 +54,8 @@ func (f *diskFile) onCross(end int64) {
 	}
 }
 
-// resizeWindow fits the window to what is written between syncs. The sync has made all pages read-only again: behind a bulk
-// writer those ahead are made writable at once, behind a slow one that would only make the next sync larger.
+// resizeWindow fits the window to what is written between syncs. The sync has made all pages read-only again. For a
+// bulk writer the pages ahead are made writable at once; for a slow one that would only enlarge the next sync.
 func (f *diskFile) resizeWindow(end int64) {
 	f.windowMax = min(max((end-f.syncMark)/8, minWindow), maxWindow)
 	f.syncMark = end
@@ -68,7 +67,7 @@ func (f *diskFile) resizeWindow(end int64) {
 	}
 }
 
-// requestAhead moves the target, and has the helper look.
+// requestAhead moves the target and wakes the helper.
 func (f *diskFile) requestAhead(end int64) {
 	a := &f.ahead
 	from, done := end, a.done.Load()
@@ -88,7 +87,7 @@ func (f *diskFile) requestAhead(end int64) {
 	f.fs.ahead.kick(f)
 }
 
-// noteSync is called after a sync, beside the writer.
+// noteSync is called after a sync, concurrently with the writer.
 func (f *diskFile) noteSync() {
 	f.ahead.synced.Store(true)
 	f.cross.Store(0)
@@ -97,10 +96,10 @@ func (f *diskFile) noteSync() {
 // minUnpopulate is how many bytes behind the writer make it worth taking them out of its mapping before a sync.
 const minUnpopulate = 256 << 10
 
-// unpopulateWritten takes the pages that the writer has left behind out of its mapping, in one step, before they are synced. A sync
-// makes every page that is mapped for writing read-only, and interrupts the writer's processor for each: appends that
-// run beside a sync of 64 MiB took 6 µs for every page of it. The pages stay dirty in the page cache; one that is
-// stored to again is mapped again.
+// unpopulateWritten takes the pages that the writer has left behind out of its mapping, in one step, before they are
+// synced. A sync makes every page that is mapped for writing read-only, and interrupts the writer's processor for each:
+// appends that run during a sync of 64 MiB took 6 µs for every page of it. The pages stay dirty in the page cache; one
+// that is stored to again is mapped again.
 func (f *diskFile) unpopulateWritten() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -120,10 +119,10 @@ func (a *aheadState) clamp(size int64) {
 	a.pos.Store(min(a.pos.Load(), size))
 }
 
-// populateStep does the helper's next piece of work on f and says whether there is more.
+// populateStep does the helper's next piece of work on f and reports whether there is more.
 func (f *diskFile) populateStep() (more bool) {
 	a := &f.ahead
-	a.queued.Store(false) // before target is read: whoever moves it later queues f again
+	a.queued.Store(false) // before target is read: a later move of target queues f again
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	m := f.writer.Load()

@@ -34,17 +34,17 @@ type diskFile struct {
 	// ----
 
 	size      atomic.Int64
-	cross     atomic.Int64 // a write that ends beyond it calls crossed: next, or 0 after a sync
+	cross     atomic.Int64 // a write that ends beyond it calls onCross: next, or 0 after a sync
 	writer    atomic.Pointer[mapping]
 	reader    atomic.Pointer[mapping]
 	noReadMap atomic.Bool
 	ahead     aheadState
 
-	// mu is held while a mapping is made or released, and by the fault-ahead helper while it works on one.
+	// mu is held while a mapping is created or released, and by the fault-ahead helper while it works on one.
 	mu struct {
 		sync.Mutex
 		closed bool
-		kept   int64 // what lies before it has been taken out of the writer's mapping, see letGo
+		kept   int64 // what lies before it has been taken out of the writer's mapping, see unpopulateWritten
 	}
 }
 
@@ -115,7 +115,7 @@ func (f *diskFile) mapLate(off int64) {
 }
 
 func (f *diskFile) Size() int64 {
-	if !f.write { // somebody else may be writing it
+	if !f.write { // another opener may be writing it
 		return f.refreshSize()
 	}
 	return f.size.Load()
@@ -151,7 +151,8 @@ func (f *diskFile) Reserve(size int64) error {
 		return f.Reserve(size)
 	case err != nil:
 		err = spaceError(pathError("reserve", f.name, err))
-		// What fits has been allocated, and the size may have grown with it.
+		// A failed fallocate may keep what fitted, and the size may have grown with it. Undo that, or the file would hold
+		// the last free space of the disk.
 		if size > old {
 			if terr := f.osf.Truncate(old); terr != nil {
 				err = errors.Join(err, terr)

@@ -19,8 +19,8 @@ import (
 	"github.com/runnelmq/runnel/internal/testkit"
 )
 
-// B1, F7: a directory that is deleted under its user: what is open works on as it did, mapped or not, what is by name
-// is an error that says so, and nothing is a signal.
+// After a directory is deleted, its open files keep working, mapped or not. Access by name returns a clear error, and
+// nothing raises a signal (B1, F7).
 func TestDiskDirectoryDeletedUnderOpenFiles(t *testing.T) {
 	d := newDisk()
 	t.Cleanup(func() { testkit.Check(t, d.Close()) })

@@ -11,9 +11,9 @@ import (
 
 const canPopulate = is64
 
-// mayMap says whether f's file system is one whose mappings are wise. A writer needs one where an allocated block stays
-// allocated when it is overwritten, which copy-on-write file systems do not promise. Everything that is not known, and
-// all that is reached over a network or a FUSE daemon, is left to pread and pwrite.
+// mayMap reports whether f's file system is safe to map. A writer needs an allocated block to stay allocated when it is
+// overwritten, which copy-on-write file systems do not promise. Unknown, network and FUSE file systems use pread and
+// pwrite.
 func mayMap(f *os.File) (read, write bool) {
 	if !is64 {
 		return false, false

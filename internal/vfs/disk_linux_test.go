@@ -357,7 +357,7 @@ func TestLetGoKeepsWhatWasStored(t *testing.T) {
 	}
 }
 
-// F11: the limit is the one the process runs under, and never infinite.
+// The limit is the one the process runs under, and never infinite (F11).
 func TestDiskMaxOpen(t *testing.T) {
 	var old unix.Rlimit
 	testkit.Check(t, unix.Getrlimit(unix.RLIMIT_NOFILE, &old))

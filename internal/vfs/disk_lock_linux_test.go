@@ -44,7 +44,7 @@ func TestDiskLockAcrossProcesses(t *testing.T) {
 	testkit.Check(t, l.Close())
 }
 
-// F5, F6: Locked works where nothing can be written: on a read-only mount, and on a disk that is full.
+// Locked works where nothing can be written: on a read-only mount, and on a disk that is full (F5, F6).
 func TestDiskLockedWritesNothing(t *testing.T) {
 	d := testDisk(t)
 	rw := mount(t, "tmpfs", "size=64k")
@@ -78,7 +78,7 @@ func TestDiskLockedWritesNothing(t *testing.T) {
 	want(false)
 }
 
-// F6: a program that keeps a shared lock is in the way, and Lock says so instead of waiting for it.
+// A program that keeps a shared lock is in the way, and Lock says so instead of waiting for it (F6).
 func TestDiskLockRefusedByASharedLock(t *testing.T) {
 	d := testDisk(t)
 	name := filepath.Join(t.TempDir(), "LOCK")
@@ -96,7 +96,7 @@ func TestDiskLockRefusedByASharedLock(t *testing.T) {
 	testkit.Check(t, testkit.Must(d.Lock(name))(t).Close())
 }
 
-// F6: a process that is being started has the lock file too until it runs its program. That must not keep the lock.
+// A process that is being started has the lock file too until it runs its program. That must not keep the lock (F6).
 func TestDiskLockIsGivenBackAtOnce(t *testing.T) {
 	d := testDisk(t)
 	name := filepath.Join(t.TempDir(), "LOCK")
@@ -110,7 +110,7 @@ func TestDiskLockIsGivenBackAtOnce(t *testing.T) {
 	testkit.Check(t, testkit.Must(d.Lock(name))(t).Close())
 }
 
-// A lock on a file that the name no longer leads to would exclude nobody.
+// A lock on a file that the name no longer leads to would exclude no other opener.
 func TestDiskLockOfARemovedFile(t *testing.T) {
 	name := filepath.Join(t.TempDir(), "LOCK")
 	f := testkit.Must(os.Create(name))(t)

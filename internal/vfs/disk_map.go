@@ -48,7 +48,7 @@ func (d *disk) unmap(m *mapping) error {
 	return release(m)
 }
 
-// mapWriter makes the writer's mapping and lets stores begin at low.
+// mapWriter creates the writer's mapping and lets stores begin at low.
 func (f *diskFile) mapWriter(low int64) {
 	f.mapWrites = false
 	f.mu.Lock()
@@ -88,7 +88,7 @@ func (f *diskFile) Window(off int64, n int, buf *[]byte) ([]byte, error) {
 	return readWindow(f.osf, f.name, off, n, buf)
 }
 
-// mapReader makes the read-only mapping, once. It spans what the file may grow to, so that it never has to move.
+// mapReader creates the read-only mapping, once. It spans what the file may grow to, so that it never has to move.
 func (f *diskFile) mapReader() *mapping {
 	f.mu.Lock()
 	defer f.mu.Unlock()

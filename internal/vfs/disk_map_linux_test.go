@@ -69,7 +69,7 @@ func TestDiskMapBudget(t *testing.T) {
 	maps(3)
 }
 
-// F12: where the kernel refuses a mapping, everything goes on by pread and pwrite, and nothing is counted.
+// Where the kernel refuses a mapping, everything goes on by pread and pwrite, and nothing is counted (F12).
 func TestDiskMapRefused(t *testing.T) {
 	d := testDisk(t)
 	f := newDiskFile(t, d, 1<<60)
@@ -83,8 +83,8 @@ func TestDiskMapRefused(t *testing.T) {
 	}
 }
 
-// F12: the budget is a quarter of the kernel's limit, looked up when the file system is made. The limit of the machine
-// is left alone: one thread is given another file to read.
+// The budget is a quarter of the kernel's limit, looked up when the file system is made. The limit of the machine
+// is left alone: one thread is given another file to read (F12).
 func TestDiskMapBudgetFollowsTheKernel(t *testing.T) {
 	testkit.LongOnly(t, "mounts file systems")
 	if os.Getuid() != 0 {

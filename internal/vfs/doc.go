@@ -1,7 +1,7 @@
-// Package vfs is where Runnel meets the ground: files that can be reserved, mapped, synced and locked. There are three
-// grounds with one behaviour: Disk (this machine's file system), Memory (nothing survives the process) and Sim (a
-// disk whose power can be cut after any operation and whose operations fail on demand). Pebble stands on the same
-// ground: what one puts there the other finds. ReadOnly is a view of any of them that changes nothing.
+// Package vfs is where Runnel meets the file system: files that can be reserved, mapped, synced and locked. There are
+// three file systems with one behaviour: Disk (this machine's file system), Memory (nothing survives the process) and
+// Sim (a disk whose power can be cut after any operation and whose operations fail on demand). Pebble runs on the same
+// file system, so it and Runnel see each other's files. ReadOnly is a view of any of them that changes nothing.
 //
 // Nothing above this package imports mmap-go, x/sys, unsafe or the file functions of os.
 //
@@ -17,7 +17,7 @@
 //   - Mapping is an optimisation: when address space, the map budget (at most a quarter of vm.max_map_count, because
 //     the Go runtime dies at the limit) or the file system does not allow it, the same calls use pread and pwrite.
 //   - A lock file is never removed, and a lock counts only if its file is still the one the name leads to. Asking
-//     whether it is held writes nothing and makes nobody's Lock fail.
+//     whether it is held writes nothing and never makes a Lock fail.
 //
 // # After a crash
 //
@@ -35,7 +35,7 @@
 //
 //   - After a failed Sync nothing is known about the file: a second Sync may report success without having written
 //     anything, and reads may show bytes that the disk does not have. DropCache shows the truth where it can: pages
-//     that somebody has mapped stay in memory, and look clean.
+//     that any process has mapped stay in memory, and look clean.
 //   - Where the file system cannot reserve (no fallocate), Reserve only sets the size; ENOSPC then comes from WriteAt.
 //   - On Windows an open file cannot be replaced by Rename, and SyncDir does nothing.
 //   - Using a file, or a window of it, after Close is a bug of the caller. Built with -tags invariants, a late touch of

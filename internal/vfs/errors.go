@@ -8,28 +8,28 @@ import (
 	"syscall"
 )
 
-// noSpaceError gives an error that says "full" in its own ground's words the identity ErrNoSpace.
+// noSpaceError creates a file system's own "full" error match ErrNoSpace.
 type noSpaceError struct{ err error }
 
 func (e *noSpaceError) Error() string   { return e.err.Error() }
 func (e *noSpaceError) Unwrap() []error { return []error{e.err, ErrNoSpace} }
 
-// errNoSpace is the error of the grounds that have no kernel to ask. It matches ENOSPC too: pebble looks for that.
+// errNoSpace is the "full" error of Memory and Sim. It matches ENOSPC too: pebble looks for that.
 func errNoSpace(op, name string) error {
 	return &noSpaceError{&fs.PathError{Op: op, Path: name, Err: syscall.ENOSPC}}
 }
 
-// IsNoSpace reports whether err means that the disk, the quota or the file size limit is exhausted, whoever returned
-// it: an error of pebble's view of a file system is as the kernel gave it.
+// IsNoSpace reports whether err means that the disk, the quota or the file size limit is exhausted. It also recognises
+// the raw kernel errors that pebble's view of a file system returns.
 func IsNoSpace(err error) bool { return errors.Is(err, ErrNoSpace) || isNoSpace(err) }
 
 // IsTooManyOpen reports whether err means that the process, or the machine, has as many files open as it may.
 func IsTooManyOpen(err error) bool { return isTooManyOpen(err) }
 
-// Unlimited is the size that Free says where nothing limits: enough for every rule, and small enough to calculate with.
+// Unlimited is the size that Free returns if there is no limit: enough for every rule, and too small to overflow.
 const Unlimited = 1 << 50
 
-// errReadOnly is what a file opened by OpenRead says to its would-be writer.
+// errReadOnly is the error of a write to a file opened by OpenRead.
 func errReadOnly(op, name string) error {
 	return &fs.PathError{Op: op, Path: name, Err: fmt.Errorf("opened read-only: %w", fs.ErrPermission)}
 }

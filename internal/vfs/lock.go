@@ -11,8 +11,8 @@ import (
 	"syscall"
 )
 
-// lockTries bounds how long somebody may be in the way who is not another Lock: longer than any call of Locked takes,
-// and a fraction of a second if it is a program that keeps a shared lock.
+// lockTries bounds how long Lock retries when the obstacle is not another Lock. That is longer than any call of Locked
+// takes, and a fraction of a second if a program keeps a shared lock.
 const lockTries = 10_000
 
 func (d *disk) Lock(name string) (io.Closer, error) {
@@ -34,9 +34,9 @@ func (d *disk) Lock(name string) (io.Closer, error) {
 	return nil, &LockedError{Name: name}
 }
 
-// lockFile says false and no error if the file is to be opened and tried once more. Either the name has come to lead to
-// another file: somebody removed this one between its opening and its locking, and a lock on it would exclude nobody.
-// Or the lock was refused and nobody has it: it was a call of Locked that was in the way.
+// lockFile returns false and no error if the caller should reopen the file and retry. There are two causes. The file
+// was removed between opening and locking, so a lock on it would exclude no other opener. Or the lock was refused
+// though it has no holder, because a call of Locked was in the way.
 func lockFile(f *os.File, name string) (bool, error) {
 	ok, err := flock(f, true)
 	if err != nil {
@@ -66,14 +66,13 @@ func lockFile(f *os.File, name string) (bool, error) {
 // diskLock is a lock that is held.
 type diskLock struct{ f *os.File }
 
-// Close gives the lock back before the file: a process that is being started at this moment has the file too, until it
-// runs its program.
+// Close unlocks before it closes the file: a child process that is being started shares the file until its exec.
 func (l diskLock) Close() error {
 	err := funlock(l.f)
 	return errors.Join(err, l.f.Close())
 }
 
-// Locked asks for a shared lock, which is refused while somebody has the exclusive one.
+// Locked asks for a shared lock, which is refused while the exclusive one is held.
 func (d *disk) Locked(name string) (held bool, pid int, err error) {
 	f, err := openFile(name, os.O_RDONLY)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -100,14 +99,14 @@ func (d *disk) Locked(name string) (held bool, pid int, err error) {
 	return true, readPID(f), nil
 }
 
-// writePID leaves word of who holds the lock. On a full disk or a failing one the lock holds without it.
+// writePID records the holder's process id. On a full or failing disk the lock holds without it.
 func writePID(f *os.File) {
 	if err := f.Truncate(0); err == nil {
 		_, _ = f.WriteAt([]byte(strconv.Itoa(os.Getpid())+"\n"), 0)
 	}
 }
 
-// readPID returns 0 if the holder has not got round to saying who it is.
+// readPID returns 0 if the holder has not written its process id yet.
 func readPID(f *os.File) int {
 	var b [32]byte
 	n, _ := f.ReadAt(b[:], 0)

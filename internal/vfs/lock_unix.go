@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// flock says false and no error if somebody has a lock that excludes the one asked for. It belongs to the open file and
-// so also conflicts within one process.
+// flock returns false and no error if a conflicting lock is held. The lock belongs to the open file, so it also
+// conflicts within one process.
 func flock(f *os.File, exclusive bool) (bool, error) {
 	how := unix.LOCK_SH | unix.LOCK_NB
 	if exclusive {

@@ -6,10 +6,10 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-// lockedByte lies far behind the process id, which others must be able to read while the lock is held.
+// lockedByte lies far beyond the process id, which others must be able to read while the lock is held.
 const lockedByte = 1 << 30
 
-// flock says false and no error if somebody has a lock that excludes the one asked for.
+// flock returns false and no error if a conflicting lock is held.
 func flock(f *os.File, exclusive bool) (bool, error) {
 	how := uint32(windows.LOCKFILE_FAIL_IMMEDIATELY)
 	if exclusive {

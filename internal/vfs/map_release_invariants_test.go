@@ -23,7 +23,7 @@ func (a addresses) overlaps(b addresses) bool { return a.from < b.to && b.from <
 
 func addressesOf(b []byte) addresses { return addresses{addrOf(b), addrOf(b) + uintptr(len(b))} }
 
-// inaccessible says which of the ranges lie in memory that the process keeps and nobody may touch.
+// inaccessible reports which of the ranges the process keeps mapped without access rights.
 func inaccessible(t *testing.T, ranges []addresses) []bool {
 	t.Helper()
 	f := testkit.Must(os.Open("/proc/self/maps"))(t)
@@ -44,7 +44,7 @@ func inaccessible(t *testing.T, ranges []addresses) []bool {
 	return found
 }
 
-// faults says whether touching b[0] does, and where.
+// faults reports whether touching b[0] does, and where.
 func faults(b []byte, write bool) (addr uintptr) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
@@ -62,7 +62,7 @@ func faults(b []byte, write bool) (addr uintptr) {
 
 func addrOf(b []byte) uintptr { return uintptr(unsafe.Pointer(unsafe.SliceData(b))) }
 
-// B1: after Close a window, and the writer's mapping, cannot be touched, whatever has been mapped since.
+// After Close a window, and the writer's mapping, cannot be touched, whatever has been mapped since (B1).
 func TestLateTouchFaults(t *testing.T) {
 	d := testDisk(t)
 	f := mapped(t, d, 1<<20)
@@ -102,7 +102,7 @@ func TestLateTouchFaults(t *testing.T) {
 	}
 }
 
-// F12: the ranges that are kept do not add up to the kernel's limit, and they are the last ones.
+// The ranges that are kept do not add up to the kernel's limit, and they are the last ones (F12).
 func TestFewRangesAreKept(t *testing.T) {
 	d := testDisk(t)
 	f := mapped(t, d, 1<<20)

@@ -13,8 +13,8 @@ import (
 	pebblevfs "github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// memory is a file system on the heap. It lives as long as somebody refers to it: closing and re-opening an engine on
-// the same one finds its data.
+// memory is a file system on the heap. It lives as long as it is referenced, so an engine that is reopened on it finds
+// its data.
 type memory struct {
 	openFiles
 	mu struct {

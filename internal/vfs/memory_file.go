@@ -37,7 +37,7 @@ func chunkOf(off int64) (i int, start, size int64) {
 type memData struct {
 	id      uint64
 	size    atomic.Int64
-	changed atomic.Int64 // when bytes or size last were, in nanoseconds
+	changed atomic.Int64 // time of the last change of bytes or size, in nanoseconds
 	table   atomic.Pointer[[]atomic.Pointer[[]byte]]
 }
 

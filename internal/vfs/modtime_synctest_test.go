@@ -9,7 +9,7 @@ import (
 	"github.com/runnelmq/runnel/internal/testkit"
 )
 
-// F8: Memory and Sim take the time of a change from package time, to the nanosecond, and images of a Sim keep it.
+// Memory and Sim take the time of a change from package time, to the nanosecond, and images of a Sim keep it (F8).
 func TestModTimeIsThatOfPackageTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := NewSim(1)

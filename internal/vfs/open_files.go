@@ -5,7 +5,7 @@ import (
 	"syscall"
 )
 
-// openFiles counts the open files of a ground that has no kernel to do it.
+// openFiles counts the open files of Memory and Sim, which have no kernel to do it.
 type openFiles struct{ limit, open atomic.Int64 }
 
 // SetMaxOpen limits the files that may be open at a time: opening more fails with EMFILE. 0 lifts the limit. Locks and
@@ -15,7 +15,7 @@ func (o *openFiles) SetMaxOpen(n int) { o.limit.Store(int64(n)) }
 // MaxOpen is what SetMaxOpen has set.
 func (o *openFiles) MaxOpen() int { return int(o.limit.Load()) }
 
-// mayOpen is asked under the lock of the ground, before a file is opened or made.
+// mayOpen is called under the file system's lock, before a file is opened or created.
 func (o *openFiles) mayOpen(op, name string) error {
 	if n := o.limit.Load(); n > 0 && o.open.Load() >= n {
 		return pathError(op, name, syscall.EMFILE)

@@ -8,7 +8,7 @@ import (
 	"github.com/runnelmq/runnel/internal/testkit"
 )
 
-// F11: beyond SetMaxOpen opening and creating fail and leave nothing behind, and a close makes room.
+// Beyond SetMaxOpen opening and creating fail and leave nothing behind, and a close makes room (F11).
 func TestMaxOpenIsCounted(t *testing.T) {
 	for name, v := range map[string]FS{"memory": NewMemory(), "sim": NewSim(1)} {
 		t.Run(name, func(t *testing.T) {

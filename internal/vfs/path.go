@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// split gives the elements of a name for the grounds that keep their own tree. There is one root, and every name,
+// split gives the elements of a name for the file systems that keep their own tree. There is one root, and every name,
 // with a leading slash or without, is looked up from it.
 func split(name string) []string {
 	name = path.Clean("/" + filepath.ToSlash(name))

@@ -211,7 +211,7 @@ func (d *pebbleDir) Stat() (pebblevfs.FileInfo, error) {
 	return pebbleInfo{Info{Name: path.Base(d.name), Dir: true}}, nil
 }
 
-// pebbleInfo is an Info in the clothes of os.
+// pebbleInfo adapts Info to os.FileInfo.
 type pebbleInfo struct{ i Info }
 
 func (i pebbleInfo) Name() string                 { return i.i.Name }

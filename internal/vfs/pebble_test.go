@@ -108,8 +108,8 @@ func copyInto(t *testing.T, to FS, toDir string, from FS, fromDir string) {
 	}
 }
 
-// F5: what a read-only view shows of a pebble store is enough to open it in memory, with all keys, and to go on there;
-// what is written there stays there.
+// What a read-only view shows of a pebble store is enough to open it in memory, with all keys, and to go on there;
+// what is written there stays there (F5).
 func TestPebbleOpensInMemoryWhatWasCopied(t *testing.T) {
 	disk := NewDisk()
 	t.Cleanup(func() { testkit.Check(t, disk.Close()) })

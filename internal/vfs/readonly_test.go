@@ -13,7 +13,7 @@ import (
 	"github.com/runnelmq/runnel/internal/testkit"
 )
 
-// F5: the view refuses everything that would change something, and shows everything else.
+// The view refuses everything that would change something, and shows everything else (F5).
 func testReadOnlyView(t *testing.T, v FS, dir string) {
 	f, g, sub := path.Join(dir, "f"), path.Join(dir, "g"), path.Join(dir, "sub")
 	put(t, v, f, "content")

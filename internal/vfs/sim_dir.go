@@ -23,7 +23,7 @@ type simState struct {
 // simDirOp is one operation on one directory, or a rename between two; all its edits happen, or none.
 type simDirOp struct{ edits []simEdit }
 
-// simEdit gives name in dir to node, or to nobody.
+// simEdit binds name in dir to node, or removes the name.
 type simEdit struct {
 	dir  *simNode
 	name string
@@ -175,7 +175,7 @@ func (st *simState) perform(edits ...simEdit) {
 	}
 }
 
-// free gives the space of a file back that nobody can reach any more.
+// free releases the space of a file that is no longer reachable.
 func (st *simState) free(n *simNode) {
 	if n.dir || n.links > 0 || n.opens > 0 {
 		return
@@ -187,8 +187,8 @@ func (st *simState) free(n *simNode) {
 	}
 }
 
-// dependencies marks the operations of the queue that must become durable with those of dirs before index end: the earlier
-// ones of the same directories, and because a rename belongs to two, so on.
+// dependencies marks the queued operations that must become durable with those of dirs before index end: the earlier
+// ones of the same directories. A rename belongs to two directories, so this is transitive.
 func (st *simState) dependencies(end int, dirs ...*simNode) []bool {
 	marks := make([]bool, len(st.queue))
 	for i := end - 1; i >= 0; i-- {
@@ -231,7 +231,7 @@ func (st *simState) commit(marks []bool) {
 	}
 }
 
-// commit makes one operation durable, and says whether a directory is gone with it.
+// commit makes one operation durable, and reports whether a directory is gone with it.
 func (op *simDirOp) commit() (removed bool) {
 	for _, e := range op.edits {
 		if old := e.dir.durable[e.name]; old != nil && old.dir && old.links == 0 && e.node == nil {

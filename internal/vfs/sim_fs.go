@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// Create makes a file; limit means nothing here.
+// Create creates a file; limit means nothing here.
 func (s *Sim) Create(name string, _ int64) (File, error) {
 	var h *simHandle
 	err := s.mutate(nameOp(OpCreate, name), func() error {
@@ -34,7 +34,7 @@ func nameOp(kind OpKind, name string) func() Op {
 	return func() Op { return Op{Kind: kind, Name: cleanName(name)} }
 }
 
-// open makes a handle. Call it with s.mu held.
+// open creates a handle. Call it with s.mu held.
 func (s *Sim) open(n *simNode, name string, write bool) *simHandle {
 	n.opens++
 	s.openFiles.open.Add(1)
@@ -63,7 +63,7 @@ func (s *Sim) openName(name string, write bool) (File, error) {
 	return s.open(n, name, write), nil
 }
 
-// Mkdir makes a directory.
+// Mkdir creates a directory.
 func (s *Sim) Mkdir(name string) error {
 	return s.mutate(nameOp(OpMkdir, name), func() error {
 		_, err := s.mu.add("mkdir", name, true)
@@ -172,7 +172,7 @@ func (s *Sim) Lock(name string) (io.Closer, error) {
 		return &simLock{fs: s, key: key}, nil
 	}
 	err = s.mutate(nameOp(OpCreate, name), func() error {
-		if s.mu.locked[key] { // another opener has made and locked it meanwhile
+		if s.mu.locked[key] { // another opener has created and locked it meanwhile
 			return &LockedError{Name: name, PID: os.Getpid()}
 		}
 		_, err := s.mu.add("lock", name, false)
@@ -187,7 +187,7 @@ func (s *Sim) Lock(name string) (io.Closer, error) {
 	return &simLock{fs: s, key: key}, nil
 }
 
-// Locked says whether a lock file is held.
+// Locked reports whether a lock file is held.
 func (s *Sim) Locked(name string) (held bool, pid int, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

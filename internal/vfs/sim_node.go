@@ -43,7 +43,7 @@ type simNode struct {
 	pages, durablePages   []*simPage
 	shared, durableShared bool            // with an image: the table must be copied before it changes
 	dirty, lost           map[int32]uint8 // sectors that the next sync writes, and those that a failed one dropped
-	changed               int64           // when bytes or size last were, in nanoseconds
+	changed               int64           // time of the last change of bytes or size, in nanoseconds
 }
 
 func (n *simNode) info(name string) Info {

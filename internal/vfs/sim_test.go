@@ -148,7 +148,7 @@ func TestSimTruncateIsPendingToo(t *testing.T) {
 	}
 }
 
-// What is behind the size that survived does not come back when the file grows again.
+// What is beyond the size that survived does not come back when the file grows again.
 func TestSimCutEndsAtTheSize(t *testing.T) {
 	s := NewSim(1)
 	f := testkit.Must(s.Create("f", 0))(t)

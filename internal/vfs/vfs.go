@@ -13,7 +13,7 @@ import (
 // FS is a file system. All methods are safe for concurrent use. Names are slash-separated paths; errors of missing and
 // existing files match fs.ErrNotExist and fs.ErrExist, errors of a full disk match ErrNoSpace.
 type FS interface {
-	// Create makes a new empty file for reading and writing; it fails with fs.ErrExist if name is there. limit is
+	// Create creates a new empty file for reading and writing; it fails with fs.ErrExist if name is there. limit is
 	// the size in bytes that the file is not expected to outgrow: the file system may map that much address space.
 	// limit 0 asks for positioned reads and writes only. The name is durable only after SyncDir of its directory.
 	Create(name string, limit int64) (File, error)
@@ -22,7 +22,7 @@ type FS interface {
 	// OpenRead opens an existing file for reading: WriteAt, Reserve, Truncate and Sync fail.
 	OpenRead(name string) (File, error)
 
-	// Mkdir makes one directory; its parent exists. It fails with fs.ErrExist if name is there.
+	// Mkdir creates one directory; its parent exists. It fails with fs.ErrExist if name is there.
 	Mkdir(name string) error
 	// Remove unlinks a file or an empty directory. Open files stay readable until they are closed.
 	Remove(name string) error
@@ -37,14 +37,14 @@ type FS interface {
 	// SyncDir makes the names in dir durable: creations, renames and removals before it.
 	SyncDir(dir string) error
 
-	// Lock takes the lock file name for this process and for this opener, making the file if it is missing. If
+	// Lock takes the lock file name for this process and for this opener, creating the file if it is missing. If
 	// another opener holds it, also one of the same process, Lock fails at once with *LockedError. The file is
 	// never removed.
 	Lock(name string) (io.Closer, error)
-	// Locked says whether somebody holds the lock file name now, and who; pid is 0 if unknown. Nobody holds a file that
-	// is missing. It writes nothing and keeps nothing from anybody: a Lock at the same time is not refused because of it.
+	// Locked reports whether the lock file name is held now, and by which process; pid is 0 if unknown. A missing file is
+	// not held. Locked writes nothing and never makes a concurrent Lock fail.
 	Locked(name string) (held bool, pid int, err error)
-	// MaxOpen is how many files this process may have open at a time, or 0 if nobody counts.
+	// MaxOpen is how many files this process may have open at a time, or 0 if there is no limit.
 	MaxOpen() int
 	// Free returns the bytes that may still be written to the file system that holds dir, and its size.
 	Free(dir string) (free, total int64, err error)
@@ -53,21 +53,21 @@ type FS interface {
 	// mount, and with each failed Sync of one of these files. "" means that the system cannot tell.
 	CacheID(dir string) string
 
-	// Pebble returns the same ground as pebble sees it.
+	// Pebble returns the same file system as pebble sees it.
 	Pebble() pebblevfs.FS
 	// Close frees what the file system keeps for itself (helper goroutines). Files must be closed before.
 	Close() error
 }
 
 // File is one file. ReadAt, Window, Fault and Size may be called at any time from any goroutine until Close; WriteAt,
-// Reserve and Truncate by one goroutine at a time. Sync may run beside all of them.
+// Reserve and Truncate by one goroutine at a time. Sync may run concurrently with all of them.
 type File interface {
 	// ReadAt reads len(p) bytes at off, with io.EOF if the file ends before.
 	io.ReaderAt
 	// WriteAt writes p at off. Where the file is mapped this is a store into the writer's mapping, which is
 	// in the page cache (safe from a crash of the process) when WriteAt returns. Only space that Reserve or an
 	// earlier write has given the file may be written if an error is to leave nothing behind. A process that is
-	// killed during the call leaves the first 64 bytes whole, or nothing behind them.
+	// killed during the call leaves the first 64 bytes whole, or nothing after them.
 	io.WriterAt
 
 	// Name is the name the file was opened by; a later Rename does not change it.
@@ -78,13 +78,16 @@ type File interface {
 	// into *buf, which is replaced by a larger one as needed, and is valid until *buf is used again. It must not be
 	// written to. Bytes of a mapping can fault when they are touched: see Catch.
 	Window(off int64, n int, buf *[]byte) ([]byte, error)
-	// Fault says whether addr lies in one of the file's mappings, and at which offset of the file.
+	// Fault reports whether addr lies in one of the file's mappings, and at which offset of the file.
 	Fault(addr uintptr) (off int64, ok bool)
 
 	// Size is the file's size, reserved space included.
 	Size() int64
-	// Reserve grows the file to at least size bytes, new bytes reading as zero, with their blocks allocated: a full
-	// disk fails here and not in a later store. A Reserve that fails leaves the file as it was.
+	// Reserve grows the file to at least size bytes and allocates their blocks. A full disk thus fails here, and not as a
+	// signal in a later store. A Reserve that fails leaves the file as it was.
+	//
+	// The new bytes read as zero, but no zeros are written: large writes can make the kernel use large pages, and each
+	// small store would then dirty a whole one.
 	Reserve(size int64) error
 	// Truncate sets the size. Bytes cut off are gone: growing again shows zeros.
 	Truncate(size int64) error
@@ -105,8 +108,8 @@ type Info struct {
 	// ModTime is when bytes or size last changed, zero for a directory. Stores into a mapped file may leave it where
 	// the last Truncate, or the last Reserve that grew the file, has put it.
 	ModTime time.Time
-	// ID tells a file from all others that are there, also from one that takes its name; 0 if nobody knows, and for a
-	// directory.
+	// ID distinguishes a file from all other existing files, also from one that takes its name. It is 0 if unknown, and
+	// for a directory.
 	ID uint64
 }
 
@@ -119,7 +122,7 @@ func FitName(name, rest string) string { return name[:min(len(name), maxName-len
 // ErrNoSpace matches every error that means the disk, the quota or the file size limit is exhausted.
 var ErrNoSpace = errors.New("no space left")
 
-// LockedError says who holds a lock.
+// LockedError identifies the holder of a lock.
 type LockedError struct {
 	Name string
 	PID  int // 0 if unknown
@@ -132,7 +135,7 @@ func (e *LockedError) Error() string {
 	return fmt.Sprintf("%s is locked by process %d", e.Name, e.PID)
 }
 
-// FaultError is an I/O error on mapped bytes: the disk could not supply a page, or somebody shortened the file.
+// FaultError is an I/O error on mapped bytes: the disk could not supply a page, or the file was truncated.
 type FaultError struct {
 	File string
 	Off  int64

@@ -16,7 +16,7 @@
 //	  9       16.2 years       325 years
 //
 // A timer goes into the lowest level whose ring reaches its tick, into the bucket that covers that tick. Levels are
-// made when a timer first needs them. A bucket that receives its first timer enters a queue ordered by the time at
+// created when a timer first needs them. A bucket that receives its first timer enters a queue ordered by the time at
 // which the bucket begins, once for all its timers. One goroutine, the clock, sleeps until the first bucket in the
 // queue begins. Then the timers of that bucket move down: each is placed again, and is now near enough for a lower
 // level. At the lowest level a bucket is one tick and all of its timers are due; they are handed over to the workers in

@@ -7,7 +7,7 @@ import (
 	"github.com/runnelmq/runnel/internal/wheel"
 )
 
-// A request with a timeout: whoever comes first, the answer or the timer, completes it.
+// A request with a timeout is completed by the answer or by the timer, whichever comes first.
 func ExampleWheel() {
 	w := wheel.New(wheel.Options{OnPanic: func(v any) { fmt.Println("panic:", v) }})
 	defer w.Close()

@@ -11,7 +11,7 @@ import (
 	"github.com/runnelmq/runnel/internal/testkit"
 )
 
-// MODEL: random operations against a list that is sorted by time.
+// Under random operations the wheel behaves like a list that is sorted by time.
 func TestModel(t *testing.T) {
 	r := testkit.Rand(t)
 	rounds := testkit.Size(5, 25)

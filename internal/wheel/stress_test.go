@@ -19,7 +19,7 @@ var manyTimers = flag.Int("timers", 1_000_000,
 	"timers of TestManyTimers, without -long or with the race detector at most 200 000; "+
 		"a tenth of them is pending at once")
 
-// A stress is timers that come and go, in real time.
+// stress is the state of a test that arms and cancels many timers in real time.
 type stress struct {
 	w     *Wheel
 	begin time.Time
@@ -34,10 +34,10 @@ type stress struct {
 
 const stormThreads = 16
 
-// A stressTimer is one timer of a storm.
+// A stressTimer is one timer of the stress test.
 type stressTimer struct {
 	timer Timer
-	due   time.Duration // it may not fire earlier, counted since the storm's begin
+	due   time.Duration // it may not fire earlier, counted from the start of the test
 	ends  atomic.Int32  // how often it has fired or been cancelled
 }
 
@@ -92,7 +92,7 @@ func (s *stress) run(r *rand.Rand, self, n int, longest time.Duration) {
 			delay = (longest + time.Duration(r.Int64N(int64(longest)))) / 2
 		}
 		d := s.add(delay)
-		s.cancel(slot.Swap(d)) // somebody else's, who found the slot empty too
+		s.cancel(slot.Swap(d)) // armed by another goroutine that also found the slot empty
 		s.last[self].Store(d)
 		switch r.IntN(8) {
 		case 0:

@@ -270,8 +270,8 @@ func (w *Wheel) clock() {
 	}
 }
 
-// expireBuckets moves down all buckets that have begun and returns how long it is until the next one begins (never without any),
-// or false when the wheel is closed.
+// expireBuckets moves down all buckets that have begun and returns how long it is until the next one begins (never
+// without any), or false when the wheel is closed.
 func (w *Wheel) expireBuckets() (time.Duration, bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -253,7 +253,7 @@ func TestPanicIsContained(t *testing.T) {
 	})
 }
 
-// F1: Close waits for functions that run, and no timer fires after it.
+// Close waits for functions that run, and no timer fires after it (F1).
 func TestCloseWithPendingTimers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := New(Options{})

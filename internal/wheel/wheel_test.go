@@ -66,7 +66,7 @@ func TestEitherFiresOrIsCancelled(t *testing.T) {
 	t.Logf("%d fired, %d cancelled", fired.Load(), cancelled.Load())
 }
 
-// F1: Close at any moment, in the middle of everything else.
+// Close at any moment, in the middle of everything else (F1).
 func TestCloseRacesWithAllCalls(t *testing.T) {
 	for round := range 100 {
 		w := New(Options{})

@@ -3,7 +3,7 @@ package wheel
 // startWorker starts a worker if there is a timer for it and no other worker is on its way. The caller holds mu.
 //
 // One at a time is enough: a worker that takes a timer and leaves others behind starts the next worker before it calls
-// the function. So somebody comes for the rest even if that function never returns; and when the functions are quick,
+// the function. So a worker comes for the rest even if that function never returns; and when the functions are quick,
 // the workers that exist take all timers before many more have come.
 func (w *Wheel) startWorker() {
 	if w.mu.starting || w.mu.closed || w.mu.ready.empty() {
@@ -25,8 +25,8 @@ func (w *Wheel) work() {
 	}
 }
 
-// nextReady takes the first timer that is ready and returns its function, or false if there is none. It is where a timer
-// stops being pending: from here on Cancel reports false.
+// nextReady takes the first timer that is ready and returns its function, or false if there is none. It is where a
+// timer stops being pending: from here on Cancel reports false.
 func (w *Wheel) nextReady(fresh bool) (func(), bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
