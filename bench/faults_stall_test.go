@@ -69,7 +69,7 @@ func TestRecordThatDoesNotArriveIsGivenUp(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		wantGivenUp(t, receive(t.Context(), &again{consumer}, newTransit(g, 0, 1, 0, 100)), "behind 99 of 100 records")
+		wantGivenUp(t, receive(t.Context(), &again{consumer}, newTransit(g, 0, 1, 0, 100)), "after 99 of 100 records")
 		if err := consumer.Close(t.Context()); err != nil {
 			t.Error(err)
 		}

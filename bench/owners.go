@@ -45,11 +45,11 @@ func (o *owners) expect(members int) <-chan stableResult {
 func (o *owners) fail(err error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.failLocked(err)
+	o.setErr(err)
 	o.notify()
 }
 
-func (o *owners) failLocked(err error) {
+func (o *owners) setErr(err error) {
 	if o.err == nil {
 		o.err = err
 	}
@@ -97,11 +97,11 @@ func (o *owners) transfer(tps []stream.TopicPartition, from, to int) {
 	defer o.mu.Unlock()
 	for _, tp := range tps {
 		if tp.Topic != topic || int(tp.Partition) >= len(o.of) {
-			o.failLocked(fmt.Errorf("%v is not a partition of the group", tp))
+			o.setErr(fmt.Errorf("%v is not a partition of the group", tp))
 			continue
 		}
 		if is := o.of[tp.Partition]; is != from {
-			o.failLocked(fmt.Errorf("%v goes from member %d to member %d while member %d has it (0: none)", tp, from, to, is))
+			o.setErr(fmt.Errorf("%v goes from member %d to member %d while member %d has it (0: none)", tp, from, to, is))
 		}
 		o.of[tp.Partition] = to
 		if o.has[from]--; o.has[from] <= 0 {

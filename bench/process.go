@@ -112,13 +112,13 @@ var errCopied = errors.New("all is copied")
 
 // exactlyOnce ends when Process delivers the extra record sent after the last one: the last one is committed by then.
 func (p *processWork) exactlyOnce(ctx context.Context, s *session, told *receiptLog) (taken sample, err error) {
-	behind, err := s.client.NewProducer(ctx, stream.ProducerConfig{
+	extra, err := s.client.NewProducer(ctx, stream.ProducerConfig{
 		Acks: stream.AcksWritten, Partitioner: stream.ManualPartitioner(),
 	})
 	if err != nil {
 		return sample{}, err
 	}
-	defer func() { err = errors.Join(err, behind.Close(ctx)) }()
+	defer func() { err = errors.Join(err, extra.Close(ctx)) }()
 	e, promise := p.ends(), told.promise
 	c := startStopwatch()
 	err = s.client.Process(ctx, stream.ProcessConfig{
@@ -134,7 +134,7 @@ func (p *processWork) exactlyOnce(ctx context.Context, s *session, told *receipt
 		if e.observe(rs); len(e.came) < p.w.shards {
 			return nil
 		}
-		_, err := behind.ProduceSync(ctx, &stream.Record{Topic: topic})
+		_, err := extra.ProduceSync(ctx, &stream.Record{Topic: topic})
 		return err
 	})
 	if !errors.Is(err, errCopied) {

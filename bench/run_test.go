@@ -102,7 +102,7 @@ func TestEveryWorkload(t *testing.T) {
 		}
 	}
 	if err := d.Decode(new(result)); err != io.EOF {
-		t.Errorf("behind the last line: %v", err)
+		t.Errorf("after the last line: %v", err)
 	}
 }
 

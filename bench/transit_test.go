@@ -98,13 +98,13 @@ func TestFaultyLinkIsNoticed(t *testing.T) {
 	var key [keySize]byte
 	g := newGenerator(100)
 	g.key(&key, 0, n)
-	behind := linkRecord{key[:], g.value(0, n), n, time.Time{}}
+	extra := linkRecord{key[:], g.value(0, n), n, time.Time{}}
 	for name, change := range map[string]func(p linkRecord) []linkRecord{
 		"lost":      func(p linkRecord) []linkRecord { return nil },
 		"doubled":   func(p linkRecord) []linkRecord { return []linkRecord{p, p} },
 		"changed":   func(p linkRecord) []linkRecord { p.value[3] ^= 1; return []linkRecord{p} },
 		"renamed":   func(p linkRecord) []linkRecord { p.key[15] ^= 1; return []linkRecord{p} },
-		"one more":  func(p linkRecord) []linkRecord { return []linkRecord{p, behind} },
+		"one more":  func(p linkRecord) []linkRecord { return []linkRecord{p, extra} },
 		"misplaced": func(p linkRecord) []linkRecord { p.offset++; return []linkRecord{p} },
 	} {
 		for _, at := range []int64{0, 77, n - 1} {

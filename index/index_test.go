@@ -86,7 +86,7 @@ func TestOffsetsAnswerAsAScan(t *testing.T) {
 			last = loaded.At(n - 1)
 		}
 		if last.Offset < base+math.MaxInt32 && !loaded.Append(last.Offset+1, last.Pos+1) {
-			t.Fatalf("after TruncateTo, Append behind %v is refused", last)
+			t.Fatalf("after TruncateTo, Append after %v is refused", last)
 		}
 	})
 }
@@ -445,7 +445,7 @@ func TestTruncateTo(t *testing.T) {
 		}
 	}
 	if got := x.AppendTo(nil, 7); got != nil {
-		t.Errorf("AppendTo from behind the end gives %x", got)
+		t.Errorf("AppendTo from beyond the end gives %x", got)
 	}
 }
 

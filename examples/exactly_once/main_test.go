@@ -14,7 +14,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// config of a bank in dir whose run makes n transfers.
+// bankIn returns the config of a bank in dir whose run makes n transfers.
 func bankIn(dir string, n int) *config {
 	return &config{dir: dir, accounts: 5, transfers: n, seed: 1}
 }

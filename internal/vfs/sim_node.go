@@ -132,7 +132,7 @@ func (n *simNode) write(p []byte, off int64, o *simOwner) {
 	}
 }
 
-// read fills p from a table.
+// readPages fills p from a table.
 func readPages(t []*simPage, p []byte, off int64) {
 	for len(p) > 0 {
 		in := off % simPageSize

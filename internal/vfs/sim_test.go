@@ -163,7 +163,7 @@ func TestSimCutEndsAtTheSize(t *testing.T) {
 			tested = true
 			testkit.Check(t, g.Reserve(10_005))
 			if w := window(t, g, 5, 10_000); len(bytes.Trim(w, "\x00")) != 0 {
-				t.Fatalf("seed %d: bytes behind the end are back", seed)
+				t.Fatalf("seed %d: bytes beyond the end are back", seed)
 			}
 		}
 		testkit.Check(t, g.Close())
