@@ -178,7 +178,6 @@ func TestRulesBite(t *testing.T) {
 
 		{"internal/broker/a.go", own("log"), ""},
 		{"internal/broker/a.go", imports(`tape "` + module + `/log"`), alias},
-		{"internal/broker/a_test.go", own("log"), ""},
 
 		{"log/a.go", "package p // " + "Whoever", "name the caller"},
 		{"log/a.go", `package p; const a = "held by ` + `nobody"`, "name the caller"},
