@@ -18,6 +18,7 @@ import (
 	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
 // lockChild names the directory that this binary is to open, and hold until its standard input ends, instead of running
@@ -216,4 +217,49 @@ func TestEngineCloseFailsWhatCannotBeFinished(t *testing.T) {
 		eng = g.open()
 		testkit.Eq(t, "records", len(readAll(t, eng, tp("a", 0))), 2)
 	})
+}
+
+// What a codec keeps for the next batch works in another bubble of the process too.
+func TestCodecsInTwoBubbles(t *testing.T) {
+	value := strings.Repeat("again and again ", 100)
+	for range 3 {
+		for _, codec := range codecs {
+			streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+				create(t, eng, "a", 1)
+				p := newProducer(t, eng, stream.ProducerConfig{Compression: codec})
+				for range 3 {
+					testkit.Must(p.ProduceAll(t.Context(), []stream.Record{{Topic: "a", Value: []byte(value)}}, nil))(t)
+				}
+				testkit.Eq(t, "values", values(readAll(t, eng, tp("a", 0))), []string{value, value, value})
+			})
+		}
+	}
+}
+
+// The engine runs in two bubbles of one process, one after the other.
+func TestEngineInTwoBubbles(t *testing.T) {
+	for range 2 {
+		streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+			create(t, eng, "a", 2)
+			c := newConsumer(t, eng, stream.ConsumerConfig{
+				Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, MaxWait: time.Minute,
+			})
+			begin := time.Now()
+			p := newProducer(t, eng, stream.ProducerConfig{Name: "n"})
+			for i := range 100 {
+				p.Produce(t.Context(), &stream.Record{Topic: "a", Sequence: int64(i + 1)}, func(r stream.Receipt, err error) {
+					if err != nil || !r.Timestamp.Equal(begin) {
+						t.Errorf("%v, which is not the bubble's clock; error %v", r.Timestamp, err)
+					}
+				})
+			}
+			testkit.Check(t, p.Flush(t.Context()))
+			n := 0
+			for n < 100 {
+				n += len(poll(t, c, 7))
+			}
+			testkit.Check(t, c.Commit(t.Context()))
+			lasts(t, "poll", time.Minute, func() { testkit.Eq(t, "records", len(poll(t, c, 7)), 0) })
+		})
+	}
 }

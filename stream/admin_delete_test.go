@@ -1,0 +1,576 @@
+package stream_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"path"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// small makes a topic with segments of 1 KiB.
+func small(t testing.TB, eng *stream.Engine, topic string, partitions int) {
+	t.Helper()
+	testkit.Check(t, eng.Admin().CreateTopic(t.Context(), topic,
+		stream.TopicConfig{Partitions: partitions, SegmentBytes: 1 << 10}))
+}
+
+// trim deletes the records of a partition before an offset.
+func trim(eng *stream.Engine, p stream.TopicPartition, offset int64) error {
+	return eng.Admin().DeleteRecords(context.Background(), map[stream.TopicPartition]int64{p: offset})
+}
+
+// A11: DeleteRecords moves the log start to anywhere in the log, at once and durably, also to the middle of a batch;
+// doing it again, or further down, changes nothing.
+func TestDeleteRecords(t *testing.T) {
+	onGrounds(t, func(t *testing.T, g *ground) {
+		eng := g.open()
+		small(t, eng, "a", 2)
+		a := tp("a", 0)
+		fill(t, eng, a, 0, 100) // batches of many records
+		for i := 100; i < 140; i++ {
+			fill(t, eng, a, i, i+1)
+		}
+		fill(t, eng, tp("a", 1), 0, 50)
+		start := int64(0)
+		for _, step := range []struct{ ask, want int64 }{
+			{0, 0}, {1, 1}, {57, 57}, {30, 57}, {57, 57}, {99, 99}, {100, 100}, {123, 123}, {0, 123},
+		} {
+			testkit.Check(t, trim(eng, a, step.ask))
+			testkit.Check(t, trim(eng, a, step.ask))
+			start = step.want
+			testkit.Eq(t, "log start", startOf(t, eng, a), start)
+			testkit.Eq(t, "records", values(readAll(t, eng, a)), numbers(int(start), 140))
+			testkit.Eq(t, "end", endOf(t, eng, a), 140)
+		}
+		for _, bad := range []int64{141, 1 << 40, -2, -1 << 40} {
+			wantErr(t, trim(eng, a, bad), stream.ErrOffsetOutOfRange)
+		}
+		wantErr(t, trim(eng, tp("a", 7), 0), stream.ErrUnknownTopic)
+		wantErr(t, trim(eng, tp("b", 0), 0), stream.ErrUnknownTopic)
+		eng = g.reopen()
+		testkit.Eq(t, "log start", startOf(t, eng, a), 123)
+		testkit.Eq(t, "records", values(readAll(t, eng, a)), numbers(123, 140))
+
+		// To the end: nothing is left, offsets go on, and it holds for ever.
+		testkit.Check(t, trim(eng, a, -1))
+		testkit.Check(t, trim(eng, a, -1))
+		testkit.Check(t, trim(eng, a, 140))
+		testkit.Eq(t, "log start", startOf(t, eng, a), 140)
+		testkit.Eq(t, "records", len(readAll(t, eng, a)), 0)
+		eng = g.reopen()
+		testkit.Eq(t, "log start", startOf(t, eng, a), 140)
+		fill(t, eng, a, 140, 150)
+		testkit.Eq(t, "records", values(readAll(t, eng, a)), numbers(140, 150))
+		eng = g.reopen()
+		testkit.Eq(t, "records", values(readAll(t, eng, a)), numbers(140, 150))
+		testkit.Eq(t, "records of the other", values(readAll(t, eng, tp("a", 1))), numbers(0, 50))
+		for _, base := range g.segments(a)[:1] {
+			if base < 100 {
+				t.Errorf("segments %v are left", g.segments(a))
+			}
+		}
+	})
+}
+
+// Of several partitions each is done that can be; the error tells of those that cannot, and asking again does the rest.
+func TestDeleteRecordsOfSeveralPartitions(t *testing.T) {
+	eng := openMemory(t)
+	ctx := t.Context()
+	small(t, eng, "a", 4)
+	for i := range int32(4) {
+		fill(t, eng, tp("a", i), 0, 60)
+	}
+	err := eng.Admin().DeleteRecords(ctx, map[stream.TopicPartition]int64{
+		tp("a", 0): 20, tp("a", 1): 61, tp("a", 2): -1, tp("a", 9): 5, tp("gone", 0): 1,
+	})
+	wantErr(t, err, stream.ErrOffsetOutOfRange)
+	wantErr(t, err, stream.ErrUnknownTopic)
+	containsAll(t, err, "a-1", "a-9", "gone")
+	for i, want := range []int64{20, 0, 60, 0} {
+		testkit.Eq(t, "log start", startOf(t, eng, tp("a", int32(i))), want)
+	}
+	gone, cancel := context.WithCancel(ctx)
+	cancel()
+	wantErr(t, eng.Admin().DeleteRecords(gone, map[stream.TopicPartition]int64{tp("a", 3): 5}), context.Canceled)
+	testkit.Eq(t, "log start", startOf(t, eng, tp("a", 3)), 0)
+	testkit.Check(t, eng.Admin().DeleteRecords(ctx, nil))
+	testkit.Check(t, eng.Close())
+	wantErr(t, trim(eng, tp("a", 0), 30), stream.ErrClosed)
+}
+
+func openMemory(t *testing.T) *stream.Engine {
+	t.Helper()
+	eng := testkit.Must(stream.OpenMemory(nil))(t)
+	t.Cleanup(func() { testkit.Check(t, eng.Close()) })
+	return eng
+}
+
+// A11, A2: what DeleteRecords has reported survives a loss of power, also where the records had only been written; the
+// log start never leads the log.
+func TestDeleteRecordsIsDurable(t *testing.T) {
+	r := testkit.Rand(t)
+	for range 20 {
+		sim := vfs.NewSim(r.Uint64())
+		eng := testkit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1}))(t)
+		small(t, eng, "a", 1)
+		a := tp("a", 0)
+		n, start := 0, int64(0)
+		for range 3 {
+			more := 5 + r.IntN(60)
+			fill(t, eng, a, n, n+more) // AcksWritten
+			n += more
+			start = r.Int64N(int64(n) + 1)
+			testkit.Check(t, trim(eng, a, start))
+		}
+		start = startOf(t, eng, a)
+		next := sim.Cut(vfs.Cut{Seed: r.Uint64(), Keep: []float64{0, -1}[r.IntN(2)]})
+		testkit.Check(t, eng.Close())
+		eng = testkit.Must(stream.Open("/data", &stream.Options{FS: next, MinFree: -1}))(t)
+		testkit.Eq(t, "log start", startOf(t, eng, a), start)
+		end := endOf(t, eng, a)
+		if end < start {
+			t.Fatalf("the log starts at %d and ends at %d", start, end)
+		}
+		testkit.Eq(t, "records", values(readAll(t, eng, a)), numbers(int(start), int(end)))
+		fill(t, eng, a, int(end), int(end)+3)
+		testkit.Eq(t, "records", values(readAll(t, eng, a)), numbers(int(start), int(end)+3))
+		testkit.Check(t, eng.Close())
+	}
+}
+
+// B1, A11: beside producers and consumers, of owned and of borrowed records, records are deleted all the time: nobody
+// sees a wrong byte, a gap that is none of a deletion, or an error.
+func TestDeleteRecordsUnderLiveReadersAndWriters(t *testing.T) {
+	onGrounds(t, func(t *testing.T, g *ground) {
+		eng := g.open()
+		small(t, eng, "a", 1)
+		a := tp("a", 0)
+		total := testkit.Size(600, 3000)
+		if g.disk {
+			total = 300
+		}
+		var low atomic.Int64 // the greatest offset that was ever asked for
+		var writers, all sync.WaitGroup
+		var end atomic.Bool
+		for range 2 {
+			writers.Go(func() {
+				p := newProducer(t, eng, stream.ProducerConfig{Acks: stream.AcksWritten})
+				var out []stream.Result
+				for n := 0; n < total; n += 10 {
+					var rs []stream.Record
+					for i := range 10 {
+						rs = append(rs, stream.Record{Topic: "a", Value: []byte(strings.Repeat(strconv.Itoa(n+i)+",", 10))})
+					}
+					var err error
+					out, err = p.ProduceAll(context.Background(), rs, out)
+					report(t, err)
+				}
+				report(t, p.Close(context.Background()))
+			})
+		}
+		for i := range 4 {
+			all.Go(func() {
+				c, err := eng.NewConsumer(context.Background(), stream.ConsumerConfig{
+					Reset: stream.ResetEarliest, Borrow: i%2 == 0, MaxWait: -1,
+				})
+				if err != nil {
+					t.Error(err)
+					return
+				}
+				report(t, c.Assign(a))
+				next := int64(0)
+				for {
+					last := end.Load()
+					rs, err := c.Poll(context.Background(), 50)
+					if err != nil {
+						t.Errorf("poll at %d: %v", next, err)
+						return
+					}
+					for _, r := range rs {
+						if r.Offset < next || r.Offset > next && next >= low.Load() {
+							t.Errorf("offset %d where %d is due, the log starts at %d at most", r.Offset, next, low.Load())
+							return
+						}
+						next = r.Offset + 1
+						if f := strings.Split(string(r.Value), ","); len(f) != 11 || f[0] != f[9] {
+							t.Errorf("offset %d has %q", r.Offset, r.Value)
+							return
+						}
+					}
+					if len(rs) == 0 && last {
+						if next != int64(2*total) && low.Load() != int64(2*total) { // else the rest has been deleted before
+							t.Errorf("the reader came to %d", next)
+						}
+						report(t, c.Close(context.Background()))
+						return
+					}
+				}
+			})
+		}
+		all.Go(func() {
+			for i := 0; !end.Load(); i++ {
+				at := endOf(t, eng, a)
+				to := max(0, at-int64(i%70))
+				if to > low.Load() {
+					low.Store(to)
+				}
+				if err := trim(eng, a, to); err != nil {
+					t.Errorf("delete records: %v", err)
+					return
+				}
+				if start := startOf(t, eng, a); start < to {
+					t.Errorf("the log starts at %d, and %d was asked for", start, to)
+					return
+				}
+			}
+		})
+		writers.Wait()
+		end.Store(true)
+		all.Wait()
+		testkit.Eq(t, "end", endOf(t, eng, a), int64(2*total))
+	})
+}
+
+// What is asked for a partition whose disk fails changes nothing, is an error, and can be done again.
+func TestDeleteRecordsWhileTheDiskFails(t *testing.T) {
+	onSim(t, func(t *testing.T, g *ground) {
+		eng := g.open()
+		small(t, eng, "a", 1)
+		a := tp("a", 0)
+		for i := range 100 {
+			fill(t, eng, a, i, i+1)
+		}
+		testkit.Check(t, trim(eng, a, 5)) // durable up to there
+		for _, kind := range []vfs.OpKind{vfs.OpRemove, vfs.OpSyncDir} {
+			start := startOf(t, eng, a)
+			g.sim.Inject(func(op vfs.Op) error {
+				if op.Kind == kind && strings.Contains(op.Name, "/topics/") {
+					return errors.New("injected")
+				}
+				return nil
+			})
+			err := trim(eng, a, start+30)
+			g.sim.Inject(nil)
+			now := startOf(t, eng, a)
+			if err == nil {
+				t.Fatalf("%v fails, and nobody says so", kind)
+			}
+			if now != start && now != start+30 {
+				t.Fatalf("the log starts at %d, before at %d", now, start)
+			}
+			testkit.Eq(t, "records", values(readAll(t, eng, a)), numbers(int(now), 100))
+			testkit.Check(t, trim(eng, a, start+30))
+			eng = g.reopen()
+			testkit.Eq(t, "records", values(readAll(t, eng, a)), numbers(int(start)+30, 100))
+		}
+		if n := len(g.segments(a)); n > 60 {
+			t.Error(fmt.Sprint(n, " segments are left"))
+		}
+	})
+}
+
+// directories returns the names in topics/.
+func directories(t testing.TB, g *ground) (names []string) {
+	t.Helper()
+	for _, i := range testkit.Must(g.fs.List(path.Join(g.dir, "topics")))(t) {
+		names = append(names, i.Name)
+	}
+	return names
+}
+
+// A10: nothing of a topic is left for one that is made with its name at once: no records, no log start, no committed
+// offset, no sequence of a name, no point up to which it was compacted, no setting, no file; consumers and producers of
+// the old one are around all the time.
+func TestNothingOfTheOldTopicIsSeen(t *testing.T) {
+	onGrounds(t, func(t *testing.T, g *ground) {
+		ctx := t.Context()
+		seen := &cleanings{}
+		options := func(o *stream.Options) { o.Events, o.CleanInterval = seen.events(), time.Millisecond }
+		eng := g.open(options)
+		admin := eng.Admin()
+		a := tp("a", 0)
+		lives := 4
+		var old []stream.Consumer
+		for life := range lives {
+			testkit.Check(t, admin.CreateTopic(ctx, "a", stream.TopicConfig{SegmentBytes: 1 << 10, Partitions: 2,
+				Cleanup: stream.CleanupCompact,
+				Config:  map[string]string{"min.cleanable.dirty.ratio": []string{"0", "1"}[life%2]}}))
+			testkit.Eq(t, "log start", startOf(t, eng, a), 0)
+			testkit.Eq(t, "log end", endOf(t, eng, a), 0)
+			p := newProducer(t, eng, stream.ProducerConfig{Name: "n", Partitioner: stream.ManualPartitioner()})
+			testkit.Eq(t, "last sequence", testkit.Must(p.LastSequence(ctx, a))(t), 0)
+			group := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Reset: stream.ResetEarliest, ManualCommit: true})
+			testkit.Check(t, group.Assign(a))
+			testkit.Eq(t, "committed", committed(t, group, a), -1)
+			for i := range 40 {
+				rc := testkit.Must(p.ProduceSync(ctx, &stream.Record{
+					Topic: "a", Key: fmt.Append(nil, i%3), Value: fmt.Appendf(nil, "life %d %d", life, i), Sequence: int64(i) + 1,
+					Acks: stream.AcksWritten,
+				}))(t)
+				testkit.Eq(t, "offset", rc.Offset, int64(i))
+				testkit.Eq(t, "duplicate", rc.Duplicate, false)
+			}
+			for _, r := range readAll(t, eng, a) {
+				testkit.Eq(t, "value", string(r.Value), fmt.Sprintf("life %d %d", life, r.Offset))
+			}
+			testkit.Check(t, group.CommitOffsets(ctx, stream.Offsets{a: {Offset: 17 + int64(life), LeaderEpoch: -1}}))
+			testkit.Check(t, group.Close(ctx))
+			testkit.Check(t, trim(eng, a, 20+int64(life)))
+			for _, borrow := range []bool{false, true} {
+				c := newConsumer(t, eng, stream.ConsumerConfig{Reset: stream.ResetEarliest, Borrow: borrow})
+				testkit.Check(t, c.Assign(a))
+				testkit.Must(c.Poll(ctx, 2))(t)
+				old = append(old, c)
+			}
+			if life < lives-1 {
+				testkit.Check(t, admin.DeleteTopic(ctx, "a"))
+				for _, name := range directories(t, g) {
+					if strings.HasPrefix(name, "a-") {
+						t.Errorf("%s is left", name)
+					}
+				}
+				_, err := p.ProduceSync(ctx, &stream.Record{Topic: "a", Key: []byte("k"), Sequence: 999})
+				wantErr(t, err, stream.ErrUnknownTopic)
+				wantErr(t, trim(eng, a, 0), stream.ErrUnknownTopic)
+				wantErr(t, eng.SkipCorrupt(ctx, a, 0, 5), stream.ErrUnknownTopic)
+				wantErr(t, admin.AlterTopic(ctx, "a", nil), stream.ErrUnknownTopic)
+			}
+			testkit.Check(t, p.Close(ctx))
+			if life == 2 {
+				for _, c := range old {
+					testkit.Check(t, c.Close(ctx))
+				}
+				old = nil
+				eng = g.reopen(options)
+				admin = eng.Admin()
+			}
+		}
+		for _, c := range old { // those of the lives that have ended are told, or read the new one from where its log starts
+			for range 20 {
+				rs, err := c.Poll(ctx, 10)
+				if err != nil && !errors.Is(err, stream.ErrUnknownTopic) {
+					t.Error(err)
+				}
+				for _, r := range rs {
+					if want := fmt.Sprintf("life %d %d", lives-1, r.Offset); string(r.Value) != want {
+						t.Errorf("%q where %q is due", r.Value, want)
+					}
+				}
+			}
+			testkit.Check(t, c.Close(ctx))
+		}
+		testkit.Eq(t, "damage", len(seen.damages()), 0)
+		testkit.Eq(t, "failures", len(seen.failed), 0)
+	})
+}
+
+// A10, B1: topics are deleted and made again under live producers and consumers while they are compacted and expire:
+// nobody sees a record of an older life, or one twice, or an error but ErrUnknownTopic; nothing of them is left at the
+// end.
+func TestDeleteTopicUnderLiveReadersAndWriters(t *testing.T) {
+	onGrounds(t, func(t *testing.T, g *ground) {
+		seen := &cleanings{}
+		eng := g.open(func(o *stream.Options) { o.Events, o.CleanInterval = seen.events(), time.Millisecond })
+		ctx, cancel := context.WithCancel(context.Background())
+		defer cancel()
+		lives, each := 12, 80
+		if g.disk || !testkit.Long() {
+			lives, each = 4, 40
+		}
+		make := func() {
+			testkit.Check(t, eng.Admin().CreateTopic(ctx, "a", stream.TopicConfig{
+				SegmentBytes: 1 << 10, RetentionBytes: 6000, Cleanup: stream.CleanupCompactDelete,
+				Config: map[string]string{"min.cleanable.dirty.ratio": "0"},
+			}))
+		}
+		var life, sent atomic.Int64
+		make()
+		var wg sync.WaitGroup
+		var turn sync.RWMutex // held to write while a life ends and the next begins
+		for who := range 2 {
+			wg.Go(func() {
+				p, err := eng.NewProducer(ctx, stream.ProducerConfig{Acks: stream.AcksWritten})
+				for i := 0; ctx.Err() == nil && err == nil; i++ {
+					// One of them knows the life that its record is of; the other's are on their way while lives end.
+					of := int64(999999)
+					if who == 0 {
+						turn.RLock()
+						of = life.Load()
+					}
+					_, serr := p.ProduceSync(ctx, &stream.Record{
+						Topic: "a", Key: fmt.Append(nil, i%5), Value: fmt.Appendf(nil, "%06d", of),
+					})
+					if who == 0 {
+						turn.RUnlock()
+					}
+					if serr == nil {
+						sent.Add(1)
+					} else if !errors.Is(serr, stream.ErrUnknownTopic) && ctx.Err() == nil {
+						err = serr
+					}
+				}
+				report(t, err)
+			})
+		}
+		for i := range 4 {
+			wg.Go(func() {
+				for ctx.Err() == nil {
+					if err := followLives(ctx, eng, i%2 == 0, &life); err != nil && ctx.Err() == nil {
+						t.Error(err)
+						return
+					}
+				}
+			})
+		}
+		for range lives {
+			for from := sent.Load(); sent.Load() < from+int64(each) && !t.Failed(); {
+				testkit.Must(eng.Admin().Topics(ctx))(t)
+			}
+			turn.Lock()
+			testkit.Check(t, eng.Admin().DeleteTopic(ctx, "a"))
+			life.Add(1)
+			make()
+			turn.Unlock()
+		}
+		cancel()
+		wg.Wait()
+		testkit.Check(t, eng.Admin().DeleteTopic(t.Context(), "a"))
+		testkit.Eq(t, "directories", len(directories(t, g)), 0)
+		testkit.Eq(t, "damage", seen.damages(), nil)
+		testkit.Eq(t, "failures", seen.failed, nil)
+		g.reopen()
+		testkit.Eq(t, "directories", len(directories(t, g)), 0)
+	})
+}
+
+// followLives reads a topic from its start. The value of each record is the life in which it was sent, or an earlier
+// one while it was on its way.
+func followLives(ctx context.Context, eng *stream.Engine, borrow bool, life *atomic.Int64) error {
+	from := life.Load() - 1 // the life may be about to begin
+	c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{Reset: stream.ResetEarliest, Borrow: borrow, MaxWait: -1})
+	if err != nil {
+		return err
+	}
+	defer c.Close(context.Background())
+	if err := c.Assign(tp("a", 0)); err != nil {
+		if errors.Is(err, stream.ErrUnknownTopic) {
+			return nil
+		}
+		return err
+	}
+	next := int64(0)
+	for range 20 {
+		rs, err := c.Poll(ctx, 30)
+		if errors.Is(err, stream.ErrUnknownTopic) {
+			return nil
+		}
+		if err != nil {
+			return fmt.Errorf("poll: %w", err)
+		}
+		for _, r := range rs {
+			var of int64
+			if _, err := fmt.Sscanf(string(r.Value), "%06d", &of); err != nil {
+				return fmt.Errorf("offset %d has the value %q", r.Offset, r.Value)
+			}
+			if of < from {
+				return fmt.Errorf("offset %d is of life %d, the reader began in life %d", r.Offset, of, from+1)
+			}
+			if r.Offset < next && of < from+1 {
+				return fmt.Errorf("offset %d after %d", r.Offset, next-1)
+			}
+			next = r.Offset + 1
+		}
+	}
+	return nil
+}
+
+// A subdirectory of a file server outlives its topic. Events, the log and Health report it until it is gone, and the
+// name can be used meanwhile.
+func TestHealthOfAPendingDeletion(t *testing.T) {
+	var logged strings.Builder
+	logging := func(o *stream.Options) { o.Logger = slog.New(slog.NewTextHandler(&logged, nil)) }
+	inBubble(t, logging, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, seen *states) {
+		ctx, a := t.Context(), tp("a", 0)
+		all := func() (list []string) {
+			for _, h := range testkit.Must(eng.Admin().Health(ctx))(t) {
+				list = append(list, fmt.Sprint(h.TopicPartition, h.State))
+			}
+			return list
+		}
+		create(t, eng, "a", 2)
+		fill(t, eng, a, 0, 3)
+		id := testkit.Must(eng.Admin().Topics(ctx))(t)[0].ID
+		testkit.Check(t, sim.Mkdir("/data/topics/a-0/@eaDir"))
+		testkit.Check(t, eng.Admin().DeleteTopic(ctx, "a"))
+		synctest.Wait()
+		testkit.Eq(t, "events", seen.take(), "a-0 deleting")
+		testkit.Eq(t, "logged", strings.Contains(logged.String(), "@eaDir"), true)
+		testkit.Eq(t, "state", health(t, eng, a).State, stream.PartitionDeleting)
+		containsAll(t, health(t, eng, a).Err, "@eaDir")
+		_, err := eng.Admin().Health(ctx, tp("a", 1))
+		wantErr(t, err, stream.ErrUnknownTopic)
+
+		create(t, eng, "a", 1)
+		fill(t, eng, a, 0, 1)
+		testkit.Eq(t, "state", health(t, eng, a).State, stream.PartitionOK)
+		testkit.Eq(t, "all", all(), []string{"a-0 ok", "a-0 deleting"})
+
+		testkit.Check(t, sim.Remove(fmt.Sprintf("/data/topics/a-0.%x-delete/@eaDir", id)))
+		time.Sleep(11 * time.Second)
+		testkit.Eq(t, "events", seen.take(), "a-0 ok")
+		testkit.Eq(t, "all", all(), []string{"a-0 ok"})
+		testkit.Eq(t, "records", len(readAll(t, eng, a)), 1)
+	})
+}
+
+// A topic is deleted in the middle of a pass that has stopped to leave the disk to others: at once, and the pass ends
+// without a trace.
+func TestDeleteTopicInTheMiddleOfAPass(t *testing.T) {
+	inTime(t, func(t *testing.T, g *timed) {
+		g.reopen(func(o *stream.Options) { o.CleanRate = 2000 })
+		a, b := tp("a", 0), tp("b", 0)
+		config := stream.TopicConfig{
+			Cleanup: stream.CleanupCompact, Config: map[string]string{"min.cleanable.dirty.ratio": "0"},
+		}
+		for life := range int64(5) {
+			g.topic("a", config)
+			g.keyed(a, 300, 10)
+			g.wait(time.Duration(1+7*life) * time.Second)
+			at := time.Now()
+			testkit.Check(t, g.eng.Admin().DeleteTopic(t.Context(), "a"))
+			if d := time.Since(at); d > time.Second {
+				t.Errorf("DeleteTopic took %v", d)
+			}
+			testkit.Eq(t, "directories", len(testkit.Must(g.fs.List("/data/topics"))(t)), 0)
+		}
+		gone := time.Now()
+		g.topic("b", config)
+		g.topic("a", config)
+		g.keyed(a, 20, 10)
+		g.wait(10 * time.Minute)
+		g.keyed(b, 300, 10)
+		g.wait(10 * time.Minute)
+		testkit.Eq(t, "records", len(readAll(t, g.eng, a)) <= 20, true)
+		if n := len(readAll(t, g.eng, b)); n > 30 {
+			t.Errorf("%d records of another topic are left", n)
+		}
+		synctest.Wait()
+		for _, p := range g.seen.compactions() {
+			if p.tp == a && p.to > 20 && p.at.After(gone) {
+				t.Errorf("the pass %+v of a topic that is deleted has ended", p)
+			}
+		}
+	})
+}

@@ -1,0 +1,257 @@
+package stream_test
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/streamtest"
+)
+
+// Groups says who has what, and how far behind everybody is.
+func TestGroupsSayWhoHasWhat(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		admin := eng.Admin()
+		create(t, eng, "a", 2)
+		fill(t, eng, tp("a", 0), 0, 5)
+		fill(t, eng, tp("a", 1), 0, 4)
+		testkit.Eq(t, "groups", len(testkit.Must(admin.Groups(t.Context()))(t)), 0)
+		_, err := admin.Groups(t.Context(), "g")
+		wantErr(t, err, stream.ErrUnknownGroup)
+		x := newMember(t, eng, stream.ConsumerConfig{InstanceID: "x"})
+		y := newMember(t, eng, stream.ConsumerConfig{})
+		time.Sleep(3 * time.Second)
+		g := groupOf(t, eng)
+		testkit.Eq(t, "state", []any{g.State, g.Generation, len(g.Members)}, []any{"PreparingRebalance", 1, 2})
+		settle(t, eng, x, y)
+		testkit.Check(t, x.CommitOffsets(t.Context(), stream.Offsets{x.Assignment()[0]: {Offset: 1, Metadata: "m"}}))
+		g = groupOf(t, eng)
+		testkit.Eq(t, "group", []any{g.Group, g.State, g.Assignor, g.Generation},
+			[]any{"g", "Stable", "cooperative-sticky", x.Group().Generation})
+		if g.Leader != x.Group().MemberID && g.Leader != y.Group().MemberID {
+			t.Errorf("leader is %s", g.Leader)
+		}
+		testkit.Eq(t, "members", len(g.Members), 2)
+		for _, mi := range g.Members {
+			m := y
+			if mi.InstanceID == "x" {
+				m = x
+			}
+			testkit.Eq(t, "member", mi, stream.MemberInfo{
+				MemberID: m.Group().MemberID, InstanceID: m.Group().InstanceID, ClientID: "g", Assignment: m.Assignment(),
+			})
+		}
+		mine, other := x.Assignment()[0], y.Assignment()[0]
+		testkit.Eq(t, "offset", g.Offsets[mine], stream.OffsetMetadata{Offset: 1, Metadata: "m"})
+		testkit.Eq(t, "lag", g.Lag[mine], stream.Lag{Records: endOf(t, eng, mine) - 1, Time: 3 * time.Second})
+		testkit.Eq(t, "lag without an offset", g.Lag[other].Records+g.Offsets[other].Offset, endOf(t, eng, other))
+		testkit.Check(t, x.Close(t.Context()))
+		testkit.Check(t, y.Close(t.Context()))
+		time.Sleep(time.Minute) // x was static
+		testkit.Check(t, newConsumer(t, eng, stream.ConsumerConfig{Group: "b"}).CommitOffsets(t.Context(),
+			stream.Offsets{tp("a", 0): {Offset: 2}}))
+		all := testkit.Must(admin.Groups(t.Context()))(t)
+		testkit.Eq(t, "groups", []string{all[0].Group, all[0].State, all[1].Group, all[1].State},
+			[]string{"b", "Empty", "g", "Empty"})
+		testkit.Eq(t, "members", len(all[1].Members), 0)
+		testkit.Eq(t, "named", testkit.Must(admin.Groups(t.Context(), "g", "b"))(t), []stream.GroupInfo{all[1], all[0]})
+		ended, cancel := context.WithCancel(t.Context())
+		cancel()
+		_, err = admin.Groups(ended)
+		wantErr(t, err, context.Canceled)
+	})
+}
+
+// The verbs on a group's offsets do what they say, durably, for groups without members; with members they say so, and
+// change nothing.
+func TestOffsetsOfAGroupAreSetAndDeleted(t *testing.T) {
+	inTime(t, func(t *testing.T, g *timed) {
+		create(t, g.eng, "a", 2)
+		create(t, g.eng, "b", 1)
+		ctx := t.Context()
+		for i := range 10 {
+			fill(t, g.eng, tp("a", 0), i, i+1)
+			time.Sleep(time.Second)
+		}
+		begin := time.Now().Add(-10 * time.Second)
+		testkit.Check(t, g.eng.Admin().DeleteRecords(ctx, map[stream.TopicPartition]int64{tp("a", 0): 2}))
+		offsets := func() map[stream.TopicPartition]int64 {
+			out := map[stream.TopicPartition]int64{}
+			for p, o := range groupOf(t, g.eng).Offsets {
+				out[p] = o.Offset
+			}
+			return out
+		}
+		p, q := tp("a", 0), tp("a", 1)
+		testkit.Check(t, g.eng.Admin().SetOffsets(ctx, "g", stream.Offsets{p: {Offset: 6}, q: {}, tp("b", 0): {}}))
+		testkit.Check(t, g.eng.Admin().SetOffsets(ctx, "g", stream.Offsets{p: {Offset: 5}})) // back
+		for name, tc := range map[string]struct {
+			to   stream.OffsetSpec
+			want int64
+		}{
+			"start": {stream.ToStart(), 2}, "zero": {stream.OffsetSpec{}, 2}, "end": {stream.ToEnd(), 10},
+			"offset": {stream.ToOffset(7), 7}, "below": {stream.ToOffset(0), 2}, "above": {stream.ToOffset(70), 10},
+			"negative": {stream.ToOffset(-3), 2}, "time": {stream.ToTime(begin.Add(4 * time.Second)), 4},
+			"between": {stream.ToTime(begin.Add(4*time.Second + 1)), 4}, "later": {stream.ToTime(begin.Add(time.Hour)), 10},
+			"earlier": {stream.ToTime(begin.Add(-time.Hour)), 2}, "shift": {stream.ToShift(3), 8},
+			"back": {stream.ToShift(-2), 3}, "too far back": {stream.ToShift(-20), 2}, "too far": {stream.ToShift(20), 10},
+		} {
+			testkit.Check(t, g.eng.Admin().SetOffsets(ctx, "g", stream.Offsets{p: {Offset: 5}}))
+			got := testkit.Must(g.eng.Admin().ResetOffsets(ctx, "g", tc.to, p))(t)
+			testkit.Eq(t, name, got, stream.Offsets{p: {Offset: tc.want, LeaderEpoch: -1}})
+			testkit.Eq(t, name+", committed", offsets()[p], tc.want)
+		}
+		got := testkit.Must(g.eng.Admin().ResetOffsets(ctx, "g", stream.ToEnd()))(t) // all that it has
+		testkit.Eq(t, "all", []int64{int64(len(got)), got[p].Offset, got[q].Offset}, []int64{3, 10, 0})
+		testkit.Eq(t, "of a new group",
+			testkit.Must(g.eng.Admin().ResetOffsets(ctx, "new", stream.ToShift(3), p))(t)[p].Offset, 5)
+
+		g.reopen()
+		admin := g.eng.Admin()
+		testkit.Eq(t, "after a restart", offsets(), map[stream.TopicPartition]int64{p: 10, q: 0, tp("b", 0): 0})
+		m := newMember(t, g.eng, stream.ConsumerConfig{})
+		before := offsets()
+		wantErr(t, admin.SetOffsets(ctx, "g", stream.Offsets{p: {Offset: 3}}), stream.ErrGroupNotEmpty)
+		wantErr(t, second(admin.ResetOffsets(ctx, "g", stream.ToStart(), p)), stream.ErrGroupNotEmpty)
+		wantErr(t, second(admin.ResetOffsets(ctx, "g", stream.ToStart())), stream.ErrGroupNotEmpty)
+		wantErr(t, admin.DeleteGroup(ctx, "g"), stream.ErrGroupNotEmpty)
+		wantErr(t, admin.DeleteOffsets(ctx, "g", tp("b", 0), p), stream.ErrGroupSubscribed)
+		testkit.Eq(t, "nothing has changed", offsets(), before)
+		testkit.Check(t, admin.DeleteOffsets(ctx, "g", tp("b", 0))) // nobody subscribes to it
+		testkit.Check(t, m.Close(ctx))
+		testkit.Eq(t, "deleted", offsets(), map[stream.TopicPartition]int64{p: 10, q: 0})
+
+		for what, tc := range map[string]struct {
+			err  error
+			want error
+		}{
+			"behind the end": {
+				admin.SetOffsets(ctx, "g", stream.Offsets{p: {Offset: 11}, q: {}}), stream.ErrOffsetOutOfRange,
+			},
+			"no such topic":          {admin.SetOffsets(ctx, "g", stream.Offsets{tp("x", 0): {}}), stream.ErrUnknownTopic},
+			"no name":                {admin.SetOffsets(ctx, "", stream.Offsets{p: {}}), stream.ErrInvalidGroup},
+			"reset, no such topic":   {second(admin.ResetOffsets(ctx, "g", stream.ToEnd(), tp("x", 0))), stream.ErrUnknownTopic},
+			"reset, no such group":   {second(admin.ResetOffsets(ctx, "none", stream.ToEnd())), stream.ErrUnknownGroup},
+			"delete, no such topic":  {admin.DeleteOffsets(ctx, "g", tp("x", 0)), stream.ErrUnknownTopic},
+			"delete, no such group":  {admin.DeleteOffsets(ctx, "none", p), stream.ErrUnknownGroup},
+			"delete a group, none":   {admin.DeleteGroup(ctx, "none"), stream.ErrUnknownGroup},
+			"explain, no such group": {second(admin.Explain(ctx, "none")), stream.ErrUnknownGroup},
+		} {
+			if wantErr(t, tc.err, tc.want); tc.err == nil {
+				t.Errorf("%s: no error", what)
+			}
+		}
+		testkit.Eq(t, "nothing has changed", offsets(), map[stream.TopicPartition]int64{p: 10, q: 0})
+		testkit.Check(t, admin.DeleteOffsets(ctx, "g", q, q))
+		g.reopen()
+		testkit.Eq(t, "after a restart", offsets(), map[stream.TopicPartition]int64{p: 10})
+		testkit.Check(t, g.eng.Admin().DeleteGroup(ctx, "g"))
+		wantErr(t, g.eng.Admin().DeleteGroup(ctx, "g"), stream.ErrUnknownGroup)
+		g.reopen()
+		testkit.Eq(t, "groups", len(testkit.Must(g.eng.Admin().Groups(ctx))(t)), 1)
+		_, err := g.eng.Admin().Groups(ctx, "g")
+		wantErr(t, err, stream.ErrUnknownGroup)
+		m = newMember(t, g.eng, stream.ConsumerConfig{})
+		testkit.Eq(t, "a new group begins anew", len(m.turn(t)), 8)
+		testkit.Check(t, m.Close(ctx))
+	})
+}
+
+// second is the error of a call that returns a value too.
+func second[T any](_ T, err error) error { return err }
+
+// E2: generations rise across restarts, so that nobody of an earlier life can pass for one of this.
+func TestGenerationsRiseAcrossRestarts(t *testing.T) {
+	inTime(t, func(t *testing.T, g *timed) {
+		create(t, g.eng, "a", 2)
+		last := int32(-1)
+		for round := range 6 {
+			m := newMember(t, g.eng, stream.ConsumerConfig{})
+			settle(t, g.eng, m)
+			if n := m.Group().Generation; n <= last {
+				t.Fatalf("generation %d after %d", n, last)
+			}
+			last = m.Group().Generation
+			if round%2 == 0 {
+				testkit.Check(t, m.Close(t.Context()))
+				g.reopen()
+			} else {
+				g.crash(round == 3, 1)
+			}
+		}
+	})
+}
+
+// Committed offsets are kept for ever, unless OffsetRetention says how long: then those go that nobody has needed for
+// so long, and no others.
+func TestOffsetsExpire(t *testing.T) {
+	const day = 24 * time.Hour
+	for _, tc := range []struct {
+		name      string
+		retention time.Duration
+		want      map[string][]string // topics in which the groups have offsets after two days
+	}{
+		{"unasked", 0, map[string][]string{"simple": {"a"}, "left": {"a"}, "reads b": {"a", "b"}, "comes back": {"a"}}},
+		{"after a day", day, map[string][]string{"reads b": {"b"}, "comes back": {"a"}}},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				eng := streamtest.New(t, streamtest.WithOptions(stream.Options{OffsetRetention: tc.retention}))
+				create(t, eng, "a", 1)
+				create(t, eng, "b", 1)
+				commit := func(group string, topics ...string) {
+					c := newConsumer(t, eng, stream.ConsumerConfig{Group: group})
+					for _, topic := range topics {
+						testkit.Check(t, c.CommitOffsets(t.Context(), stream.Offsets{tp(topic, 0): {}}))
+					}
+					testkit.Check(t, c.Close(t.Context()))
+				}
+				member := func(group, topic string) stream.Consumer {
+					c := newConsumer(t, eng, stream.ConsumerConfig{
+						Group: group, Topics: []string{topic}, MaxPollInterval: 1000 * day,
+					})
+					testkit.Must(c.Poll(t.Context(), 1))(t)
+					return c
+				}
+				commit("simple", "a")
+				commit("reads b", "a", "b")
+				member("reads b", "b")
+				left := member("left", "a")
+				testkit.Check(t, left.Commit(t.Context()))
+				testkit.Check(t, left.Close(t.Context()))
+				back := member("comes back", "a")
+				testkit.Check(t, back.Commit(t.Context()))
+				testkit.Check(t, back.Close(t.Context()))
+
+				time.Sleep(day - time.Hour)
+				member("comes back", "a")
+				for _, g := range []string{"simple", "left", "reads b", "comes back"} {
+					if len(groupTopics(t, eng, g)) == 0 {
+						t.Errorf("%s has no offsets before a day has passed", g)
+					}
+				}
+				time.Sleep(day)
+				got := map[string][]string{}
+				for _, g := range testkit.Must(eng.Admin().Groups(t.Context()))(t) {
+					got[g.Group] = groupTopics(t, eng, g.Group)
+				}
+				testkit.Eq(t, "offsets", got, tc.want)
+			})
+		})
+	}
+}
+
+// groupTopics lists the topics in which a group has an offset in partition 0.
+func groupTopics(t *testing.T, eng *stream.Engine, group string) (topics []string) {
+	for _, g := range testkit.Must(eng.Admin().Groups(t.Context(), group))(t) {
+		for _, topic := range []string{"a", "b"} {
+			if _, ok := g.Offsets[tp(topic, 0)]; ok {
+				topics = append(topics, topic)
+			}
+		}
+	}
+	return topics
+}

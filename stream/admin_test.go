@@ -1,0 +1,552 @@
+package stream_test
+
+import (
+	"errors"
+	"maps"
+	"math"
+	"strconv"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/stream"
+)
+
+func TestTopicsAreCreatedDescribedAndKept(t *testing.T) {
+	onGrounds(t, func(t *testing.T, g *ground) {
+		eng := g.open()
+		ctx := t.Context()
+		testkit.Eq(t, "no topics", testkit.Must(eng.Admin().Topics(ctx))(t), []stream.TopicInfo{})
+		testkit.Check(t, eng.Admin().CreateTopic(ctx, "b", stream.TopicConfig{}))
+		testkit.Check(t, eng.Admin().CreateTopic(ctx, "a", stream.TopicConfig{
+			Partitions: 3, SegmentBytes: 4096, Config: map[string]string{"max.message.bytes": "1000"},
+		}))
+		before := testkit.Must(eng.Admin().Topics(ctx))(t)
+		testkit.Eq(t, "topics", len(before), 2)
+		testkit.Eq(t, "by name", before[0].Name+before[1].Name, "ab")
+		testkit.Eq(t, "partitions", []int{before[0].Partitions, before[1].Partitions}, []int{3, 1})
+		testkit.Eq(t, "config", before[0].Config, map[string]string{"max.message.bytes": "1000", "segment.bytes": "4096"})
+		if before[0].ID == before[1].ID || before[0].ID == [16]byte{} {
+			t.Fatalf("ids %x and %x", before[0].ID, before[1].ID)
+		}
+		// What Topics returns is a copy.
+		before[0].Config["segment.bytes"] = "1"
+		testkit.Eq(t, "config after the caller changed its copy",
+			testkit.Must(eng.Admin().Topics(ctx, "a"))(t)[0].Config["segment.bytes"], "4096")
+		before[0].Config["segment.bytes"] = "4096"
+
+		testkit.Eq(t, "named topics, in the order of the names", testkit.Must(eng.Admin().Topics(ctx, "b", "a"))(t),
+			[]stream.TopicInfo{before[1], before[0]})
+		_, err := eng.Admin().Topics(ctx, "a", "c")
+		wantErr(t, err, stream.ErrUnknownTopic)
+		eng = g.reopen()
+		testkit.Eq(t, "topics after reopening", testkit.Must(eng.Admin().Topics(ctx))(t), before)
+	})
+}
+
+// wantErr fails the test unless err matches all of want.
+func wantErr(t testing.TB, err error, want ...error) {
+	t.Helper()
+	for _, w := range want {
+		if !errors.Is(err, w) {
+			t.Fatalf("error %v, want one that matches %q", err, w)
+		}
+	}
+}
+
+func TestTopicNamesAreThoseOfKafkaAndOfEveryFileSystem(t *testing.T) {
+	long := strings.Repeat("x", 249)
+	onGrounds(t, func(t *testing.T, g *ground) {
+		eng := g.open()
+		for _, name := range []string{"a", "A.b_c-9", "...", "-", "con-1", "console", "com", "lpt10", "acon", "nul_", long} {
+			testkit.Check(t, eng.Admin().CreateTopic(t.Context(), name, stream.TopicConfig{}))
+			fill(t, eng, tp(name, 0), 0, 1)
+		}
+		for _, name := range []string{"", ".", "..", "a b", "a/b", `a\b`, "ä", "a\x00", "a\n", "a:b", long + "x",
+			"con", "CON", "Aux", "prn", "nul", "com0", "com1", "LPT9", "con.txt", "NUL.", "com1.a.b"} {
+			err := eng.Admin().CreateTopic(t.Context(), name, stream.TopicConfig{})
+			if !errors.Is(err, stream.ErrInvalidTopic) {
+				t.Errorf("create %q: %v", name, err)
+			}
+			c := newConsumer(t, eng, stream.ConsumerConfig{})
+			if err := c.Subscribe(name); !errors.Is(err, stream.ErrInvalidTopic) {
+				t.Errorf("subscribe %q: %v", name, err)
+			}
+		}
+		for _, name := range []string{"A", "a.B_C-9", strings.ToUpper(long)} {
+			if err := eng.Admin().CreateTopic(t.Context(), name, stream.TopicConfig{}); !errors.Is(err, stream.ErrTopicExists) {
+				t.Errorf("create %.20q: %v", name, err)
+			}
+		}
+		eng = g.reopen()
+		testkit.Eq(t, "topics", len(testkit.Must(eng.Admin().Topics(t.Context()))(t)), 11)
+		testkit.Eq(t, "record", values(readAll(t, eng, tp(long, 0))), numbers(0, 1))
+	})
+}
+
+func TestTopicConfigReportsAllFaultsAtOnce(t *testing.T) {
+	onGrounds(t, func(t *testing.T, g *ground) {
+		eng := g.open()
+		create := func(c stream.TopicConfig) error { return eng.Admin().CreateTopic(t.Context(), "a", c) }
+		wantErr(t, create(stream.TopicConfig{
+			Partitions: -1, Cleanup: stream.CleanupCompact, SegmentBytes: 1,
+			Config: map[string]string{"segment.bytes": "5000", "no.such": "1", "max.message.bytes": "x"},
+		}), stream.ErrInvalidPartitions, stream.ErrInvalidConfig)
+		err := create(stream.TopicConfig{Config: map[string]string{"no.such": "1", "max.message.bytes": "x"}})
+		for _, name := range []string{"no.such", "max.message.bytes"} {
+			if !strings.Contains(err.Error(), name) {
+				t.Errorf("%q does not name %s", err, name)
+			}
+		}
+		wantErr(t, create(stream.TopicConfig{Retention: -1}), stream.ErrInvalidConfig)
+		wantErr(t, create(stream.TopicConfig{RetentionBytes: -1}), stream.ErrInvalidConfig)
+		wantErr(t, create(stream.TopicConfig{DeleteRetention: 1, Config: map[string]string{"delete.retention.ms": "0"}}),
+			stream.ErrInvalidConfig)
+		wantErr(t, create(stream.TopicConfig{SegmentBytes: 1023}), stream.ErrInvalidConfig)
+		wantErr(t, create(stream.TopicConfig{SegmentBytes: 1 << 31}), stream.ErrInvalidConfig)
+		wantErr(t, create(stream.TopicConfig{Config: map[string]string{"cleanup.policy": "compact,x"}}),
+			stream.ErrInvalidConfig)
+		wantErr(t, create(stream.TopicConfig{
+			Config: map[string]string{"min.compaction.lag.ms": "2", "max.compaction.lag.ms": "1"},
+		}), stream.ErrInvalidConfig)
+		testkit.Eq(t, "topics", len(testkit.Must(eng.Admin().Topics(t.Context()))(t)), 0)
+	})
+}
+
+func TestAddPartitionsKeepsRecordsAndIsSeenByAll(t *testing.T) {
+	onGrounds(t, func(t *testing.T, g *ground) {
+		eng := g.open()
+		ctx := t.Context()
+		create(t, eng, "a", 1)
+		p := newProducer(t, eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()})
+		c := newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}, Reset: stream.ResetEarliest})
+		testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("0")}))(t)
+		_, err := p.ProduceSync(ctx, &stream.Record{Topic: "a", Partition: 1})
+		wantErr(t, err, stream.ErrUnknownTopic)
+		testkit.Eq(t, "first poll", poll(t, c, 10), numbers(0, 1))
+
+		for _, total := range []int{-1, 0, 1} {
+			wantErr(t, eng.Admin().AddPartitions(ctx, "a", total), stream.ErrInvalidPartitions)
+		}
+		wantErr(t, eng.Admin().AddPartitions(ctx, "b", 3), stream.ErrUnknownTopic)
+		testkit.Check(t, eng.Admin().AddPartitions(ctx, "a", 3))
+		wantErr(t, eng.Admin().AddPartitions(ctx, "a", 2), stream.ErrInvalidPartitions)
+
+		testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Partition: 2, Value: []byte("1")}))(t)
+		testkit.Eq(t, "second poll", poll(t, c, 10), numbers(1, 2))
+		eng = g.reopen()
+		testkit.Eq(t, "partitions", testkit.Must(eng.Admin().Topics(ctx, "a"))(t)[0].Partitions, 3)
+		testkit.Eq(t, "records", values(readAll(t, eng, tp("a", 0), tp("a", 1), tp("a", 2))), numbers(0, 2))
+	})
+}
+
+// A topic that is made again under the name of a deleted one shows nothing of it.
+func TestDeletedTopicLeavesNothing(t *testing.T) {
+	onGrounds(t, func(t *testing.T, g *ground) {
+		eng := g.open()
+		ctx := t.Context()
+		create(t, eng, "a", 2)
+		old := testkit.Must(eng.Admin().Topics(ctx))(t)[0]
+		p := newProducer(t, eng, stream.ProducerConfig{Name: "n", Partitioner: stream.ManualPartitioner()})
+		c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Reset: stream.ResetEarliest})
+		testkit.Check(t, c.Assign(tp("a", 0)))
+		for i := range 5 {
+			testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Sequence: int64(i + 1)}))(t)
+		}
+		testkit.Eq(t, "polled", len(poll(t, c, 3)), 3)
+		testkit.Check(t, c.Commit(ctx))
+
+		testkit.Check(t, eng.Admin().DeleteTopic(ctx, "a"))
+		wantErr(t, eng.Admin().DeleteTopic(ctx, "a"), stream.ErrUnknownTopic)
+		_, err := p.ProduceSync(ctx, &stream.Record{Topic: "a"})
+		wantErr(t, err, stream.ErrUnknownTopic)
+		_, err = eng.Admin().EndOffsets(ctx, tp("a", 0))
+		wantErr(t, err, stream.ErrUnknownTopic)
+		if infos, err := g.fs.List(g.dir + "/topics"); err != nil || len(infos) != 0 {
+			t.Fatalf("left on the disk: %v, %v", infos, err)
+		}
+
+		create(t, eng, "a", 1)
+		again := func(eng *stream.Engine) {
+			t.Helper()
+			info := testkit.Must(eng.Admin().Topics(ctx))(t)[0]
+			if info.ID == old.ID || info.Partitions != 1 {
+				t.Fatalf("%v after %v", info, old)
+			}
+			testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 0)
+			p := newProducer(t, eng, stream.ProducerConfig{Name: "n"})
+			testkit.Eq(t, "last sequence", testkit.Must(p.LastSequence(ctx, tp("a", 0)))(t), 0)
+			c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g"})
+			testkit.Eq(t, "committed", committed(t, c, tp("a", 0)), -1)
+		}
+		again(eng)
+		again(g.reopen())
+		// Producers made before the deletion go on with the new topic; the name's first record has offset 0.
+		p = newProducer(t, g.eng, stream.ProducerConfig{Name: "n"})
+		testkit.Eq(t, "offset", testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Sequence: 1}))(t).Offset, 0)
+	})
+}
+
+// "Readers and writers get ErrUnknownTopic", also one that stands in the middle of the log or at its end.
+func TestReaderOfADeletedTopicHearsOfIt(t *testing.T) {
+	onGrounds(t, func(t *testing.T, g *ground) {
+		for _, read := range []int{0, 3, 5} {
+			t.Run(strconv.Itoa(read), func(t *testing.T) {
+				eng := g.reopen()
+				create(t, eng, "a", 1)
+				for i := range 5 {
+					fill(t, eng, tp("a", 0), i, i+1)
+				}
+				c := newConsumer(t, eng, stream.ConsumerConfig{Reset: stream.ResetEarliest})
+				testkit.Check(t, c.Assign(tp("a", 0)))
+				if read > 0 {
+					testkit.Eq(t, "polled", poll(t, c, read), numbers(0, read))
+				}
+				testkit.Check(t, eng.Admin().DeleteTopic(t.Context(), "a"))
+				rs, err := c.Poll(t.Context(), 10)
+				if len(rs) != 0 || !errors.Is(err, stream.ErrUnknownTopic) {
+					t.Fatalf("%v, %v", values(rs), err)
+				}
+			})
+		}
+	})
+}
+
+func TestProducerAndSubscriptionFollowATopicThatIsMadeAgain(t *testing.T) {
+	onGrounds(t, func(t *testing.T, g *ground) {
+		eng := g.open()
+		ctx := t.Context()
+		create(t, eng, "a", 1)
+		p := newProducer(t, eng, stream.ProducerConfig{})
+		c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest})
+		testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("old")}))(t)
+		testkit.Eq(t, "old", poll(t, c, 3), []string{"old"})
+		testkit.Check(t, c.Commit(ctx))
+		testkit.Check(t, eng.Admin().DeleteTopic(ctx, "a"))
+		testkit.Eq(t, "between", poll(t, c, 3), []string{})
+		testkit.Eq(t, "assigned between", c.Assignment(), []stream.TopicPartition(nil))
+		create(t, eng, "a", 1)
+		testkit.Eq(t, "offset", testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("new")}))(t).Offset, 0)
+		testkit.Eq(t, "new", poll(t, c, 3), []string{"new"})
+	})
+}
+
+// A name of the greatest length leaves no room in a file name for what is put behind it.
+func TestTopicWithTheLongestNameCanBeDeleted(t *testing.T) {
+	for _, what := range []string{"empty", "with a record"} {
+		t.Run(what, func(t *testing.T) {
+			onGrounds(t, func(t *testing.T, g *ground) {
+				eng := g.open()
+				name := strings.Repeat("x", 249)
+				create(t, eng, name, 1)
+				if what != "empty" {
+					fill(t, eng, tp(name, 0), 0, 1)
+				}
+				if err := eng.Admin().DeleteTopic(t.Context(), name); err != nil {
+					t.Errorf("delete: %v", err)
+				}
+				testkit.Check(t, eng.Close())
+				g.eng = nil
+				eng = g.open()
+				testkit.Eq(t, "topics", len(testkit.Must(eng.Admin().Topics(t.Context()))(t)), 0)
+			})
+		})
+	}
+}
+
+func TestTopicsAreMadeByUseOnlyWithAutoCreate(t *testing.T) {
+	onGrounds(t, func(t *testing.T, g *ground) {
+		ctx := t.Context()
+		eng := g.open()
+		p := newProducer(t, eng, stream.ProducerConfig{})
+		_, err := p.ProduceSync(ctx, &stream.Record{Topic: "a"})
+		wantErr(t, err, stream.ErrUnknownTopic)
+		c := newConsumer(t, eng, stream.ConsumerConfig{})
+		wantErr(t, c.Assign(tp("a", 0)), stream.ErrUnknownTopic)
+		testkit.Eq(t, "topics", len(testkit.Must(eng.Admin().Topics(ctx))(t)), 0)
+
+		eng = g.reopen(func(o *stream.Options) { o.AutoCreate = &stream.TopicConfig{Partitions: 2} })
+		p = newProducer(t, eng, stream.ProducerConfig{})
+		testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "produced"}))(t)
+		_, err = p.ProduceSync(ctx, &stream.Record{Topic: "con"})
+		wantErr(t, err, stream.ErrInvalidTopic)
+		c = newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"subscribed"}})
+		testkit.Eq(t, "assigned", len(c.Assignment()), 2)
+		testkit.Check(t, c.Assign(tp("assigned", 1)))
+		names := ""
+		for _, i := range testkit.Must(eng.Admin().Topics(ctx))(t) {
+			names += i.Name + " "
+			testkit.Eq(t, "partitions", i.Partitions, 2)
+		}
+		testkit.Eq(t, "names", names, "assigned produced subscribed ")
+	})
+}
+
+// configOf returns what differs from the defaults.
+func (g *timed) configOf(topic string) map[string]string {
+	g.t.Helper()
+	return testkit.Must(g.eng.Admin().Topics(g.t.Context(), topic))(g.t)[0].Config
+}
+
+// AlterTopic reports all faults at once, and then nothing has changed, neither now nor after the next open.
+func TestAlterTopicReportsAllFaults(t *testing.T) {
+	inTime(t, func(t *testing.T, g *timed) {
+		ctx, admin := t.Context(), g.eng.Admin()
+		g.topic("a", stream.TopicConfig{Retention: time.Hour, Config: map[string]string{"min.compaction.lag.ms": "500"}})
+		was := map[string]string{"retention.ms": "3600000", "segment.bytes": "1024", "min.compaction.lag.ms": "500"}
+		testkit.Eq(t, "config", g.configOf("a"), was)
+		bad := map[string]string{
+			"retention.ms": "-2", "retention.bytes": "many", "cleanup.policy": "burn", "delete.retention.ms": "-1",
+			"min.compaction.lag.ms": "1h",
+			"max.compaction.lag.ms": "0", "min.cleanable.dirty.ratio": "1.1", "segment.bytes": "1", "segment.ms": "0",
+			"retention.weeks": "1", "max.message.bytes": "",
+		}
+		err := admin.AlterTopic(ctx, "a", bad)
+		wantErr(t, err, stream.ErrInvalidConfig)
+		for name := range bad {
+			containsAll(t, err, name)
+		}
+		err = admin.AlterTopic(ctx, "a", map[string]string{
+			"retention.bytes": "77", "nonsense": "1", "cleanup.policy": "compact,compact,wrong",
+		})
+		wantErr(t, err, stream.ErrInvalidConfig)
+		containsAll(t, err, "nonsense", "cleanup.policy")
+		for _, v := range []string{"", "NaN", "Inf", "-0.1", "2"} {
+			wantErr(t, admin.AlterTopic(ctx, "a", map[string]string{"min.cleanable.dirty.ratio": v}), stream.ErrInvalidConfig)
+		}
+		wantErr(t, admin.AlterTopic(ctx, "a", map[string]string{"cleanup.policy": ""}), stream.ErrInvalidConfig)
+		// below the other
+		wantErr(t, admin.AlterTopic(ctx, "a", map[string]string{"max.compaction.lag.ms": "400"}), stream.ErrInvalidConfig)
+		wantErr(t, admin.AlterTopic(ctx, "nobody", map[string]string{"retention.ms": "1"}), stream.ErrUnknownTopic)
+		err = admin.AlterTopic(ctx, "a", map[string]string{"retention.ms": "5", "nonsense": "1"}, "retention.ms")
+		wantErr(t, err, stream.ErrInvalidConfig)
+		containsAll(t, err, "retention.ms", "nonsense")
+		testkit.Eq(t, "config", g.configOf("a"), was)
+		g.crash(true, 1)
+		testkit.Eq(t, "config", g.configOf("a"), was)
+
+		// What the caller does to his map afterwards changes nothing.
+		set := map[string]string{"retention.bytes": "77"}
+		g.alter("a", set)
+		set["retention.bytes"] = "78"
+		g.configOf("a")["retention.bytes"] = "79"
+		testkit.Eq(t, "retention.bytes", g.configOf("a")["retention.bytes"], "77")
+	})
+}
+
+// TopicConfig reports all faults at once too, those of fields and of names, and a field that is set twice.
+func TestTopicConfigReportsAllFaults(t *testing.T) {
+	c := stream.TopicConfig{
+		RetentionBytes: -1, Retention: -time.Hour, DeleteRetention: -1, Cleanup: 9,
+		Config: map[string]string{"retention.msx": "1", "max.compaction.lag.ms": "x"},
+	}
+	err := c.Validate()
+	wantErr(t, err, stream.ErrInvalidConfig)
+	containsAll(t, err, "RetentionBytes", "Retention", "DeleteRetention", "Cleanup", "retention.msx", "max.compaction.lag.ms")
+	c = stream.TopicConfig{Retention: time.Hour, RetentionBytes: 5, DeleteRetention: time.Hour,
+		Cleanup: stream.CleanupCompact,
+		Config: map[string]string{
+			"retention.ms": "1", "retention.bytes": "1", "delete.retention.ms": "1", "cleanup.policy": "delete",
+		}}
+	err = c.Validate()
+	wantErr(t, err, stream.ErrInvalidConfig)
+	containsAll(t, err, "retention.ms", "retention.bytes", "delete.retention.ms", "cleanup.policy")
+	for _, c := range []stream.TopicConfig{
+		{Retention: time.Nanosecond, RetentionBytes: 1, DeleteRetention: 1, Cleanup: stream.CleanupCompactDelete},
+		{Retention: 1<<63 - 1},
+		{
+			Config: map[string]string{
+				"retention.ms": "9223372036854775807", "retention.bytes": "9223372036854775807",
+				"cleanup.policy": "compact, delete", "min.cleanable.dirty.ratio": "1e-9",
+			},
+		},
+	} {
+		testkit.Check(t, c.Validate())
+	}
+}
+
+// Settings hold from the moment that AlterTopic returns, also for what lies there already, and survive a reopen and a
+// crash; unset ones are the defaults again.
+func TestAlterTopicAtRunTime(t *testing.T) {
+	inTime(t, func(t *testing.T, g *timed) {
+		a := tp("a", 0)
+		g.topic("a", stream.TopicConfig{})
+		g.write(a, 100, time.Minute)
+		g.alter("a", map[string]string{"retention.bytes": "4000"})
+		synctest.Wait()
+		start := startOf(t, g.eng, a)
+		if start < 40 || start > 80 {
+			t.Fatalf("the log starts at %d", start)
+		}
+		g.alter("a", map[string]string{"retention.bytes": "-1", "retention.ms": "1800000"})
+		synctest.Wait()
+		now := startOf(t, g.eng, a)
+		if now < start || now < 60 || now > 72 {
+			t.Fatalf("the log starts at %d, before at %d", now, start)
+		}
+		g.crash(true, 5)
+		testkit.Eq(t, "config", g.configOf("a"), map[string]string{
+			"segment.bytes": "1024", "retention.bytes": "-1", "retention.ms": "1800000",
+		})
+		g.wait(15 * time.Minute)
+		start, now = now, startOf(t, g.eng, a)
+		if now < start+10 {
+			t.Fatalf("the log starts at %d, before at %d", now, start)
+		}
+		g.alter("a", nil, "retention.ms", "retention.bytes", "max.message.bytes")
+		testkit.Eq(t, "config", g.configOf("a"), map[string]string{"segment.bytes": "1024"})
+		g.wait(1000 * time.Hour)
+		testkit.Eq(t, "log start", startOf(t, g.eng, a), now)
+		g.reopen()
+		testkit.Eq(t, "config", g.configOf("a"), map[string]string{"segment.bytes": "1024"})
+		g.wait(1000 * time.Hour)
+		testkit.Eq(t, "log start", startOf(t, g.eng, a), now)
+		// Without an unset name the segments are as large as before; with greater ones there come fewer.
+		g.alter("a", map[string]string{"segment.bytes": "1000000"})
+		g.write(a, 1, 0) // what lies there is old enough for a segment of its own
+		before := g.segmentsOf(a)
+		g.write(a, 199, 0)
+		testkit.Eq(t, "segments", g.segmentsOf(a), before)
+		g.alter("a", nil, "segment.bytes")
+		g.write(a, 200, 0)
+		testkit.Eq(t, "segments", g.segmentsOf(a), before)
+		testkit.Eq(t, "end", g.bounds(a)[1], 500)
+	})
+}
+
+// A metadata store that fails: AlterTopic says so and nothing has changed; when it works again the settings are what it
+// holds, and the same after the next open.
+func TestAlterTopicWhileTheStoreFails(t *testing.T) {
+	for _, kind := range []vfs.OpKind{vfs.OpWrite, vfs.OpSync} {
+		t.Run(kind.String(), func(t *testing.T) {
+			inTime(t, func(t *testing.T, g *timed) {
+				a := tp("a", 0)
+				g.topic("a", stream.TopicConfig{})
+				g.write(a, 100, time.Minute)
+				was := maps.Clone(g.configOf("a"))
+				g.sim().Inject(func(op vfs.Op) error {
+					if op.Kind == kind && strings.Contains(op.Name, "/meta/") {
+						return errors.New("injected")
+					}
+					return nil
+				})
+				err := g.eng.Admin().AlterTopic(t.Context(), "a", map[string]string{"retention.ms": "60000"})
+				wantErr(t, err, stream.ErrMetaFailed)
+				testkit.Eq(t, "config", g.configOf("a"), was)
+				g.wait(time.Minute)
+				testkit.Eq(t, "log start", startOf(t, g.eng, a), 0)
+				g.sim().Inject(nil)
+				g.wait(time.Hour)
+				is := maps.Clone(g.configOf("a"))
+				if _, set := is["retention.ms"]; set && !errors.Is(err, stream.ErrOutcomeUnknown) {
+					t.Errorf("the error was %v, and the settings are %v", err, is)
+				}
+				start := startOf(t, g.eng, a)
+				if _, set := is["retention.ms"]; set != (start > 0) {
+					t.Errorf("the settings are %v, the log starts at %d", is, start)
+				}
+				g.seen.failed = nil
+				g.reopen()
+				testkit.Eq(t, "config", g.configOf("a"), is)
+				g.alter("a", map[string]string{"retention.ms": "60000"})
+				synctest.Wait()
+				g.wait(2 * time.Minute)
+				testkit.Eq(t, "bounds", g.bounds(a), [2]int64{100, 100})
+			})
+		})
+	}
+}
+
+// A13: the record found for a time is the one that a scan of the whole log finds, whatever the timestamps are and
+// however they lie in batches and segments.
+func TestOffsetsForTimeIsWhatAScanFinds(t *testing.T) {
+	onGrounds(t, func(t *testing.T, g *ground) {
+		r := testkit.Rand(t)
+		rounds := 12
+		if !testkit.Long() || g.disk {
+			rounds = 4
+		}
+		for round := range rounds {
+			eng := g.reopen()
+			name := string(rune('a' + round))
+			testkit.Check(t, eng.Admin().CreateTopic(t.Context(), name, stream.TopicConfig{
+				SegmentBytes: 1024 << r.IntN(5),
+				Config:       map[string]string{"index.interval.bytes": []string{"0", "100", "1000", "4096"}[r.IntN(4)]},
+			}))
+			p := newProducer(t, eng, stream.ProducerConfig{Acks: stream.AcksWritten, BatchSize: 1 + r.IntN(1000)})
+			var stamps []int64
+			at := int64(1000)
+			for range 10 + r.IntN(40) {
+				var rs []stream.Record
+				for range 1 + r.IntN(20) {
+					switch r.IntN(8) {
+					case 0:
+						at -= r.Int64N(500) // backwards
+					case 1, 2, 3:
+						at += r.Int64N(50)
+					case 4:
+						at = r.Int64N(2000)
+					}
+					at = max(at, 0)
+					ms := at
+					if r.IntN(60) == 0 {
+						ms = math.MaxInt64 - r.Int64N(3) // far future
+					}
+					stamps = append(stamps, ms)
+					rs = append(rs, stream.Record{Topic: name, Timestamp: time.UnixMilli(ms), Value: make([]byte, r.IntN(40))})
+				}
+				testkit.Must(p.ProduceAll(t.Context(), rs, nil))(t)
+			}
+			ask := []int64{-1, 0, 1, math.MaxInt64 - 3, math.MaxInt64 - 1, math.MaxInt64}
+			for range 150 {
+				ask = append(ask, r.Int64N(3000), stamps[r.IntN(len(stamps))])
+			}
+			for pass := range 2 { // and with the indexes read from the disk
+				for _, ms := range ask {
+					want := int64(-1)
+					for i, s := range stamps {
+						if s >= ms {
+							want = int64(i)
+							break
+						}
+					}
+					got := int64(-1)
+					if o, ok := testkit.Must(eng.Admin().OffsetsForTime(t.Context(), time.UnixMilli(ms), tp(name, 0)))(t)[tp(name,
+						0)]; ok {
+						got = o.Offset
+					}
+					if got != want {
+						t.Fatalf("round %d, pass %d: time %d: offset %d, a scan finds %d of %d",
+							round, pass, ms, got, want, len(stamps))
+					}
+				}
+				eng = g.reopen()
+			}
+		}
+	})
+}
+
+func TestOffsetsForTimeLeavesOutPartitionsWithoutSuchARecord(t *testing.T) {
+	onGrounds(t, func(t *testing.T, g *ground) {
+		eng := g.open()
+		create(t, eng, "a", 3)
+		p := newProducer(t, eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()})
+		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: 1, Timestamp: time.UnixMilli(10)}))(t)
+		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: 2, Timestamp: time.UnixMilli(20)}))(t)
+		all := []stream.TopicPartition{tp("a", 0), tp("a", 1), tp("a", 2)}
+		at := func(ms int64) stream.Offsets {
+			return testkit.Must(eng.Admin().OffsetsForTime(t.Context(), time.UnixMilli(ms), all...))(t)
+		}
+		testkit.Eq(t, "at 10", at(10), stream.Offsets{tp("a", 1): {}, tp("a", 2): {}})
+		testkit.Eq(t, "at 11", at(11), stream.Offsets{tp("a", 2): {}})
+		testkit.Eq(t, "at 21", at(21), stream.Offsets{})
+		_, err := eng.Admin().OffsetsForTime(t.Context(), time.UnixMilli(0), tp("a", 3))
+		wantErr(t, err, stream.ErrUnknownTopic)
+		testkit.Eq(t, "starts", testkit.Must(eng.Admin().StartOffsets(t.Context(), all...))(t)[tp("a", 1)].Offset, 0)
+		testkit.Eq(t, "ends", testkit.Must(eng.Admin().EndOffsets(t.Context(), all...))(t)[tp("a", 1)].Offset, 1)
+		testkit.Eq(t, "end of an empty one", endOf(t, eng, tp("a", 0)), 0)
+	})
+}

@@ -1,0 +1,124 @@
+package stream_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/streamtest"
+)
+
+// Transactions and Producers say what is open, where, since when and by whom, and what has become of it.
+func TestTransactionsAndProducersAreDescribed(t *testing.T) {
+	eng := streamtest.New(t)
+	create(t, eng, "a", 3)
+	testkit.Eq(t, "none", len(testkit.Must(eng.Admin().Transactions(t.Context()))(t)), 0)
+	before := time.Now().Truncate(time.Millisecond)
+	y := txnProducer(t, eng, "y", func(c *stream.ProducerConfig) { c.TransactionTimeout = 5 * time.Minute })
+	x := txnProducer(t, eng, "x")
+	info := func(id string) stream.TxnInfo {
+		t.Helper()
+		all := testkit.Must(eng.Admin().Transactions(t.Context()))(t)
+		testkit.Eq(t, "ids", []string{all[0].TransactionalID, all[1].TransactionalID, all[len(all)-1].TransactionalID},
+			[]string{"x", "y", "y"})
+		for _, i := range all {
+			if i.TransactionalID == id {
+				return i
+			}
+		}
+		return stream.TxnInfo{}
+	}
+	testkit.Eq(t, "new", info("y").State, "Empty")
+	testkit.Eq(t, "timeout", info("y").Timeout, 5*time.Minute)
+	testkit.Eq(t, "default timeout", info("x").Timeout, time.Minute)
+	tx := begin(t, y)
+	testkit.Eq(t, "begun", info("y").State, "Empty")
+	put(t, tx, tp("a", 2), "one")
+	put(t, tx, tp("a", 0), "one")
+	put(t, tx, tp("a", 0), "two")
+	fill(t, eng, tp("a", 0), 0, 1)
+	i := info("y")
+	testkit.Eq(t, "open", i.State, "Ongoing")
+	testkit.Eq(t, "in", len(i.Partitions), 2)
+	if i.Started.Before(before) || i.Started.After(time.Now()) {
+		t.Errorf("started %v, the test at %v", i.Started, before)
+	}
+	ps := testkit.Must(eng.Admin().Producers(t.Context(), tp("a", 0), tp("a", 1)))(t)
+	testkit.Eq(t, "producers", len(ps), 2)
+	for _, p := range ps {
+		if p.ProducerID == i.ProducerID {
+			testkit.Eq(t, "the open one", []any{p.TopicPartition, p.Epoch, p.LastSequence, p.TxnStart},
+				[]any{tp("a", 0), i.ProducerEpoch, 1, 0})
+		} else {
+			testkit.Eq(t, "the plain one", []any{p.TopicPartition, p.LastSequence, p.TxnStart}, []any{tp("a", 0), 0, -1})
+		}
+	}
+	testkit.Check(t, tx.Commit(t.Context()))
+	after := info("y")
+	if after.State != "PrepareCommit" && after.State != "CompleteCommit" {
+		t.Error(after.State)
+	}
+	if after.ProducerEpoch != i.ProducerEpoch+1 {
+		t.Errorf("epoch %d after %d", after.ProducerEpoch, i.ProducerEpoch)
+	}
+	for _, p := range testkit.Must(eng.Admin().Producers(t.Context(), tp("a", 2)))(t) {
+		testkit.Eq(t, "ended", []any{p.TxnStart, p.LastSequence}, []any{-1, -1})
+	}
+	testkit.Eq(t, "of all partitions", testkit.Must(eng.Admin().Producers(t.Context()))(t),
+		testkit.Must(eng.Admin().Producers(t.Context(), partitionsOf("a", 0, 3)...))(t))
+	testkit.Check(t, begin(t, x).Commit(t.Context()))
+	testkit.Eq(t, "of nothing", info("x").State, "Empty")
+	_, err := eng.Admin().Producers(t.Context(), tp("a", 9))
+	wantErr(t, err, stream.ErrUnknownTopic)
+}
+
+// D4: an operator aborts a transaction in all of its partitions, and lets go of its offsets: its producer hears of it
+// as of a timeout, by whatever it calls, and goes on after an abort. What is not open cannot be aborted.
+func TestOperatorAbortsATxn(t *testing.T) {
+	for _, call := range []string{"Commit", "ProduceSync", "SendOffsets", "Abort", "nothing"} {
+		t.Run(call, func(t *testing.T) {
+			eng := streamtest.New(t)
+			create(t, eng, "a", 2)
+			a := eng.Admin()
+			p := txnProducer(t, eng, "x")
+			tx := begin(t, p)
+			put(t, tx, tp("a", 0), "never")
+			put(t, tx, tp("a", 1), "never")
+			testkit.Check(t, tx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 1), 0)))
+			fill(t, eng, tp("a", 0), 0, 1)
+			fill(t, eng, tp("a", 1), 0, 1)
+			id := testkit.Must(a.Transactions(t.Context()))(t)[0].ProducerID
+			wantErr(t, a.AbortTransaction(t.Context(), tp("a", 0), id+100), stream.ErrNoTxn)
+			wantErr(t, a.AbortTransaction(t.Context(), tp("b", 0), id), stream.ErrUnknownTopic)
+			testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0), tp("a", 1)), []string{})
+			testkit.Check(t, a.AbortTransaction(t.Context(), tp("a", 1), id))
+			testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0), tp("a", 1)), []string{"0", "0"})
+			wantErr(t, a.AbortTransaction(t.Context(), tp("a", 1), id), stream.ErrNoTxn)
+			c := newConsumer(t, eng, stream.ConsumerConfig{
+				Group: "g", Reset: stream.ResetEarliest, Isolation: stream.ReadCommitted,
+			})
+			testkit.Check(t, c.Assign(tp("a", 1)))
+			testkit.Eq(t, "polled", poll(t, c, 9), []string{"0"})
+			testkit.Check(t, c.Close(t.Context()))
+			testkit.Check(t, a.DeleteGroup(t.Context(), "g"))
+			switch call {
+			case "Commit":
+				wantAbort(t, tx.Commit(t.Context()))
+			case "ProduceSync":
+				_, err := tx.ProduceSync(t.Context(), &stream.Record{Topic: "a"})
+				wantAbort(t, err)
+				wantAbort(t, tx.Commit(t.Context()))
+			case "SendOffsets":
+				wantAbort(t, tx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 1), 0)))
+			case "nothing":
+				p = txnProducer(t, eng, "x")
+			}
+			if call != "nothing" {
+				testkit.Check(t, tx.Abort(t.Context()))
+			}
+			goesOn(t, eng, p, tp("a", 0), tp("a", 1))
+			testkit.Eq(t, "offset", offsetOf(t, eng, tp("a", 1)), -1)
+		})
+	}
+}

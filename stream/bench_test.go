@@ -1,0 +1,489 @@
+package stream_test
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// BenchmarkOpenMemory opens and closes an engine in memory, and reports the median time of the opening.
+func BenchmarkOpenMemory(b *testing.B) {
+	var took []time.Duration
+	for b.Loop() {
+		begin := time.Now()
+		eng, err := stream.OpenMemory(nil)
+		took = append(took, time.Since(begin))
+		if err != nil {
+			b.Fatal(err)
+		}
+		if err := eng.Close(); err != nil {
+			b.Fatal(err)
+		}
+	}
+	slices.Sort(took)
+	b.ReportMetric(float64(took[len(took)/2].Nanoseconds()), "ns/open-p50")
+}
+
+// benchmarked opens an engine on disk or in memory, with a topic "a" of one partition.
+func benchmarked(b *testing.B, ground string) (eng *stream.Engine) {
+	var err error
+	if ground == "disk" {
+		eng, err = stream.Open(b.TempDir(), nil)
+	} else {
+		eng, err = stream.OpenMemory(nil)
+	}
+	testkit.Check(b, err)
+	create(b, eng, "a", 1)
+	return eng
+}
+
+// BenchmarkProduceSync sends one record at a time, AcksWritten.
+func BenchmarkProduceSync(b *testing.B) {
+	for _, ground := range []string{"disk", "memory"} {
+		b.Run(ground, func(b *testing.B) {
+			eng := benchmarked(b, ground)
+			defer eng.Close()
+			p, err := eng.NewProducer(b.Context(), stream.ProducerConfig{Acks: stream.AcksWritten})
+			testkit.Check(b, err)
+			r := &stream.Record{Topic: "a", Key: make([]byte, 16), Value: make([]byte, 100)}
+			b.ReportAllocs()
+			for b.Loop() {
+				if _, err := p.ProduceSync(b.Context(), r); err != nil {
+					b.Fatal(err)
+				}
+			}
+		})
+	}
+}
+
+// BenchmarkProduce sends records of 100 bytes by Produce, AcksWritten, and waits for all of them.
+func BenchmarkProduce(b *testing.B) {
+	for _, ground := range []string{"disk", "memory"} {
+		b.Run(ground, func(b *testing.B) {
+			eng := benchmarked(b, ground)
+			defer eng.Close()
+			p, err := eng.NewProducer(b.Context(), stream.ProducerConfig{
+				Acks: stream.AcksWritten, Partitioner: stream.ManualPartitioner(),
+			})
+			testkit.Check(b, err)
+			r := &stream.Record{Topic: "a", Key: make([]byte, 16), Value: make([]byte, 100)}
+			acked := 0
+			promise := func(_ stream.Receipt, err error) {
+				if err == nil {
+					acked++
+				}
+			}
+			ctx := context.Background()
+			b.ReportAllocs()
+			n := 0
+			for b.Loop() {
+				p.Produce(ctx, r, promise)
+				n++
+			}
+			testkit.Check(b, p.Flush(ctx))
+			if acked != n {
+				b.Fatalf("%d of %d", acked, n)
+			}
+		})
+	}
+}
+
+// BenchmarkProduceSynced has callers send one record at a time, AcksSynced: their syncs are shared.
+func BenchmarkProduceSynced(b *testing.B) {
+	for _, callers := range []int{1, 16, 64} {
+		b.Run(strconv.Itoa(callers), func(b *testing.B) {
+			eng, err := stream.Open(b.TempDir(), nil)
+			testkit.Check(b, err)
+			defer eng.Close()
+			create(b, eng, "a", 1)
+			p, err := eng.NewProducer(b.Context(), stream.ProducerConfig{})
+			testkit.Check(b, err)
+			var left atomic.Int64
+			left.Store(int64(b.N))
+			var wg sync.WaitGroup
+			b.ResetTimer()
+			for range callers {
+				wg.Go(func() {
+					r := &stream.Record{Topic: "a", Key: make([]byte, 16), Value: make([]byte, 100)}
+					for left.Add(-1) >= 0 {
+						if _, err := p.ProduceSync(context.Background(), r); err != nil {
+							b.Error(err)
+							return
+						}
+					}
+				})
+			}
+			wg.Wait()
+		})
+	}
+}
+
+var (
+	cleanBytes = flag.Int64("cleanbytes", 256<<20,
+		"bytes of the log that the cleaner compacts in BenchmarkProduceWhileCleaning")
+	cleanFor = flag.Duration("cleanfor", 2*time.Second,
+		"how long it measures, with the cleaner and without, in each round")
+	cleanRounds = flag.Int("cleanrounds", 5, "rounds of BenchmarkProduceWhileCleaning")
+)
+
+// BenchmarkProduceWhileCleaning measures ProduceSync with the cleaner in the middle of a long compaction at its default
+// rate (busy), beside the same without it (quiet): in turn, each in an engine of its own with the same log in it,
+// reported are medians over the rounds. AcksWritten has a record every 10 µs, AcksSynced one after the other.
+// Everything is read back.
+func BenchmarkProduceWhileCleaning(b *testing.B) {
+	for _, acks := range []stream.Acks{stream.AcksWritten, stream.AcksSynced} {
+		b.Run(strings.ToLower(fmt.Sprint(acks)), func(b *testing.B) {
+			for range b.N {
+				var quiet, busy [][]time.Duration
+				for range *cleanRounds {
+					quiet = append(quiet, produceWhileCleaning(b, acks, false))
+					busy = append(busy, produceWhileCleaning(b, acks, true))
+				}
+				for name, q := range map[string]float64{"p50": 0.5, "p99": 0.99, "p999": 0.999} {
+					b.ReportMetric(medianQuantile(quiet, q), "quiet-µs-"+name)
+					b.ReportMetric(medianQuantile(busy, q), "busy-µs-"+name)
+				}
+			}
+			b.ReportMetric(0, "ns/op")
+		})
+	}
+}
+
+// medianQuantile is the median over rounds of a quantile, in µs.
+func medianQuantile(rounds [][]time.Duration, q float64) float64 {
+	var of []time.Duration
+	for _, r := range rounds {
+		of = append(of, quantile(slices.Sorted(slices.Values(r)), q))
+	}
+	return float64(quantile(slices.Sorted(slices.Values(of)), 0.5).Nanoseconds()) / 1e3
+}
+
+func produceWhileCleaning(b *testing.B, acks stream.Acks, clean bool) []time.Duration {
+	dir, err := os.MkdirTemp(b.TempDir(), "")
+	testkit.Check(b, err)
+	defer os.RemoveAll(dir)
+	fillToClean(b, dir)
+
+	var compacted atomic.Int64
+	eng, err := stream.Open(dir, &stream.Options{Events: stream.Events{
+		Compacted: func(stream.TopicPartition, int64, int64, int64, int64) { compacted.Add(1) },
+	}})
+	testkit.Check(b, err)
+	defer eng.Close()
+	create(b, eng, "p", 1)
+	p, err := eng.NewProducer(b.Context(), stream.ProducerConfig{Acks: acks})
+	testkit.Check(b, err)
+	if clean {
+		testkit.Check(b, eng.Admin().AlterTopic(b.Context(), "c", map[string]string{"cleanup.policy": "compact"}))
+		awaitCleaned(b, filepath.Join(dir, "topics", "c-0"))
+	}
+	took := produceTimed(b, p, acks)
+	if compacted.Load() > 0 {
+		b.Fatal("the compaction was over too early: use larger -cleanbytes or shorter -cleanfor")
+	}
+	wantProduced(b, eng, len(took))
+	return took
+}
+
+// fillToClean makes a log with a record of 126 bytes for each of 400 000 keys, and several more for most. It is closed,
+// so all of it is on the disk.
+func fillToClean(b *testing.B, dir string) {
+	eng, err := stream.Open(dir, nil)
+	testkit.Check(b, err)
+	testkit.Check(b, eng.Admin().CreateTopic(b.Context(), "c", stream.TopicConfig{SegmentBytes: 16 << 20}))
+	p, err := eng.NewProducer(b.Context(), stream.ProducerConfig{Acks: stream.AcksWritten})
+	testkit.Check(b, err)
+	r := rand.New(rand.NewPCG(1, 1))
+	rs := make([]stream.Record, 1000)
+	var out []stream.Result
+	for n := int64(0); n < *cleanBytes; n += int64(126 * len(rs)) {
+		for i := range rs {
+			key, value := randomRecord(rs[i].Key, rs[i].Value, r.Int64N(400_000))
+			rs[i] = stream.Record{Topic: "c", Key: key, Value: value}
+		}
+		out, err = p.ProduceAll(b.Context(), rs, out)
+		testkit.Check(b, err)
+	}
+	testkit.Check(b, eng.Close())
+}
+
+// awaitCleaned waits until compaction has begun to rewrite segments.
+func awaitCleaned(b *testing.B, dir string) {
+	ctx, cancel := context.WithTimeout(b.Context(), 2*time.Minute)
+	defer cancel()
+	look := time.NewTicker(5 * time.Millisecond)
+	defer look.Stop()
+	for {
+		found, err := filepath.Glob(filepath.Join(dir, "*.cleaned"))
+		testkit.Check(b, err)
+		if len(found) > 0 {
+			return
+		}
+		select {
+		case <-look.C:
+		case <-ctx.Done():
+			b.Fatal("no compaction has begun")
+		}
+	}
+}
+
+// produceTimed sends records and returns how long each call took.
+func produceTimed(b *testing.B, p stream.Producer, acks stream.Acks) (took []time.Duration) {
+	ctx := b.Context()
+	rec := &stream.Record{Topic: "p"}
+	begin := time.Now()
+	for at := time.Duration(0); at < *cleanFor; {
+		rec.Key, rec.Value = randomRecord(rec.Key, rec.Value, int64(len(took)))
+		now := time.Now()
+		_, err := p.ProduceSync(ctx, rec)
+		took = append(took, time.Since(now))
+		testkit.Check(b, err)
+		for due := at + 10*time.Microsecond; ; {
+			if at = time.Since(begin); acks == stream.AcksSynced || at >= due {
+				break
+			}
+		}
+	}
+	return took
+}
+
+// wantProduced reads what was sent.
+func wantProduced(b *testing.B, eng *stream.Engine, n int) {
+	c, err := eng.NewConsumer(b.Context(), stream.ConsumerConfig{
+		Topics: []string{"p"}, Reset: stream.ResetEarliest, MaxWait: -1,
+	})
+	testkit.Check(b, err)
+	rs := make([]stream.Record, 1000)
+	var key, value []byte
+	at := 0
+	for k := len(rs); k > 0; at += k {
+		k, err = c.PollInto(b.Context(), rs)
+		testkit.Check(b, err)
+		for i := range rs[:k] {
+			key, value = randomRecord(key, value, int64(at+i))
+			if !bytes.Equal(rs[i].Key, key) || !bytes.Equal(rs[i].Value, value) {
+				b.Fatalf("record %d is not what was sent", at+i)
+			}
+		}
+	}
+	if at != n {
+		b.Fatalf("%d records of %d", at, n)
+	}
+	testkit.Check(b, c.Close(b.Context()))
+}
+
+// BenchmarkProduceCompressed sends text-like records by Produce with each codec, and in the same rounds compresses the
+// same batches with the codec alone; it reports medians and their ratio.
+func BenchmarkProduceCompressed(b *testing.B) {
+	for name, codec := range map[string]stream.Compression{
+		"lz4": stream.CompressionLZ4, "zstd": stream.CompressionZstd, "snappy": stream.CompressionSnappy,
+		"gzip": stream.CompressionGzip,
+	} {
+		b.Run(name, func(b *testing.B) {
+			eng, err := stream.OpenMemory(nil)
+			testkit.Check(b, err)
+			defer eng.Close()
+			create(b, eng, "a", 1)
+			p, err := eng.NewProducer(b.Context(), stream.ProducerConfig{Acks: stream.AcksWritten, Compression: codec})
+			testkit.Check(b, err)
+			const records = 100_000
+			values := textLike(records)
+			// The batches, as the producer makes them.
+			var plain []batch.Batch
+			var build batch.Builder
+			build.Reset(nil)
+			for i, v := range values {
+				if build.Len()+batch.SizeBound(key, v, nil) > 16<<10 || i == records-1 {
+					plain = append(plain, slices.Clone(build.Seal(batch.NoProducer())))
+					build.Reset(nil)
+				}
+				build.Append(1, key, v, nil)
+			}
+			size := 0
+			for _, bt := range plain {
+				size += len(bt)
+			}
+			var took, bare []time.Duration
+			c := batch.NewCompressor(batch.Codec(codec), 0)
+			var buf []byte
+			r := &stream.Record{Topic: "a", Key: key}
+			for b.Loop() {
+				begin := time.Now()
+				for _, v := range values {
+					r.Value = v
+					p.Produce(context.Background(), r, nil)
+				}
+				testkit.Check(b, p.Flush(b.Context()))
+				took = append(took, time.Since(begin))
+				begin = time.Now()
+				for _, bt := range plain {
+					packed, err := c.Compress(buf, bt)
+					testkit.Check(b, err)
+					buf = packed[:0]
+				}
+				bare = append(bare, time.Since(begin))
+			}
+			slices.Sort(took)
+			slices.Sort(bare)
+			t, f := took[len(took)/2], bare[len(bare)/2]
+			b.ReportMetric(float64(size)/t.Seconds()/1e6, "MB/s")
+			b.ReportMetric(float64(size)/f.Seconds()/1e6, "MB/s-codec")
+			b.ReportMetric(100*float64(f)/float64(t), "%-of-codec")
+		})
+	}
+}
+
+var key = []byte("0123456789abcdef")
+
+// textLike returns n values of 100 bytes of words.
+func textLike(n int) [][]byte {
+	r := rand.New(rand.NewPCG(1, 2))
+	words := make([]string, 500)
+	for i := range words {
+		words[i] = fmt.Sprintf("w%x ", r.Uint32N(1<<20))
+	}
+	values := make([][]byte, n)
+	for i := range values {
+		for len(values[i]) < 100 {
+			values[i] = append(values[i], words[r.IntN(len(words))]...)
+		}
+		values[i] = values[i][:100]
+	}
+	return values
+}
+
+var randomBytes = flag.Int64("randombytes", 1<<30, "bytes of the log that BenchmarkReadRandom reads from")
+
+// BenchmarkReadRandom reads one record anywhere in a log of 1 GiB with keys of 16 bytes and values of 100: Seek, then
+// PollInto. Each one is compared. The log has been read once before. Its batches are those that an asynchronous
+// producer makes, or have 16 KiB.
+func BenchmarkReadRandom(b *testing.B) {
+	for _, fill := range []struct {
+		name string
+		fn   func(b *testing.B, p stream.Producer) (total int64)
+	}{{"async", fillAsync}, {"16KiB", fillAll}} {
+		b.Run(fill.name, func(b *testing.B) {
+			eng, err := stream.Open(b.TempDir(), nil)
+			testkit.Check(b, err)
+			defer eng.Close()
+			create(b, eng, "a", 1)
+			p, err := eng.NewProducer(b.Context(), stream.ProducerConfig{Acks: stream.AcksWritten})
+			testkit.Check(b, err)
+			total := fill.fn(b, p)
+			testkit.Check(b, p.Close(b.Context()))
+			readRandom(b, eng, total)
+		})
+	}
+}
+
+func readRandom(b *testing.B, eng *stream.Engine, total int64) {
+	for _, borrow := range []bool{false, true} {
+		b.Run(fmt.Sprintf("borrow=%t", borrow), func(b *testing.B) {
+			c, err := eng.NewConsumer(b.Context(), stream.ConsumerConfig{Borrow: borrow})
+			testkit.Check(b, err)
+			defer c.Close(b.Context())
+			tp := stream.TopicPartition{Topic: "a"}
+			testkit.Check(b, c.Assign(tp))
+			readEverything(b, c, tp, total)
+			r := rand.New(rand.NewPCG(1, 1))
+			var one [1]stream.Record
+			var key, value []byte
+			took := make([]time.Duration, 0, 1<<20)
+			b.ReportAllocs()
+			for b.Loop() {
+				at := r.Int64N(total)
+				begin := time.Now()
+				err := c.Seek(tp, at)
+				n, err2 := c.PollInto(b.Context(), one[:])
+				t := time.Since(begin)
+				if len(took) < cap(took) {
+					took = append(took, t)
+				}
+				key, value = randomRecord(key, value, at)
+				if err != nil || err2 != nil || n != 1 || !bytes.Equal(one[0].Key, key) || !bytes.Equal(one[0].Value, value) {
+					b.Fatalf("offset %d: %d records, %v, %v", at, n, err, err2)
+				}
+			}
+			slices.Sort(took)
+			b.ReportMetric(float64(quantile(took, 0.5).Nanoseconds())/1e3, "µs-p50")
+			b.ReportMetric(float64(quantile(took, 0.99).Nanoseconds())/1e3, "µs-p99")
+		})
+	}
+}
+
+// quantile is that of sorted durations.
+func quantile(sorted []time.Duration, q float64) time.Duration {
+	return sorted[min(int(q*float64(len(sorted))), len(sorted)-1)]
+}
+
+// randomRecord is the record at an offset.
+func randomRecord(key, value []byte, at int64) (k, v []byte) {
+	const text = "a record of a log that somebody looks up; it says the same as every other one, but for its number: "
+	key = fmt.Appendf(key[:0], "%016x", at)
+	value = append(binary.BigEndian.AppendUint64(value[:0], uint64(at)), text[:92]...)
+	return key, value
+}
+
+// fillAll writes the log in batches that are full, and returns how many records it has.
+func fillAll(b *testing.B, p stream.Producer) (total int64) {
+	rs := make([]stream.Record, 1000)
+	var out []stream.Result
+	for total*(16+100) < *randomBytes {
+		for i := range rs {
+			key, value := randomRecord(rs[i].Key, rs[i].Value, total+int64(i))
+			rs[i] = stream.Record{Topic: "a", Key: key, Value: value}
+		}
+		var err error
+		out, err = p.ProduceAll(b.Context(), rs, out)
+		testkit.Check(b, err)
+		total += int64(len(rs))
+	}
+	return total
+}
+
+// fillAsync writes the log record by record.
+func fillAsync(b *testing.B, p stream.Producer) (total int64) {
+	var failed atomic.Pointer[error]
+	promise := func(_ stream.Receipt, err error) {
+		if err != nil {
+			failed.CompareAndSwap(nil, &err)
+		}
+	}
+	r := &stream.Record{Topic: "a"}
+	for ; total*(16+100) < *randomBytes; total++ {
+		r.Key, r.Value = randomRecord(r.Key, r.Value, total)
+		p.Produce(b.Context(), r, promise)
+	}
+	testkit.Check(b, p.Flush(b.Context()))
+	if err := failed.Load(); err != nil {
+		b.Fatal(*err)
+	}
+	return total
+}
+
+// readEverything reads the log once, so that it is in memory.
+func readEverything(b *testing.B, c stream.Consumer, tp stream.TopicPartition, total int64) {
+	testkit.Check(b, c.Seek(tp, 0))
+	rs := make([]stream.Record, 1000)
+	for n := int64(0); n < total; {
+		k, err := c.PollInto(b.Context(), rs)
+		testkit.Check(b, err)
+		n += int64(k)
+	}
+}

@@ -1,0 +1,544 @@
+package stream_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// keyed appends n records with one of keys keys, at once.
+func (g *timed) keyed(to stream.TopicPartition, n, keys int) {
+	g.t.Helper()
+	g.writeWith(stream.ProducerConfig{Acks: stream.AcksWritten}, to, n, 0, func(i int, r *stream.Record) {
+		r.Key = fmt.Append(nil, i%keys)
+	})
+}
+
+// min.compaction.lag.ms: what is younger is all there for whoever reads along; what is older is compacted.
+func TestMinCompactionLag(t *testing.T) {
+	inTime(t, func(t *testing.T, g *timed) {
+		a := tp("a", 0)
+		g.topic("a", stream.TopicConfig{
+			Cleanup: stream.CleanupCompact,
+			Config:  map[string]string{"min.cleanable.dirty.ratio": "0", "min.compaction.lag.ms": "3600000"},
+		})
+		for range 6 {
+			g.keyed(a, 50, 5)
+			g.wait(9 * time.Minute)
+		}
+		g.wait(4 * time.Minute) // 58 minutes
+		testkit.Eq(t, "passes", len(g.seen.compactions()), 0)
+		testkit.Eq(t, "records", len(readAll(t, g.eng, a)), 300)
+		for i := range 5 {
+			g.wait(9 * time.Minute)
+			rs := readAll(t, g.eng, a)
+			young := int64(50 * (i + 1)) // from there on
+			n := 0
+			for _, r := range rs {
+				if r.Offset >= young {
+					n++
+				}
+			}
+			testkit.Eq(t, "young records", int64(n), 300-young)
+			if old := len(rs) - n; old > 45 {
+				t.Errorf("%d of %d old records are left", old, young)
+			}
+		}
+		// Less lag holds at once.
+		g.alter("a", map[string]string{"min.compaction.lag.ms": "0"})
+		synctest.Wait()
+		g.wait(time.Second)
+		if n := len(readAll(t, g.eng, a)); n > 30 {
+			t.Errorf("%d records are left", n)
+		}
+	})
+}
+
+// max.compaction.lag.ms: what is older is compacted, whatever the dirty ratio, and though nobody writes and the segment
+// is not full.
+func TestMaxCompactionLag(t *testing.T) {
+	inTime(t, func(t *testing.T, g *timed) {
+		a, b := tp("a", 0), tp("b", 0)
+		for _, name := range []string{"a", "b"} {
+			g.topic(name, stream.TopicConfig{
+				SegmentBytes: 1 << 20, Cleanup: stream.CleanupCompact,
+				Config: map[string]string{"min.cleanable.dirty.ratio": "1", "max.compaction.lag.ms": "7200000"},
+			})
+		}
+		g.alter("b", nil, "max.compaction.lag.ms")
+		g.keyed(a, 100, 5)
+		g.keyed(b, 100, 5)
+		g.wait(119 * time.Minute)
+		testkit.Eq(t, "passes", len(g.seen.compactions()), 0)
+		g.wait(2 * time.Minute)
+		testkit.Eq(t, "records", len(readAll(t, g.eng, a)), 5)
+		for range 5 {
+			g.keyed(a, 100, 5)
+			g.wait(119 * time.Minute)
+			testkit.Eq(t, "records", len(readAll(t, g.eng, a)), 105)
+			g.wait(2 * time.Minute)
+			testkit.Eq(t, "records", len(readAll(t, g.eng, a)), 5)
+		}
+		g.wait(24 * time.Hour)
+		testkit.Eq(t, "records without the limit", len(readAll(t, g.eng, b)), 100)
+		for _, p := range g.seen.compactions() {
+			testkit.Eq(t, "partition", p.tp, a)
+		}
+		testkit.Eq(t, "end", endOf(t, g.eng, a), 600)
+	})
+}
+
+// sealedBytes are those of all segments but the last.
+func (g *timed) sealedBytes(p stream.TopicPartition) (n int64) {
+	g.t.Helper()
+	var last int64
+	for _, i := range testkit.Must(g.fs.List("/data/topics/" + p.String()))(g.t) { // by name
+		if strings.HasSuffix(i.Name, ".log") {
+			n, last = n+last, i.Size
+		}
+	}
+	return n
+}
+
+// min.cleanable.dirty.ratio: no pass before so much of the log is new.
+func TestDirtyRatio(t *testing.T) {
+	for _, ratio := range []float64{0.2, 0.5, 0.8} {
+		t.Run(fmt.Sprint(ratio), func(t *testing.T) {
+			inTime(t, func(t *testing.T, g *timed) {
+				a := tp("a", 0)
+				g.topic("a", stream.TopicConfig{
+					Cleanup: stream.CleanupCompact, Config: map[string]string{"min.cleanable.dirty.ratio": "0"},
+				})
+				p := newProducer(t, g.eng, stream.ProducerConfig{Acks: stream.AcksWritten})
+				write := func(n, keys int) {
+					for i := range n {
+						testkit.Must(p.ProduceSync(t.Context(), &stream.Record{
+							Topic: "a", Key: fmt.Append(nil, i%keys), Value: []byte(strings.Repeat("v", 40)),
+						}))(t)
+					}
+				}
+				write(200, 100)
+				g.wait(time.Minute)
+				g.alter("a", map[string]string{"min.cleanable.dirty.ratio": fmt.Sprint(ratio)})
+				for range 4 {
+					clean, dirty := g.sealedBytes(a), int64(0)
+					for passes := len(g.seen.compactions()); len(g.seen.compactions()) == passes && dirty < 100_000; {
+						dirty = g.sealedBytes(a) - clean
+						write(5, 5)
+						g.wait(31 * time.Second)
+					}
+					of := func(dirty int64) float64 { return float64(dirty) / float64(clean+dirty) }
+					if of(dirty) > ratio || of(dirty+1500) < ratio {
+						t.Errorf("a pass with %d new bytes beside %d: %.2f", dirty, clean, of(dirty))
+					}
+				}
+			})
+		})
+	}
+}
+
+// CleanRate: a pass takes as long as its bytes say; nobody else waits for it, and Close ends it at once.
+func TestCleanRate(t *testing.T) {
+	const rate = 10_000
+	slow := func(o *stream.Options) { o.CleanRate = rate }
+	inTime(t, func(t *testing.T, g *timed) {
+		a := tp("a", 0)
+		g.reopen(slow)
+		g.topic("a", stream.TopicConfig{Cleanup: stream.CleanupCompact, SegmentBytes: 10_000})
+		g.topic("old", stream.TopicConfig{Retention: time.Minute})
+		g.alter("a", map[string]string{"min.compaction.lag.ms": "60000"})
+		g.keyed(a, 2000, 100)
+		g.write(tp("old", 0), 50, 0)
+		before, _ := logBytes(t, g.fs, "/data", a)
+		g.wait(time.Minute)
+		from := time.Now()
+		for len(g.seen.compactions()) == 0 {
+			// Retention, producers and readers go on meanwhile.
+			g.wait(time.Second)
+			g.keyed(tp("old", 0), 1, 1)
+			if n := len(readAll(t, g.eng, tp("old", 0))); time.Since(from) > 40*time.Second && n > 50 {
+				t.Fatalf("%d records of another topic are left after %v", n, time.Since(from))
+			}
+			if time.Since(from) > time.Hour {
+				t.Fatal("no pass has ended in an hour")
+			}
+		}
+		p := g.seen.compactions()[0]
+		took := p.at.Sub(from)
+		least := time.Duration(float64(p.before+p.after) / rate * float64(time.Second))
+		if took < least || took > 3*least+31*time.Second {
+			t.Errorf("a pass over %d of %d bytes, of which %d stayed, took %v", p.before, before, p.after, took)
+		}
+		testkit.Eq(t, "from", p.from, 0)
+		if p.to < 1500 || p.after >= p.before {
+			t.Errorf("the event says %+v", p)
+		}
+
+		// Another one is stopped in the middle.
+		g.keyed(a, 2000, 100)
+		g.wait(70 * time.Second)
+		n, at := len(g.seen.compactions()), time.Now()
+		records := len(readAll(t, g.eng, a))
+		g.close()
+		if d := time.Since(at); d > 100*time.Millisecond {
+			t.Errorf("Close took %v", d)
+		}
+		testkit.Eq(t, "passes", len(g.seen.compactions()), n)
+		g.open()
+		testkit.Eq(t, "end", endOf(t, g.eng, a), 4000)
+		if n := len(readAll(t, g.eng, a)); n > records {
+			t.Errorf("%d records are there, before there were %d", n, records)
+		}
+		g.wait(10 * time.Minute)
+		if n := len(readAll(t, g.eng, a)); n > 300 {
+			t.Errorf("%d records are left", n)
+		}
+	})
+}
+
+// Events.Compacted: the ranges of the passes follow each other, and the bytes are those of the files.
+func TestCompactedEvents(t *testing.T) {
+	inTime(t, func(t *testing.T, g *timed) {
+		a := tp("a", 0)
+		g.topic("a", stream.TopicConfig{
+			Cleanup: stream.CleanupCompact, Config: map[string]string{"min.cleanable.dirty.ratio": "0"},
+		})
+		next := int64(0)
+		seen := 0
+		for range 20 {
+			g.keyed(a, 50, 7)
+			var size int64
+			g.wait(time.Minute)
+			size, _ = logBytes(t, g.fs, "/data", a)
+			for _, p := range g.seen.compactions()[seen:] {
+				testkit.Eq(t, "partition", p.tp, a)
+				if p.from != next || p.to <= p.from || p.to > endOf(t, g.eng, a) {
+					t.Fatalf("a pass over [%d,%d), the last ended at %d", p.from, p.to, next)
+				}
+				next = p.to
+				if p.after > p.before || p.after > size {
+					t.Errorf("%d bytes became %d; the files have %d", p.before, p.after, size)
+				}
+			}
+			seen = len(g.seen.compactions())
+		}
+		if seen < 15 {
+			t.Errorf("%d passes", seen)
+		}
+		g.reopen()
+		g.keyed(a, 50, 7)
+		g.wait(time.Minute)
+		if p := g.seen.compactions()[seen]; p.from != next {
+			t.Errorf("after an open a pass begins at %d, the last ended at %d", p.from, next)
+		}
+	})
+}
+
+// A live reader sees every last value, and never a key go back, while the topic is compacted under it and written to.
+func TestReadersWhileTheTopicIsCompacted(t *testing.T) {
+	onGrounds(t, func(t *testing.T, g *ground) {
+		seen := &cleanings{}
+		total := testkit.Size(600, 3000)
+		if g.disk {
+			total = 600
+		}
+		passed := make(chan struct{})
+		var once sync.Once
+		events := seen.events()
+		kept := events.Compacted
+		events.Compacted = func(tp stream.TopicPartition, from, to, before, after int64) {
+			kept(tp, from, to, before, after)
+			once.Do(func() { close(passed) })
+		}
+		eng := g.open(func(o *stream.Options) { o.CleanInterval, o.Events = time.Millisecond, events })
+		testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{
+			SegmentBytes: 1 << 10, Cleanup: stream.CleanupCompact, Config: map[string]string{"min.cleanable.dirty.ratio": "0"},
+		}))
+		done := make(chan struct{})
+		ends := make(chan error, 5)
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		go func() {
+			defer close(done)
+			p, err := eng.NewProducer(ctx, stream.ProducerConfig{Acks: stream.AcksWritten})
+			for n := 0; n < total && err == nil; n += 6 {
+				var rs []stream.Record
+				for i := n; i < n+6; i++ {
+					rs = append(rs, stream.Record{Topic: "a", Key: fmt.Append(nil, i%10), Value: fmt.Appendf(nil, "%06d", i)})
+				}
+				_, err = p.ProduceAll(ctx, rs, nil)
+			}
+			<-passed
+			ends <- errors.Join(err, p.Close(ctx))
+		}()
+		for i := range 4 {
+			go func() { ends <- readCompacted(ctx, eng, i%2 == 0, done) }()
+		}
+		for range 5 {
+			testkit.Check(t, <-ends)
+		}
+		for _, d := range seen.damages() {
+			t.Error(d)
+		}
+	})
+}
+
+// readCompacted reads a topic in which the value at each offset is the offset, to its end, again and again until done.
+func readCompacted(ctx context.Context, eng *stream.Engine, borrow bool, done <-chan struct{}) error {
+	for last := false; ; {
+		select {
+		case <-done:
+			last = true
+		default:
+		}
+		c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{
+			Topics: []string{"a"}, Reset: stream.ResetEarliest, Borrow: borrow, MaxWait: -1,
+		})
+		if err != nil {
+			return err
+		}
+		keys := map[string]int64{}
+		next := int64(0)
+		for {
+			rs, err := c.Poll(ctx, 37)
+			if err != nil {
+				return fmt.Errorf("poll at %d: %w", next, err)
+			}
+			if len(rs) == 0 {
+				break
+			}
+			for _, r := range rs {
+				if r.Offset < next || string(r.Value) != fmt.Sprintf("%06d", r.Offset) || string(r.Key) != fmt.Sprint(r.Offset%10) {
+					return fmt.Errorf("offset %d after %d has key %q and value %q", r.Offset, next, r.Key, r.Value)
+				}
+				next = r.Offset + 1
+				keys[string(r.Key)] = r.Offset
+			}
+		}
+		if err := c.Close(ctx); err != nil {
+			return err
+		}
+		if last {
+			for o := next - 10; o < next; o++ {
+				if is := keys[fmt.Sprint(o%10)]; is != o {
+					return fmt.Errorf("key %d was last at %d, not at %d", o%10, is, o)
+				}
+			}
+			return nil
+		}
+	}
+}
+
+// A12: what is deleted comes to an end: after delete.retention.ms the tombstone goes too, before that a reader sees it.
+func TestTombstonesGo(t *testing.T) {
+	inTime(t, func(t *testing.T, g *timed) {
+		ctx, a := t.Context(), tp("a", 0)
+		g.topic("a", stream.TopicConfig{
+			Cleanup: stream.CleanupCompact, DeleteRetention: time.Hour,
+			Config: map[string]string{"min.cleanable.dirty.ratio": "0"},
+		})
+		p := newProducer(t, g.eng, stream.ProducerConfig{})
+		put := func(key string, value []byte) {
+			testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Key: []byte(key), Value: value}))(t)
+		}
+		// others fill the segment, so that it is compacted.
+		others := func() {
+			for i := range 40 {
+				put(fmt.Sprint("other ", i%3), []byte("0123456789"))
+			}
+			g.wait(31 * time.Second)
+		}
+		find := func(key string) (values []string) {
+			for _, r := range readAll(t, g.eng, a) {
+				if string(r.Key) == key {
+					values = append(values, fmt.Sprintf("%s %t", r.Value, r.Value == nil))
+				}
+			}
+			return values
+		}
+		put("gone", []byte("value"))
+		put("empty", []byte("value"))
+		put("empty", []byte{})
+		others()
+		testkit.Eq(t, "value", find("gone"), []string{"value false"})
+		put("gone", nil)
+		others()
+		testkit.Eq(t, "tombstone", find("gone"), []string{" true"})
+		for range 5 {
+			g.wait(10 * time.Minute)
+			others()
+			testkit.Eq(t, "tombstone", find("gone"), []string{" true"})
+		}
+		g.reopen()
+		p = newProducer(t, g.eng, stream.ProducerConfig{})
+		g.wait(20 * time.Minute)
+		others()
+		others()
+		testkit.Eq(t, "tombstone", find("gone"), nil)
+		testkit.Eq(t, "an empty value", find("empty"), []string{" false"})
+	})
+}
+
+// Records without a key are refused by a compacted topic, in time and alone: by every way to send, typed ones too; with
+// a key of no length they are taken.
+func TestCompactedTopicWantsKeys(t *testing.T) {
+	inTime(t, func(t *testing.T, g *timed) {
+		ctx := t.Context()
+		for i, policy := range []stream.Cleanup{stream.CleanupCompact, stream.CleanupCompactDelete} {
+			name := fmt.Sprint("topic-", i)
+			g.topic(name, stream.TopicConfig{Cleanup: policy})
+			p := newProducer(t, g.eng, stream.ProducerConfig{})
+			_, err := p.ProduceSync(ctx, &stream.Record{Topic: name, Value: []byte("v")})
+			wantErr(t, err, stream.ErrInvalidRecord)
+			got := make(chan error, 1)
+			p.Produce(ctx, &stream.Record{Topic: name, Value: []byte("v")}, func(_ stream.Receipt, err error) { got <- err })
+			wantErr(t, <-got, stream.ErrInvalidRecord)
+			p.Produce(ctx, &stream.Record{Topic: name, Acks: stream.AcksNone}, func(_ stream.Receipt, err error) { got <- err })
+			wantErr(t, <-got, stream.ErrInvalidRecord)
+			out, err := p.ProduceAll(ctx, []stream.Record{
+				{Topic: name, Key: []byte("k")}, {Topic: name}, {Topic: name, Key: []byte{}},
+			}, nil)
+			wantErr(t, err, stream.ErrInvalidRecord)
+			testkit.Eq(t, "results", []error{out[0].Err, out[2].Err}, []error{nil, nil})
+			wantErr(t, out[1].Err, stream.ErrInvalidRecord)
+			typed := stream.NewTypedProducer(p, nullableCodec{}, nullableCodec{}) // its keys are never none
+			testkit.Must(typed.ProduceSync(ctx,
+				&stream.TypedRecord[string, string]{Topic: name, Key: "no key", Value: "value"}))(t)
+			testkit.Must(typed.Tombstone(ctx, name, "no key"))(t)
+			named := newProducer(t, g.eng, stream.ProducerConfig{Name: "n"})
+			_, err = named.ProduceSync(ctx, &stream.Record{Topic: name, Sequence: 1})
+			wantErr(t, err, stream.ErrInvalidRecord)
+			testkit.Eq(t, "last sequence", testkit.Must(named.LastSequence(ctx, tp(name, 0)))(t), 0)
+			testkit.Must(named.ProduceSync(ctx, &stream.Record{Topic: name, Key: []byte("k"), Sequence: 1}))(t)
+			testkit.Eq(t, "records", len(readAll(t, g.eng, tp(name, 0))), 5)
+			// From the moment that the policy changes.
+			g.alter(name, map[string]string{"cleanup.policy": "delete"})
+			testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: name}))(t)
+			g.alter(name, nil, "cleanup.policy")
+			testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: name}))(t)
+			g.alter(name, map[string]string{"cleanup.policy": "compact"})
+			_, err = p.ProduceSync(ctx, &stream.Record{Topic: name})
+			wantErr(t, err, stream.ErrInvalidRecord)
+			testkit.Check(t, errors.Join(p.Close(ctx), named.Close(ctx)))
+		}
+	})
+}
+
+// E3: a group whose committed offset lies in a hole goes on behind it; commits and positions are offsets, holes or not.
+func TestCommitsInHoles(t *testing.T) {
+	inTime(t, func(t *testing.T, g *timed) {
+		ctx, a := t.Context(), tp("a", 0)
+		g.topic("a", stream.TopicConfig{
+			Cleanup: stream.CleanupCompact, Config: map[string]string{"min.cleanable.dirty.ratio": "0"},
+		})
+		g.writeWith(stream.ProducerConfig{}, a, 100, 0, func(i int, r *stream.Record) { r.Key = fmt.Append(nil, i%4) })
+		g.wait(time.Minute)
+		all := readAll(t, g.eng, a)
+		if all[0].Offset == 0 || len(all) > 30 {
+			t.Fatalf("%d records from %d on", len(all), all[0].Offset)
+		}
+		for from := int64(0); from <= 100; from++ {
+			c := newConsumer(t, g.eng, stream.ConsumerConfig{
+				Group: "g", Reset: stream.ResetNone, ManualCommit: true, MaxWait: -1,
+			})
+			testkit.Check(t, c.Assign(a))
+			testkit.Check(t, c.CommitOffsets(ctx, stream.Offsets{a: {Offset: from, LeaderEpoch: -1}}))
+			testkit.Check(t, c.Close(ctx))
+			c = newConsumer(t, g.eng, stream.ConsumerConfig{Group: "g", Reset: stream.ResetNone, ManualCommit: true, MaxWait: -1})
+			testkit.Check(t, c.Assign(a))
+			testkit.Eq(t, "committed", committed(t, c, a), from)
+			i := slices.IndexFunc(all, func(r stream.Record) bool { return r.Offset >= from })
+			rs := testkit.Must(c.Poll(ctx, 1))(t)
+			if i < 0 {
+				testkit.Eq(t, "records", len(rs), 0)
+				continue
+			}
+			testkit.Eq(t, "offset", rs[0].Offset, all[i].Offset)
+			testkit.Eq(t, "position", testkit.Must(c.Position(a))(t), all[i].Offset+1)
+			testkit.Check(t, c.CommitRecords(ctx, rs...))
+			testkit.Eq(t, "committed", committed(t, c, a), all[i].Offset+1)
+			testkit.Check(t, c.Close(ctx))
+		}
+		testkit.Eq(t, "start", startOf(t, g.eng, a), 0)
+		at := testkit.Must(g.eng.Admin().OffsetsForTime(ctx, time.UnixMilli(0), a))(t)
+		testkit.Eq(t, "offset of a time", at[a].Offset, all[0].Offset)
+	})
+}
+
+// A12: the policy changes to and fro in the middle of passes; whatever it was, nothing is lost that the last value of a
+// key is.
+func TestPolicyChangesInTheMiddleOfAPass(t *testing.T) {
+	r := testkit.Rand(t)
+	inTime(t, func(t *testing.T, g *timed) {
+		g.reopen(func(o *stream.Options) { o.CleanRate, o.CleanInterval = 4<<10, time.Second })
+		g.topic("a", stream.TopicConfig{
+			Partitions: 2, Cleanup: stream.CleanupCompact, Config: map[string]string{"min.cleanable.dirty.ratio": "0"},
+		})
+		c := newCompactedTopic(g, r, "a", 2)
+		policies := []map[string]string{
+			{"cleanup.policy": "delete"}, {"cleanup.policy": "compact"},
+			{"cleanup.policy": "compact,delete", "retention.ms": "100000000"}, {"cleanup.policy": "delete", "retention.ms": "-1"},
+		}
+		for i := range 60 {
+			c.change(60, 20)
+			g.wait(time.Duration(r.IntN(9000)) * time.Millisecond)
+			set := maps.Clone(policies[r.IntN(len(policies))])
+			g.alter("a", set)
+			if i%10 == 9 {
+				c.check(fmt.Sprintf("change %d to %v", i, set))
+				g.crash(r.IntN(2) == 0, r.Uint64(), func(o *stream.Options) { o.CleanRate, o.CleanInterval = 4<<10, time.Second })
+				c.lost()
+				c.check(fmt.Sprintf("change %d, crashed", i))
+			}
+		}
+		if len(g.seen.compactions()) == 0 {
+			t.Error("no pass came to an end")
+		}
+		// A topic that is not compacted any more is left alone.
+		g.alter("a", map[string]string{"cleanup.policy": "delete"})
+		g.wait(time.Minute)
+		n := len(g.seen.compactions())
+		c.change(200, 20)
+		g.wait(time.Hour)
+		testkit.Eq(t, "passes", len(g.seen.compactions()), n)
+		c.check("at the end")
+	})
+}
+
+// A12: a pass that is under way when a topic ceases to be compacted takes nothing away any more.
+func TestPassOfATopicThatIsNotCompactedAnyMore(t *testing.T) {
+	inTime(t, func(t *testing.T, g *timed) {
+		g.reopen(func(o *stream.Options) { o.CleanRate = 1000 })
+		a := tp("a", 0)
+		g.topic("a", stream.TopicConfig{
+			Cleanup: stream.CleanupCompact,
+			Config:  map[string]string{"min.cleanable.dirty.ratio": "0", "min.compaction.lag.ms": "60000"},
+		})
+		g.keyed(a, 300, 5)
+		g.wait(61 * time.Second)
+		for seconds := range 60 { // the pass takes about a minute
+			g.wait(time.Second)
+			if seconds < 40 {
+				continue
+			}
+			g.alter("a", map[string]string{"cleanup.policy": "delete"})
+			is := len(readAll(t, g.eng, a))
+			g.wait(time.Hour)
+			testkit.Eq(t, "records", len(readAll(t, g.eng, a)), is)
+			if is < 20 {
+				t.Fatalf("%d records: the pass had ended before", is)
+			}
+			return
+		}
+	})
+}

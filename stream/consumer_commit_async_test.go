@@ -1,0 +1,337 @@
+package stream_test
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// onBusyDisk runs fn with a consumer that commits by hand, of a topic whose log of 1000 records cannot be made durable
+// until release is called. synced says how often the store was synced since the last call.
+func onBusyDisk(t *testing.T, fn func(t *testing.T, c stream.Consumer, release func(), synced func() int64)) {
+	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+		fill(t, eng, tp("a", 0), 0, 1000)
+		c := newConsumer(t, eng, stream.ConsumerConfig{
+			Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, ManualCommit: true,
+		})
+		var syncs atomic.Int64
+		d.OnOp(func(op vfs.Op) {
+			if op.Kind == vfs.OpSync && strings.Contains(op.Name, "/meta/") {
+				syncs.Add(1)
+			}
+		})
+		release := d.hang()
+		defer release()
+		fn(t, c, release, func() int64 { return syncs.Swap(0) })
+	})
+}
+
+// at is where an offset of a-0 is committed.
+func at(offset int64) stream.Offsets { return stream.Offsets{tp("a", 0): {Offset: offset}} }
+
+// Asynchronous commits that come while the disk is busy are made together, so that no queue grows, however many there
+// are; each is answered, once, in order, with its own offsets.
+func TestAsynchronousCommitsAreMadeTogether(t *testing.T) {
+	onBusyDisk(t, func(t *testing.T, c stream.Consumer, release func(), synced func() int64) {
+		a := &answered{}
+		var want []string
+		for i := range 500 {
+			c.CommitAsync(at(int64(2*i+1)), a.done(fmt.Sprint(i)))
+			want = append(want, fmt.Sprint(i, " ", 2*i+1, " <nil>"))
+		}
+		synctest.Wait()
+		testkit.Eq(t, "answers while the disk is busy", len(a.said()), 0)
+		synced()
+		release()
+		synctest.Wait()
+		testkit.Eq(t, "answers", a.said(), want)
+		testkit.Eq(t, "committed", committed(t, c, tp("a", 0)), 999)
+		if n := synced(); n > 4 {
+			t.Errorf("the store was synced %d times", n)
+		}
+	})
+}
+
+// One that is wrong fails alone, with its own error, wherever it stands; the others count, and the last one stays.
+func TestWrongAsynchronousCommitFailsAlone(t *testing.T) {
+	for name, wrong := range map[string]struct {
+		o   stream.Offsets
+		err error
+	}{
+		"behind the end": {at(1001), stream.ErrOffsetOutOfRange},
+		"no such topic":  {stream.Offsets{tp("x", 0): {}}, stream.ErrUnknownTopic},
+		"long metadata":  {stream.Offsets{tp("a", 0): {Metadata: strings.Repeat("m", 4097)}}, stream.ErrMetadataTooLarge},
+	} {
+		for bad := range 5 {
+			t.Run(fmt.Sprint(name, " ", bad), func(t *testing.T) {
+				onBusyDisk(t, func(t *testing.T, c stream.Consumer, release func(), _ func() int64) {
+					type said struct {
+						n   int
+						o   stream.Offsets
+						err error
+					}
+					answers := make(chan said, 5)
+					var os []stream.Offsets
+					for i := range cap(answers) {
+						o := at(int64(10 + i))
+						if i == bad {
+							o = wrong.o
+						}
+						os = append(os, o)
+						c.CommitAsync(o, func(o stream.Offsets, err error) { answers <- said{i, o, err} })
+					}
+					synctest.Wait()
+					release()
+					last := int64(0)
+					for i := range cap(answers) {
+						s := <-answers
+						testkit.Eq(t, "number", s.n, i)
+						testkit.Eq(t, "offsets", s.o, os[i])
+						if i == bad {
+							wantErr(t, s.err, wrong.err)
+							continue
+						}
+						testkit.Check(t, s.err)
+						last = int64(10 + i)
+					}
+					testkit.Eq(t, "committed", committed(t, c, tp("a", 0)), last)
+				})
+			})
+		}
+	}
+}
+
+// A commit that somebody waits for keeps its place between asynchronous ones that were called before and after it,
+// whatever is on its way already.
+func TestCommitKeepsItsPlaceBetweenAsynchronousOnes(t *testing.T) {
+	for before := range 3 {
+		t.Run(fmt.Sprint(before, " before"), func(t *testing.T) {
+			onBusyDisk(t, func(t *testing.T, c stream.Consumer, release func(), _ func() int64) {
+				a := &answered{}
+				for i := range before {
+					c.CommitAsync(at(int64(10+i)), a.done(fmt.Sprint(i)))
+				}
+				ended := make(chan error, 2)
+				go func() { ended <- c.CommitOffsets(t.Context(), at(20)) }()
+				synctest.Wait()
+				c.CommitAsync(at(5), a.done("after"))
+				c.CommitAsync(at(3), a.done("last"))
+				synctest.Wait()
+				release()
+				testkit.Check(t, <-ended)
+				synctest.Wait()
+				testkit.Eq(t, "answers", len(a.said()), before+2)
+				testkit.Eq(t, "committed", committed(t, c, tp("a", 0)), 3)
+			})
+		})
+	}
+}
+
+// E4: an automatic commit that waits for the disk does not go back behind an explicit one that is called meanwhile.
+func TestAutomaticCommitOnItsWayDoesNotGoBack(t *testing.T) {
+	for name, commit := range map[string]func(t *testing.T, m *member) (ended chan error){
+		"CommitAsync": func(_ *testing.T, m *member) chan error {
+			ended := make(chan error, 1)
+			m.CommitAsync(at(8), func(_ stream.Offsets, err error) { ended <- err })
+			return ended
+		},
+		"CommitOffsets": func(t *testing.T, m *member) chan error {
+			ended := make(chan error, 1)
+			go func() { ended <- m.CommitOffsets(t.Context(), at(8)) }()
+			return ended
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+				fill(t, eng, tp("a", 0), 0, 10)
+				m := newMember(t, eng, stream.ConsumerConfig{CommitInterval: time.Second})
+				testkit.Eq(t, "polled", poll(t, m, 5), numbers(0, 5))
+				time.Sleep(time.Second)
+				release := d.hang()
+				defer release()
+				polled := make(chan error, 1)
+				go func() {
+					_, err := m.Poll(t.Context(), 1)
+					polled <- err
+				}()
+				synctest.Wait() // 5, which waits for the disk
+				ended := commit(t, m)
+				synctest.Wait()
+				release()
+				testkit.Check(t, <-ended)
+				testkit.Check(t, <-polled)
+				testkit.Eq(t, "committed", committed(t, m, tp("a", 0)), 8)
+			})
+		})
+	}
+}
+
+// E4: asynchronous commits that are made together, and whose outcome is unknown, say so: one that fails otherwise has
+// had no effect.
+func TestAsynchronousCommitsSayThatTheirOutcomeIsUnknown(t *testing.T) {
+	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+		fill(t, eng, tp("a", 0), 0, 10)
+		m := newMember(t, eng, stream.ConsumerConfig{ManualCommit: true})
+		m.turn(t)
+		failing(d.Sim, "/meta/", vfs.OpSync)
+		errs := make(chan error, 3)
+		for i := range 3 {
+			m.CommitAsync(at(int64(5+i)), func(_ stream.Offsets, err error) { errs <- err })
+		}
+		synctest.Wait()
+		d.Inject(nil)
+		time.Sleep(time.Minute)
+		got := committed(t, m, tp("a", 0))
+		for i := range int64(3) {
+			if err := <-errs; got == 5+i && !isA(err, stream.ErrOutcomeUnknown) {
+				t.Errorf("%d is committed, and the answer was: %v", got, err)
+			}
+		}
+	})
+}
+
+// Asynchronous commits wait for nobody, are made in the order of the calls, though the disk hangs, and answer in that
+// order, once each, with what they committed. A commit that waits comes after those before it.
+func TestAsynchronousCommitsAreMadeInOrder(t *testing.T) {
+	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+		fill(t, eng, tp("a", 0), 0, 20)
+		c := newConsumer(t, eng, stream.ConsumerConfig{
+			Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, ManualCommit: true,
+		})
+		release := d.hang()
+		defer release()
+		a := &answered{}
+		lasts(t, "the calls", 0, func() {
+			poll(t, c, 8)
+			c.CommitAsync(nil, a.done("1"))
+			c.CommitAsync(stream.Offsets{tp("a", 0): {Offset: 99}}, a.done("2"))
+			c.CommitAsync(stream.Offsets{tp("a", 0): {Offset: 3}}, a.done("3"))
+			c.CommitAsync(stream.Offsets{tp("x", 0): {Offset: 3}}, a.done("4"))
+			poll(t, c, 2)
+			c.CommitAsync(nil, nil)
+			c.CommitAsync(stream.Offsets{tp("a", 0): {Offset: 6}}, func(stream.Offsets, error) { panic("on purpose") })
+		})
+		synctest.Wait()
+		testkit.Eq(t, "answers while the disk hangs", len(a.said()), 0)
+		testkit.Eq(t, "committed", committed(t, c, tp("a", 0)), -1)
+		short, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		lasts(t, "a commit with a deadline", time.Second, func() { wantErr(t, c.Commit(short), context.DeadlineExceeded) })
+		time.AfterFunc(time.Second, release)
+		testkit.Check(t, c.CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {Offset: 5}}))
+		testkit.Eq(t, "committed in the end", committed(t, c, tp("a", 0)), 5)
+		said := a.said()
+		testkit.Eq(t, "answers", len(said), 4)
+		testkit.Eq(t, "first", said[0], "1 8 <nil>")
+		testkit.Eq(t, "third", said[2], "3 3 <nil>")
+		for i, want := range map[int]error{1: stream.ErrOffsetOutOfRange, 3: stream.ErrUnknownTopic} {
+			if !strings.HasPrefix(said[i], fmt.Sprint(i+1)) || !strings.Contains(said[i], want.Error()) {
+				t.Errorf("answer %d: %s", i+1, said[i])
+			}
+		}
+		testkit.Check(t, c.Close(t.Context()))
+		c.CommitAsync(nil, a.done("5"))
+		synctest.Wait()
+		if said := a.said(); len(said) != 5 || !strings.Contains(said[4], stream.ErrClosed.Error()) {
+			t.Errorf("after Close: %v", said)
+		}
+	})
+}
+
+// An asynchronous commit does not overtake one that waits on another goroutine.
+func TestAsynchronousCommitDoesNotOvertake(t *testing.T) {
+	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+		fill(t, eng, tp("a", 0), 0, 10)
+		c := newConsumer(t, eng, stream.ConsumerConfig{
+			Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, ManualCommit: true,
+		})
+		testkit.Check(t, c.CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {Offset: 10}})) // durable up to here
+		fill(t, eng, tp("a", 0), 10, 20)
+		release := d.hang()
+		defer release()
+		done := make(chan error)
+		go func() { done <- c.CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {Offset: 15}}) }()
+		synctest.Wait()
+		c.CommitAsync(stream.Offsets{tp("a", 0): {Offset: 3}}, nil)
+		synctest.Wait()
+		release()
+		testkit.Check(t, <-done)
+		synctest.Wait()
+		testkit.Eq(t, "committed", committed(t, c, tp("a", 0)), 3)
+	})
+}
+
+// Close waits for asynchronous commits, and their callbacks have run when it returns.
+func TestCloseWaitsForAsynchronousCommits(t *testing.T) {
+	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+		fill(t, eng, tp("a", 0), 0, 10)
+		m := newMember(t, eng, stream.ConsumerConfig{})
+		m.turn(t)
+		release := d.hang()
+		defer release()
+		a := &answered{}
+		m.CommitAsync(stream.Offsets{tp("a", 0): {Offset: 4}}, a.done("1"))
+		time.AfterFunc(time.Second, release)
+		lasts(t, "close", time.Second, func() { testkit.Check(t, m.Close(t.Context())) })
+		testkit.Eq(t, "answers", a.said(), []string{"1 4 <nil>"})
+		testkit.Eq(t, "committed", groupOf(t, eng).Offsets[tp("a", 0)].Offset, 10)
+	})
+}
+
+// E4: automatic commits never go back behind a commit that was on its way when they were due.
+func TestAutomaticCommitDoesNotGoBackBehindAnAsynchronousOne(t *testing.T) {
+	for _, how := range []string{"poll", "close"} {
+		t.Run(how, func(t *testing.T) {
+			onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+				fill(t, eng, tp("a", 0), 0, 10)
+				m := newMember(t, eng, stream.ConsumerConfig{CommitInterval: time.Second})
+				testkit.Eq(t, "polled", poll(t, m, 8), numbers(0, 8))
+				release := d.hang()
+				defer release()
+				m.CommitAsync(nil, nil) // 8, which waits for the disk
+				testkit.Check(t, m.Seek(tp("a", 0), 2))
+				testkit.Eq(t, "polled", poll(t, m, 1), numbers(2, 3))
+				time.Sleep(2 * time.Second)
+				time.AfterFunc(time.Second, release)
+				if how == "poll" {
+					poll(t, m, 1)
+				} else {
+					testkit.Check(t, m.Close(t.Context()))
+				}
+				synctest.Wait()
+				testkit.Eq(t, "committed", groupOf(t, eng).Offsets[tp("a", 0)].Offset, 8)
+			})
+		})
+	}
+}
+
+// Asynchronous commits that are written together all report an unknown outcome of that write.
+func TestAsynchronousCommitsShareAnUnknownOutcome(t *testing.T) {
+	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+		fill(t, eng, tp("a", 0), 0, 10)
+		c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", ManualCommit: true})
+		errs := make(chan error, 3)
+		c.CommitAsync(at(1), func(_ stream.Offsets, err error) { // the others queue up behind this callback
+			report(t, err)
+			failing(d.Sim, "/meta/", vfs.OpWrite)
+			for i := range cap(errs) {
+				c.CommitAsync(at(int64(2+i)), func(_ stream.Offsets, err error) { errs <- err })
+			}
+		})
+		time.Sleep(time.Second)
+		d.Inject(nil)
+		time.Sleep(time.Minute)
+		testkit.Eq(t, "callbacks", len(errs), cap(errs))
+		for range cap(errs) {
+			wantErr(t, <-errs, stream.ErrOutcomeUnknown)
+		}
+	})
+}

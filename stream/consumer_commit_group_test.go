@@ -1,0 +1,343 @@
+package stream_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/streamtest"
+)
+
+// answered keeps what the callbacks of asynchronous commits say, in order.
+type answered struct {
+	mu  sync.Mutex
+	all []string
+}
+
+func (a *answered) done(name string) func(stream.Offsets, error) {
+	return func(o stream.Offsets, err error) {
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		a.all = append(a.all, fmt.Sprint(name, " ", o[tp("a", 0)].Offset, " ", err))
+	}
+}
+
+func (a *answered) said() []string {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.all
+}
+
+// E4, E5: across rebalances automatic commits rise, whoever makes them and wherever members seek; explicit ones may go
+// back.
+func TestAutomaticCommitsRiseAcrossRebalances(t *testing.T) {
+	for name, assignor := range assignors {
+		t.Run(name, func(t *testing.T) {
+			streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+				create(t, eng, "a", 4)
+				for _, p := range partitionsOf("a", 0, 4) {
+					fill(t, eng, p, 0, 50)
+				}
+				c := stream.ConsumerConfig{Assignors: []stream.Assignor{assignor()}, CommitInterval: time.Second}
+				last := map[stream.TopicPartition]int64{}
+				rises := func() {
+					t.Helper()
+					for p, o := range groupOf(t, eng).Offsets {
+						if o.Offset < last[p] {
+							t.Fatalf("%v went from %d back to %d", p, last[p], o.Offset)
+						}
+						last[p] = o.Offset
+					}
+				}
+				ms := []*member{newMember(t, eng, c)}
+				for round := range 12 {
+					for _, m := range ms {
+						for range 3 {
+							_ = testkit.Must(m.Poll(t.Context(), 3))(t)
+							rises()
+							time.Sleep(700 * time.Millisecond)
+						}
+						if tps := m.Assignment(); len(tps) > 0 && round%2 == 0 {
+							testkit.Check(t, m.Seek(tps[0], int64(round)))
+						}
+						rises()
+					}
+					if round%4 == 3 {
+						testkit.Check(t, ms[0].Close(t.Context()))
+						ms = ms[1:]
+					} else {
+						ms = append(ms, newMember(t, eng, c))
+					}
+					rises()
+					settle(t, eng, ms...)
+					rises()
+				}
+				p := tp("a", 0)
+				m := owners(t, ms, 0, 4)[p]
+				testkit.Check(t, m.CommitOffsets(t.Context(), stream.Offsets{p: {Offset: 1}}))
+				testkit.Eq(t, "explicitly", committed(t, m, p), 1)
+			})
+		})
+	}
+}
+
+// E2: who is no member commits nothing in a group that has members, whether it assigns itself partitions or names them;
+// what it would have committed by itself costs it no poll, nor Close. Without members, and in other groups, it may.
+func TestCommitOfNoMember(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		create(t, eng, "a", 2)
+		fill(t, eng, tp("a", 0), 0, 5)
+		fill(t, eng, tp("a", 1), 0, 5)
+		c := stream.ConsumerConfig{Group: "g", Reset: stream.ResetEarliest, CommitInterval: time.Second}
+		simple := newConsumer(t, eng, c)
+		testkit.Check(t, simple.Assign(tp("a", 0)))
+		poll(t, simple, 2)
+		testkit.Check(t, simple.Commit(t.Context()))
+		testkit.Eq(t, "generation", simple.Group(), stream.GroupMetadata{Group: "g", Generation: -1})
+		m := newMember(t, eng, stream.ConsumerConfig{})
+		testkit.Eq(t, "the member goes on there", len(m.turn(t)), 8)
+		testkit.Check(t, m.Commit(t.Context()))
+		poll(t, simple, 1)
+		for _, err := range []error{
+			simple.Commit(t.Context()), simple.CommitOffsets(t.Context(), stream.Offsets{tp("a", 1): {Offset: 1}}),
+			newConsumer(t, eng, c).CommitOffsets(t.Context(), stream.Offsets{tp("a", 1): {Offset: 1}}),
+		} {
+			wantErr(t, err, stream.ErrUnknownMember)
+		}
+		done := make(chan error)
+		simple.CommitAsync(nil, func(_ stream.Offsets, err error) { done <- err })
+		wantErr(t, <-done, stream.ErrUnknownMember)
+		time.Sleep(2 * time.Second)
+		testkit.Eq(t, "it reads on", poll(t, simple, 1), numbers(3, 4))
+		testkit.Eq(t, "committed", committed(t, simple, tp("a", 0)), 5)
+		testkit.Check(t, m.Close(t.Context()))
+		testkit.Check(t, simple.Seek(tp("a", 0), 2))
+		testkit.Check(t, simple.Commit(t.Context()))
+		testkit.Eq(t, "committed", committed(t, simple, tp("a", 0)), 2)
+		m = newMember(t, eng, stream.ConsumerConfig{})
+		testkit.Eq(t, "the next member", len(m.turn(t)), 3)
+		testkit.Check(t, simple.Close(t.Context()))
+		testkit.Eq(t, "committed", committed(t, m, tp("a", 0)), 2)
+	})
+}
+
+// A partition that is given up while an asynchronous commit is under way: what the commit covers is there before the
+// next one reads.
+func TestRevokeWhileAnAsynchronousCommitIsUnderWay(t *testing.T) {
+	for name, assignor := range assignors {
+		t.Run(name, func(t *testing.T) {
+			onSlowDisk(t, 2, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+				for _, p := range partitionsOf("a", 0, 2) {
+					fill(t, eng, p, 0, 6)
+				}
+				c := stream.ConsumerConfig{Assignors: []stream.Assignor{assignor()}}
+				var all []stream.Record
+				a := newMember(t, eng, c)
+				a.all = &all
+				settle(t, eng, a)
+				release := d.hang()
+				defer release()
+				said := &answered{}
+				a.CommitAsync(nil, said.done("1"))
+				b := newMember(t, eng, c)
+				b.all = &all
+				time.AfterFunc(time.Second, release)
+				settle(t, eng, a, b)
+				owners(t, []*member{a, b}, 1, 1)
+				synctest.Wait()
+				testkit.Eq(t, "answers", said.said(), []string{"1 6 <nil>"})
+				for p, vs := range byPartition(all) {
+					testkit.Eq(t, p.String(), vs, numbers(0, 6))
+				}
+			})
+		})
+	}
+}
+
+// E2, E4: a commit waits for the disk, and the group does not: a rebalance goes on meanwhile. What the commit would say
+// of a partition that somebody else has by then does not count.
+func TestRebalanceWhileACommitWaitsForTheDisk(t *testing.T) {
+	for _, how := range []string{"Commit", "CommitAsync", "Commit behind another one", "CommitAsync behind another one"} {
+		t.Run(how, func(t *testing.T) {
+			onSlowDisk(t, 2, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+				fill(t, eng, tp("a", 0), 0, 6)
+				fill(t, eng, tp("a", 1), 0, 6)
+				a := newMember(t, eng, stream.ConsumerConfig{ManualCommit: true})
+				a.turn(t)
+				release := d.hang()
+				defer release()
+				ended := make(chan error, 1)
+				if strings.HasSuffix(how, "another one") {
+					a.CommitAsync(nil, nil)
+				}
+				if !strings.HasPrefix(how, "CommitAsync") {
+					go func() { ended <- a.Commit(t.Context()) }()
+				} else {
+					a.CommitAsync(nil, func(_ stream.Offsets, err error) { ended <- err })
+				}
+				synctest.Wait()
+				b := newMember(t, eng, stream.ConsumerConfig{ManualCommit: true})
+				lasts(t, "rebalance", 0, func() { settle(t, eng, a, b) })
+				owners(t, []*member{a, b}, 1, 1)
+				p := b.Assignment()[0]
+				testkit.Check(t, b.CommitOffsets(t.Context(), stream.Offsets{p: {}})) // of which nothing has to be durable
+				release()
+				if err := <-ended; !errors.Is(err, stream.ErrIllegalGeneration) && !errors.Is(err, stream.ErrRebalance) {
+					t.Errorf("error %v", err)
+				}
+				testkit.Eq(t, "committed", groupOf(t, eng).Offsets[p].Offset, 0)
+			})
+		})
+	}
+}
+
+// E1, E5: what has gone to another member is committed by that one. A worker that is late, with the last record that
+// its member had read, would pass the others over.
+func TestMemberCommitsOnlyWhatItHas(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		create(t, eng, "a", 2)
+		create(t, eng, "out", 1)
+		c := stream.ConsumerConfig{ManualCommit: true}
+		a := newMember(t, eng, c)
+		fill(t, eng, tp("a", 0), 0, 10)
+		fill(t, eng, tp("a", 1), 0, 10)
+		rs := a.turn(t)
+		b := newMember(t, eng, c)
+		settle(t, eng, a, b)
+		moved := b.Assignment()[0]
+		var late stream.Record
+		for _, r := range rs {
+			if r.Partition == moved.Partition {
+				late = r
+			}
+		}
+		testkit.Eq(t, "the late record", late.Offset, 9)
+		wantErr(t, a.CommitRecords(t.Context(), late), stream.ErrNotAssigned)
+		wantErr(t, a.CommitOffsets(t.Context(), offsetAt(moved, 10)), stream.ErrNotAssigned)
+		told := make(chan error)
+		a.CommitAsync(offsetAt(moved, 10), func(_ stream.Offsets, err error) { told <- err })
+		wantErr(t, <-told, stream.ErrNotAssigned)
+		p := txnProducer(t, eng, "x")
+		tx := begin(t, p)
+		put(t, tx, tp("out", 0), "from a record that is somebody else's")
+		wantAbort(t, tx.SendOffsets(t.Context(), a.Group(), offsetAt(moved, 10)), stream.ErrNotAssigned)
+		wantAbort(t, tx.Commit(t.Context()), stream.ErrNotAssigned)
+		testkit.Check(t, tx.Abort(t.Context()))
+		testkit.Eq(t, "committed", committed(t, b, moved), -1)
+		testkit.Check(t, a.CommitOffsets(t.Context(), offsetAt(a.Assignment()[0], 10)))
+		testkit.Check(t, b.CommitOffsets(t.Context(), offsetAt(moved, 10)))
+	})
+}
+
+// E5: a record of a topic that was deleted says nothing of the topic that has its name now.
+func TestRecordOfADeletedTopicIsNotCommitted(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		create(t, eng, "a", 1)
+		create(t, eng, "b", 1)
+		fill(t, eng, tp("a", 0), 0, 10)
+		fill(t, eng, tp("b", 0), 0, 10)
+		m := newMember(t, eng, stream.ConsumerConfig{Topics: []string{"a", "b"}, ManualCommit: true})
+		rs := m.turn(t)
+		testkit.Check(t, eng.Admin().DeleteTopic(t.Context(), "a"))
+		wantErr(t, m.CommitRecords(t.Context(), rs[7]), stream.ErrUnknownTopic)
+		create(t, eng, "a", 1)
+		fill(t, eng, tp("a", 0), 10, 20)
+		wantErr(t, m.CommitRecords(t.Context(), rs[7]), stream.ErrUnknownTopic)
+		testkit.Check(t, m.Commit(t.Context())) // of what there is
+		testkit.Eq(t, "committed in b", committed(t, m, tp("b", 0)), 10)
+		testkit.Check(t, m.Close(t.Context()))
+		m = newMember(t, eng, stream.ConsumerConfig{Topics: []string{"a", "b"}})
+		testkit.Eq(t, "the new topic", poll(t, m, 0), numbers(10, 20))
+	})
+}
+
+// E2, E5: a poll whose context ends while it commits what it is about to give up gives nothing up; the next poll does.
+// Nobody reads a record again, and the listener is told once.
+func TestRevocationWaitsForItsCommit(t *testing.T) {
+	for name, assignor := range assignors {
+		t.Run(name, func(t *testing.T) {
+			onSlowDisk(t, 2, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+				for _, p := range partitionsOf("a", 0, 2) {
+					fill(t, eng, p, 0, 10)
+				}
+				c := stream.ConsumerConfig{Assignors: []stream.Assignor{assignor()}, CommitInterval: forever}
+				var all []stream.Record
+				a, b := newListener(t, eng, c), newListener(t, eng, c)
+				a.all, b.all = &all, &all
+				settle(t, eng, a)
+				testkit.Eq(t, "read", len(all), 20)
+				testkit.Eq(t, "heard", a.news(), []string{"assigned [a-0 a-1]"})
+				revoked := 0
+				a.on = func(what string, tps []stream.TopicPartition) {
+					if what != "revoked" {
+						return
+					}
+					revoked += len(tps)
+					for _, p := range tps {
+						testkit.Eq(t, "committed", committed(t, a, p), 10)
+					}
+				}
+				b.turn(t)
+				release := d.hang()
+				defer release()
+				for range 3 {
+					lasts(t, "the poll", time.Second, func() {
+						ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+						defer cancel()
+						for {
+							if rs, err := a.Poll(ctx, 0); len(rs) > 0 {
+								t.Fatalf("read %v", values(rs))
+							} else if err != nil {
+								wantErr(t, err, context.DeadlineExceeded)
+								return
+							}
+							_, err := b.Poll(t.Context(), 0)
+							testkit.Check(t, err)
+						}
+					})
+					testkit.Eq(t, "assignment", a.Assignment(), partitionsOf("a", 0, 2))
+					testkit.Eq(t, "the other one has", len(b.Assignment()), 0)
+					testkit.Eq(t, "revoked", revoked, 0)
+				}
+				release()
+				settle(t, eng, a, b)
+				owners(t, []*member{a, b}, 1, 1)
+				for p, vs := range byPartition(all) {
+					testkit.Eq(t, p.String(), vs, numbers(0, 10))
+				}
+				if name == "cooperative sticky" {
+					testkit.Eq(t, "revoked", revoked, 1)
+				} else {
+					testkit.Eq(t, "revoked", revoked, 2)
+				}
+			})
+		})
+	}
+}
+
+// What is given up is committed first, as Close does.
+func TestRevocationCommitsTheLatestPoll(t *testing.T) {
+	for name, giveUp := range map[string]func(c stream.Consumer) error{
+		"Unsubscribe": func(c stream.Consumer) error { return c.Unsubscribe() },
+		"Subscribe":   func(c stream.Consumer) error { return c.Subscribe("b") },
+		"Assign":      func(c stream.Consumer) error { return c.Assign(tp("b", 0)) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			eng := streamtest.New(t)
+			create(t, eng, "a", 1)
+			create(t, eng, "b", 1)
+			fill(t, eng, tp("a", 0), 0, 5)
+			c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest})
+			testkit.Eq(t, "polled", len(poll(t, c, 3)), 3)
+			testkit.Check(t, giveUp(c))
+			testkit.Eq(t, "committed", committed(t, c, tp("a", 0)), 3)
+		})
+	}
+}

@@ -1,0 +1,699 @@
+package stream_test
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/streamtest"
+)
+
+func TestCommitCoversWhatPollReturned(t *testing.T) {
+	onGrounds(t, func(t *testing.T, g *ground) {
+		eng := g.open()
+		ctx := t.Context()
+		create(t, eng, "a", 2)
+		fill(t, eng, tp("a", 0), 0, 5)
+		fill(t, eng, tp("a", 1), 0, 5)
+		conf := stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, ManualCommit: true}
+		c := newConsumer(t, eng, conf)
+		testkit.Eq(t, "nothing committed", len(testkit.Must(c.Committed(ctx))(t)), 0)
+		testkit.Eq(t, "polled", len(poll(t, c, 7)), 7)
+		testkit.Eq(t, "polling commits nothing", len(testkit.Must(c.Committed(ctx))(t)), 0)
+		testkit.Check(t, c.Commit(ctx))
+		before := testkit.Must(c.Committed(ctx))(t)
+		testkit.Eq(t, "records covered", before[tp("a", 0)].Offset+before[tp("a", 1)].Offset, 7)
+		testkit.Eq(t, "named partition", testkit.Must(c.Committed(ctx, tp("a", 1)))(t)[tp("a", 1)], before[tp("a", 1)])
+		_, err := c.Committed(ctx, tp("a", 2))
+		wantErr(t, err, stream.ErrUnknownTopic)
+		testkit.Eq(t, "polled", len(poll(t, c, 2)), 2)
+		testkit.Check(t, c.Close(ctx)) // ManualCommit: commits nothing
+
+		eng = g.reopen()
+		c = newConsumer(t, eng, conf)
+		testkit.Eq(t, "committed after reopening", testkit.Must(c.Committed(ctx))(t), before)
+		for p, o := range before {
+			testkit.Eq(t, "position", testkit.Must(c.Position(p))(t), o.Offset)
+		}
+		testkit.Eq(t, "rest", len(poll(t, c, 10)), 3)
+	})
+}
+
+func TestCommitRecordsTakesTheGreatestOfEachPartition(t *testing.T) {
+	onGrounds(t, func(t *testing.T, g *ground) {
+		eng := g.open()
+		create(t, eng, "a", 2)
+		fill(t, eng, tp("a", 0), 0, 5)
+		fill(t, eng, tp("a", 1), 0, 5)
+		c := newConsumer(t, eng, stream.ConsumerConfig{
+			Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, ManualCommit: true,
+		})
+		rs := testkit.Must(c.Poll(t.Context(), 10))(t)
+		want := map[stream.TopicPartition]int64{tp("a", 0): -1, tp("a", 1): -1}
+		// The order in which they are handed in does not matter.
+		testkit.Check(t, c.CommitRecords(t.Context(), rs[6], rs[5], rs[1], rs[3], rs[2]))
+		for _, r := range []stream.Record{rs[6], rs[5], rs[1], rs[3], rs[2]} {
+			p := tp(r.Topic, r.Partition)
+			want[p] = max(want[p], r.Offset+1)
+		}
+		for p, o := range want {
+			testkit.Eq(t, p.String(), committed(t, c, p), o)
+		}
+		testkit.Check(t, c.CommitRecords(t.Context()))
+		testkit.Check(t, c.CommitRecords(t.Context(), rs[0])) // explicit commits may go back
+		testkit.Eq(t, "after going back", committed(t, c, tp(rs[0].Topic, rs[0].Partition)), rs[0].Offset+1)
+		wantErr(t, c.CommitRecords(t.Context(), stream.Record{Topic: "a", Offset: 5}), stream.ErrOffsetOutOfRange)
+		wantErr(t, c.CommitRecords(t.Context(), stream.Record{Topic: "b"}), stream.ErrUnknownTopic)
+	})
+}
+
+// CommitOffsets is all or nothing, keeps metadata, and takes any place in the log, the end included, and none behind it
+// (E3).
+func TestCommitOffsetsAnywhereInTheLog(t *testing.T) {
+	onGrounds(t, func(t *testing.T, g *ground) {
+		eng := g.open()
+		ctx := t.Context()
+		create(t, eng, "a", 2)
+		fill(t, eng, tp("a", 0), 0, 5)
+		c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g"})
+		longest := strings.Repeat("m", 4096)
+		for _, o := range []stream.OffsetMetadata{
+			{Offset: 5, LeaderEpoch: 3, Metadata: longest}, {Offset: 0, LeaderEpoch: -1}, {Offset: 3, Metadata: "ä\x00"},
+		} {
+			testkit.Check(t, c.CommitOffsets(ctx, stream.Offsets{tp("a", 0): o}))
+			testkit.Eq(t, "committed", testkit.Must(c.Committed(ctx, tp("a", 0)))(t)[tp("a", 0)], o)
+		}
+		for name, tc := range map[string]struct {
+			o    stream.Offsets
+			want error
+		}{
+			"behind the end": {stream.Offsets{tp("a", 0): {Offset: 6}, tp("a", 1): {}}, stream.ErrOffsetOutOfRange},
+			"negative":       {stream.Offsets{tp("a", 0): {Offset: -1}, tp("a", 1): {}}, stream.ErrOffsetOutOfRange},
+			"empty log":      {stream.Offsets{tp("a", 0): {}, tp("a", 1): {Offset: 1}}, stream.ErrOffsetOutOfRange},
+			"metadata too long": {
+				stream.Offsets{tp("a", 0): {Metadata: longest + "m"}, tp("a", 1): {}}, stream.ErrMetadataTooLarge,
+			},
+			"unknown partition": {stream.Offsets{tp("a", 0): {}, tp("a", 2): {}}, stream.ErrUnknownTopic},
+		} {
+			if err := c.CommitOffsets(ctx, tc.o); !errors.Is(err, tc.want) {
+				t.Errorf("%s: %v", name, err)
+			}
+		}
+		ended, cancel := context.WithCancel(ctx)
+		cancel()
+		wantErr(t, c.CommitOffsets(ended, stream.Offsets{tp("a", 1): {}}), context.Canceled)
+		testkit.Check(t, c.CommitOffsets(ctx, nil))
+		eng = g.reopen()
+		c = newConsumer(t, eng, stream.ConsumerConfig{Group: "g"})
+		testkit.Eq(t, "committed", testkit.Must(c.Committed(ctx, tp("a", 0), tp("a", 1)))(t),
+			stream.Offsets{tp("a", 0): {Offset: 3, Metadata: "ä\x00"}})
+		testkit.Eq(t, "another group", committed(t, newConsumer(t, eng, stream.ConsumerConfig{Group: "h"}), tp("a", 0)), -1)
+	})
+}
+
+// E3: a commit waits until the log is durable up to it.
+func TestCommitMakesTheLogDurableFirst(t *testing.T) {
+	onSim(t, func(t *testing.T, g *ground) {
+		eng := g.open(func(o *stream.Options) { o.SyncInterval = forever })
+		create(t, eng, "a", 1)
+		fill(t, eng, tp("a", 0), 0, 5)
+		c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest})
+		durable := newConsumer(t, eng, stream.ConsumerConfig{
+			Topics: []string{"a"}, Reset: stream.ResetEarliest, Visibility: stream.Durable,
+		})
+		testkit.Eq(t, "polled", poll(t, c, 5), numbers(0, 5))
+		testkit.Eq(t, "not durable yet", poll(t, durable, 5), []string{})
+		testkit.Check(t, c.Commit(t.Context()))
+		testkit.Eq(t, "durable", poll(t, durable, 5), numbers(0, 5))
+	})
+}
+
+func TestCommitNeedsAGroup(t *testing.T) {
+	eng := streamtest.New(t)
+	create(t, eng, "a", 1)
+	c := newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}})
+	wantErr(t, c.Commit(t.Context()), stream.ErrInvalidGroup)
+	wantErr(t, c.CommitRecords(t.Context(), stream.Record{Topic: "a"}), stream.ErrInvalidGroup)
+	wantErr(t, c.CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {}}), stream.ErrInvalidGroup)
+	_, err := c.Committed(t.Context())
+	wantErr(t, err, stream.ErrInvalidGroup)
+}
+
+// Close commits what polls returned, the latest included.
+func TestCloseCommitsWhatPollsReturned(t *testing.T) {
+	for _, how := range []string{"consumer", "engine"} {
+		t.Run(how, func(t *testing.T) {
+			onGrounds(t, func(t *testing.T, g *ground) {
+				eng := g.open()
+				create(t, eng, "a", 1)
+				fill(t, eng, tp("a", 0), 0, 9)
+				conf := stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest}
+				c := newConsumer(t, eng, conf)
+				poll(t, c, 3)
+				poll(t, c, 1)
+				if how == "consumer" {
+					testkit.Check(t, c.Close(t.Context()))
+				}
+				eng = g.reopen()
+				c = newConsumer(t, eng, conf)
+				testkit.Eq(t, "committed", committed(t, c, tp("a", 0)), 4)
+				testkit.Eq(t, "next", poll(t, c, 1), numbers(4, 5))
+			})
+		})
+	}
+}
+
+// E4: automatic commits never move a group back, not by Seek, and not by another consumer that begins further back.
+func TestAutomaticCommitsNeverGoBack(t *testing.T) {
+	for name, rewind := range map[string]func(t *testing.T, eng *stream.Engine, c stream.Consumer) stream.Consumer{
+		"Seek by the same consumer": func(t *testing.T, eng *stream.Engine, c stream.Consumer) stream.Consumer {
+			testkit.Check(t, c.Seek(tp("a", 0), 2))
+			return c
+		},
+		"Seek by the next consumer": func(t *testing.T, eng *stream.Engine, c stream.Consumer) stream.Consumer {
+			testkit.Check(t, c.Close(t.Context()))
+			c = newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}})
+			testkit.Check(t, c.Seek(tp("a", 0), 2))
+			return c
+		},
+		"Seek after Assign": func(t *testing.T, eng *stream.Engine, c stream.Consumer) stream.Consumer {
+			testkit.Check(t, c.Unsubscribe())
+			testkit.Check(t, c.Assign(tp("a", 0)))
+			testkit.Check(t, c.SeekToStart())
+			return c
+		},
+		"Position, then Seek": func(t *testing.T, eng *stream.Engine, c stream.Consumer) stream.Consumer {
+			testkit.Check(t, c.Unsubscribe())
+			testkit.Check(t, c.Assign(tp("a", 0)))
+			testkit.Eq(t, "position", testkit.Must(c.Position(tp("a", 0)))(t), 6)
+			testkit.Check(t, c.SeekToStart())
+			return c
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			eng := streamtest.New(t)
+			create(t, eng, "a", 1)
+			fill(t, eng, tp("a", 0), 0, 9)
+			c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest})
+			poll(t, c, 6)
+			testkit.Check(t, c.Commit(t.Context()))
+			c = rewind(t, eng, c)
+			if got := poll(t, c, 2); len(got) != 2 || got[0] > "2" {
+				t.Fatalf("after going back: %v", got)
+			}
+			testkit.Check(t, c.Close(t.Context()))
+			look := newConsumer(t, eng, stream.ConsumerConfig{Group: "g"})
+			testkit.Eq(t, "committed", committed(t, look, tp("a", 0)), 6)
+		})
+	}
+}
+
+// Explicit commits do go back.
+func TestSeekAndCommitGoesBack(t *testing.T) {
+	eng := streamtest.New(t)
+	create(t, eng, "a", 1)
+	fill(t, eng, tp("a", 0), 0, 9)
+	c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest})
+	poll(t, c, 6)
+	testkit.Check(t, c.Commit(t.Context()))
+	testkit.Check(t, c.Seek(tp("a", 0), 2))
+	testkit.Check(t, c.Commit(t.Context()))
+	testkit.Eq(t, "committed", committed(t, c, tp("a", 0)), 2)
+	testkit.Check(t, c.CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {Offset: 1}}))
+	testkit.Eq(t, "committed", committed(t, c, tp("a", 0)), 1)
+}
+
+// A position behind the log end is the reset policy's to deal with at the next poll. It is no reason for Poll or Close
+// to fail.
+func TestSeekBehindTheEndDoesNotBreakAutomaticCommits(t *testing.T) {
+	for _, then := range []string{"poll", "close"} {
+		t.Run(then, func(t *testing.T) {
+			eng := streamtest.New(t)
+			create(t, eng, "a", 2)
+			fill(t, eng, tp("a", 0), 0, 5)
+			fill(t, eng, tp("a", 1), 0, 5)
+			c := newConsumer(t, eng, stream.ConsumerConfig{
+				Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, CommitInterval: 1,
+			})
+			testkit.Eq(t, "polled", len(poll(t, c, 10)), 10)
+			testkit.Check(t, c.Seek(tp("a", 0), 100))
+			if then == "poll" {
+				testkit.Eq(t, "polled", poll(t, c, 10), numbers(0, 5))
+			}
+			testkit.Check(t, c.Close(t.Context()))
+			look := newConsumer(t, eng, stream.ConsumerConfig{Group: "g"})
+			testkit.Eq(t, "committed in the other partition", committed(t, look, tp("a", 1)), 5)
+		})
+	}
+}
+
+// A partition that has failed does not keep the offsets of the others from being committed, nor their records from
+// being read.
+func TestFailedPartitionDoesNotStopTheOthers(t *testing.T) {
+	onSim(t, func(t *testing.T, g *ground) {
+		eng := g.open(func(o *stream.Options) { o.SyncInterval = forever })
+		g.eng = nil
+		defer func() { _ = eng.Close() }() // which says that a partition has failed
+		create(t, eng, "a", 2)
+		fill(t, eng, tp("a", 0), 0, 5)
+		fill(t, eng, tp("a", 1), 0, 5)
+		c := newConsumer(t, eng, stream.ConsumerConfig{
+			Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, CommitInterval: 1,
+		})
+		testkit.Eq(t, "polled", len(poll(t, c, 10)), 10)
+		g.sim.Inject(func(op vfs.Op) error {
+			if op.Kind == vfs.OpSync && strings.Contains(op.Name, "/a-0/") {
+				return errors.New("injected")
+			}
+			return nil
+		})
+		fill(t, eng, tp("a", 1), 5, 6)
+		var got []string
+		for range 3 { // the failed partition may be reported once, as *PartitionError
+			rs, err := c.Poll(t.Context(), 10)
+			var part *stream.PartitionError
+			if err != nil && !errors.As(err, &part) {
+				t.Errorf("%v", err)
+			}
+			got = append(got, values(rs)...)
+		}
+		testkit.Eq(t, "the other partition", got, numbers(5, 6))
+		testkit.Eq(t, "its commit", committed(t, c, tp("a", 1)) >= 5, true)
+	})
+}
+
+// E2, F4: a partition that fails just as an automatic commit looks at it is left out, and no other: they are committed,
+// and read.
+func TestAutomaticCommitLeavesOutWhatFailsMeanwhile(t *testing.T) {
+	for _, then := range []string{"poll", "close"} {
+		t.Run(then, func(t *testing.T) {
+			var fails func() // when the commit meets the partition, which has lost records since it was read
+			events := func(o *stream.Options) {
+				o.Events.OffsetClamped = func(string, stream.TopicPartition, int64, int64) { fails() }
+			}
+			inBubble(t, events, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, _ *states) {
+				create(t, eng, "a", 2)
+				p := newProducer(t, eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()})
+				fail := func() {
+					failing(sim, "topics/a-0", vfs.OpSync, vfs.OpCreate, vfs.OpTruncate)
+					_, err := p.ProduceSync(t.Context(), &stream.Record{Topic: "a"})
+					wantErr(t, err, stream.ErrPartitionFailed)
+				}
+				met := 0
+				fails = func() {
+					met++
+					fail()
+					synctest.Wait() // no attempt to open it is under way
+					for _, f := range testkit.Must(sim.List("/data/topics/a-0"))(t) {
+						testkit.Check(t, sim.Remove("/data/topics/a-0/"+f.Name))
+					}
+					sim.Inject(nil)
+					time.Sleep(15 * time.Second) // it is opened again, and has lost what was durable
+				}
+				testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+				fill(t, eng, tp("a", 0), 1, 5)
+				fill(t, eng, tp("a", 1), 0, 5)
+				c := newConsumer(t, eng, stream.ConsumerConfig{
+					Group: "g", Reset: stream.ResetEarliest, CommitInterval: time.Second,
+				})
+				testkit.Check(t, c.Assign(tp("a", 0), tp("a", 1)))
+				testkit.Eq(t, "polled", len(poll(t, c, 99)), 10)
+				fail()
+				sim.Inject(nil)
+				time.Sleep(15 * time.Second) // it is there again
+				fill(t, eng, tp("a", 1), 5, 6)
+				if then == "close" {
+					testkit.Check(t, c.Close(t.Context()))
+				} else {
+					_, err := c.Poll(t.Context(), 99)
+					var part *stream.PartitionError
+					if !errors.As(err, &part) || part.TopicPartition != tp("a", 0) {
+						t.Errorf("error %v", err)
+					}
+					testkit.Eq(t, "read on", poll(t, c, 99), numbers(5, 6))
+				}
+				testkit.Eq(t, "met", met, 1)
+				offsets := groupOf(t, eng).Offsets
+				testkit.Eq(t, "committed", offsets[tp("a", 1)].Offset, 5)
+				if o, ok := offsets[tp("a", 0)]; ok {
+					t.Errorf("of the failed one %d is committed", o.Offset)
+				}
+			})
+		})
+	}
+}
+
+// E4: a commit whose outcome is unknown, since the store failed under it, may have taken place: automatic commits do
+// not go back behind it when the store works again.
+func TestAutomaticCommitDoesNotGoBackBehindAnUnknownOne(t *testing.T) {
+	for name, commit := range map[string]func(t *testing.T, m *member) error{
+		"Commit": func(t *testing.T, m *member) error { return m.Commit(t.Context()) },
+		"CommitOffsets": func(t *testing.T, m *member) error {
+			return m.CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {Offset: 8}})
+		},
+		"CommitAsync": func(_ *testing.T, m *member) error {
+			done := make(chan error, 1)
+			m.CommitAsync(nil, func(_ stream.Offsets, err error) { done <- err })
+			return <-done
+		},
+	} {
+		for _, then := range []string{"poll", "close"} {
+			t.Run(name+", then "+then, func(t *testing.T) {
+				onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+					fill(t, eng, tp("a", 0), 0, 10)
+					m := newMember(t, eng, stream.ConsumerConfig{CommitInterval: 3 * time.Minute})
+					testkit.Eq(t, "polled", poll(t, m, 2), numbers(0, 2))
+					testkit.Check(t, m.Commit(t.Context()))
+					testkit.Eq(t, "polled", poll(t, m, 6), numbers(2, 8))
+					failing(d.Sim, "/meta/", vfs.OpSync)
+					wantErr(t, commit(t, m), stream.ErrOutcomeUnknown)
+					d.Inject(nil)
+					time.Sleep(time.Minute)
+					testkit.Eq(t, "committed, as it turns out", committed(t, m, tp("a", 0)), 8)
+					testkit.Check(t, m.Seek(tp("a", 0), 4))
+					testkit.Eq(t, "polled", poll(t, m, 1), numbers(4, 5))
+					if then == "poll" {
+						time.Sleep(3 * time.Minute)
+						testkit.Eq(t, "polled", poll(t, m, 1), numbers(5, 6))
+						testkit.Eq(t, "committed by a poll", committed(t, m, tp("a", 0)), 8)
+					}
+					testkit.Check(t, m.Close(t.Context()))
+					synctest.Wait()
+					testkit.Eq(t, "committed", groupOf(t, eng).Offsets[tp("a", 0)].Offset, 8)
+				})
+			})
+		}
+	}
+}
+
+// E4: an unknown commit that would have gone back and did not take place does not keep automatic commits from going on.
+func TestAutomaticCommitGoesOnAfterAnUnknownOne(t *testing.T) {
+	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+		fill(t, eng, tp("a", 0), 0, 10)
+		m := newMember(t, eng, stream.ConsumerConfig{CommitInterval: time.Minute})
+		testkit.Eq(t, "polled", poll(t, m, 5), numbers(0, 5))
+		failing(d.Sim, "/meta/", vfs.OpSync)
+		wantErr(t, m.CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {Offset: 1}}), stream.ErrOutcomeUnknown)
+		d.Inject(nil)
+		for n := range 3 {
+			time.Sleep(2 * time.Minute)
+			testkit.Eq(t, "polled", poll(t, m, 1), numbers(5+n, 6+n))
+			testkit.Eq(t, "committed", committed(t, m, tp("a", 0)), int64(5+n))
+		}
+	})
+}
+
+// A commit of unknown outcome does not count as done (E4). If it was lost, the next automatic commit repeats it, even
+// though the position has not moved.
+func TestAutomaticCommitRepeatsALostOne(t *testing.T) {
+	for _, then := range []string{"poll", "close"} {
+		t.Run(then, func(t *testing.T) {
+			onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+				fill(t, eng, tp("a", 0), 0, 10)
+				m := newMember(t, eng, stream.ConsumerConfig{CommitInterval: time.Minute})
+				testkit.Eq(t, "polled", poll(t, m, 2), numbers(0, 2))
+				testkit.Check(t, m.Commit(t.Context()))
+				testkit.Eq(t, "polled", poll(t, m, 8), numbers(2, 10))
+				failing(d.Sim, "/meta/", vfs.OpWrite)
+				wantErr(t, m.Commit(t.Context()), stream.ErrOutcomeUnknown)
+				d.Inject(nil)
+				time.Sleep(2 * time.Minute)
+				testkit.Eq(t, "offset after the lost commit", committed(t, m, tp("a", 0)), 2)
+				if then == "poll" {
+					testkit.Eq(t, "polled", poll(t, m, 1), nil)
+				} else {
+					testkit.Check(t, m.Close(t.Context()))
+				}
+				testkit.Eq(t, "offset after the next automatic commit", offsetOf(t, eng, tp("a", 0)), 10)
+			})
+		})
+	}
+}
+
+// commits are the ways in which automatic commits come about.
+var commits = map[string]func(t *testing.T, eng *stream.Engine, m *member){
+	"interval": func(t *testing.T, eng *stream.Engine, m *member) {
+		time.Sleep(time.Minute)
+		m.turn(t)
+	},
+	"Close":       func(t *testing.T, eng *stream.Engine, m *member) { testkit.Check(t, m.Close(t.Context())) },
+	"Unsubscribe": func(t *testing.T, eng *stream.Engine, m *member) { testkit.Check(t, m.Unsubscribe()) },
+	"rebalance": func(t *testing.T, eng *stream.Engine, m *member) {
+		newMember(t, eng, stream.ConsumerConfig{Assignors: []stream.Assignor{stream.RangeAssignor()}})
+		_, _ = m.Poll(t.Context(), 1) // gives up everything, and meets the damage again if that comes back to it
+	},
+}
+
+// E5: an automatic commit covers what was read of a partition that polls pass over: one that is paused, and one that is
+// damaged behind what was read. Neither keeps the commit from the others.
+func TestAutomaticCommitCoversPartitionsThatArePassedOver(t *testing.T) {
+	for name, commit := range commits {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := newWreck(t)
+				defer w.close()
+				small(t, w.open(), "a", 3)
+				damaged, paused, good := tp("a", 0), tp("a", 1), tp("a", 2)
+				w.write(damaged, 0, 100)
+				w.write(paused, 0, 20)
+				w.write(good, 0, 20)
+				w.close()
+				b := w.batch(damaged, 37)
+				w.flip(b.file, b.pos+b.size-2)
+				eng := w.open()
+				m := newMember(t, eng, stream.ConsumerConfig{
+					CommitInterval: time.Minute, Assignors: []stream.Assignor{stream.RangeAssignor()},
+				})
+				var failed *stream.PartitionError
+				for range 10 {
+					if _, err := m.Poll(t.Context(), 0); err != nil && !errors.As(err, &failed) {
+						t.Fatal(err)
+					}
+				}
+				if failed == nil || failed.TopicPartition != damaged {
+					t.Fatalf("error %v", failed)
+				}
+				m.Pause(paused)
+				w.write(paused, 20, 30)
+				w.write(good, 20, 30)
+				m.turn(t)
+				testkit.Eq(t, "passed over", m.Paused(), []stream.TopicPartition{damaged, paused})
+				testkit.Eq(t, "committed before", groupOf(t, eng).Offsets, nil)
+				commit(t, eng, m)
+				for p, want := range map[stream.TopicPartition]int64{damaged: 37, paused: 20, good: 30} {
+					testkit.Eq(t, p.String(), groupOf(t, eng).Offsets[p].Offset, want)
+				}
+			})
+		})
+	}
+}
+
+// E4: automatic commits come with the first poll that finds their interval over, and cover what earlier polls returned.
+func TestAutomaticCommitsByInterval(t *testing.T) {
+	for _, interval := range []time.Duration{0, 300 * time.Millisecond} {
+		t.Run(interval.String(), func(t *testing.T) {
+			streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+				want := interval
+				if want == 0 {
+					want = 5 * time.Second
+				}
+				create(t, eng, "a", 1)
+				fill(t, eng, tp("a", 0), 0, 100)
+				c := newConsumer(t, eng, stream.ConsumerConfig{
+					Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, CommitInterval: interval,
+				})
+				step := func(d time.Duration, wantCommitted int64) {
+					t.Helper()
+					time.Sleep(d)
+					poll(t, c, 10)
+					testkit.Eq(t, "committed", committed(t, c, tp("a", 0)), wantCommitted)
+				}
+				step(0, -1)
+				step(want-1, -1)
+				step(1, 20) // what the first two polls returned
+				step(0, 20)
+				step(want-1, 20)
+				step(1, 50)
+				// A long pause makes one commit, not several; going back makes none.
+				testkit.Check(t, c.Seek(tp("a", 0), 5))
+				step(10*want, 50)
+				step(want, 50)
+				testkit.Check(t, c.Close(t.Context()))
+			})
+		})
+	}
+}
+
+// The loop commits too, and what it commits never covers the record in hand.
+func TestLoopCommitsByInterval(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		create(t, eng, "a", 1)
+		c := newConsumer(t, eng, stream.ConsumerConfig{
+			Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, MaxWait: time.Second,
+			CommitInterval: 10 * time.Second,
+		})
+		fill(t, eng, tp("a", 0), 0, 1)
+		done := make(chan struct{})
+		go func() {
+			defer close(done)
+			time.Sleep(time.Minute)
+			fill(t, eng, tp("a", 0), 1, 2)
+		}()
+		for r, err := range c.Records(t.Context()) {
+			testkit.Check(t, err)
+			if r.Offset == 1 {
+				testkit.Eq(t, "committed in the body", committed(t, c, tp("a", 0)), 1)
+				break
+			}
+			testkit.Eq(t, "committed in the body", committed(t, c, tp("a", 0)), -1)
+		}
+		<-done
+	})
+}
+
+// An automatic commit that has nothing to say writes nothing, and costs neither an error nor the place in the group;
+// one after it works.
+func TestEmptyAutomaticCommit(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		create(t, eng, "a", 1)
+		commits := &commitLog{}
+		m := newMember(t, eng, stream.ConsumerConfig{
+			CommitInterval: time.Second, Interceptors: []stream.ConsumerInterceptor{commits},
+		})
+		testkit.Check(t, m.Commit(t.Context())) // of nothing
+		for range 5 {
+			m.turn(t)
+			time.Sleep(2 * time.Second)
+		}
+		testkit.Eq(t, "commits", len(commits.all), 0)
+		fill(t, eng, tp("a", 0), 0, 3)
+		m.turn(t)
+		for range 5 {
+			time.Sleep(2 * time.Second)
+			m.turn(t)
+		}
+		testkit.Eq(t, "commits", len(commits.all), 1)
+		testkit.Eq(t, "committed", commits.all[0][tp("a", 0)].Offset, 3)
+	})
+}
+
+// E5: records in hand whose commit did not come about, since its context had ended, are read again by the next member,
+// and by nobody else.
+func TestContextThatEndsBetweenPollAndCommit(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		create(t, eng, "a", 1)
+		fill(t, eng, tp("a", 0), 0, 6)
+		m := newMember(t, eng, stream.ConsumerConfig{ManualCommit: true})
+		ctx, cancel := context.WithCancel(t.Context())
+		testkit.Eq(t, "polled", len(testkit.Must(m.Poll(ctx, 2))(t)), 2)
+		testkit.Check(t, m.Commit(ctx))
+		rs := testkit.Must(m.Poll(ctx, 2))(t)
+		cancel()
+		for _, err := range []error{
+			m.Commit(ctx), m.CommitRecords(ctx, rs...), m.CommitOffsets(ctx, stream.Offsets{tp("a", 0): {Offset: 4}}),
+		} {
+			wantErr(t, err, context.Canceled)
+		}
+		testkit.Eq(t, "committed", committed(t, m, tp("a", 0)), 2)
+		testkit.Eq(t, "the position stays", poll(t, m, 2), numbers(4, 6))
+		testkit.Check(t, m.Close(t.Context()))
+		testkit.Eq(t, "next member", poll(t, newMember(t, eng, stream.ConsumerConfig{}), 9), numbers(2, 6))
+	})
+}
+
+// A commit that failed had no effect: the next poll goes on at the position, and a commit covers what that one should
+// have. Who joins again goes on at what was committed.
+func TestWhatAFailedCommitLeaves(t *testing.T) {
+	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+		m := newMember(t, eng, stream.ConsumerConfig{ManualCommit: true, MaxPollInterval: limit})
+		fill(t, eng, tp("a", 0), 0, 9)
+		poll(t, m, 2)
+		testkit.Check(t, m.Commit(t.Context()))
+		fill(t, eng, tp("a", 0), 9, 12)
+		poll(t, m, 8) // the last one is not durable
+		release := d.hang()
+		defer release()
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		wantErr(t, m.Commit(ctx), context.DeadlineExceeded)
+		testkit.Eq(t, "committed", committed(t, m, tp("a", 0)), 2)
+		testkit.Eq(t, "position", testkit.Must(m.Position(tp("a", 0)))(t), 10)
+		release()
+		testkit.Eq(t, "polled", poll(t, m, 1), numbers(10, 11))
+		time.Sleep(2 * limit)
+		wantErr(t, m.Commit(t.Context()), stream.ErrUnknownMember)
+		testkit.Eq(t, "committed", committed(t, m, tp("a", 0)), 2)
+		_, err := m.Poll(t.Context(), 1)
+		wantErr(t, err, stream.ErrTimeout)
+		testkit.Eq(t, "after it has joined again", poll(t, m, 99), numbers(2, 12))
+		testkit.Check(t, m.Commit(t.Context()))
+		testkit.Eq(t, "committed", committed(t, m, tp("a", 0)), 12)
+	})
+}
+
+// E3: what a member has committed is durable, and so is the log up to there: after a power cut no committed offset lies
+// behind the log's end, and who goes on misses nothing. Records that were only written and not committed may be gone.
+func TestCommittedOffsetNeverLeadsItsLog(t *testing.T) {
+	rnd := testkit.Rand(t)
+	rounds := testkit.Size(10, 40)
+	for range rounds {
+		seed := rnd.Uint64()
+		synctest.Test(t, func(t *testing.T) {
+			sim := vfs.NewSim(seed)
+			clamped := 0
+			o := stream.Options{
+				FS: sim, MinFree: -1, SyncInterval: forever,
+				Events: stream.Events{OffsetClamped: func(string, stream.TopicPartition, int64, int64) { clamped++ }},
+			}
+			eng := testkit.Must(stream.Open("/data", &o))(t)
+			create(t, eng, "a", 2)
+			ms := []*member{
+				newMember(t, eng, stream.ConsumerConfig{CommitInterval: time.Millisecond}),
+				newMember(t, eng, stream.ConsumerConfig{ManualCommit: true}),
+			}
+			var cut *vfs.Sim
+			known := map[stream.TopicPartition]int64{} // committed before the cut
+			at := int(seed % 60)
+			for step := range 60 {
+				fill(t, eng, tp("a", int32(step%2)), step, step+1)
+				m := ms[step/2%2]
+				m.turn(t)
+				switch step % 5 {
+				case 1:
+					testkit.Check(t, m.Commit(t.Context()))
+				case 3:
+					m.CommitAsync(nil, nil)
+				}
+				time.Sleep(time.Millisecond)
+				synctest.Wait()
+				if step == at {
+					for p, o := range groupOf(t, eng).Offsets {
+						known[p] = o.Offset
+					}
+					cut = sim.Cut(vfs.Cut{Seed: seed, Keep: -1})
+				}
+			}
+			testkit.Check(t, eng.Close())
+			o.FS = cut
+			eng = testkit.Must(stream.Open("/data", &o))(t)
+			defer func() { testkit.Check(t, eng.Close()) }()
+			m := newMember(t, eng, stream.ConsumerConfig{})
+			for _, p := range partitionsOf("a", 0, 2) {
+				got, end := max(0, committed(t, m, p)), endOf(t, eng, p)
+				if got > end || clamped > 0 {
+					t.Errorf("seed %d: %v: committed %d, the log ends at %d, %d clamped", seed, p, got, end, clamped)
+				}
+				if got < known[p] {
+					t.Errorf("seed %d: %v: committed %d, which was %d before", seed, p, got, known[p])
+				}
+			}
+			settle(t, eng, m)
+		})
+	}
+}

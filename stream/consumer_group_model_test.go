@@ -1,0 +1,521 @@
+package stream_test
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/stream"
+)
+
+var groupHistories = testkit.SizeFlag("grouphistories", 4, 300, "random histories of TestGroupsAsAModel")
+
+// Consumers that join, leave, pause, seek, stop for too long, commit in every way and close in the middle of loops,
+// while records are written to two topics and these grow. In every history:
+//
+//   - E1: who is assigned a partition is its only owner.
+//   - E5: no record is passed over; in the end each has been dealt with by somebody, or is read by who comes then.
+//   - A partition is read in order, without holes.
+//   - A committed offset is never beyond what has been handed over; an automatic one covers no record whose loop body
+//     has not ended.
+//   - E4: automatic commits never go back, but where an explicit one has.
+func TestGroupsAsAModel(t *testing.T) {
+	histories := *groupHistories
+	rnd := testkit.Rand(t)
+	for i := range histories {
+		seed := rnd.Uint64()
+		if testkit.SeedOr(0) != 0 && histories == 1 { // one that has failed
+			seed = testkit.SeedOr(0)
+		}
+		onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+			r := rand.New(rand.NewPCG(seed, 1))
+			if r.IntN(2) == 0 { // commits take their time
+				most := 1 + r.Int64N(2000)
+				d.onSync(func(string) { time.Sleep(time.Duration(rand.Int64N(most)) * time.Millisecond) })
+			}
+			g := &groupModel{t: t, eng: eng, seed: seed, parts: map[stream.TopicPartition]*partModel{}}
+			g.run(r)
+		})
+		if t.Failed() {
+			t.Fatalf("history %d (repeat with -args -seed=%d -grouphistories=1)", i, seed)
+		}
+	}
+}
+
+// A partModel is what is known of a partition.
+type partModel struct {
+	written int64  // records
+	handed  int64  // end of what somebody has been given
+	done    []bool // by offset: somebody has dealt with it
+	last    int64  // commit
+	story   []string
+}
+
+// deal notes that a record has been dealt with.
+func (p *partModel) deal(offset int64) {
+	p.done = append(p.done, make([]bool, max(0, int(offset)+1-len(p.done)))...)
+	p.done[offset] = true
+}
+
+// A groupModel is one history. Everything below mu is guarded by it.
+type groupModel struct {
+	t    *testing.T
+	eng  *stream.Engine
+	seed uint64
+
+	mu      sync.Mutex
+	parts   map[stream.TopicPartition]*partModel
+	members []*modelMember // that are open
+}
+
+// A modelMember is one consumer, which one goroutine uses.
+type modelMember struct {
+	stream.Consumer
+	g        *groupModel
+	name     string
+	rnd      *rand.Rand
+	next     map[stream.TopicPartition]int64 // what comes next of partitions that it reads
+	hand     []stream.Record                 // whose body has not ended
+	explicit bool                            // it is about to commit, and waits
+}
+
+const modelLimit = 10 * time.Second
+
+func (g *groupModel) run(rnd *rand.Rand) {
+	t := g.t
+	testkit.Check(t, g.eng.Admin().AddPartitions(t.Context(), "a", 2+rnd.IntN(4)))
+	create(t, g.eng, "b", 1+rnd.IntN(4))
+	var wg sync.WaitGroup
+	stop := make(chan struct{})
+	for i := range 1 + rnd.IntN(6) {
+		r := rand.New(rand.NewPCG(rnd.Uint64(), 2))
+		wg.Go(func() {
+			for n := 0; ; n++ {
+				select {
+				case <-stop:
+					return
+				case <-time.After(time.Duration(r.IntN(5000)) * time.Millisecond):
+				}
+				g.live(fmt.Sprint(i, ".", n), i, r, stop)
+			}
+		})
+	}
+	p := newProducer(t, g.eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner(), Acks: stream.AcksWritten})
+	for range 30 {
+		time.Sleep(time.Duration(rnd.IntN(3000)) * time.Millisecond)
+		topic := []string{"a", "b"}[rnd.IntN(2)]
+		n := g.partitions(topic)
+		if rnd.IntN(10) == 0 && n < 8 {
+			n++
+			testkit.Check(t, g.eng.Admin().AddPartitions(t.Context(), topic, n))
+		}
+		var rs []stream.Record
+		for range rnd.IntN(20) {
+			rs = append(rs, stream.Record{Topic: topic, Partition: int32(rnd.IntN(n))})
+		}
+		g.mu.Lock()
+		for _, r := range rs {
+			g.part(tp(topic, r.Partition)).written++
+		}
+		g.mu.Unlock()
+		testkit.Must(p.ProduceAll(t.Context(), rs, nil))(t)
+	}
+	close(stop)
+	wg.Wait()
+	g.drain()
+}
+
+// partitions is how many partitions topics have.
+func (g *groupModel) partitions(topics ...string) (n int) {
+	for _, t := range testkit.Must(g.eng.Admin().Topics(g.t.Context(), topics...))(g.t) {
+		n += t.Partitions
+	}
+	return n
+}
+
+// part returns what is known of a partition; g.mu is held.
+func (g *groupModel) part(p stream.TopicPartition) *partModel {
+	if g.parts[p] == nil {
+		g.parts[p] = &partModel{}
+	}
+	return g.parts[p]
+}
+
+// drain checks that who comes in the end reads everything that nobody has dealt with.
+func (g *groupModel) drain() {
+	m := newMember(g.t, g.eng, stream.ConsumerConfig{
+		Topics: []string{"a", "b"}, SessionTimeout: time.Millisecond, MaxWait: time.Hour,
+	})
+	for len(m.Assignment()) < g.partitions("a", "b") || len(m.turn(g.t)) > 0 { // static members are to be waited for
+		m.turn(g.t)
+	}
+	for _, r := range m.got {
+		g.part(tp(r.Topic, r.Partition)).deal(r.Offset)
+	}
+	for tp, p := range g.parts {
+		if n := endOf(g.t, g.eng, tp); n != p.written {
+			g.fail(tp, "the log ends at %d, and %d records were written", n, p.written)
+		}
+		for i := range p.written {
+			if int(i) >= len(p.done) || !p.done[i] {
+				g.fail(tp, "nobody has dealt with offset %d; committed is %d", i, committed(g.t, m, tp))
+				break
+			}
+		}
+	}
+	testkit.Check(g.t, m.Close(g.t.Context()))
+}
+
+// tell adds to the story that a failure of a partition prints; g.mu is held.
+func (g *groupModel) tell(p stream.TopicPartition, format string, args ...any) {
+	pm := g.part(p)
+	pm.story = append(pm.story, time.Now().Format("4:05.000 ")+fmt.Sprintf(format, args...))
+}
+
+func (g *groupModel) fail(p stream.TopicPartition, format string, args ...any) {
+	g.t.Errorf("seed %d: %v: %s\n\t%s", g.seed, p, fmt.Sprintf(format, args...), strings.Join(g.part(p).story, "\n\t"))
+}
+
+// live is one consumer's life.
+func (g *groupModel) live(name string, slot int, r *rand.Rand, stop chan struct{}) {
+	m := &modelMember{g: g, name: name, rnd: r, next: map[stream.TopicPartition]int64{}}
+	coop := stream.CooperativeStickyAssignor()
+	c := stream.ConsumerConfig{
+		Group: "g", Reset: stream.ResetEarliest, MaxWait: time.Duration(r.IntN(3)) * time.Second,
+		MaxPollInterval: modelLimit, CommitInterval: time.Duration(1+r.IntN(4)) * time.Second,
+		ManualCommit: r.IntN(4) == 0, SessionTimeout: time.Duration(1+r.IntN(10)) * time.Second, Listener: m,
+		Interceptors: []stream.ConsumerInterceptor{m},
+		Assignors: [][]stream.Assignor{
+			nil, {coop}, {coop, stream.RangeAssignor()}, {stream.StickyAssignor(), coop},
+			{stream.RoundRobinAssignor(), coop, stream.StickyAssignor()},
+		}[r.IntN(5)],
+		Borrow: r.IntN(4) == 0,
+	}
+	if c.MaxWait == 0 {
+		c.MaxWait = time.Millisecond // a loop would never wait otherwise
+	}
+	if r.IntN(3) == 0 {
+		c.InstanceID = fmt.Sprint("slot", slot)
+	}
+	co, err := g.eng.NewConsumer(context.Background(), c)
+	if err != nil {
+		g.t.Errorf("seed %d: %v", g.seed, err)
+		return
+	}
+	m.Consumer = co
+	g.mu.Lock()
+	g.members = append(g.members, m)
+	g.mu.Unlock()
+	m.subscribe()
+	for range 5 + r.IntN(40) {
+		select {
+		case <-stop:
+		case <-time.After(time.Duration(r.IntN(1000)) * time.Millisecond):
+		}
+		if !m.act() {
+			break
+		}
+	}
+	m.allow(m.Close(context.Background()))
+	g.mu.Lock()
+	g.members = slices.DeleteFunc(g.members, func(x *modelMember) bool { return x == m })
+	g.mu.Unlock()
+}
+
+// subscribe subscribes to one topic or to both.
+func (m *modelMember) subscribe() {
+	switch m.rnd.IntN(5) {
+	case 0:
+		m.allow(m.Subscribe("a"))
+	case 1:
+		m.allow(m.Subscribe("b"))
+	case 2:
+		m.allow(m.SubscribeRegexp(regexp.MustCompile("[ab]")))
+	default:
+		m.allow(m.Subscribe("b", "a"))
+	}
+}
+
+// allow fails the test unless an error is nil, or one that a member has to expect.
+func (m *modelMember) allow(err error) {
+	for _, want := range []error{
+		nil, stream.ErrTimeout, stream.ErrUnknownMember, stream.ErrIllegalGeneration, stream.ErrRebalance,
+		stream.ErrNoSubscription,
+	} {
+		if isA(err, want) {
+			return
+		}
+	}
+	m.g.t.Errorf("seed %d: member %s: %v", m.g.seed, m.name, err)
+}
+
+// act does something, and reports whether the life goes on.
+func (m *modelMember) act() bool {
+	ctx := context.Background()
+	tps := m.Assignment()
+	one := func() stream.TopicPartition {
+		if len(tps) == 0 {
+			return tp("a", 0)
+		}
+		return tps[m.rnd.IntN(len(tps))]
+	}
+	switch m.rnd.IntN(16) {
+	case 0, 1, 2, 3:
+		m.finish(m.hand)
+		rs, err := m.Poll(ctx, 1+m.rnd.IntN(20))
+		m.allow(err)
+		m.take(rs)
+		m.finish(rs)
+	case 4, 5:
+		m.loop(m.rnd.IntN(12), m.rnd.IntN(2) == 0)
+	case 6, 7:
+		m.batches(m.rnd.IntN(4), m.rnd.IntN(2) == 0)
+	case 8:
+		m.Pause(one())
+	case 9:
+		m.Resume(tps...)
+	case 10:
+		p := one()
+		if at, err := m.Position(p); err == nil && at > 0 {
+			to := m.rnd.Int64N(at + 1)
+			m.g.mu.Lock()
+			delete(m.next, p)
+			m.g.mu.Unlock()
+			if m.Seek(p, to) == nil {
+				m.g.mu.Lock()
+				m.g.tell(p, "%s seeks to %d", m.name, to)
+				m.g.mu.Unlock()
+			}
+		}
+	case 11, 12:
+		m.commit(one())
+	case 13:
+		if m.rnd.IntN(3) == 0 {
+			time.Sleep(modelLimit + time.Duration(m.rnd.IntN(3000))*time.Millisecond)
+		}
+	case 14:
+		switch m.rnd.IntN(6) {
+		case 0:
+			m.allow(m.Unsubscribe())
+			m.subscribe()
+		case 1:
+			m.subscribe()
+		}
+	case 15:
+		return m.rnd.IntN(3) > 0
+	}
+	return true
+}
+
+// commit commits explicitly, only what somebody has dealt with.
+func (m *modelMember) commit(p stream.TopicPartition) {
+	ctx := context.Background()
+	switch m.rnd.IntN(3) {
+	case 0:
+		m.setExplicit(true)
+		m.allow(m.Commit(ctx))
+		m.setExplicit(false)
+	case 1:
+		if at, err := m.Position(p); err == nil {
+			m.allow(m.CommitOffsets(ctx, stream.Offsets{p: {Offset: at, Metadata: "explicit"}}))
+		}
+	case 2:
+		if at, err := m.Position(p); err == nil {
+			m.CommitAsync(stream.Offsets{p: {Offset: at, Metadata: "explicit"}}, func(_ stream.Offsets, err error) {
+				// It may end when the consumer has closed, or has been out and, as a static member, come back under another id.
+				if !isClosed(err) && !isA(err, stream.ErrFenced) {
+					m.allow(err)
+				}
+			})
+		}
+	}
+}
+
+func (m *modelMember) setExplicit(on bool) {
+	m.g.mu.Lock()
+	defer m.g.mu.Unlock()
+	m.explicit = on
+}
+
+// loop reads n records with Records, and is slow over one of them now and then.
+func (m *modelMember) loop(n int, leave bool) {
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	defer cancel()
+	m.finish(m.hand) // who polls again is done with what it had
+	for r, err := range m.Records(ctx) {
+		if err != nil {
+			if ctx.Err() == nil {
+				m.allow(err)
+			}
+			continue
+		}
+		rs := []stream.Record{r}
+		m.take(rs)
+		m.begin(rs)
+		if m.work(tp(r.Topic, r.Partition)); n <= 0 {
+			if leave {
+				return // unfinished: somebody reads it again
+			}
+			cancel()
+		}
+		n--
+		m.finish(rs)
+	}
+}
+
+// batches reads n slices with Batches.
+func (m *modelMember) batches(n int, leave bool) {
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	defer cancel()
+	m.finish(m.hand) // who polls again is done with what it had
+	for rs, err := range m.Batches(ctx, 1+m.rnd.IntN(10), time.Duration(m.rnd.IntN(2))*time.Second) {
+		if err != nil {
+			if ctx.Err() == nil {
+				m.allow(err)
+			}
+			continue
+		}
+		m.take(rs)
+		m.begin(rs)
+		if m.work(tp(rs[0].Topic, rs[0].Partition)); n <= 0 {
+			if leave {
+				return
+			}
+			cancel()
+		}
+		n--
+		m.finish(rs)
+	}
+}
+
+// work is what the body of a loop does.
+func (m *modelMember) work(p stream.TopicPartition) {
+	switch m.rnd.IntN(30) {
+	case 0:
+		time.Sleep(modelLimit * 3 / 2)
+	case 1, 2:
+		time.Sleep(time.Duration(m.rnd.IntN(2000)) * time.Millisecond)
+	case 3, 4:
+		m.commit(p)
+	}
+}
+
+// take notes that records have been handed over.
+func (m *modelMember) take(rs []stream.Record) {
+	g := m.g
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for _, r := range rs {
+		p := tp(r.Topic, r.Partition)
+		pm := g.part(p)
+		if next, ok := m.next[p]; ok && r.Offset != next || r.Offset > pm.handed {
+			g.fail(p, "%s reads %d; %d comes next, %d of all", m.name, r.Offset, next, pm.handed)
+		}
+		m.next[p] = r.Offset + 1
+		pm.handed = max(pm.handed, r.Offset+1)
+		g.tell(p, "%s reads %d", m.name, r.Offset)
+	}
+}
+
+// begin notes that a body has begun.
+func (m *modelMember) begin(rs []stream.Record) {
+	m.g.mu.Lock()
+	defer m.g.mu.Unlock()
+	m.hand = rs
+}
+
+// finish notes that records have been dealt with.
+func (m *modelMember) finish(rs []stream.Record) {
+	m.g.mu.Lock()
+	defer m.g.mu.Unlock()
+	m.hand = nil
+	for _, r := range rs {
+		m.g.part(tp(r.Topic, r.Partition)).deal(r.Offset)
+	}
+}
+
+func (m *modelMember) OnConsume([]stream.Record) {}
+
+func (m *modelMember) OnCommit(o stream.Offsets) {
+	g := m.g
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for _, p := range slices.SortedFunc(maps.Keys(o), stream.TopicPartition.Compare) {
+		at, pm := o[p].Offset, g.part(p)
+		explicit := m.explicit || o[p].Metadata != ""
+		g.tell(p, "%s commits %d, explicitly %v", m.name, at, explicit)
+		if at > pm.handed {
+			g.fail(p, "%s commits %d, and %d have been handed over", m.name, at, pm.handed)
+		}
+		if explicit { // of what is in hand, too
+			for _, r := range m.hand {
+				if tp(r.Topic, r.Partition) == p && r.Offset < at {
+					pm.deal(r.Offset)
+				}
+			}
+			pm.last = at
+			continue
+		}
+		if at < pm.last {
+			g.fail(p, "%s commits %d by itself after %d", m.name, at, pm.last)
+		}
+		for _, r := range m.hand {
+			if tp(r.Topic, r.Partition) == p && at > r.Offset {
+				g.fail(p, "%s commits %d by itself, and is at work on %d", m.name, at, r.Offset)
+			}
+		}
+		pm.last = at
+	}
+}
+
+func (m *modelMember) Assigned(tps []stream.TopicPartition) {
+	g := m.g
+	g.mu.Lock()
+	others := slices.DeleteFunc(slices.Clone(g.members), func(x *modelMember) bool { return x == m })
+	for _, p := range tps {
+		delete(m.next, p)
+		g.tell(p, "%s is assigned it", m.name)
+	}
+	g.mu.Unlock()
+	for _, o := range others {
+		for _, p := range o.Assignment() {
+			if slices.Contains(tps, p) && !g.out(o) {
+				g.mu.Lock()
+				g.fail(p, "%s is assigned it, and %s has it", m.name, o.name)
+				g.mu.Unlock()
+			}
+		}
+	}
+}
+
+// out reports whether the group goes on without a member that has been at work for too long: it is out, or, if it is
+// static, keeps a place in a generation that it does not know. Such a member hears of it when it polls; it can commit
+// nothing.
+func (g *groupModel) out(m *modelMember) bool {
+	me, now := m.Group(), groupOf(g.t, g.eng)
+	for _, mi := range now.Members {
+		if mi.MemberID == me.MemberID {
+			return me.InstanceID != "" && me.Generation != now.Generation
+		}
+	}
+	return true
+}
+
+func (m *modelMember) Revoked(tps []stream.TopicPartition) { m.gone("revoked from", tps) }
+func (m *modelMember) Lost(tps []stream.TopicPartition)    { m.gone("lost by", tps) }
+
+func (m *modelMember) gone(how string, tps []stream.TopicPartition) {
+	m.g.mu.Lock()
+	defer m.g.mu.Unlock()
+	for _, p := range tps {
+		m.g.tell(p, "%s %s", how, m.name)
+	}
+}

@@ -1,0 +1,727 @@
+package stream_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	pebble "github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/streamtest"
+)
+
+// A partition that a member has paused, lost and got back is read by it again, from the committed offset; one that it
+// has kept stays paused.
+func TestPausedPartitionThatIsLostAndComesBack(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		create(t, eng, "a", 2)
+		fill(t, eng, tp("a", 0), 0, 4)
+		fill(t, eng, tp("a", 1), 0, 4)
+		a := newMember(t, eng, stream.ConsumerConfig{})
+		settle(t, eng, a)
+		a.Pause(partitionsOf("a", 0, 2)...)
+		b := newMember(t, eng, stream.ConsumerConfig{})
+		settle(t, eng, a, b)
+		kept, gone := a.Assignment()[0], b.Assignment()[0]
+		testkit.Eq(t, "paused", a.Paused(), []stream.TopicPartition{kept})
+		a.Resume(gone) // not its own: ignored
+		fill(t, eng, kept, 4, 6)
+		fill(t, eng, gone, 4, 6)
+		settle(t, eng, a, b)
+		testkit.Eq(t, "read by the other", b.read(), numbers(4, 6))
+		testkit.Check(t, b.Close(t.Context()))
+		a.read()
+		fill(t, eng, gone, 6, 8)
+		settle(t, eng, a)
+		testkit.Eq(t, "read of what came back", a.read(), numbers(6, 8))
+		testkit.Eq(t, "paused", a.Paused(), []stream.TopicPartition{kept})
+		a.Resume(kept)
+		settle(t, eng, a)
+		testkit.Eq(t, "read of what stayed", a.read(), numbers(4, 6))
+	})
+}
+
+// commitLog keeps the commits of consumers, in order.
+type commitLog struct{ all []stream.Offsets }
+
+func (*commitLog) OnConsume([]stream.Record)   {}
+func (l *commitLog) OnCommit(o stream.Offsets) { l.all = append(l.all, o) }
+
+// E1: a member that comes back with a claim to what it had in an old generation does not get it while its owner has it.
+func TestLateMemberHasNoClaim(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		create(t, eng, "a", 4)
+		c := stream.ConsumerConfig{MaxPollInterval: limit, CommitInterval: forever}
+		late, a, b := newListener(t, eng, c), newListener(t, eng, c), newListener(t, eng, c)
+		for _, p := range partitionsOf("a", 0, 4) {
+			fill(t, eng, p, 0, 2)
+		}
+		settle(t, eng, late, a, b)
+		late.read()
+		for range 2 * int(limit/time.Second) {
+			time.Sleep(time.Second)
+			a.turn(t)
+			b.turn(t)
+		}
+		testkit.Eq(t, "owned by the others", len(owners(t, []*member{a, b}, 2, 2)), 4)
+		_, err := late.Poll(t.Context(), 1)
+		wantErr(t, err, stream.ErrTimeout)
+		for range 4 {
+			late.turn(t)
+			testkit.Eq(t, "assignment while the others have it", len(late.Assignment()), 0)
+		}
+		a.news()
+		b.news()
+		settle(t, eng, late, a, b)
+		owners(t, []*member{late, a, b}, 1, 2)
+		testkit.Eq(t, "revoked partitions", len(a.news())+len(b.news()), 1)
+	})
+}
+
+// A partition that is added to a topic is read from its first record, whoever of the group gets it and whatever the
+// reset policy.
+func TestAddedPartitionIsReadFromItsFirstRecord(t *testing.T) {
+	for name, reset := range map[string]stream.Reset{"earliest": stream.ResetEarliest, "latest": fromTheEnd} {
+		t.Run(name, func(t *testing.T) {
+			streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+				create(t, eng, "a", 1)
+				fill(t, eng, tp("a", 0), 0, 1)
+				ms := []*member{}
+				for n := int32(1); n < 8; n++ {
+					if n < 5 {
+						ms = append(ms, newMember(t, eng, stream.ConsumerConfig{Reset: reset}))
+					}
+					settle(t, eng, ms...)
+					for _, m := range ms {
+						m.read()
+					}
+					testkit.Check(t, eng.Admin().AddPartitions(t.Context(), "a", int(n)+1))
+					fill(t, eng, tp("a", n), 0, 3)
+					settle(t, eng, ms...)
+					testkit.Eq(t, "owned", len(owners(t, ms, 0, 8)), int(n)+1)
+					var got []string
+					for _, m := range ms {
+						got = append(got, m.read()...)
+					}
+					testkit.Eq(t, fmt.Sprint("read of partition ", n), got, numbers(0, 3))
+				}
+			})
+		})
+	}
+}
+
+// E5: with automatic commits no record that is written while a group reads is passed over because its partition moves,
+// though nothing of the partition was read before.
+func TestNothingIsPassedOverWhenAnEmptyPartitionMoves(t *testing.T) {
+	for name, before := range map[string]int{"empty": 0, "read from its end": 3} {
+		t.Run(name, func(t *testing.T) {
+			streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+				create(t, eng, "a", 2)
+				for _, p := range partitionsOf("a", 0, 2) {
+					fill(t, eng, p, 0, before)
+				}
+				a := newMember(t, eng, stream.ConsumerConfig{Reset: fromTheEnd})
+				settle(t, eng, a)
+				b := newMember(t, eng, stream.ConsumerConfig{Reset: fromTheEnd})
+				for len(a.Assignment()) == 2 {
+					a.turn(t)
+				}
+				// Now nobody has one of them.
+				for _, p := range partitionsOf("a", 0, 2) {
+					fill(t, eng, p, before, before+1)
+				}
+				settle(t, eng, a, b)
+				want := numbers(before, before+1)
+				testkit.Eq(t, "read", append(a.read(), b.read()...), append(want, want...))
+			})
+		})
+	}
+}
+
+// Topics that match the pattern of a subscription join by themselves, and are read from their first record.
+func TestMatchingTopicsJoin(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		create(t, eng, "a1", 2)
+		create(t, eng, "b1", 2)
+		var ms []*member
+		for range 2 {
+			c := newMember(t, eng, stream.ConsumerConfig{Topics: []string{}, Reset: fromTheEnd})
+			testkit.Check(t, c.SubscribeRegexp(regexp.MustCompile("a.")))
+			ms = append(ms, c)
+		}
+		settle(t, eng, ms...)
+		owners(t, ms, 1, 1)
+		create(t, eng, "a2", 4)
+		create(t, eng, "b2", 4)
+		create(t, eng, "aa3", 4)
+		fill(t, eng, tp("a2", 0), 0, 3)
+		settle(t, eng, ms...)
+		testkit.Eq(t, "owned", len(owners(t, ms, 3, 3)), 6)
+		testkit.Eq(t, "read", append(ms[0].read(), ms[1].read()...), numbers(0, 3))
+		testkit.Check(t, eng.Admin().DeleteTopic(t.Context(), "a1"))
+		settle(t, eng, ms...)
+		testkit.Eq(t, "owned", len(owners(t, ms, 2, 2)), 4)
+	})
+}
+
+// A topic that is deleted under a group, and made again under the same name, is another one: its records are read from
+// the first, and nothing of the old offsets is left. The group recovers.
+func TestTopicDeletedAndMadeAgainUnderAGroup(t *testing.T) {
+	for name, reset := range map[string]stream.Reset{"earliest": stream.ResetEarliest, "latest": fromTheEnd} {
+		for _, seen := range []bool{false, true} {
+			t.Run(fmt.Sprint(name, " polls between ", seen), func(t *testing.T) {
+				streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+					create(t, eng, "a", 2)
+					create(t, eng, "b", 2)
+					c := stream.ConsumerConfig{Topics: []string{"a", "b"}, Reset: reset}
+					ms := []*member{newListener(t, eng, c), newListener(t, eng, c)}
+					settle(t, eng, ms...)
+					for _, p := range append(partitionsOf("a", 0, 2), partitionsOf("b", 0, 2)...) {
+						fill(t, eng, p, 0, 5)
+					}
+					settle(t, eng, ms...)
+					for _, m := range ms {
+						testkit.Check(t, m.Commit(t.Context()))
+						m.read()
+						m.news()
+					}
+					testkit.Check(t, eng.Admin().DeleteTopic(t.Context(), "a"))
+					if seen {
+						settle(t, eng, ms...)
+						testkit.Eq(t, "owned", len(owners(t, ms, 1, 1)), 2)
+					}
+					create(t, eng, "a", 2)
+					fill(t, eng, tp("a", 0), 10, 13)
+					fill(t, eng, tp("a", 1), 20, 23)
+					settle(t, eng, ms...)
+					testkit.Eq(t, "owned", len(owners(t, ms, 2, 2)), 4)
+					testkit.Eq(t, "read", sortedValues(ms[0].read(), ms[1].read()), append(numbers(10, 13), numbers(20, 23)...))
+					for _, m := range ms {
+						testkit.Check(t, m.Commit(t.Context()))
+					}
+					o := groupOf(t, eng).Offsets
+					testkit.Eq(t, "offsets", []int64{o[tp("a", 0)].Offset, o[tp("a", 1)].Offset, o[tp("b", 0)].Offset},
+						[]int64{3, 3, 5})
+					lost := 0
+					for _, m := range ms {
+						for _, s := range m.news() {
+							if s == "lost [a-0]" || s == "lost [a-1]" || s == "lost [a-0 a-1]" {
+								lost++
+							}
+						}
+					}
+					if lost == 0 {
+						t.Error("nobody hears that partitions were lost")
+					}
+				})
+			})
+		}
+	}
+}
+
+// A committed offset at the log end is a good one. One that the log does not reach any more is dealt with by the reset
+// policy; so is a position there.
+func TestPositionAtAndPastTheEnd(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		create(t, eng, "a", 1)
+		fill(t, eng, tp("a", 0), 0, 5)
+		testkit.Check(t, eng.Admin().SetOffsets(t.Context(), "g", stream.Offsets{tp("a", 0): {Offset: 5}}))
+		m := newMember(t, eng, stream.ConsumerConfig{})
+		testkit.Eq(t, "at the end", poll(t, m, 9), []string{})
+		testkit.Eq(t, "position", testkit.Must(m.Position(tp("a", 0)))(t), 5)
+		testkit.Eq(t, "lag", testkit.Must(m.Lag(t.Context()))(t)[tp("a", 0)].Records, 0)
+		fill(t, eng, tp("a", 0), 5, 6)
+		testkit.Eq(t, "then", poll(t, m, 9), numbers(5, 6))
+		testkit.Check(t, m.Seek(tp("a", 0), 6))
+		testkit.Check(t, m.Commit(t.Context()))
+		testkit.Check(t, m.Seek(tp("a", 0), 7))
+		wantErr(t, m.Commit(t.Context()), stream.ErrOffsetOutOfRange)
+		testkit.Eq(t, "committed", committed(t, m, tp("a", 0)), 6)
+		b := newMember(t, eng, stream.ConsumerConfig{})
+		settle(t, eng, b, m) // the position past the end keeps nobody from going on
+		testkit.Check(t, m.Close(t.Context()))
+		testkit.Check(t, b.Close(t.Context()))
+		testkit.Eq(t, "committed", groupOf(t, eng).Offsets[tp("a", 0)].Offset, 6)
+		// Records that are deleted, and the offset with them.
+		testkit.Check(t, eng.Admin().SetOffsets(t.Context(), "g", stream.Offsets{tp("a", 0): {Offset: 1}}))
+		testkit.Check(t, eng.Admin().DeleteRecords(t.Context(), map[stream.TopicPartition]int64{tp("a", 0): 3}))
+		for reset, want := range map[stream.Reset][]string{stream.ResetEarliest: numbers(3, 6), fromTheEnd: {}} {
+			m := newMember(t, eng, stream.ConsumerConfig{Reset: reset, ManualCommit: true})
+			testkit.Eq(t, "before the start", poll(t, m, 9), want)
+			testkit.Check(t, m.Close(t.Context()))
+		}
+	})
+}
+
+// E5: who begins at the end, and fails with its first records in hand, leaves them to the next owner: where the group
+// has begun is committed before anything is handed over.
+func TestRecordsInHandOfAMemberThatBeganAtTheEnd(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		create(t, eng, "a", 1)
+		fill(t, eng, tp("a", 0), 0, 3)
+		c := stream.ConsumerConfig{Reset: fromTheEnd, MaxPollInterval: limit, CommitInterval: forever}
+		a := newMember(t, eng, c)
+		a.turn(t)
+		fill(t, eng, tp("a", 0), 3, 4)
+		a.turn(t)
+		testkit.Eq(t, "in hand", a.read(), numbers(3, 4))
+		c.MaxPollInterval = forever
+		b := newMember(t, eng, c)
+		fill(t, eng, tp("a", 0), 4, 7)
+		time.Sleep(2 * limit)
+		settle(t, eng, b)
+		testkit.Eq(t, "read by the next owner", b.read(), numbers(3, 7))
+	})
+}
+
+// A partition that is added while its topic is subscribed to is read from its first record, also if the only member was
+// out of the group meanwhile.
+func TestPartitionAddedBeforeAMemberIsOut(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		for _, topic := range []string{"a", "b.0"} {
+			create(t, eng, topic, 1)
+		}
+		named := newMember(t, eng, stream.ConsumerConfig{Reset: fromTheEnd, MaxPollInterval: limit})
+		matching := newConsumer(t, eng, stream.ConsumerConfig{Group: "p", MaxPollInterval: limit})
+		testkit.Check(t, matching.SubscribeRegexp(regexp.MustCompile(`b\..`)))
+		for _, c := range []stream.Consumer{named, matching} {
+			testkit.Eq(t, "at the end", poll(t, c, 0), []string{})
+		}
+		testkit.Check(t, eng.Admin().AddPartitions(t.Context(), "a", 2))
+		create(t, eng, "b.1", 1)
+		fill(t, eng, tp("a", 1), 0, 5)
+		fill(t, eng, tp("b.1", 0), 0, 5)
+		time.Sleep(2 * limit)
+		for _, c := range []stream.Consumer{named, matching} {
+			_, err := c.Poll(t.Context(), 0)
+			wantErr(t, err, stream.ErrTimeout)
+			testkit.Eq(t, "of the new partition", poll(t, c, 0), numbers(0, 5))
+		}
+	})
+}
+
+// Who subscribes to a topic that is there, and asks for the latest records, does not get the earlier ones, though the
+// topic is younger than the group.
+func TestLatestOfATopicThatWasThere(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		create(t, eng, "a", 1)
+		m := newMember(t, eng, stream.ConsumerConfig{Reset: fromTheEnd})
+		m.turn(t)
+		create(t, eng, "b", 1)
+		fill(t, eng, tp("b", 0), 0, 10)
+		m.turn(t)
+		testkit.Check(t, m.Subscribe("a", "b"))
+		settle(t, eng, m)
+		fill(t, eng, tp("b", 0), 10, 12)
+		m.turn(t)
+		testkit.Eq(t, "read", m.read(), numbers(10, 12))
+	})
+}
+
+// F1: Close ends, wherever it is called: from the listener, from the body of a loop, twice, from many goroutines,
+// during a rebalance. Afterwards everybody else has the partitions.
+func TestCloseFromAnywhere(t *testing.T) {
+	loop := func(t *testing.T, m *member) {
+		var errs []error
+		for _, err := range m.Records(t.Context()) {
+			if err != nil {
+				errs = append(errs, err)
+				continue
+			}
+			testkit.Check(t, m.Close(t.Context()))
+			testkit.Check(t, m.Close(t.Context()))
+		}
+		testkit.Eq(t, "errors", errs, []error{stream.ErrClosed})
+	}
+	batches := func(t *testing.T, m *member) {
+		var errs []error
+		for _, err := range m.Batches(t.Context(), 2, time.Second) {
+			if err != nil {
+				errs = append(errs, err)
+				continue
+			}
+			testkit.Check(t, m.Close(t.Context()))
+		}
+		testkit.Eq(t, "errors", errs, []error{stream.ErrClosed})
+	}
+	from := func(when string) func(t *testing.T, m *member) {
+		return func(t *testing.T, m *member) {
+			closed := 0
+			m.on = func(what string, _ []stream.TopicPartition) {
+				if what == when {
+					closed++
+					testkit.Check(t, m.Close(t.Context()))
+				}
+			}
+			for range 10 {
+				if _, err := m.Poll(t.Context(), 0); err != nil {
+					wantErr(t, err, stream.ErrClosed)
+				}
+				if when == "revoked" && len(m.Assignment()) > 0 {
+					if err := m.Unsubscribe(); err != nil {
+						wantErr(t, err, stream.ErrClosed)
+					}
+					break
+				}
+			}
+			if closed == 0 {
+				t.Errorf("%s was not called", when)
+			}
+		}
+	}
+	many := func(t *testing.T, m *member) {
+		m.turn(t)
+		var wg sync.WaitGroup
+		for range 5 {
+			wg.Go(func() { report(t, m.Close(t.Context())) })
+		}
+		wg.Wait()
+	}
+	for name, closing := range map[string]func(t *testing.T, m *member){
+		"loop": loop, "batches": batches, "Assigned": from("assigned"), "Revoked": from("revoked"), "many": many,
+	} {
+		for _, rebalance := range []bool{false, true} {
+			t.Run(fmt.Sprint(name, " rebalance ", rebalance), func(t *testing.T) {
+				streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+					create(t, eng, "a", 2)
+					other := newMember(t, eng, stream.ConsumerConfig{MaxWait: time.Second})
+					m := newListener(t, eng, stream.ConsumerConfig{MaxWait: time.Second})
+					p := newProducer(t, eng, stream.ProducerConfig{Partitioner: stream.RoundRobinPartitioner()})
+					stop := make(chan struct{})
+					var wg sync.WaitGroup
+					wg.Go(func() { other.pollAll(t) })
+					wg.Go(func() { // a record for everybody and, if asked for, a rebalance all the time
+						for {
+							select {
+							case <-stop:
+								return
+							case <-time.After(100 * time.Millisecond):
+							}
+							_, _ = p.ProduceAll(context.Background(), []stream.Record{{Topic: "a"}, {Topic: "a"}}, nil)
+							if !rebalance {
+								continue
+							}
+							c, err := eng.NewConsumer(context.Background(),
+								stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, MaxWait: -1})
+							if err != nil {
+								return // the test has failed
+							}
+							_, _ = c.Poll(context.Background(), 1)
+							report(t, c.Close(context.Background()))
+						}
+					})
+					closing(t, m)
+					testkit.Check(t, m.Close(t.Context()))
+					close(stop)
+					time.Sleep(time.Second)
+					testkit.Eq(t, "the other one has", len(other.Assignment()), 2)
+					testkit.Check(t, other.Close(t.Context()))
+					wg.Wait()
+				})
+			})
+		}
+	}
+}
+
+// Close of the engine ends members wherever they are.
+func TestEngineCloseEndsMembers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		eng := testkit.Must(stream.OpenMemory(nil))(t)
+		create(t, eng, "a", 10)
+		var wg sync.WaitGroup
+		for i := range 20 {
+			m := newMember(t, eng, stream.ConsumerConfig{MaxWait: forever})
+			wg.Go(func() {
+				var last error
+				if i%2 == 0 {
+					for _, err := range m.Records(t.Context()) {
+						last = err
+					}
+				} else {
+					for last == nil {
+						_, last = m.Poll(t.Context(), 0)
+					}
+				}
+				if !errors.Is(last, stream.ErrClosed) {
+					t.Errorf("%v", last)
+				}
+			})
+			if i == 10 {
+				synctest.Wait()
+			}
+		}
+		testkit.Check(t, eng.Close())
+		wg.Wait()
+	})
+}
+
+// Members whose group cannot be written down try again, not all the time; when the store works again the group comes to
+// rest by itself, and each partition has one owner.
+func TestMembersWaitForAStoreThatIsDown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		sim := vfs.NewSim(1)
+		eng := testkit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1}))(t)
+		defer eng.Close()
+		create(t, eng, "a", 4)
+		var ms []stream.Consumer
+		for range 3 {
+			ms = append(ms, newConsumer(t, eng, stream.ConsumerConfig{
+				Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, MaxWait: time.Hour,
+			}))
+		}
+		for _, m := range ms[:2] {
+			go func() {
+				for range m.Records(t.Context()) {
+				}
+			}()
+		}
+		leaves := ms[2]
+		stop := make(chan struct{})
+		go func() {
+			defer close(stop)
+			for range leaves.Records(t.Context()) {
+			}
+		}()
+		synctest.Wait()
+		testkit.Eq(t, "partitions", len(ms[0].Assignment())+len(ms[1].Assignment())+len(leaves.Assignment()), 4)
+		before := groupOf(t, eng).Generation
+		failing(sim, "/meta/", vfs.OpSync, vfs.OpCreate)
+		testkit.Check(t, leaves.Close(t.Context()))
+		<-stop
+		time.Sleep(time.Minute)
+		sim.Inject(nil)
+		time.Sleep(time.Minute)
+		g := groupOf(t, eng)
+		testkit.Eq(t, "state", g.State, "Stable")
+		if n := g.Generation - before; n < 2 || n > 200 {
+			t.Errorf("%d generations in two minutes", n)
+		}
+		testkit.Eq(t, "partitions of the first", len(ms[0].Assignment()), 2)
+		testkit.Eq(t, "partitions of the second", len(ms[1].Assignment()), 2)
+		testkit.Check(t, ms[0].Close(t.Context()))
+		testkit.Check(t, ms[1].Close(t.Context()))
+	})
+}
+
+// A slowStore is a simulated disk on which the metadata store waits for its syncs.
+type slowStore struct {
+	*vfs.Sim
+	takes *atomic.Int64 // ns
+}
+
+func (s slowStore) Pebble() pebble.FS { return slowStoreFS{s.Sim.Pebble(), s.takes} }
+
+type slowStoreFS struct {
+	pebble.FS
+	takes *atomic.Int64
+}
+
+func (s slowStoreFS) wrap(f pebble.File, err error) (pebble.File, error) {
+	if err != nil {
+		return nil, err
+	}
+	return slowStoreFile{f, s.takes}, nil
+}
+
+func (s slowStoreFS) Create(name string, c pebble.DiskWriteCategory) (pebble.File, error) {
+	return s.wrap(s.FS.Create(name, c))
+}
+
+func (s slowStoreFS) ReuseForWrite(old, name string, c pebble.DiskWriteCategory) (pebble.File, error) {
+	return s.wrap(s.FS.ReuseForWrite(old, name, c))
+}
+
+type slowStoreFile struct {
+	pebble.File
+	takes *atomic.Int64
+}
+
+func (f slowStoreFile) Sync() error {
+	time.Sleep(time.Duration(f.takes.Load()))
+	return f.File.Sync()
+}
+
+func (f slowStoreFile) SyncData() error {
+	time.Sleep(time.Duration(f.takes.Load()))
+	return f.File.SyncData()
+}
+
+// While the metadata store syncs what a group has come to, nothing waits but the members whose assignment it is: in a
+// bubble of virtual time a lock that is held meanwhile would stop everything for ever.
+func TestGroupsOnASlowStore(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		disk := slowStore{vfs.NewSim(1), new(atomic.Int64)}
+		eng := testkit.Must(stream.Open("/data", &stream.Options{FS: disk, MinFree: -1}))(t)
+		defer func() { testkit.Check(t, eng.Close()) }()
+		create(t, eng, "a", 4)
+		fill(t, eng, tp("a", 0), 0, 3)
+		const sync = 100 * time.Millisecond
+		disk.takes.Store(int64(sync))
+		a, b := newMember(t, eng, stream.ConsumerConfig{}), newMember(t, eng, stream.ConsumerConfig{})
+		over := make(chan struct{})
+		go func() {
+			defer close(over)
+			settle(t, eng, a, b)
+			report(t, a.Close(t.Context()))
+			settle(t, eng, b)
+			report(t, b.Close(t.Context()))
+			_, err := eng.Admin().Groups(t.Context(), "g")
+			report(t, err)
+			report(t, eng.Admin().DeleteGroup(t.Context(), "g"))
+		}()
+		for ended := false; !ended; {
+			began := time.Now()
+			a.Assignment()
+			b.Group()
+			b.Pause()
+			if took := time.Since(began); took > 0 {
+				t.Errorf("waited %v for a member that waits", took)
+			}
+			select {
+			case <-over:
+				ended = true
+			case <-time.After(time.Millisecond):
+			}
+		}
+		disk.takes.Store(0)
+	})
+}
+
+func TestGroupOfOne(t *testing.T) {
+	onGrounds(t, func(t *testing.T, g *ground) {
+		eng := g.open()
+		ctx := t.Context()
+		create(t, eng, "a", 2)
+		c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}})
+		testkit.Eq(t, "assignment", c.Assignment(), []stream.TopicPartition{tp("a", 0), tp("a", 1)})
+		if m := c.Group(); m.Group != "g" || m.MemberID == "" || m.Generation < 0 {
+			t.Fatalf("%+v", m)
+		}
+		second := newConsumer(t, eng, stream.ConsumerConfig{Group: "g"})
+		testkit.Eq(t, "group without a subscription", second.Group().MemberID, "")
+		testkit.Check(t, second.Assign(tp("a", 0))) // as in Kafka: no membership
+		testkit.Eq(t, "group after Assign", second.Group().MemberID, "")
+		testkit.Check(t, second.Unsubscribe())
+		newConsumer(t, eng, stream.ConsumerConfig{Group: "h", Topics: []string{"a"}})
+		testkit.Eq(t, "generation", c.Group().Generation, 1)
+
+		// The next member gets everything at once after Unsubscribe, Assign and Close.
+		testkit.Check(t, c.Unsubscribe())
+		testkit.Check(t, second.Subscribe("a"))
+		testkit.Eq(t, "assignment after Unsubscribe", len(second.Assignment()), 2)
+		testkit.Check(t, second.Assign(tp("a", 0)))
+		testkit.Check(t, c.Subscribe("a"))
+		testkit.Eq(t, "assignment after Assign", len(c.Assignment()), 2)
+		testkit.Check(t, c.Close(ctx))
+		testkit.Check(t, second.Subscribe("a"))
+		testkit.Eq(t, "assignment after Close", len(second.Assignment()), 2)
+		testkit.Eq(t, "group without a group", newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}}).Group(),
+			stream.GroupMetadata{Generation: -1})
+	})
+}
+
+// E1, E6: each partition has exactly one owner, and everybody an equal share, whatever the number of members and
+// through joins, leaves, pauses and evictions; all of it without any time passing.
+func TestMembersSharePartitions(t *testing.T) {
+	for name, assignor := range assignors {
+		for _, n := range []int{2, 5, 10, 100} {
+			t.Run(fmt.Sprint(name, " ", n), func(t *testing.T) {
+				streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+					create(t, eng, "a", 100)
+					c := stream.ConsumerConfig{Assignors: []stream.Assignor{assignor()}, MaxPollInterval: time.Minute}
+					begin := time.Now()
+					var ms []*member
+					shared := func() {
+						t.Helper()
+						settle(t, eng, ms...)
+						testkit.Eq(t, "owned", len(owners(t, ms, 100/len(ms), (99+len(ms))/len(ms))), 100)
+						testkit.Eq(t, "members", len(groupOf(t, eng).Members), len(ms))
+					}
+					for range n {
+						ms = append(ms, newMember(t, eng, c))
+					}
+					shared()
+					ms[0].Pause(ms[0].Assignment()...)
+					ms = append(ms, newMember(t, eng, c), newListener(t, eng, c))
+					shared()
+					testkit.Check(t, ms[1].Close(t.Context()))
+					testkit.Check(t, ms[n].Unsubscribe())
+					ms = append(ms[:1], append(ms[2:n], ms[n+1:]...)...)
+					shared()
+					for _, p := range partitionsOf("a", 0, 100) {
+						fill(t, eng, p, 0, 1)
+					}
+					ms[0].Resume(ms[0].Paused()...)
+					settle(t, eng, ms...)
+					read := []string{}
+					for _, m := range ms {
+						read = append(read, m.read()...)
+					}
+					testkit.Eq(t, "records, once each", len(read), 100)
+					testkit.Eq(t, "time that has passed", time.Since(begin), 0)
+				})
+			})
+		}
+	}
+}
+
+// E6: members that wait in polls take part in a rebalance at once, and get records the moment they are there.
+func TestWaitingMembersRebalanceAtOnce(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		create(t, eng, "a", 100)
+		var wg sync.WaitGroup
+		run := func(m *member) {
+			wg.Go(func() {
+				for {
+					rs, err := m.Poll(t.Context(), 0)
+					if err != nil {
+						wantClosed(t, err)
+						return
+					}
+					m.mu.Lock()
+					m.got = append(m.got, rs...)
+					m.mu.Unlock()
+				}
+			})
+		}
+		begin := time.Now()
+		var ms []*member
+		for range 100 {
+			m := newMember(t, eng, stream.ConsumerConfig{MaxWait: forever})
+			ms = append(ms, m)
+			run(m)
+		}
+		synctest.Wait()
+		testkit.Eq(t, "owned", len(owners(t, ms, 1, 1)), 100)
+		for i, m := range ms[:90] { // frees its partition at once
+			testkit.Check(t, m.Close(t.Context()))
+			if i%30 == 29 {
+				synctest.Wait()
+			}
+		}
+		synctest.Wait()
+		ms = ms[90:]
+		testkit.Eq(t, "owned", len(owners(t, ms, 10, 10)), 100)
+		for _, p := range partitionsOf("a", 0, 100) {
+			fill(t, eng, p, 0, 2)
+		}
+		synctest.Wait()
+		for _, m := range ms {
+			testkit.Eq(t, "read", len(m.read()), 20)
+		}
+		testkit.Eq(t, "time that has passed", time.Since(begin), 0)
+		for _, m := range ms {
+			testkit.Check(t, m.Close(t.Context()))
+		}
+		wg.Wait()
+	})
+}

@@ -1,0 +1,227 @@
+package stream_test
+
+import (
+	"errors"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/streamtest"
+)
+
+// A slow interceptor takes its time over records when it is asked to.
+type slowInterceptor struct{ takes time.Duration }
+
+func (i *slowInterceptor) OnConsume([]stream.Record) { time.Sleep(i.takes) }
+func (i *slowInterceptor) OnCommit(stream.Offsets)   {}
+
+// E2: a member whose OnConsume takes longer than MaxPollInterval is out of its group at that moment, and no sooner:
+// others have its partitions, and nothing that it commits counts. One that takes less time stays.
+func TestMemberWhoseInterceptorHangsIsOut(t *testing.T) {
+	for _, how := range []string{"Poll", "Records", "Batches"} {
+		t.Run(how, func(t *testing.T) {
+			streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+				create(t, eng, "a", 2)
+				slow := &slowInterceptor{takes: limit - time.Millisecond}
+				m := newListener(t, eng, stream.ConsumerConfig{
+					MaxPollInterval: limit, CommitInterval: forever, Interceptors: []stream.ConsumerInterceptor{slow},
+				})
+				other := newMember(t, eng, stream.ConsumerConfig{MaxPollInterval: forever})
+				settle(t, eng, m, other)
+				mine := m.Assignment()[0]
+				m.news()
+				fill(t, eng, mine, 0, 1)
+				begin := time.Now()
+				m.turn(t)
+				testkit.Eq(t, "it takes", time.Since(begin), limit-time.Millisecond)
+				testkit.Eq(t, "read within the interval", m.read(), numbers(0, 1))
+				testkit.Check(t, m.Commit(t.Context()))
+				testkit.Eq(t, "heard", m.news(), nil)
+
+				slow.takes = 3 * limit
+				fill(t, eng, mine, 1, 2)
+				ended := make(chan error, 1)
+				go func() {
+					ended <- func() error {
+						switch how {
+						case "Poll":
+							_, err := m.Poll(t.Context(), 1)
+							return err
+						case "Records":
+							for _, err := range m.Records(t.Context()) {
+								return err
+							}
+						case "Batches":
+							for _, err := range m.Batches(t.Context(), 1, 0) {
+								return err
+							}
+						}
+						return nil
+					}()
+				}()
+				time.Sleep(limit - time.Millisecond)
+				settle(t, eng, other)
+				testkit.Eq(t, "the other one has before", len(other.Assignment()), 1)
+				time.Sleep(limit / 8) // of which Records may find out later
+				settle(t, eng, other)
+				testkit.Eq(t, "the other one has", other.Assignment(), partitionsOf("a", 0, 2))
+				testkit.Eq(t, "it reads", other.read(), numbers(1, 2))
+				wantErr(t, m.Commit(t.Context()), stream.ErrUnknownMember)
+				var late *stream.PollTimeoutError
+				if err := <-ended; !errors.As(err, &late) { // and not the record, which is the other one's
+					t.Errorf("error %v", err)
+				}
+				slow.takes = 0
+				settle(t, eng, m, other)
+				owners(t, []*member{m, other}, 1, 1)
+			})
+		})
+	}
+}
+
+// hooks is an interceptor that calls functions.
+type hooks struct {
+	consume func(rs []stream.Record)
+	commit  func(o stream.Offsets)
+}
+
+func (h *hooks) OnConsume(rs []stream.Record) { h.consume(rs) }
+func (h *hooks) OnCommit(o stream.Offsets)    { h.commit(o) }
+
+// F1: an interceptor, and a callback of an asynchronous commit, do not wait for themselves: they may close the
+// consumer, and commit; what cannot be is an error.
+func TestInterceptorsMayUseTheirConsumer(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		create(t, eng, "a", 1)
+		fill(t, eng, tp("a", 0), 0, 5)
+		h := &hooks{func([]stream.Record) {}, func(stream.Offsets) {}}
+		m := newMember(t, eng, stream.ConsumerConfig{
+			Interceptors: []stream.ConsumerInterceptor{h}, CommitInterval: time.Second,
+		})
+		m.turn(t)
+		var seen []stream.Offsets
+		h.commit = func(o stream.Offsets) {
+			if seen = append(seen, o); len(seen) == 1 {
+				report(t, m.CommitOffsets(t.Context(), offsetAt(tp("a", 0), 4)))
+			}
+		}
+		time.Sleep(2 * time.Second)
+		m.turn(t) // the automatic commit
+		testkit.Eq(t, "commits", []int64{seen[0][tp("a", 0)].Offset, seen[1][tp("a", 0)].Offset}, []int64{5, 4})
+		told := make(chan error, 3)
+		m.CommitAsync(nil, func(stream.Offsets, error) {
+			told <- m.Commit(t.Context())
+			told <- m.Close(t.Context())
+			m.CommitAsync(nil, func(_ stream.Offsets, err error) { told <- err })
+		})
+		wantErr(t, <-told, stream.ErrUnsupported)
+		wantErr(t, <-told, stream.ErrUnsupported)
+		testkit.Check(t, <-told)
+		h.consume = func([]stream.Record) {
+			_, err := m.Poll(t.Context(), 0)
+			if err == nil {
+				t.Error("it polls within a poll")
+			}
+			report(t, m.Close(t.Context()))
+		}
+		fill(t, eng, tp("a", 0), 5, 6)
+		rs, err := m.Poll(t.Context(), 0)
+		wantErr(t, err, stream.ErrClosed)
+		testkit.Eq(t, "records of a consumer that is closed", len(rs), 0)
+		testkit.Eq(t, "committed", offsetOf(t, eng, tp("a", 0)), 5)
+
+		h.consume = func([]stream.Record) {}
+		other := newMember(t, eng, stream.ConsumerConfig{
+			Interceptors: []stream.ConsumerInterceptor{h}, CommitInterval: time.Second,
+		})
+		h.commit = func(stream.Offsets) { report(t, other.Close(t.Context())) }
+		other.turn(t)
+		time.Sleep(2 * time.Second)
+		_, err = other.Poll(t.Context(), 0) // commits first
+		wantErr(t, err, stream.ErrClosed)
+	})
+}
+
+// Interceptors change what the caller gets, one after the other, and not where reading and automatic commits go on. A
+// panic in one is contained.
+func TestInterceptorsChangeRecordsAndNothingElse(t *testing.T) {
+	for name, read := range map[string]func(t *testing.T, m *member) []stream.Record{
+		"Poll": func(t *testing.T, m *member) []stream.Record { return testkit.Must(m.Poll(t.Context(), 0))(t) },
+		"Records": func(t *testing.T, m *member) (rs []stream.Record) {
+			for r, err := range m.Records(t.Context()) {
+				testkit.Check(t, err)
+				if rs = append(rs, r); len(rs) == 3 {
+					testkit.Check(t, m.Commit(t.Context()))
+					break
+				}
+			}
+			return rs
+		},
+		"Batches": func(t *testing.T, m *member) (rs []stream.Record) {
+			for b, err := range m.Batches(t.Context(), 3, 0) {
+				testkit.Check(t, err)
+				testkit.Check(t, m.Commit(t.Context()))
+				return b
+			}
+			return nil
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+				create(t, eng, "a", 1)
+				fill(t, eng, tp("a", 0), 0, 3)
+				seen := 0
+				m := newMember(t, eng, stream.ConsumerConfig{Interceptors: []stream.ConsumerInterceptor{
+					meddler{consume: func(rs []stream.Record) {
+						seen += len(rs)
+						for i := range rs {
+							rs[i].Value, rs[i].Offset, rs[i].Partition, rs[i].LeaderEpoch = []byte("x"), 0, 7, 9
+						}
+					}},
+					meddler{consume: func(rs []stream.Record) {
+						for i := range rs {
+							rs[i].Value = append([]byte("y"), rs[i].Value...)
+						}
+						panic("on purpose")
+					}, commit: func(stream.Offsets) { panic("on purpose") }},
+				}})
+				rs := read(t, m)
+				testkit.Eq(t, "values", values(rs), []string{"yx", "yx", "yx"})
+				testkit.Eq(t, "seen", seen, 3)
+				testkit.Eq(t, "position", testkit.Must(m.Position(tp("a", 0)))(t), 3)
+				testkit.Check(t, m.Close(t.Context()))
+				testkit.Eq(t, "committed", groupOf(t, eng).Offsets[tp("a", 0)], stream.OffsetMetadata{Offset: 3})
+			})
+		})
+	}
+}
+
+// OnCommit hears of every commit that was made, of no other, with what was committed.
+func TestInterceptorsHearOfCommits(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		create(t, eng, "a", 1)
+		fill(t, eng, tp("a", 0), 0, 9)
+		var heard []string
+		m := newMember(t, eng, stream.ConsumerConfig{CommitInterval: time.Second, Interceptors: []stream.ConsumerInterceptor{
+			meddler{commit: func(o stream.Offsets) {
+				heard = append(heard, fmt.Sprint(o[tp("a", 0)].Offset, o[tp("a", 0)].Metadata))
+			}},
+		}})
+		rs := testkit.Must(m.Poll(t.Context(), 2))(t)
+		testkit.Check(t, m.Commit(t.Context()))
+		testkit.Check(t, m.CommitRecords(t.Context(), rs[0]))
+		testkit.Check(t, m.CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {Offset: 7, Metadata: "m"}}))
+		wantErr(t, m.CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {Offset: 70}}), stream.ErrOffsetOutOfRange)
+		done := make(chan struct{})
+		m.CommitAsync(stream.Offsets{tp("a", 0): {Offset: 1}}, func(stream.Offsets, error) { close(done) })
+		<-done
+		time.Sleep(2 * time.Second)
+		poll(t, m, 4) // commits 2
+		time.Sleep(2 * time.Second)
+		poll(t, m, 1)
+		testkit.Check(t, m.Close(t.Context()))
+		testkit.Eq(t, "heard", heard, []string{"2", "1", "7m", "1", "2", "6", "7"})
+	})
+}

@@ -1,0 +1,593 @@
+package stream_test
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/streamtest"
+)
+
+// The listener hears exactly what comes and goes, within the poll or the call that it is due to, and never what did not
+// change.
+func TestListenerHearsWhatComesAndGoes(t *testing.T) {
+	for name, tc := range map[string]struct {
+		assignor stream.Assignor
+		first    [][]string // what the first member hears: alone, when the second joins, when it leaves, at Unsubscribe
+		second   [][]string
+	}{
+		"eager": {stream.RangeAssignor(),
+			[][]string{
+				{"assigned [a-0 a-1 a-2 a-3]"}, {"revoked [a-0 a-1 a-2 a-3]", "assigned [a-0 a-1]"},
+				{"revoked [a-0 a-1]", "assigned [a-0 a-1 a-2 a-3]"}, {"revoked [a-0 a-1 a-2 a-3]"},
+			},
+			[][]string{{"assigned [a-2 a-3]"}, {"revoked [a-2 a-3]"}}},
+		"cooperative": {stream.CooperativeStickyAssignor(),
+			[][]string{
+				{"assigned [a-0 a-1 a-2 a-3]"}, {"revoked [a-2 a-3]"}, {"assigned [a-2 a-3]"}, {"revoked [a-0 a-1 a-2 a-3]"},
+			},
+			[][]string{{"assigned [a-2 a-3]"}, {"revoked [a-2 a-3]"}}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+				create(t, eng, "a", 4)
+				// Range goes by the ids of members, which static ones can choose.
+				c := stream.ConsumerConfig{Assignors: []stream.Assignor{tc.assignor}}
+				a := newListener(t, eng, c)
+				testkit.Eq(t, "before the first poll", a.news(), nil)
+				settle(t, eng, a)
+				testkit.Eq(t, "alone", a.news(), tc.first[0])
+				b := newListener(t, eng, c)
+				settle(t, eng, a, b)
+				if name == "eager" && a.Group().MemberID > b.Group().MemberID {
+					return // the ids, which are random, fell the other way round
+				}
+				testkit.Eq(t, "first, with two", a.news(), tc.first[1])
+				testkit.Eq(t, "second, with two", b.news(), tc.second[0])
+				testkit.Check(t, b.Close(t.Context()))
+				testkit.Eq(t, "second, closed", b.news(), tc.second[1])
+				testkit.Eq(t, "first hears of it in its own poll", a.news(), nil)
+				settle(t, eng, a)
+				testkit.Eq(t, "first, alone again", a.news(), tc.first[2])
+				testkit.Check(t, a.Unsubscribe())
+				testkit.Eq(t, "first, unsubscribed", a.news(), tc.first[3])
+				testkit.Check(t, a.Close(t.Context()))
+				testkit.Eq(t, "closed without an assignment", a.news(), nil)
+			})
+		})
+	}
+}
+
+// The listener is called by the goroutine that polls, at the moment of the poll, and not between.
+func TestListenerIsCalledByTheGoroutineThatPolls(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		create(t, eng, "a", 2)
+		polls := false
+		a := newListener(t, eng, stream.ConsumerConfig{})
+		a.on = func(what string, _ []stream.TopicPartition) {
+			if !polls { // no lock: the race detector sees another goroutine
+				t.Errorf("%s outside a poll", what)
+			}
+		}
+		turn := func() {
+			polls = true
+			a.turn(t)
+			polls = false
+		}
+		turn()
+		b := newMember(t, eng, stream.ConsumerConfig{})
+		done := make(chan struct{})
+		go func() {
+			defer close(done)
+			b.turn(t)
+		}()
+		<-done
+		for range 3 {
+			turn()
+			b.turn(t)
+		}
+		owners(t, []*member{a, b}, 1, 1)
+		testkit.Check(t, b.Close(t.Context()))
+		synctest.Wait()
+		turn()
+		testkit.Eq(t, "heard", a.news(), []string{"assigned [a-0 a-1]", "revoked [a-1]", "assigned [a-1]"})
+	})
+}
+
+// E2, E5: a commit inside Revoked works, and who gets the partition goes on exactly there.
+func TestCommitInRevokedCoversWhatIsHandedOver(t *testing.T) {
+	for name, assignor := range assignors {
+		for how, commit := range map[string]func(t *testing.T, m *member) error{
+			"Commit":        func(t *testing.T, m *member) error { return m.Commit(t.Context()) },
+			"CommitRecords": func(t *testing.T, m *member) error { return m.CommitRecords(t.Context(), mine(m)...) },
+			"CommitAsync": func(t *testing.T, m *member) error {
+				done := make(chan error, 1)
+				m.CommitAsync(nil, func(_ stream.Offsets, err error) { done <- err })
+				return <-done
+			},
+			"automatic": nil,
+		} {
+			t.Run(name+" "+how, func(t *testing.T) {
+				streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+					create(t, eng, "a", 4)
+					for _, p := range partitionsOf("a", 0, 4) {
+						fill(t, eng, p, 0, 5)
+					}
+					c := stream.ConsumerConfig{Assignors: []stream.Assignor{assignor()}, ManualCommit: commit != nil}
+					var all []stream.Record
+					a, b := newListener(t, eng, c), newListener(t, eng, c)
+					a.all, b.all = &all, &all
+					revoked := 0
+					for _, m := range []*member{a, b} {
+						m.on = func(what string, tps []stream.TopicPartition) {
+							if what != "revoked" {
+								return
+							}
+							revoked += len(tps)
+							if commit != nil {
+								report(t, commit(t, m))
+							}
+							for _, p := range tps {
+								testkit.Eq(t, "committed", committed(t, m, p), testkit.Must(m.Position(p))(t))
+							}
+						}
+					}
+					settle(t, eng, a)
+					testkit.Eq(t, "read", len(a.got), 20)
+					settle(t, eng, a, b)
+					for _, p := range partitionsOf("a", 0, 4) {
+						fill(t, eng, p, 5, 8)
+					}
+					settle(t, eng, a, b)
+					testkit.Check(t, a.Close(t.Context()))
+					settle(t, eng, b)
+					if revoked == 0 {
+						t.Error("nothing was revoked")
+					}
+					for p, vs := range byPartition(all) {
+						testkit.Eq(t, p.String(), vs, numbers(0, 8))
+					}
+				})
+			})
+		}
+	}
+}
+
+// mine are the records that a member has read of what it has.
+func mine(m *member) (rs []stream.Record) {
+	for _, r := range m.got {
+		if slices.Contains(m.Assignment(), tp(r.Topic, r.Partition)) {
+			rs = append(rs, r)
+		}
+	}
+	return rs
+}
+
+// Members of a cooperative group read on during a rebalance that waits for a slow one, and commit.
+func TestCooperativeMembersReadOnDuringARebalance(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		create(t, eng, "a", 9)
+		slow, a, late := newListener(t, eng, stream.ConsumerConfig{}), newListener(t, eng,
+			stream.ConsumerConfig{}), newListener(t, eng, stream.ConsumerConfig{})
+		settle(t, eng, slow, a)
+		mine := a.Assignment()[0]
+		n := 0
+		goesOn := func(state string) {
+			t.Helper()
+			a.news()
+			for range 3 {
+				fill(t, eng, mine, n, n+2)
+				a.turn(t)
+				testkit.Eq(t, "read while "+state, a.read(), numbers(n, n+2))
+				n += 2
+				testkit.Check(t, a.Commit(t.Context()))
+				testkit.Eq(t, "committed", committed(t, a, mine), int64(n))
+				testkit.Eq(t, "heard", a.news(), nil)
+			}
+			testkit.Eq(t, "state", groupOf(t, eng).State, state)
+		}
+		late.turn(t)
+		goesOn("PreparingRebalance") // waits for the slow one
+		gone := newListener(t, eng, stream.ConsumerConfig{})
+		settle(t, eng, slow, a, late, gone)
+		mine = a.Assignment()[0]
+		n = int(endOf(t, eng, mine))
+		later := newListener(t, eng, stream.ConsumerConfig{})
+		later.turn(t)
+		late.turn(t)
+		a.turn(t)
+		slow.turn(t) // the last one that can join: it leads
+		testkit.Check(t, gone.Close(t.Context()))
+		goesOn("CompletingRebalance") // waits for its assignment
+		last := newListener(t, eng, stream.ConsumerConfig{})
+		last.turn(t)
+		goesOn("PreparingRebalance") // of another generation, before anybody has an assignment of the one that had begun
+		ms := []*member{slow, a, late, later, last}
+		settle(t, eng, ms...)
+		owners(t, ms, 1, 2)
+		for _, m := range ms {
+			for _, s := range m.news() {
+				if strings.HasPrefix(s, "lost") {
+					t.Errorf("%s", s)
+				}
+			}
+		}
+	})
+}
+
+// A panic in a listener is contained: the poll goes on, and so does the group.
+func TestListenerThatPanics(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		create(t, eng, "a", 2)
+		a, b := newListener(t, eng, stream.ConsumerConfig{}), newListener(t, eng, stream.ConsumerConfig{})
+		for _, m := range []*member{a, b} {
+			m.on = func(what string, _ []stream.TopicPartition) { panic(what) }
+		}
+		fill(t, eng, tp("a", 0), 0, 3)
+		settle(t, eng, a)
+		settle(t, eng, a, b)
+		owners(t, []*member{a, b}, 1, 1)
+		testkit.Eq(t, "read", a.read(), numbers(0, 3))
+		testkit.Check(t, a.Unsubscribe())
+		testkit.Check(t, a.Close(t.Context()))
+		settle(t, eng, b)
+		testkit.Eq(t, "owned", len(b.Assignment()), 2)
+	})
+}
+
+// Poll from a listener is an error at once, whichever call the listener is called by, and so are the loops. Other calls
+// work.
+func TestListenerDoesNotPoll(t *testing.T) {
+	for name, call := range map[string]func(t *testing.T, m *member) error{
+		"Unsubscribe": func(t *testing.T, m *member) error { return m.Unsubscribe() },
+		"Assign":      func(t *testing.T, m *member) error { return m.Assign(tp("a", 0)) },
+		"Close":       func(t *testing.T, m *member) error { return m.Close(t.Context()) },
+		"Subscribe":   func(t *testing.T, m *member) error { return m.Subscribe("b") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+				create(t, eng, "a", 2)
+				create(t, eng, "b", 1)
+				fill(t, eng, tp("a", 0), 0, 3)
+				m := newListener(t, eng, stream.ConsumerConfig{MaxWait: time.Second})
+				calls := 0
+				m.on = func(what string, tps []stream.TopicPartition) {
+					calls++
+					if rs, err := m.Poll(t.Context(), 1); err == nil {
+						t.Errorf("Poll in %s: %d records and no error", what, len(rs))
+					}
+					if _, err := m.PollInto(t.Context(), make([]stream.Record, 1)); err == nil {
+						t.Errorf("PollInto in %s: no error", what)
+					}
+					ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+					defer cancel()
+					for _, err := range m.Records(ctx) {
+						if err == nil || ctx.Err() != nil {
+							t.Errorf("Records in %s: %v", what, err)
+						}
+						break
+					}
+					if what == "assigned" && tps[0] == tp("a", 0) {
+						testkit.Check(t, m.Seek(tp("a", 0), 1))
+						m.Pause(tp("a", 1))
+						testkit.Eq(t, "assignment", m.Assignment(), tps)
+						testkit.Eq(t, "lag", testkit.Must(m.Lag(t.Context(), tp("a", 0)))(t)[tp("a", 0)].Records, 2)
+					}
+				}
+				lasts(t, "first poll", 0, func() { m.turn(t) })
+				testkit.Eq(t, "read", m.read(), numbers(1, 3))
+				testkit.Eq(t, "paused", m.Paused(), []stream.TopicPartition{tp("a", 1)})
+				lasts(t, name, 0, func() { testkit.Check(t, call(t, m)) })
+				if name == "Subscribe" {
+					_, _ = m.Poll(t.Context(), 1)
+				}
+				if calls < 2 {
+					t.Errorf("the listener was called %d times", calls)
+				}
+			})
+		})
+	}
+}
+
+// A listener may change the subscription: it is told of a change once, and not of the change that it makes within.
+func TestListenerChangesTheSubscription(t *testing.T) {
+	for name, call := range map[string]func(m *member) error{
+		"Unsubscribe": func(m *member) error { return m.Unsubscribe() },
+		"Assign":      func(m *member) error { return m.Assign(tp("a", 0)) },
+		"Subscribe":   func(m *member) error { return m.Subscribe("b") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+				create(t, eng, "a", 1)
+				create(t, eng, "b", 1)
+				m := newListener(t, eng, stream.ConsumerConfig{})
+				calls := 0
+				m.on = func(what string, _ []stream.TopicPartition) {
+					if what == "revoked" {
+						if calls++; calls < 5 { // else the stack overflows
+							testkit.Check(t, call(m))
+						}
+					}
+				}
+				m.turn(t)
+				testkit.Check(t, m.Unsubscribe())
+				testkit.Eq(t, "calls", calls, 1)
+			})
+		})
+	}
+}
+
+// A listener hears of what its consumer has lost also if that does not poll any more, but closes.
+func TestClosingConsumerHearsWhatItHasLost(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		create(t, eng, "a", 1)
+		for _, end := range []func(m *member) error{
+			func(m *member) error { return m.Close(t.Context()) },
+			func(m *member) error { return errors.Join(m.Unsubscribe(), m.Close(t.Context())) },
+		} {
+			m := newListener(t, eng, stream.ConsumerConfig{MaxPollInterval: limit})
+			m.turn(t)
+			time.Sleep(2 * limit)
+			testkit.Check(t, end(m))
+			testkit.Eq(t, "heard", m.news(), []string{"assigned [a-0]", "lost [a-0]"})
+		}
+	})
+}
+
+// A busy is a member whose listener takes its time over one kind of news, after which it commits if partitions go. It
+// keeps what each partition was told of.
+type busy struct {
+	*member
+	event   string // that takes its time
+	entered chan struct{}
+	life    map[stream.TopicPartition][]string
+}
+
+func nothing(*testing.T, *busy) {}
+
+const atIt = 10 * time.Second // is how long the listener of a busy member takes
+
+// newBusy returns a busy member. While its listener is at it, other has none of the partitions that are going; within
+// is called in it, in the end.
+func newBusy(
+	t *testing.T, eng *stream.Engine, event string, assignor stream.Assignor, other *member,
+	within func(t *testing.T, b *busy),
+) *busy {
+	b := &busy{event: event, entered: make(chan struct{}), life: map[stream.TopicPartition][]string{}}
+	first := true
+	b.member = newListener(t, eng, stream.ConsumerConfig{
+		Assignors: []stream.Assignor{assignor}, ManualCommit: true, MaxPollInterval: limit,
+	})
+	b.on = func(what string, tps []stream.TopicPartition) {
+		for _, p := range tps {
+			b.life[p] = append(b.life[p], what)
+		}
+		at := what == event && first
+		if at {
+			first = false
+			close(b.entered)
+			for range atIt / time.Second {
+				time.Sleep(time.Second)
+				for _, p := range other.Assignment() {
+					if what != "lost" && slices.Contains(tps, p) {
+						t.Errorf("%v has two owners", p)
+					}
+				}
+			}
+		}
+		if what == "revoked" {
+			if err := b.Commit(t.Context()); err != nil {
+				t.Errorf("commit in Revoked: %v", err)
+			}
+		}
+		if at {
+			within(t, b)
+		}
+	}
+	return b
+}
+
+// poll polls once, on any goroutine.
+func (b *busy) poll(t *testing.T) error {
+	rs, err := b.Poll(t.Context(), 0)
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.got = append(b.got, rs...)
+	return err
+}
+
+// begin brings b's poll to the moment when the listener takes its time, beside another member whose loop reads all the
+// time, and which begins with start.
+func (b *busy) begin(t *testing.T, start func()) (polled chan error) {
+	if b.event == "assigned" {
+		start()
+	}
+	if b.event != "assigned" {
+		for range 3 {
+			testkit.Check(t, b.poll(t))
+		}
+		start()
+		synctest.Wait()
+	}
+	if b.event == "lost" {
+		time.Sleep(2 * limit)
+	}
+	polled = make(chan error, 1)
+	go func() {
+		for {
+			if err := b.poll(t); err != nil {
+				polled <- err
+				return
+			}
+			select {
+			case <-b.entered:
+				polled <- nil
+				return
+			case <-time.After(time.Millisecond):
+			}
+		}
+	}()
+	<-b.entered
+	return polled
+}
+
+var changes = map[string]struct {
+	call  func(t *testing.T, b *busy) error
+	waits bool // for a listener that runs
+	stays bool // in the group
+	ends  error
+}{
+	"Unsubscribe": {func(_ *testing.T, b *busy) error { return b.Unsubscribe() }, true, false, stream.ErrNoSubscription},
+	"Assign":      {func(_ *testing.T, b *busy) error { return b.Assign(tp("b", 0)) }, true, false, nil},
+	"Close":       {func(t *testing.T, b *busy) error { return b.Close(t.Context()) }, true, false, stream.ErrClosed},
+	"Subscribe":   {func(_ *testing.T, b *busy) error { return b.Subscribe("a") }, false, true, nil},
+}
+
+// onEvents runs fn for each kind of news, with an assignor that gives everything up in a rebalance, and with one that
+// does not.
+func onEvents(t *testing.T, fn func(t *testing.T, event string, assignor stream.Assignor)) {
+	for _, event := range []string{"assigned", "revoked", "lost"} {
+		for _, name := range []string{"range", "cooperative sticky"} {
+			t.Run(event+" "+name, func(t *testing.T) { fn(t, event, assignors[name]()) })
+		}
+	}
+}
+
+// onBusy runs fn with a member whose listener takes its time, and with another one that reads all the time. In the end
+// each partition has had its news in turn, and each record one reader.
+func onBusy(
+	t *testing.T, event string, assignor stream.Assignor, within func(t *testing.T, b *busy),
+	fn func(t *testing.T, b *busy, polled chan error, settled func(stays bool)),
+) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		create(t, eng, "a", 4)
+		create(t, eng, "b", 1)
+		for _, p := range partitionsOf("a", 0, 4) {
+			fill(t, eng, p, 0, 5)
+		}
+		var wg sync.WaitGroup
+		var read []stream.Record
+		other := newMember(t, eng, stream.ConsumerConfig{Assignors: []stream.Assignor{assignor}, MaxWait: forever})
+		testkit.Check(t, other.Unsubscribe())
+		b := newBusy(t, eng, event, assignor, other, within)
+		polled := b.begin(t, func() {
+			testkit.Check(t, other.Subscribe("a"))
+			wg.Go(func() {
+				for r, err := range other.Records(t.Context()) {
+					if err != nil {
+						wantErr(t, err, stream.ErrClosed)
+						return
+					}
+					read = append(read, r)
+				}
+			})
+		})
+		fn(t, b, polled, func(stays bool) {
+			t.Helper()
+			b.on = nil // it commits no more, and there is nothing left to commit
+			if stays {
+				for range 5 {
+					testkit.Check(t, b.poll(t))
+					synctest.Wait()
+				}
+				owners(t, []*member{b.member, other}, 2, 2)
+				testkit.Check(t, b.Commit(t.Context()))
+				return
+			}
+			synctest.Wait()
+			testkit.Eq(t, "members", len(groupOf(t, eng).Members), 1)
+			testkit.Eq(t, "the other one has", other.Assignment(), partitionsOf("a", 0, 4))
+		})
+		testkit.Check(t, b.Close(t.Context()))
+		synctest.Wait()
+		testkit.Eq(t, "the other one has in the end", other.Assignment(), partitionsOf("a", 0, 4))
+		testkit.Check(t, other.Close(t.Context()))
+		wg.Wait()
+		for p, told := range b.life {
+			for i, what := range told {
+				if (what == "assigned") != (i%2 == 0) {
+					t.Errorf("%v was told of %v", p, told)
+				}
+			}
+		}
+		if event != "lost" { // else what was not committed is read again
+			for p, vs := range byPartition(append(b.got, read...)) {
+				testkit.Eq(t, p.String(), sortedValues(vs), numbers(0, 5))
+			}
+		}
+	})
+}
+
+// E1, E2, F1: while a listener runs, calls of other goroutines that take the member out of its group wait for it:
+// nobody else has its partitions so long, a commit within Revoked counts, and each partition is told of once.
+func TestCallsWaitForTheListener(t *testing.T) {
+	onEvents(t, func(t *testing.T, event string, assignor stream.Assignor) {
+		for name, change := range changes {
+			t.Run(name, func(t *testing.T) {
+				onBusy(t, event, assignor, nothing, func(t *testing.T, b *busy, polled chan error, settled func(bool)) {
+					time.Sleep(time.Second)
+					var took time.Duration
+					if change.waits {
+						took = atIt - time.Second
+					}
+					lasts(t, name, took, func() { testkit.Check(t, change.call(t, b)) })
+					<-polled
+					settled(change.stays)
+				})
+			})
+		}
+	})
+}
+
+// B4: a poll of another goroutine waits until the listener has returned, and no longer than its context.
+func TestPollWaitsForTheListenerOfAnother(t *testing.T) {
+	onEvents(t, func(t *testing.T, event string, assignor stream.Assignor) {
+		onBusy(t, event, assignor, nothing, func(t *testing.T, b *busy, polled chan error, settled func(bool)) {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			lasts(t, "a poll that has less time", time.Second, func() {
+				_, err := b.Poll(ctx, 1)
+				wantErr(t, err, context.DeadlineExceeded)
+			})
+			lasts(t, "the poll", atIt-time.Second, func() {
+				testkit.Check(t, b.poll(t))
+			})
+			if err := <-polled; event != "lost" {
+				testkit.Check(t, err)
+			}
+			settled(true)
+		})
+	})
+}
+
+// F1: the same calls from within the listener wait for nobody, and are carried out; Poll is an error.
+func TestCallsFromWithinTheListener(t *testing.T) {
+	onEvents(t, func(t *testing.T, event string, assignor stream.Assignor) {
+		for name, change := range changes {
+			t.Run(name, func(t *testing.T) {
+				within := func(t *testing.T, b *busy) {
+					_, err := b.Poll(t.Context(), 1)
+					wantErr(t, err, stream.ErrRebalance)
+					lasts(t, name, 0, func() { testkit.Check(t, change.call(t, b)) })
+					if name == "Close" {
+						lasts(t, "Close again", 0, func() { testkit.Check(t, b.Close(t.Context())) })
+					}
+				}
+				onBusy(t, event, assignor, within, func(t *testing.T, b *busy, polled chan error, settled func(bool)) {
+					var late *stream.PollTimeoutError
+					if err := <-polled; err != nil && !errors.Is(err, change.ends) && !errors.As(err, &late) {
+						t.Errorf("the poll ends with %v", err)
+					}
+					settled(change.stays)
+				})
+			})
+		}
+	})
+}

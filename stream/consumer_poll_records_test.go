@@ -1,0 +1,481 @@
+package stream_test
+
+import (
+	"context"
+	"errors"
+	"strconv"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/streamtest"
+)
+
+// looped has a topic "a" with ten records and a consumer of group g for the loops of these tests.
+func looped(t *testing.T, eng *stream.Engine, c stream.ConsumerConfig) stream.Consumer {
+	t.Helper()
+	create(t, eng, "a", 1)
+	fill(t, eng, tp("a", 0), 0, 10)
+	c.Group, c.Topics, c.Reset, c.MaxWait = "g", []string{"a"}, stream.ResetEarliest, forever
+	return newConsumer(t, eng, c)
+}
+
+// take collects n values from a loop that it leaves by break.
+func take(t *testing.T, c stream.Consumer, n int) (got []string) {
+	t.Helper()
+	for r, err := range c.Records(t.Context()) {
+		testkit.Check(t, err)
+		if got = append(got, string(r.Value)); len(got) == n {
+			break
+		}
+	}
+	return got
+}
+
+func TestLoopThatIsLeftGoesOnWithTheNextRecord(t *testing.T) {
+	onGrounds(t, func(t *testing.T, g *ground) {
+		c := looped(t, g.open(), stream.ConsumerConfig{})
+		testkit.Eq(t, "first loop", take(t, c, 3), numbers(0, 3))
+		testkit.Eq(t, "position", testkit.Must(c.Position(tp("a", 0)))(t), 3)
+		testkit.Eq(t, "second loop", take(t, c, 2), numbers(3, 5))
+		testkit.Eq(t, "poll", poll(t, c, 2), numbers(5, 7))
+		records := c.Records(t.Context())
+		for range 2 { // an iterator can be used again
+			for r, err := range records {
+				testkit.Check(t, err)
+				testkit.Eq(t, "position in the body", testkit.Must(c.Position(tp("a", 0)))(t), r.Offset+1)
+				break
+			}
+		}
+		testkit.Eq(t, "rest", take(t, c, 1), numbers(9, 10))
+	})
+}
+
+func TestCommitInTheBodyCoversThisRecordAndNoneBehind(t *testing.T) {
+	onGrounds(t, func(t *testing.T, g *ground) {
+		c := looped(t, g.open(), stream.ConsumerConfig{ManualCommit: true})
+		for r, err := range c.Records(t.Context()) {
+			testkit.Check(t, err)
+			if r.Offset%2 == 0 {
+				testkit.Check(t, c.Commit(t.Context()))
+			}
+			testkit.Eq(t, "committed", committed(t, c, tp("a", 0)), r.Offset/2*2+1)
+			if r.Offset == 9 {
+				break
+			}
+		}
+	})
+}
+
+func TestSeekInTheBodyIsObeyedAtOnce(t *testing.T) {
+	onGrounds(t, func(t *testing.T, g *ground) {
+		c := looped(t, g.open(), stream.ConsumerConfig{})
+		var got []string
+		for r, err := range c.Records(t.Context()) {
+			testkit.Check(t, err)
+			got = append(got, string(r.Value))
+			switch len(got) {
+			case 2:
+				testkit.Check(t, c.Seek(tp("a", 0), 8))
+			case 4:
+				testkit.Check(t, c.SeekToStart())
+				testkit.Check(t, c.Commit(t.Context()))
+				testkit.Eq(t, "committed", committed(t, c, tp("a", 0)), 0)
+			}
+			if len(got) == 5 {
+				break
+			}
+		}
+		testkit.Eq(t, "values", got, []string{"0", "1", "8", "9", "0"})
+	})
+}
+
+// What the caller gives up or pauses in the body is not handed over behind its back, and comes when it is taken up
+// again.
+func TestPauseAndAssignInTheBodyAreObeyedAtOnce(t *testing.T) {
+	for _, how := range []string{"Pause", "Assign"} {
+		t.Run(how, func(t *testing.T) {
+			eng := streamtest.New(t)
+			c := looped(t, eng, stream.ConsumerConfig{})
+			create(t, eng, "b", 1)
+			var got []string
+			for r, err := range c.Records(t.Context()) {
+				testkit.Check(t, err)
+				got = append(got, r.Topic+string(r.Value))
+				if len(got) == 1 {
+					if how == "Pause" {
+						testkit.Check(t, c.Assign(tp("a", 0), tp("b", 0)))
+						c.Pause(tp("a", 0))
+					} else {
+						testkit.Check(t, c.Assign(tp("b", 0)))
+					}
+					fill(t, eng, tp("b", 0), 0, 1)
+				}
+				if len(got) == 2 {
+					break
+				}
+			}
+			testkit.Eq(t, "values", got, []string{"a0", "b0"})
+			if how == "Pause" {
+				c.Resume(tp("a", 0))
+				testkit.Eq(t, "resumed", poll(t, c, 1), []string{"1"})
+			}
+		})
+	}
+}
+
+func TestLoopEndsWithItsContext(t *testing.T) {
+	eng := streamtest.New(t)
+	c := looped(t, eng, stream.ConsumerConfig{})
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	var got []string
+	var errs []error
+	for r, err := range c.Records(ctx) {
+		if err != nil {
+			errs = append(errs, err)
+			continue
+		}
+		if got = append(got, string(r.Value)); len(got) == 10 {
+			cancel()
+		}
+	}
+	testkit.Eq(t, "values", got, numbers(0, 10))
+	testkit.Eq(t, "errors", errs, []error{context.Canceled})
+}
+
+func TestLoopEndsWhenTheConsumerCloses(t *testing.T) {
+	onGrounds(t, func(t *testing.T, g *ground) {
+		c := looped(t, g.open(), stream.ConsumerConfig{})
+		var n int
+		var last error
+		closed := make(chan error, 1)
+		for _, err := range c.Records(t.Context()) {
+			if last = err; err != nil {
+				continue
+			}
+			if n++; n == 10 {
+				go func() { closed <- c.Close(context.Background()) }()
+			}
+		}
+		wantErr(t, last, stream.ErrClosed)
+		testkit.Check(t, <-closed)
+		testkit.Eq(t, "records", n, 10)
+	})
+}
+
+func TestLoopYieldsPartitionErrorsAndGoesOn(t *testing.T) {
+	eng := streamtest.New(t)
+	create(t, eng, "a", 2)
+	fill(t, eng, tp("a", 0), 0, 3)
+	c := newConsumer(t, eng, stream.ConsumerConfig{Reset: stream.ResetNone, MaxWait: forever})
+	testkit.Check(t, c.Assign(tp("a", 0), tp("a", 1)))
+	testkit.Check(t, c.Seek(tp("a", 0), 0))
+	var got []string
+	failures := 0
+	for r, err := range c.Records(t.Context()) {
+		var part *stream.PartitionError
+		switch {
+		case errors.As(err, &part):
+			testkit.Eq(t, "partition", part.TopicPartition, tp("a", 1))
+			wantErr(t, err, stream.ErrNoOffset)
+			failures++
+		case err != nil:
+			t.Fatal(err)
+		default:
+			got = append(got, string(r.Value))
+		}
+		if len(got) == 3 && failures == 1 {
+			break
+		}
+	}
+	testkit.Eq(t, "values", got, numbers(0, 3))
+}
+
+// Close commits what was handed over and dealt with: not records that were fetched and not yielded, and not the one
+// whose body has not reached its end, however the loop is left. An explicit Commit covers the latter.
+func TestCloseDoesNotCommitAnUnfinishedBody(t *testing.T) {
+	for name, leave := range map[string]func(t *testing.T, c stream.Consumer){
+		"Close in the body": func(t *testing.T, c stream.Consumer) {
+			for r, err := range c.Records(t.Context()) {
+				if err != nil {
+					break
+				}
+				if r.Offset == 4 {
+					testkit.Check(t, c.Close(t.Context()))
+				}
+			}
+		},
+		"Close beside the body": func(t *testing.T, c stream.Consumer) {
+			for r, err := range c.Records(t.Context()) {
+				if err != nil {
+					break
+				}
+				if r.Offset == 4 {
+					done := make(chan error)
+					go func() { done <- c.Close(context.Background()) }()
+					testkit.Check(t, <-done)
+				}
+			}
+		},
+		"return from the body": func(t *testing.T, c stream.Consumer) {
+			_ = func() error {
+				for r, err := range c.Records(t.Context()) {
+					testkit.Check(t, err)
+					if r.Offset == 4 {
+						return errors.New("the handler failed")
+					}
+				}
+				return nil
+			}()
+		},
+		"panic in the body": func(t *testing.T, c stream.Consumer) {
+			defer func() { _ = recover() }()
+			for r, err := range c.Records(t.Context()) {
+				testkit.Check(t, err)
+				if r.Offset == 4 {
+					panic("the handler failed")
+				}
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			eng := streamtest.New(t)
+			c := looped(t, eng, stream.ConsumerConfig{})
+			leave(t, c)
+			testkit.Check(t, c.Close(t.Context()))
+			next := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest})
+			testkit.Eq(t, "committed", committed(t, next, tp("a", 0)), 4)
+			testkit.Eq(t, "the next member", poll(t, next, 1), []string{"4"})
+		})
+	}
+}
+
+// With a commit in the body the record counts, and Close does not take it back.
+func TestCommitInTheBodyThenCloseKeepsIt(t *testing.T) {
+	eng := streamtest.New(t)
+	c := looped(t, eng, stream.ConsumerConfig{})
+	for r, err := range c.Records(t.Context()) {
+		testkit.Check(t, err)
+		if r.Offset == 4 {
+			testkit.Check(t, c.Commit(t.Context()))
+			break
+		}
+	}
+	testkit.Check(t, c.Close(t.Context()))
+	testkit.Eq(t, "committed", committed(t, newConsumer(t, eng, stream.ConsumerConfig{Group: "g"}), tp("a", 0)), 5)
+}
+
+func TestLoopReadsManyPartitionsInOrderOfEach(t *testing.T) {
+	onGrounds(t, func(t *testing.T, g *ground) {
+		eng := g.open()
+		create(t, eng, "a", 4)
+		for n := range int32(4) {
+			fill(t, eng, tp("a", n), 0, 400)
+		}
+		c := newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}, Reset: stream.ResetEarliest})
+		var next [4]int
+		n := 0
+		for r, err := range c.Records(t.Context()) {
+			testkit.Check(t, err)
+			testkit.Eq(t, "value", string(r.Value), strconv.Itoa(next[r.Partition]))
+			next[r.Partition]++
+			if n++; n == 1600 {
+				break
+			}
+		}
+	})
+}
+
+// The other methods may be called while a loop runs: what it has fetched from a partition that is given up meanwhile is
+// dropped.
+func TestLoopSurvivesAnAssignmentThatChangesBesideIt(t *testing.T) {
+	eng := streamtest.New(t)
+	create(t, eng, "a", 1)
+	fill(t, eng, tp("a", 0), 0, 100)
+	c := newConsumer(t, eng, stream.ConsumerConfig{Reset: stream.ResetEarliest})
+	stop := make(chan struct{})
+	ended := make(chan struct{})
+	go func() {
+		defer close(ended)
+		for {
+			select {
+			case <-stop:
+				return
+			default:
+			}
+			n := 0
+			for _, err := range c.Records(t.Context()) {
+				if err != nil && !errors.Is(err, stream.ErrNoSubscription) {
+					t.Error(err)
+				}
+				if n++; err != nil || n == 3 {
+					break
+				}
+			}
+		}
+	}()
+	for range 20_000 {
+		testkit.Check(t, c.Assign(tp("a", 0)))
+		testkit.Check(t, c.Unsubscribe())
+	}
+	close(stop)
+	<-ended
+}
+
+// A Seek beside a loop is obeyed, also if it comes while the loop fetches: what was fetched from the old place is
+// dropped.
+func TestSeekBesideALoopIsNotLost(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		create(t, eng, "a", 1)
+		c := newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}, Reset: stream.ResetEarliest, MaxWait: forever})
+		p := newProducer(t, eng, stream.ProducerConfig{Acks: stream.AcksWritten})
+		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+		ctx, cancel := context.WithCancel(t.Context())
+		var mu sync.Mutex
+		firsts := 0 // how often the loop has yielded the first record
+		ended := make(chan struct{})
+		go func() {
+			defer close(ended)
+			for r, err := range c.Records(ctx) {
+				if err != nil && !errors.Is(err, context.Canceled) {
+					t.Error(err)
+				}
+				if err == nil && r.Offset == 0 {
+					mu.Lock()
+					firsts++
+					mu.Unlock()
+				}
+			}
+		}()
+		for round := range 500 {
+			synctest.Wait()
+			mu.Lock()
+			before := firsts
+			mu.Unlock()
+			// The record wakes the loop, so that the Seek meets its fetch.
+			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+			testkit.Check(t, c.Seek(tp("a", 0), 0))
+			synctest.Wait()
+			mu.Lock()
+			if firsts == before {
+				t.Errorf("round %d: the Seek was lost", round)
+			}
+			mu.Unlock()
+			if t.Failed() {
+				break
+			}
+		}
+		cancel()
+		<-ended
+	})
+}
+
+// A Records loop drops the records that it has fetched ahead once the consumer learns that the partition has lost
+// them. It goes on with the records that have those offsets now.
+func TestRecordsLoopDropsLostRecords(t *testing.T) {
+	const durable = 2
+	for name, yielded := range map[string]int{
+		"position before the loss": durable - 1,
+		"position at the loss":     durable,
+		"position inside the loss": durable + 1,
+	} {
+		t.Run(name, func(t *testing.T) {
+			onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+				p := newProducer(t, eng, stream.ProducerConfig{})
+				for _, v := range numbers(0, durable) {
+					put(t, p, tp("a", 0), v)
+				}
+				fill(t, eng, tp("a", 0), durable, 6) // not synced
+				m := newMember(t, eng, stream.ConsumerConfig{ManualCommit: true})
+				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+				defer cancel()
+				var got []string
+				for r, err := range m.Records(ctx) {
+					if err != nil {
+						wantErr(t, err, context.DeadlineExceeded)
+						break
+					}
+					if got = append(got, string(r.Value)); len(got) == yielded {
+						lose(t, d.Sim, eng)
+						testkit.Eq(t, "log end after the failure", endOf(t, eng, tp("a", 0)), durable)
+						fill(t, eng, tp("a", 0), 100, 105)
+						testkit.Check(t, m.Commit(ctx)) // the consumer learns of the loss
+					}
+				}
+				want := append(numbers(0, max(yielded, durable)), numbers(100, 105)...)
+				testkit.Eq(t, "records yielded when 2 to 5 are lost during the loop", got, want)
+			})
+		})
+	}
+}
+
+// B1: what a loop has yielded with Borrow is the caller's until the next poll, also when the loop is left in the middle
+// of what it has fetched and the segment is deleted then. The next poll goes on with the record behind, or where the
+// log begins by now.
+func TestBorrowedRecordsOutliveTheLoop(t *testing.T) {
+	for _, deleted := range []bool{false, true} {
+		t.Run(map[bool]string{true: "segment deleted", false: "segment there"}[deleted], func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				eng := testkit.Must(stream.Open(t.TempDir(), &stream.Options{MinFree: -1, CleanInterval: time.Second}))(t)
+				defer func() { testkit.Check(t, eng.Close()) }()
+				testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{SegmentBytes: 1 << 12}))
+				fill(t, eng, tp("a", 0), 0, 5000)
+				c := newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}, Reset: stream.ResetEarliest, Borrow: true})
+				var got []stream.Record
+				for r, err := range c.Records(t.Context()) {
+					testkit.Check(t, err)
+					if got = append(got, r); len(got) == 3 {
+						break
+					}
+				}
+				next := numbers(3, 4)
+				if deleted {
+					testkit.Check(t, eng.Admin().DeleteRecords(t.Context(), map[stream.TopicPartition]int64{tp("a", 0): 4999}))
+					next = numbers(4999, 5000)
+				}
+				time.Sleep(time.Minute)
+				synctest.Wait()
+				testkit.Eq(t, "yielded", values(got), numbers(0, 3))
+				testkit.Eq(t, "polled", poll(t, c, 1), next)
+			})
+		})
+	}
+}
+
+// A poll, or another loop, in a loop's body goes on behind the record in the body; nothing is passed over and nothing
+// comes twice.
+func TestPollInTheBodyOfALoop(t *testing.T) {
+	eng := streamtest.New(t)
+	create(t, eng, "a", 1)
+	fill(t, eng, tp("a", 0), 0, 600)
+	c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest})
+	var got []string
+	for r, err := range c.Records(t.Context()) {
+		testkit.Check(t, err)
+		got = append(got, string(r.Value))
+		switch len(got) {
+		case 1:
+			got = append(got, values(testkit.Must(c.Poll(t.Context(), 10))(t))...)
+			testkit.Check(t, c.Commit(t.Context()))
+			testkit.Eq(t, "committed", committed(t, c, tp("a", 0)), 11)
+		case 20:
+			for r, err := range c.Records(t.Context()) {
+				testkit.Check(t, err)
+				got = append(got, string(r.Value))
+				if len(got) == 30 {
+					break
+				}
+			}
+		}
+		if len(got) == 600 {
+			break
+		}
+	}
+	for i, v := range got {
+		testkit.Eq(t, "record", v, strconv.Itoa(i))
+	}
+}

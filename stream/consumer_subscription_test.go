@@ -1,0 +1,276 @@
+package stream_test
+
+import (
+	"errors"
+	"regexp"
+	"slices"
+	"strconv"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/streamtest"
+)
+
+func TestAssignReadsThesePartitionsAndKeepsPositionsOfThoseThatStay(t *testing.T) {
+	onGrounds(t, func(t *testing.T, g *ground) {
+		eng := g.open()
+		create(t, eng, "a", 2)
+		create(t, eng, "b", 1)
+		for _, p := range []stream.TopicPartition{tp("a", 0), tp("a", 1), tp("b", 0)} {
+			fill(t, eng, p, 0, 5)
+		}
+		c := newConsumer(t, eng, stream.ConsumerConfig{Reset: stream.ResetEarliest})
+		_, err := c.Poll(t.Context(), 1)
+		wantErr(t, err, stream.ErrNoSubscription)
+		wantErr(t, c.Assign(tp("a", 0), tp("a", 2)), stream.ErrUnknownTopic)
+		wantErr(t, c.Assign(tp("a", -1)), stream.ErrUnknownTopic)
+		wantErr(t, c.Assign(tp("c", 0)), stream.ErrUnknownTopic)
+
+		testkit.Check(t, c.Assign(tp("b", 0), tp("a", 1), tp("b", 0)))
+		testkit.Eq(t, "assignment, by topic and number", c.Assignment(), []stream.TopicPartition{tp("a", 1), tp("b", 0)})
+		testkit.Eq(t, "polled", len(poll(t, c, 20)), 10)
+		fill(t, eng, tp("b", 0), 5, 6)
+		testkit.Check(t, c.Assign(tp("a", 0), tp("b", 0)))
+		got := values(testkit.Must(c.Poll(t.Context(), 20))(t))
+		slices.Sort(got)
+		testkit.Eq(t, "polled", got, numbers(0, 6))
+		_, err = c.Position(tp("a", 1))
+		wantErr(t, err, stream.ErrNotAssigned)
+		wantErr(t, c.Seek(tp("a", 1), 0), stream.ErrNotAssigned)
+		wantErr(t, c.SeekToStart(tp("a", 1)), stream.ErrNotAssigned)
+		wantErr(t, c.SeekToEnd(tp("a", 1)), stream.ErrNotAssigned)
+		wantErr(t, c.SeekToTime(t.Context(), time.Unix(0, 0), tp("a", 1)), stream.ErrNotAssigned)
+
+		testkit.Check(t, c.Unsubscribe())
+		_, err = c.Poll(t.Context(), 1)
+		wantErr(t, err, stream.ErrNoSubscription)
+	})
+}
+
+// Topics and partitions that are made after the subscription are read from their first record, whatever the reset
+// policy: nothing falls between their making and the poll that finds them.
+func TestSubscriptionTakesInWhatIsMadeLater(t *testing.T) {
+	onGrounds(t, func(t *testing.T, g *ground) {
+		eng := g.open()
+		for _, reset := range []stream.Reset{stream.ResetLatest, stream.ResetEarliest, stream.ResetNone} {
+			suffix := strconv.Itoa(int(reset))
+			create(t, eng, "there"+suffix, 1)
+			create(t, eng, "grows"+suffix, 1)
+			group := ""
+			if reset == stream.ResetNone {
+				group = "g" // gives the partitions that are there an offset
+				c := newConsumer(t, eng, stream.ConsumerConfig{Group: group})
+				testkit.Check(t, c.CommitOffsets(t.Context(), stream.Offsets{tp("there2", 0): {}, tp("grows2", 0): {}}))
+			}
+			named := newConsumer(t, eng, stream.ConsumerConfig{
+				Group: group, Reset: reset, Topics: []string{"there" + suffix, "grows" + suffix, "later" + suffix},
+			})
+			pattern := newConsumer(t, eng, stream.ConsumerConfig{Reset: reset})
+			if reset == stream.ResetNone {
+				pattern = newConsumer(t, eng, stream.ConsumerConfig{Group: "g2", Reset: reset})
+				testkit.Check(t, pattern.CommitOffsets(t.Context(), stream.Offsets{tp("there2", 0): {}, tp("grows2", 0): {}}))
+			}
+			testkit.Check(t, pattern.SubscribeRegexp(regexp.MustCompile("[a-z]+"+suffix)))
+			for _, c := range []stream.Consumer{named, pattern} {
+				testkit.Eq(t, "nothing yet", poll(t, c, 10), []string{})
+			}
+			testkit.Check(t, eng.Admin().AddPartitions(t.Context(), "grows"+suffix, 2))
+			create(t, eng, "later"+suffix, 1)
+			fill(t, eng, tp("grows"+suffix, 1), 0, 1)
+			fill(t, eng, tp("later"+suffix, 0), 1, 2)
+			for _, c := range []stream.Consumer{named, pattern} {
+				got := poll(t, c, 10)
+				slices.Sort(got)
+				testkit.Eq(t, "what was made later", got, numbers(0, 2))
+			}
+		}
+	})
+}
+
+func TestSubscribeRegexpMatchesWholeNames(t *testing.T) {
+	eng := streamtest.New(t)
+	all := []string{"a", "ab", "abc", "b", "orders", "orders-eu"}
+	for _, name := range all {
+		create(t, eng, name, 1)
+	}
+	c := newConsumer(t, eng, stream.ConsumerConfig{})
+	for _, tc := range []struct {
+		re   string
+		want []string
+	}{
+		{"a", []string{"a"}},
+		{"ab?", []string{"a", "ab"}},
+		{"b", []string{"b"}},
+		{"^a.*$", []string{"a", "ab", "abc"}},
+		{".*", all},
+		{"", nil},
+		{"a|ab", []string{"a", "ab"}},
+		{"orders|orders-eu", []string{"orders", "orders-eu"}},
+		{"(a|ab)(c|bcd|b)?", []string{"a", "ab", "abc"}},
+		{"a.*?", []string{"a", "ab", "abc"}},
+	} {
+		testkit.Check(t, c.SubscribeRegexp(regexp.MustCompile(tc.re)))
+		var got []string
+		for _, a := range c.Assignment() {
+			got = append(got, a.Topic)
+		}
+		if !slices.Equal(got, tc.want) {
+			t.Errorf("%q: %v, want %v", tc.re, got, tc.want)
+		}
+	}
+}
+
+// B4: a call that waits for records lets another goroutine change what is read at once, in a group or not: a poll ends
+// without records, a loop goes on with what there is then.
+func TestWaitingPollLetsTheSubscriptionChange(t *testing.T) {
+	type read func(t *testing.T, c stream.Consumer, yield func(n int, err error) bool)
+	polls := map[string]read{
+		"Poll": func(t *testing.T, c stream.Consumer, yield func(int, error) bool) {
+			for {
+				if rs, err := c.Poll(t.Context(), 0); !yield(len(rs), err) {
+					return
+				}
+			}
+		},
+		"PollInto": func(t *testing.T, c stream.Consumer, yield func(int, error) bool) {
+			for {
+				if !yield(c.PollInto(t.Context(), make([]stream.Record, 1))) {
+					return
+				}
+			}
+		},
+		"Records": func(t *testing.T, c stream.Consumer, yield func(int, error) bool) {
+			for _, err := range c.Records(t.Context()) {
+				if !yield(1, err) {
+					return
+				}
+			}
+		},
+		"Batches": func(t *testing.T, c stream.Consumer, yield func(int, error) bool) {
+			for rs, err := range c.Batches(t.Context(), 1, forever) {
+				if !yield(len(rs), err) {
+					return
+				}
+			}
+		},
+	}
+	for name, read := range polls {
+		for _, group := range []string{"", "g"} {
+			for _, to := range []string{"Unsubscribe", "Assign"} {
+				t.Run(name+" "+group+" "+to, func(t *testing.T) {
+					streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+						create(t, eng, "a", 1)
+						create(t, eng, "b", 1)
+						fill(t, eng, tp("b", 0), 0, 1)
+						c := newConsumer(t, eng, stream.ConsumerConfig{
+							Group: group, Topics: []string{"a"}, Reset: stream.ResetEarliest, MaxWait: forever,
+						})
+						ended := make(chan error)
+						go read(t, c, func(n int, err error) bool {
+							if n == 0 && err == nil {
+								return true
+							}
+							ended <- err
+							return false
+						})
+						time.Sleep(time.Second)
+						synctest.Wait()
+						lasts(t, to, 0, func() {
+							if to == "Assign" {
+								testkit.Check(t, c.Assign(tp("b", 0)))
+								testkit.Check(t, <-ended)
+								return
+							}
+							testkit.Check(t, c.Unsubscribe())
+							if err := <-ended; !errors.Is(err, stream.ErrNoSubscription) {
+								t.Errorf("error %v", err)
+							}
+						})
+						testkit.Check(t, c.Close(t.Context()))
+					})
+				})
+			}
+		}
+	}
+}
+
+// A member that is out since it did not poll hears of it from its next poll, once, though it subscribes in between, as
+// often as it likes: what it has in hand is somebody else's.
+func TestSubscribeKeepsAnEvictionForThePoll(t *testing.T) {
+	for name, open := range map[string]func(testing.TB, *stream.Engine, stream.ConsumerConfig) *member{
+		"without a listener": newMember, "with a listener": newListener,
+	} {
+		t.Run(name, func(t *testing.T) {
+			streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+				create(t, eng, "a", 1)
+				create(t, eng, "b", 1)
+				fill(t, eng, tp("a", 0), 0, 3)
+				m := open(t, eng, stream.ConsumerConfig{MaxPollInterval: limit, CommitInterval: forever})
+				testkit.Must(m.Poll(t.Context(), 2))(t)
+				id := m.Group().MemberID
+				time.Sleep(2 * limit)
+				for _, topics := range [][]string{{"a"}, {"a", "b"}, {"a"}} {
+					testkit.Check(t, m.Subscribe(topics...))
+				}
+				_, err := m.Poll(t.Context(), 1)
+				var late *stream.PollTimeoutError
+				if !errors.As(err, &late) {
+					t.Fatalf("error %v", err)
+				}
+				testkit.Eq(t, "error", *late, stream.PollTimeoutError{
+					Member: id, TopicPartition: tp("a", 0), Offset: 1, Elapsed: late.Elapsed, Limit: limit,
+				})
+				settle(t, eng, m)
+				testkit.Eq(t, "assignment", m.Assignment(), []stream.TopicPartition{tp("a", 0)})
+				testkit.Eq(t, "read", m.read(), numbers(0, 3)) // nothing was committed
+			})
+		})
+	}
+}
+
+// A subscription that fails does not leave the group with a member that nobody has.
+func TestFailedSubscriptionLeavesTheGroup(t *testing.T) {
+	onGrounds(t, func(t *testing.T, g *ground) {
+		eng := g.open(func(o *stream.Options) { o.AutoCreate = &stream.TopicConfig{} })
+		create(t, eng, "orders", 1)
+		// The name differs in case from one that is there: it can neither be found nor made.
+		if _, err := eng.NewConsumer(t.Context(), stream.ConsumerConfig{Group: "g", Topics: []string{"ORDERS"}}); err == nil {
+			t.Fatal("subscribed to ORDERS")
+		}
+		newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"orders"}})
+	})
+}
+
+// What is not subscribed to any more is not read any more, also while the group has something else to do and the member
+// still has it.
+func TestNothingOfWhatIsNotSubscribedToAnyMore(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		create(t, eng, "a", 2)
+		create(t, eng, "b", 2)
+		both := stream.ConsumerConfig{Topics: []string{"a", "b"}}
+		m, other := newMember(t, eng, both), newMember(t, eng, both)
+		settle(t, eng, m, other)
+		late := newMember(t, eng, both)
+		m.turn(t) // has joined, and the other one is at work
+		for _, p := range append(partitionsOf("a", 0, 2), partitionsOf("b", 0, 2)...) {
+			fill(t, eng, p, 0, 1)
+		}
+		keep := "a"
+		if m.Assignment()[0].Topic == "a" {
+			keep = "b"
+		}
+		testkit.Check(t, m.Subscribe(keep))
+		for range 3 {
+			for _, r := range m.turn(t) {
+				testkit.Eq(t, "topic", r.Topic, keep)
+			}
+		}
+		testkit.Eq(t, "state", groupOf(t, eng).State, "PreparingRebalance")
+		testkit.Check(t, m.Subscribe("a", "b"))
+		settle(t, eng, m, other, late)
+		testkit.Eq(t, "read in the end", len(m.read())+len(other.read())+len(late.read()), 4)
+	})
+}

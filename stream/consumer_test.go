@@ -1,0 +1,163 @@
+package stream_test
+
+import (
+	"errors"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/streamtest"
+)
+
+// The lag of a position or committed offset before the log start counts the records that are left. It is not an error.
+func TestLagBeforeTheLogStart(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		a := tp("a", 0)
+		create(t, eng, "a", 1)
+		fill(t, eng, a, 0, 6)
+		time.Sleep(time.Minute)
+		fill(t, eng, a, 6, 10)
+		time.Sleep(time.Second)
+		m := newMember(t, eng, stream.ConsumerConfig{ManualCommit: true})
+		testkit.Eq(t, "polled", poll(t, m, 2), numbers(0, 2))
+		testkit.Check(t, m.Commit(t.Context()))
+		for _, tc := range []struct {
+			start int64
+			want  stream.Lag
+		}{
+			{6, stream.Lag{Records: 4, Time: time.Second}},
+			{10, stream.Lag{}},
+		} {
+			testkit.Check(t, eng.Admin().DeleteRecords(t.Context(), map[stream.TopicPartition]int64{a: tc.start}))
+			got, err := m.Lag(t.Context())
+			if err != nil {
+				t.Fatalf("Lag at position 2 of a log that starts at %d: %v", tc.start, err)
+			}
+			want := map[stream.TopicPartition]stream.Lag{a: tc.want}
+			testkit.Eq(t, "lag of the consumer", got, want)
+			testkit.Eq(t, "lag of the group", groupOf(t, eng).Lag, want)
+		}
+	})
+}
+
+// Lag says how many records a reader has before it, exactly, over the holes that compaction leaves, and how old the
+// first of them is; pausing changes nothing.
+func TestLagIsExactOverHoles(t *testing.T) {
+	inTime(t, func(t *testing.T, g *timed) {
+		g.topic("a", stream.TopicConfig{
+			Partitions: 2, Cleanup: stream.CleanupCompact, Config: map[string]string{"min.cleanable.dirty.ratio": "0"},
+		})
+		g.writeWith(stream.ProducerConfig{}, tp("a", 0), 200, time.Second, func(i int, r *stream.Record) {
+			r.Key = fmt.Append(nil, i%7*(i%3))
+		})
+		g.wait(time.Hour) // compacted
+		begun := time.Now()
+		if len(g.seen.compactions()) == 0 {
+			t.Fatal("nothing was compacted")
+		}
+		all := readAll(t, g.eng, tp("a", 0))
+		if len(all) > 100 {
+			t.Fatalf("%d records", len(all))
+		}
+		m := newMember(t, g.eng, stream.ConsumerConfig{})
+		lag := func(p int32) stream.Lag { return testkit.Must(m.Lag(t.Context(), tp("a", p)))(t)[tp("a", p)] }
+		for i, r := range all {
+			testkit.Eq(t, "lag", lag(0), stream.Lag{
+				Records: int64(len(all) - i), Time: begun.Sub(r.Timestamp).Truncate(time.Millisecond),
+			})
+			testkit.Check(t, m.Seek(tp("a", 0), r.Offset))
+			testkit.Eq(t, "lag at the record", lag(0).Records, int64(len(all)-i))
+			if i > 0 && all[i-1].Offset < r.Offset-1 {
+				testkit.Check(t, m.Seek(tp("a", 0), r.Offset-1)) // in a hole
+				testkit.Eq(t, "lag in a hole", lag(0).Records, int64(len(all)-i))
+			}
+			m.Pause(tp("a", 0))
+			testkit.Eq(t, "lag while it is paused", lag(0).Records, int64(len(all)-i))
+			m.Resume(tp("a", 0))
+			testkit.Eq(t, "next", testkit.Must(m.Poll(t.Context(), 1))(t)[0].Offset, r.Offset)
+		}
+		testkit.Eq(t, "at the end", lag(0), stream.Lag{})
+		testkit.Eq(t, "empty", lag(1), stream.Lag{})
+		testkit.Eq(t, "without names", len(testkit.Must(m.Lag(t.Context()))(t)), 2)
+		_, err := m.Lag(t.Context(), tp("a", 2))
+		wantErr(t, err, stream.ErrNotAssigned)
+		time.Sleep(time.Minute)
+		g.write2(tp("a", 1))
+		time.Sleep(90 * time.Second)
+		testkit.Eq(t, "later", lag(1), stream.Lag{Records: 1, Time: 90 * time.Second})
+		testkit.Check(t, m.Close(t.Context()))
+		_, err = m.Lag(t.Context())
+		wantErr(t, err, stream.ErrClosed)
+	})
+}
+
+func TestPauseKeepsRecordsBackAndResumeGivesThem(t *testing.T) {
+	eng := streamtest.New(t)
+	create(t, eng, "a", 3)
+	for n := range int32(3) {
+		fill(t, eng, tp("a", n), int(n), int(n)+1)
+	}
+	c := newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}, Reset: stream.ResetEarliest})
+	testkit.Eq(t, "paused", c.Paused(), []stream.TopicPartition(nil))
+	c.Pause(tp("a", 2), tp("a", 0), tp("a", 2), tp("b", 0))
+	testkit.Eq(t, "paused", c.Paused(), []stream.TopicPartition{tp("a", 0), tp("a", 2)})
+	testkit.Eq(t, "polled", poll(t, c, 10), []string{"1"})
+	testkit.Eq(t, "position of a paused one", testkit.Must(c.Position(tp("a", 0)))(t), 0)
+	testkit.Check(t, c.Seek(tp("a", 2), 0)) // Seek does not resume what the caller paused
+	testkit.Eq(t, "polled", poll(t, c, 10), []string{})
+	c.Resume(tp("a", 2))
+	testkit.Eq(t, "paused", c.Paused(), []stream.TopicPartition{tp("a", 0)})
+	testkit.Eq(t, "polled", poll(t, c, 10), []string{"2"})
+
+	// A poll that waits is woken by Resume.
+	blocked := newConsumer(t, eng, stream.ConsumerConfig{
+		Topics: []string{"a"}, Reset: stream.ResetEarliest, MaxWait: forever,
+	})
+	blocked.Pause(blocked.Assignment()...)
+	got := make(chan []stream.Record)
+	go func() { rs, err := blocked.Poll(t.Context(), 1); report(t, err); got <- rs }()
+	blocked.Resume(tp("a", 1))
+	testkit.Eq(t, "resumed", values(<-got), []string{"1"})
+}
+
+// One partition that cannot be read does not stop the others; it is passed over until Seek or Resume.
+func TestPartitionErrorStopsOnePartition(t *testing.T) {
+	onGrounds(t, func(t *testing.T, g *ground) {
+		eng := g.open()
+		create(t, eng, "a", 2)
+		fill(t, eng, tp("a", 0), 0, 1)
+		fill(t, eng, tp("a", 1), 1, 2)
+		for _, way := range []string{"Seek", "Resume"} {
+			c := newConsumer(t, eng, stream.ConsumerConfig{Reset: stream.ResetNone})
+			testkit.Check(t, c.Assign(tp("a", 0), tp("a", 1)))
+			testkit.Check(t, c.Seek(tp("a", 0), 9))
+			testkit.Check(t, c.Seek(tp("a", 1), 0))
+			var got []string
+			var part *stream.PartitionError
+			for range 2 {
+				rs, err := c.Poll(t.Context(), 10)
+				if err == nil {
+					got = append(got, values(rs)...)
+					continue
+				}
+				if !errors.As(err, &part) || !errors.Is(err, stream.ErrOffsetOutOfRange) || len(rs) != 0 {
+					t.Fatalf("%v, %v", rs, err)
+				}
+			}
+			testkit.Eq(t, "the good partition", got, []string{"1"})
+			testkit.Eq(t, "facts", []any{part.TopicPartition, part.Offset}, []any{tp("a", 0), 9})
+			testkit.Eq(t, "paused", c.Paused(), []stream.TopicPartition{tp("a", 0)})
+			testkit.Eq(t, "passed over", poll(t, c, 10), []string{})
+			if way == "Seek" {
+				testkit.Check(t, c.Seek(tp("a", 0), 0))
+				testkit.Eq(t, "after Seek", poll(t, c, 10), []string{"0"})
+			} else {
+				c.Resume(tp("a", 0))
+				_, err := c.Poll(t.Context(), 10)
+				wantErr(t, err, stream.ErrOffsetOutOfRange)
+			}
+		}
+	})
+}

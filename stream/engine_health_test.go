@@ -1,0 +1,531 @@
+package stream_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// states keeps what Events said of partitions and of the metadata store.
+type states struct {
+	sync.Mutex
+	list []string
+}
+
+func (s *states) add(what string) {
+	s.Lock()
+	defer s.Unlock()
+	s.list = append(s.list, what)
+}
+
+func (s *states) take() string {
+	s.Lock()
+	defer s.Unlock()
+	l := strings.Join(s.list, ", ")
+	s.list = nil
+	return l
+}
+
+func (s *states) events() stream.Events {
+	return stream.Events{
+		PartitionState: func(tp stream.TopicPartition, st stream.PartitionState, err error) {
+			if (st == stream.PartitionOK) != (err == nil) {
+				s.add("an error without a reason, or a reason without an error")
+			}
+			s.add(fmt.Sprintf("%v %v", tp, st))
+		},
+		MetaFailed:    func(error) { s.add("meta failed") },
+		MetaRecovered: func() { s.add("meta recovered") },
+		OffsetClamped: func(_ string, tp stream.TopicPartition, from, to int64) {
+			s.add(fmt.Sprintf("%v clamped %d to %d", tp, from, to))
+		},
+	}
+}
+
+// inBubble runs fn in virtual time with an engine on a simulated disk, and without background syncs.
+func inBubble(
+	t *testing.T, change func(*stream.Options), fn func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, seen *states),
+) {
+	synctest.Test(t, func(t *testing.T) {
+		sim, seen := vfs.NewSim(1), &states{}
+		o := stream.Options{FS: sim, MinFree: -1, SyncInterval: 24 * time.Hour, Events: seen.events()}
+		if change != nil {
+			change(&o)
+		}
+		eng := testkit.Must(stream.Open("/data", &o))(t)
+		fn(t, sim, eng, seen)
+		sim.Inject(nil)
+		testkit.Check(t, eng.Close())
+	})
+}
+
+func health(t *testing.T, eng *stream.Engine, part stream.TopicPartition) stream.PartitionHealth {
+	t.Helper()
+	hs := testkit.Must(eng.Admin().Health(t.Context(), part))(t)
+	testkit.Eq(t, "partitions", len(hs), 1)
+	return hs[0]
+}
+
+// failing makes operations of these kinds on files that have part in their name fail.
+func failing(sim *vfs.Sim, part string, kinds ...vfs.OpKind) {
+	sim.Inject(func(op vfs.Op) error {
+		for _, k := range kinds {
+			if op.Kind == k && strings.Contains(op.Name, part) {
+				return syscall.EIO
+			}
+		}
+		return nil
+	})
+}
+
+// F4: a failed sync takes its partition offline, visibly, and nothing else. When the disk works again the partition
+// comes back by itself, with what was acknowledged as synced; of the rest the end may be gone, the leader epoch tells,
+// and producers and consumers go on.
+func TestFailedPartitionComesBack(t *testing.T) {
+	inBubble(t, nil, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, seen *states) {
+		create(t, eng, "a", 2)
+		manual := stream.ProducerConfig{Partitioner: stream.ManualPartitioner()}
+		p := newProducer(t, eng, manual)
+		manual.Name = "n"
+		named := newProducer(t, eng, manual)
+		c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Reset: stream.ResetEarliest, MaxWait: -1})
+		testkit.Check(t, c.Assign(tp("a", 0), tp("a", 1)))
+		ctx := t.Context()
+		for i := range 3 {
+			testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("kept")}))(t)
+			testkit.Must(named.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("kept"), Sequence: int64(i + 1)}))(t)
+		}
+		testkit.Must(named.ProduceSync(ctx, &stream.Record{
+			Topic: "a", Value: []byte("written"), Sequence: 4, Acks: stream.AcksWritten,
+		}))(t)
+		testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("written"), Acks: stream.AcksWritten}))(t)
+		testkit.Eq(t, "read", len(testkit.Must(c.Poll(ctx, 100))(t)), 8)
+		testkit.Eq(t, "health", health(t, eng, tp("a", 0)).State, stream.PartitionOK)
+
+		failing(sim, "topics/a-0", vfs.OpSync, vfs.OpCreate, vfs.OpTruncate)
+		_, err := p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("lost")})
+		wantErr(t, err, stream.ErrPartitionFailed)
+		wantErr(t, err, stream.ErrOutcomeUnknown)
+		time.Sleep(time.Minute) // every attempt to open it fails
+		_, err = p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("refused")})
+		wantErr(t, err, stream.ErrPartitionFailed)
+		if errors.Is(err, stream.ErrOutcomeUnknown) {
+			t.Fatal(err)
+		}
+		h := health(t, eng, tp("a", 0))
+		testkit.Eq(t, "health", h.State, stream.PartitionFailed)
+		wantErr(t, h.Err, stream.ErrPartitionFailed)
+		testkit.Eq(t, "health of the other", health(t, eng, tp("a", 1)).State, stream.PartitionOK)
+		testkit.Eq(t, "events", seen.take(), "a-0 failed")
+		testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Partition: 1}))(t)
+
+		// The record whose sync failed was published, and is not shown any more.
+		_, err = c.Poll(ctx, 100)
+		var perr *stream.PartitionError
+		if !errors.As(err, &perr) || perr.TopicPartition != tp("a", 0) {
+			t.Fatal(err)
+		}
+		wantErr(t, err, stream.ErrPartitionFailed)
+		testkit.Eq(t, "the other partition", len(testkit.Must(c.Poll(ctx, 100))(t)), 1)
+		wantErr(t, c.Commit(ctx), stream.ErrPartitionFailed) // it would cover what is not durable
+
+		sim.Inject(nil)
+		time.Sleep(10 * time.Second)
+		testkit.Eq(t, "events", seen.take(), "a-0 ok")
+		testkit.Eq(t, "health", health(t, eng, tp("a", 0)), stream.PartitionHealth{TopicPartition: tp("a", 0)})
+		end := endOf(t, eng, tp("a", 0))
+		testkit.Eq(t, "end", end, 6) // what the disk has lost with the sync, the simulation forgets
+		testkit.Eq(t, "last sequence", lastSequence(t, named, tp("a", 0)) >= 3, true)
+		rec := testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("new")}))(t)
+		testkit.Eq(t, "offset", rec.Offset, end)
+		if rec.LeaderEpoch == 0 {
+			t.Fatal("the leader epoch has not risen")
+		}
+		rec = testkit.Must(named.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("new"), Sequence: 5}))(t)
+		testkit.Eq(t, "duplicate", rec.Duplicate, false)
+		c.Resume(tp("a", 0))
+		got := testkit.Must(c.Poll(ctx, 100))(t)
+		if len(got) != 2 || string(got[0].Value) != "new" || got[0].Offset != end {
+			t.Fatalf("%v", got)
+		}
+		testkit.Eq(t, "events", seen.take(), "a-0 clamped 8 to 6")
+		testkit.Check(t, c.Commit(ctx))
+		all := readAll(t, eng, tp("a", 0))
+		testkit.Eq(t, "records", int64(len(all)), end+2)
+		for _, r := range all[:6] {
+			testkit.Eq(t, "value", string(r.Value), "kept")
+		}
+	})
+}
+
+// F4: the metadata store fails and comes back in the same process: appends and reads go on meanwhile, what needs it
+// says so, and nothing that it had acknowledged is lost.
+func TestMetadataStoreComesBack(t *testing.T) {
+	inBubble(t, nil, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, seen *states) {
+		create(t, eng, "a", 1)
+		p := newProducer(t, eng, stream.ProducerConfig{})
+		c := newConsumer(t, eng, stream.ConsumerConfig{
+			Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, MaxWait: -1,
+		})
+		ctx := t.Context()
+		testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a"}))(t)
+		testkit.Eq(t, "read", len(testkit.Must(c.Poll(ctx, 10))(t)), 1)
+		testkit.Check(t, c.Commit(ctx))
+
+		failing(sim, "/meta/", vfs.OpSync, vfs.OpCreate)
+		testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a"}))(t)
+		testkit.Eq(t, "read", len(testkit.Must(c.Poll(ctx, 10))(t)), 1)
+		err := c.Commit(ctx)
+		wantErr(t, err, stream.ErrMetaFailed)
+		wantErr(t, err, stream.ErrOutcomeUnknown)
+		for range 10 {
+			time.Sleep(10 * time.Second)
+			wantErr(t, c.Commit(ctx), stream.ErrMetaFailed)
+			wantErr(t, eng.Admin().CreateTopic(ctx, "b", stream.TopicConfig{}), stream.ErrMetaFailed)
+			wantErr(t, eng.Admin().DeleteTopic(ctx, "c"), stream.ErrUnknownTopic)
+			testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a"}))(t)
+			testkit.Eq(t, "read", len(testkit.Must(c.Poll(ctx, 10))(t)), 1)
+		}
+		testkit.Eq(t, "events", seen.take(), "meta failed")
+		sim.Inject(nil)
+		time.Sleep(10 * time.Second)
+		testkit.Eq(t, "events", seen.take(), "meta recovered")
+		testkit.Eq(t, "committed", testkit.Must(c.Committed(ctx, tp("a", 0)))(t)[tp("a", 0)].Offset >= 1, true)
+		testkit.Check(t, c.Commit(ctx))
+		testkit.Eq(t, "committed", testkit.Must(c.Committed(ctx, tp("a", 0)))(t)[tp("a", 0)].Offset, 12)
+		testkit.Check(t, eng.Admin().CreateTopic(ctx, "b", stream.TopicConfig{}))
+	})
+}
+
+// F4, A10: a topic whose creation or deletion failed with the store, its outcome unknown, is in the end what the store
+// says.
+func TestTopicsAfterTheMetadataStoreFailed(t *testing.T) {
+	for _, kind := range []vfs.OpKind{vfs.OpSync, vfs.OpWrite} {
+		inBubble(t, nil, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, seen *states) {
+			ctx := t.Context()
+			create(t, eng, "a", 1)
+			p := newProducer(t, eng, stream.ProducerConfig{})
+			testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a"}))(t)
+			failing(sim, "/meta/", kind)
+			wantErr(t, eng.Admin().DeleteTopic(ctx, "a"), stream.ErrOutcomeUnknown)
+			_, err := p.ProduceSync(ctx, &stream.Record{Topic: "a"})
+			wantErr(t, err, stream.ErrUnknownTopic)
+			sim.Inject(nil)
+			time.Sleep(time.Second)
+			failing(sim, "/meta/", kind)
+			wantErr(t, eng.Admin().CreateTopic(ctx, "b", stream.TopicConfig{}), stream.ErrOutcomeUnknown)
+			sim.Inject(nil)
+			time.Sleep(time.Second)
+			testkit.Eq(t, "events", seen.take(), "meta failed, meta recovered, meta failed, meta recovered")
+			// Deleted for good, also on the disk.
+			dirs := testkit.Must(sim.List("/data/topics"))(t)
+			testkit.Eq(t, "directories", len(dirs), 0)
+			before := testkit.Must(eng.Admin().Topics(ctx))(t)
+			testkit.Check(t, eng.Close())
+			eng = testkit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1}))(t)
+			testkit.Eq(t, "topics", fmt.Sprint(testkit.Must(eng.Admin().Topics(ctx))(t)), fmt.Sprint(before))
+			testkit.Check(t, eng.Close())
+		})
+	}
+}
+
+// F2: a full disk stops appends, visibly, and nothing else; the next append after space has returned succeeds by
+// itself.
+func TestFullDiskPasses(t *testing.T) {
+	const free = 8 << 20
+	inBubble(t, func(o *stream.Options) {
+		o.FS.(*vfs.Sim).SetFree(free)
+		o.MinFree = 1 << 20
+	}, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, seen *states) {
+		ctx := t.Context()
+		create(t, eng, "a", 1)
+		p := newProducer(t, eng, stream.ProducerConfig{})
+		c := newConsumer(t, eng, stream.ConsumerConfig{
+			Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, MaxWait: -1,
+		})
+		n := 0
+		var err error
+		for err == nil {
+			if _, err = p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: make([]byte, 100<<10)}); err == nil {
+				n++
+			}
+		}
+		wantErr(t, err, stream.ErrDiskFull)
+		testkit.Eq(t, "retriable", stream.IsRetriable(err), true)
+		testkit.Eq(t, "health", health(t, eng, tp("a", 0)).State, stream.PartitionDiskFull)
+		testkit.Eq(t, "events", seen.take(), "a-0 disk full")
+		testkit.Eq(t, "read", len(testkit.Must(c.Poll(ctx, 1000))(t)), n)
+		testkit.Check(t, c.Commit(ctx))
+		testkit.Check(t, eng.Admin().CreateTopic(ctx, "b", stream.TopicConfig{}))
+		testkit.Check(t, eng.Admin().DeleteTopic(ctx, "b"))
+		_, err = p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: make([]byte, 1<<20-1000)})
+		wantErr(t, err, stream.ErrDiskFull)
+		testkit.Eq(t, "events", seen.take(), "")
+		sim.SetFree(2 * free)
+		testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: make([]byte, 1<<20-1000)}))(t)
+		testkit.Eq(t, "events", seen.take(), "a-0 ok")
+		testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), int64(n+1))
+	})
+}
+
+// F2: with nothing kept free the disk is full to the last byte; the metadata store lives on what was held back for it,
+// and when that is used up it comes back with the space.
+func TestMetadataStoreOnAFullDisk(t *testing.T) {
+	const free = 4 << 20
+	inBubble(t, func(o *stream.Options) {
+		o.FS.(*vfs.Sim).SetFree(free)
+	}, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, seen *states) {
+		ctx := t.Context()
+		create(t, eng, "a", 1)
+		p := newProducer(t, eng, stream.ProducerConfig{})
+		c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Reset: stream.ResetEarliest, MaxWait: -1})
+		testkit.Check(t, c.Assign(tp("a", 0)))
+		var err error
+		for size := 64 << 10; size > 0; size /= 2 {
+			for err = nil; err == nil; {
+				_, err = p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: make([]byte, size)})
+			}
+			wantErr(t, err, stream.ErrDiskFull)
+		}
+		end := endOf(t, eng, tp("a", 0))
+		meta := strings.Repeat("m", 4000)
+		commits, acked := 0, int64(0)
+		for i := int64(1); i <= 400; i++ {
+			err := c.CommitOffsets(ctx, stream.Offsets{tp("a", 0): {Offset: i % (end + 1), Metadata: meta}})
+			if err == nil {
+				commits++
+				acked = i % (end + 1)
+				continue
+			}
+			wantErr(t, err, stream.ErrMetaFailed)
+			break
+		}
+		if commits < 40 { // a sixteenth of the disk is 256 KiB
+			t.Fatalf("%d commits on a full disk", commits)
+		}
+		t.Logf("%d commits on the full disk", commits)
+		sim.SetFree(2 * free)
+		time.Sleep(11 * time.Second)
+		o := testkit.Must(c.Committed(ctx, tp("a", 0)))(t)[tp("a", 0)]
+		if o.Offset != acked && o.Offset != (acked+1)%(end+1) {
+			t.Fatalf("committed %d, acknowledged %d", o.Offset, acked)
+		}
+		testkit.Check(t, c.CommitOffsets(ctx, stream.Offsets{tp("a", 0): {Offset: 1}}))
+		if _, err := sim.Stat("/data/BALLAST"); err != nil {
+			t.Fatalf("nothing is held back again: %v", err)
+		}
+	})
+}
+
+// lose makes partition a-0 fail and come back without what was not durable.
+func lose(t *testing.T, sim *vfs.Sim, eng *stream.Engine) {
+	t.Helper()
+	p := newProducer(t, eng, stream.ProducerConfig{})
+	failing(sim, "topics/a-0", vfs.OpSync)
+	_, err := p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: []byte("lost")})
+	wantErr(t, err, stream.ErrPartitionFailed)
+	sim.Inject(nil)
+	time.Sleep(11 * time.Second)
+	testkit.Eq(t, "health", health(t, eng, tp("a", 0)).State, stream.PartitionOK)
+}
+
+// E3: a consumer that has read what a failed partition has lost commits no more than what was kept, by any verb, also
+// before it polls again: the group gets the records that take their place.
+func TestCommitAfterAPartitionFailed(t *testing.T) {
+	for _, verb := range []string{"Commit", "CommitRecords", "Close"} {
+		inBubble(t, nil, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, seen *states) {
+			ctx := t.Context()
+			create(t, eng, "a", 1)
+			p := newProducer(t, eng, stream.ProducerConfig{})
+			config := stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, MaxWait: -1}
+			c := newConsumer(t, eng, config)
+			for range 2 {
+				testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("kept")}))(t)
+			}
+			for range 2 {
+				testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("written"), Acks: stream.AcksWritten}))(t)
+			}
+			read := testkit.Must(c.Poll(ctx, 100))(t)
+			testkit.Eq(t, "read", len(read), 4)
+			lose(t, sim, eng)
+			testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 2)
+			for range 4 {
+				testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("new")}))(t)
+			}
+			switch verb {
+			case "Commit":
+				testkit.Check(t, c.Commit(ctx))
+			case "CommitRecords":
+				wantErr(t, c.CommitRecords(ctx, read...), stream.ErrOffsetOutOfRange)
+			}
+			testkit.Check(t, c.Close(ctx))
+			c = newConsumer(t, eng, config)
+			got := testkit.Must(c.Poll(ctx, 100))(t)
+			if len(got) < 4 || string(got[len(got)-4].Value) != "new" {
+				t.Fatalf("%s: the group gets %d records", verb, len(got))
+			}
+		})
+	}
+}
+
+// E3: offsets without a leader epoch are taken as they are, also after a partition has failed; a record that was lost
+// is not committed, however often it has failed since.
+func TestCommitOfOffsetsAfterAPartitionFailed(t *testing.T) {
+	inBubble(t, nil, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, seen *states) {
+		ctx := t.Context()
+		create(t, eng, "a", 1)
+		p := newProducer(t, eng, stream.ProducerConfig{})
+		c := newConsumer(t, eng, stream.ConsumerConfig{
+			Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, MaxWait: -1, ManualCommit: true,
+		})
+		testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a"}))(t)
+		for range 3 {
+			testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Acks: stream.AcksWritten}))(t)
+		}
+		read := testkit.Must(c.Poll(ctx, 10))(t)
+		for range 2 {
+			lose(t, sim, eng)
+			for range 5 {
+				testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a"}))(t)
+			}
+			wantErr(t, c.CommitRecords(ctx, read...), stream.ErrOffsetOutOfRange)
+		}
+		testkit.Check(t, c.CommitRecords(ctx, read[0]))
+		testkit.Check(t, c.CommitOffsets(ctx, stream.Offsets{tp("a", 0): {Offset: 9}}))
+		testkit.Check(t, c.CommitRecords(ctx, stream.Record{Topic: "a", Offset: 9}))
+		testkit.Eq(t, "committed", testkit.Must(c.Committed(ctx, tp("a", 0)))(t)[tp("a", 0)].Offset, 10)
+	})
+}
+
+// A position that the caller sets after a partition has come back is where reading goes on.
+func TestSeekAfterAPartitionFailed(t *testing.T) {
+	inBubble(t, nil, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, seen *states) {
+		ctx := t.Context()
+		create(t, eng, "a", 1)
+		p := newProducer(t, eng, stream.ProducerConfig{})
+		c := newConsumer(t, eng, stream.ConsumerConfig{MaxWait: -1})
+		testkit.Check(t, c.Assign(tp("a", 0)))
+		testkit.Check(t, c.SeekToStart())
+		testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a"}))(t)
+		testkit.Eq(t, "read", len(testkit.Must(c.Poll(ctx, 10))(t)), 1)
+		lose(t, sim, eng)
+		for range 5 {
+			testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a"}))(t)
+		}
+		testkit.Check(t, c.Seek(tp("a", 0), 4))
+		testkit.Eq(t, "offset", testkit.Must(c.Poll(ctx, 10))(t)[0].Offset, 4)
+	})
+}
+
+// F4: while the metadata store is down, a partition that has to be opened first keeps nobody from reading the others,
+// and polls do not spin.
+func TestPollWhileTheMetadataStoreIsDown(t *testing.T) {
+	inBubble(t, nil, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, seen *states) {
+		ctx := t.Context()
+		create(t, eng, "a", 2)
+		p := newProducer(t, eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()})
+		c := newConsumer(t, eng, stream.ConsumerConfig{MaxWait: time.Second})
+		testkit.Check(t, c.Assign(tp("a", 0), tp("a", 1)))
+		testkit.Check(t, c.Seek(tp("a", 0), 0))
+		testkit.Check(t, c.Seek(tp("a", 1), 0))
+		testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Partition: 1}))(t)
+		failing(sim, "/meta/", vfs.OpSync, vfs.OpWrite, vfs.OpCreate)
+		wantErr(t, eng.Admin().CreateTopic(ctx, "b", stream.TopicConfig{}), stream.ErrMetaFailed)
+		synctest.Wait()
+		for range 4 {
+			testkit.Eq(t, "read", len(testkit.Must(c.Poll(ctx, 10))(t)), 1)
+			begin := time.Now()
+			_, err := c.Poll(ctx, 10)
+			wantErr(t, err, stream.ErrMetaFailed)
+			testkit.Eq(t, "waited", time.Since(begin), time.Second)
+			testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Partition: 1}))(t)
+		}
+	})
+}
+
+// A2, F4: what was acknowledged as synced before a loss of power is there after a sync has failed in the next life too,
+// whatever the two share a sector with.
+func TestSyncFailsInTheLifeAfterALossOfPower(t *testing.T) {
+	for _, appended := range []int{0, 1, 3} { // written, not synced, before the power goes
+		for cut := range testkit.Size[uint64](10, 30) {
+			synctest.Test(t, func(t *testing.T) {
+				sim := vfs.NewSim(1)
+				open := func() *stream.Engine {
+					return testkit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1, SyncInterval: forever}))(t)
+				}
+				eng := open()
+				defer func() {
+					sim.Inject(nil)
+					_ = eng.Close()
+				}()
+				create(t, eng, "a", 1)
+				p := newProducer(t, eng, stream.ProducerConfig{})
+				synced := 0
+				for i := range 7 {
+					testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: fmt.Append(nil, i)}))(t)
+					synced++
+				}
+				for i := range appended {
+					testkit.Must(p.ProduceSync(t.Context(), &stream.Record{
+						Topic: "a", Value: fmt.Append(nil, synced+i), Acks: stream.AcksWritten,
+					}))(t)
+				}
+				image := sim.Cut(vfs.Cut{Seed: cut, Keep: -1})
+				testkit.Check(t, eng.Close())
+				sim = image
+				eng = open()
+				there := len(readAll(t, eng, tp("a", 0)))
+				if there < synced {
+					t.Fatalf("cut %d: %d records after the loss of power", cut, there)
+				}
+				p = newProducer(t, eng, stream.ProducerConfig{})
+				failing(sim, "topics/a-0", vfs.OpSync)
+				_, err := p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: []byte("lost")})
+				wantErr(t, err, stream.ErrPartitionFailed)
+				sim.Inject(nil)
+				time.Sleep(15 * time.Second)
+				got := values(readAll(t, eng, tp("a", 0)))
+				if endOf(t, eng, tp("a", 0)) < int64(there) || len(got) < there {
+					t.Fatalf("appended %d, cut %d: of %d records that were there after the loss of power, %d synced, %d are "+
+						"left after a sync has failed; the end is %d", appended, cut, there, synced, len(got),
+						endOf(t, eng, tp("a", 0)))
+				}
+			})
+		}
+	}
+}
+
+// Names that have been released since commit 813a8bb, with their types. Programs depend on them: add, never change.
+var (
+	_ error = stream.ErrQuarantined
+
+	_ func(*stream.Engine, context.Context) (stream.MetadataLoss, error) = (*stream.Engine).SkipCorruptMetadata
+
+	_ = stream.Events{BatchesCut: func(tp stream.TopicPartition, end, batches, records int64, quarantine string) {}}
+	_ = stream.MetadataLoss{
+		Damage:       []*stream.CorruptError{},
+		Offsets:      []stream.TopicPartition{},
+		OlderOffsets: map[string][]stream.TopicPartition{},
+		Checkpoints:  []stream.TopicPartition{},
+		Groups:       true, NamedProducers: true, Transactions: true,
+	}
+)
+
+// Programs store and export partition states, so their numbers and names stay.
+func TestPartitionStatesAreStable(t *testing.T) {
+	states := []stream.PartitionState{
+		stream.PartitionOK, stream.PartitionDiskFull, stream.PartitionDamaged, stream.PartitionFailed,
+		stream.PartitionDeleting,
+	}
+	testkit.Eq(t, "states", fmt.Sprintf("%d %[1]q", states), `[0 1 2 3 4] ["ok" "disk full" "damaged" "failed" "deleting"]`)
+}

@@ -1,0 +1,235 @@
+package stream_test
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// everything describes every file below dir: name, size, time of last change and content.
+func everything(t testing.TB, dir string) string {
+	t.Helper()
+	var b strings.Builder
+	testkit.Check(t, filepath.WalkDir(dir, func(name string, d fs.DirEntry, err error) error {
+		if err != nil || d.IsDir() {
+			fmt.Fprintln(&b, name)
+			return err
+		}
+		info := testkit.Must(d.Info())(t)
+		fmt.Fprintln(&b, name, info.Size(), info.ModTime().UnixNano(), sha256.Sum256(testkit.Must(os.ReadFile(name))(t)))
+		return nil
+	}))
+	return b.String()
+}
+
+// copyTree copies a directory that an engine has open, as kill -9 would leave it.
+func copyTree(t testing.TB, dir string) string {
+	t.Helper()
+	to := t.TempDir()
+	testkit.Check(t, os.CopyFS(to, os.DirFS(dir)))
+	return to
+}
+
+func openReadOnly(t testing.TB, dir string) *stream.Engine {
+	t.Helper()
+	eng := testkit.Must(stream.Open(dir, &stream.Options{ReadOnly: true}))(t)
+	t.Cleanup(func() { report(t, eng.Close()) })
+	return eng
+}
+
+// F5: a directory that is opened read only, closed in order before or not, shows its records and committed offsets, and
+// not a byte of it changes.
+func TestReadOnlyWritesNothing(t *testing.T) {
+	dir := t.TempDir()
+	eng := testkit.Must(stream.Open(dir, nil))(t)
+	testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{Partitions: 2, SegmentBytes: 1024}))
+	testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "gone", stream.TopicConfig{}))
+	fill(t, eng, tp("a", 0), 0, 100)
+	fill(t, eng, tp("gone", 0), 0, 10)
+	c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Reset: stream.ResetEarliest, Topics: []string{"a"}})
+	testkit.Check(t, c.CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {Offset: 40}}))
+	testkit.Check(t, eng.Admin().DeleteTopic(t.Context(), "gone"))
+	killed := copyTree(t, dir)
+	testkit.Check(t, eng.Close())
+	for what, dir := range map[string]string{"closed": dir, "killed": killed} {
+		before := everything(t, dir)
+		eng := openReadOnly(t, dir)
+		testkit.Eq(t, what, values(readAll(t, eng, tp("a", 0))), numbers(0, 100))
+		c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}})
+		testkit.Eq(t, what+": committed", committed(t, c, tp("a", 0)), 40)
+		testkit.Eq(t, what+": from the committed offset on", poll(t, c, 1000), numbers(40, 100))
+		testkit.Eq(t, what+": topics", len(testkit.Must(eng.Admin().Topics(t.Context()))(t)), 1)
+		a := eng.Admin()
+		_, err := eng.NewProducer(t.Context(), stream.ProducerConfig{})
+		for name, err := range map[string]error{
+			"NewProducer": err, "Commit": c.Commit(t.Context()),
+			"CreateTopic": a.CreateTopic(t.Context(), "b", stream.TopicConfig{}), "DeleteTopic": a.DeleteTopic(t.Context(), "a"),
+			"AddPartitions": a.AddPartitions(t.Context(), "a", 9), "AlterTopic": a.AlterTopic(t.Context(), "a", nil),
+			"DeleteRecords": a.DeleteRecords(t.Context(), map[stream.TopicPartition]int64{tp("a", 0): 1}),
+			"SkipCorrupt":   eng.SkipCorrupt(t.Context(), tp("a", 0), 0, 1),
+		} {
+			if wantErr(t, err, stream.ErrReadOnly); err == nil {
+				t.Error(name)
+			}
+		}
+		testkit.Check(t, eng.Verify(t.Context(), func(d *stream.CorruptError) { t.Errorf("%s: %v", what, d) }))
+		testkit.Check(t, c.Close(t.Context()))
+		testkit.Check(t, eng.Close())
+		testkit.Eq(t, what+": directory", everything(t, dir), before)
+	}
+}
+
+// Beside a live writer: records are seen as they are appended, segments that retention removes are out of range, and
+// what only the metadata knows is ErrLocked.
+func TestReadOnlyBesideAWriter(t *testing.T) {
+	dir := t.TempDir()
+	eng := testkit.Must(stream.Open(dir, nil))(t)
+	defer eng.Close()
+	testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{Partitions: 3, SegmentBytes: 1024}))
+	fill(t, eng, tp("a", 1), 0, 50)
+	ro := openReadOnly(t, dir)
+	c := newConsumer(t, ro, stream.ConsumerConfig{Reset: stream.ResetEarliest, MaxWait: 10 * time.Millisecond})
+	testkit.Check(t, c.Assign(tp("a", 1)))
+	var got []string
+	for next := 50; next <= 500; next += 50 {
+		for len(got) < next {
+			got = append(got, poll(t, c, 1000)...)
+		}
+		testkit.Eq(t, "records", got, numbers(0, next))
+		fill(t, eng, tp("a", 1), next, next+50)
+	}
+	testkit.Check(t, eng.Admin().DeleteRecords(t.Context(), map[stream.TopicPartition]int64{tp("a", 1): 500}))
+	for len(got) < 550 {
+		got = append(got, poll(t, c, 1000)...)
+	}
+	testkit.Eq(t, "records", got, numbers(0, 550))
+	testkit.Check(t, c.Seek(tp("a", 1), 0))
+	testkit.Eq(t, "first record that is left", poll(t, c, 1)[0] >= "100", true)
+	g := newConsumer(t, ro, stream.ConsumerConfig{Group: "g"})
+	_, err := g.Committed(t.Context(), tp("a", 1))
+	wantErr(t, err, stream.ErrLocked)
+	testkit.Check(t, g.Close(t.Context()))
+	testkit.Check(t, c.Close(t.Context()))
+}
+
+// A directory that is not there, or has no engine in it, is not made.
+func TestReadOnlyMakesNothing(t *testing.T) {
+	dir := t.TempDir()
+	for _, d := range []string{dir, filepath.Join(dir, "missing")} {
+		if _, err := stream.Open(d, &stream.Options{ReadOnly: true}); err == nil {
+			t.Fatal("it could be opened")
+		}
+	}
+	testkit.Eq(t, "files", len(testkit.Must(os.ReadDir(dir))(t)), 0)
+}
+
+// An engine that is read only lists the transactions and producers that the engine which wrote the directory did, also
+// after kill -9, and not a byte changes. Beside that engine it lists the producers, which the logs know; the
+// transactional ids are ErrLocked.
+func TestReadOnlyListsTransactionsAndProducers(t *testing.T) {
+	dir := t.TempDir()
+	eng := testkit.Must(stream.Open(dir, nil))(t)
+	create(t, eng, "a", 3)
+	fill(t, eng, tp("a", 2), 0, 3)
+	tx := begin(t, txnProducer(t, eng, "done"))
+	put(t, tx, tp("a", 1), "committed")
+	testkit.Check(t, tx.Commit(t.Context()))
+	testkit.Check(t, eng.Close())
+	eng = testkit.Must(stream.Open(dir, nil))(t)
+	defer eng.Close()
+	tx = begin(t, txnProducer(t, eng, "open"))
+	put(t, tx, tp("a", 0), "open")
+	put(t, tx, tp("a", 1), "open")
+	put(t, tx, tp("a", 1), "open")
+
+	// without what the process that has the transaction open measures with its own clock
+	transactions := func(eng *stream.Engine) []stream.TxnInfo {
+		all := testkit.Must(eng.Admin().Transactions(t.Context()))(t)
+		for i := range all {
+			testkit.Eq(t, all[i].State+" has a start", !all[i].Started.IsZero(), all[i].State == "Ongoing")
+			all[i].Started = time.Time{}
+		}
+		return all
+	}
+	producers := func(eng *stream.Engine) []stream.ProducerInfo {
+		return testkit.Must(eng.Admin().Producers(t.Context()))(t)
+	}
+	ids, writers := transactions(eng), producers(eng)
+	testkit.Eq(t, "open transactions", ids[1].Partitions, []stream.TopicPartition{tp("a", 0), tp("a", 1)})
+	testkit.Eq(t, "producers", len(writers), 4)
+
+	beside := openReadOnly(t, dir)
+	testkit.Eq(t, "producers, beside the engine", producers(beside), writers)
+	_, err := beside.Admin().Transactions(t.Context())
+	wantErr(t, err, stream.ErrLocked)
+
+	killed := copyTree(t, dir)
+	before := everything(t, killed)
+	after := openReadOnly(t, killed)
+	testkit.Eq(t, "transactions", transactions(after), ids)
+	testkit.Eq(t, "producers", producers(after), writers)
+	testkit.Eq(t, "producers of one partition", testkit.Must(after.Admin().Producers(t.Context(), tp("a", 0)))(t),
+		writers[:1])
+	testkit.Eq(t, "directory", everything(t, killed), before)
+}
+
+// F5: a long poll of an engine that is read only sees soon what another engine appends.
+func TestReadOnlyPollSeesWhatAnotherEngineAppends(t *testing.T) {
+	inTime(t, func(t *testing.T, g *timed) {
+		a := tp("a", 0)
+		g.topic("a", stream.TopicConfig{})
+		g.write(a, 1, 0)
+		ro := testkit.Must(stream.Open("/data", &stream.Options{FS: g.fs, ReadOnly: true}))(t)
+		c := newConsumer(t, ro, stream.ConsumerConfig{Reset: stream.ResetEarliest, MaxWait: time.Hour})
+		testkit.Check(t, c.Assign(a))
+		testkit.Eq(t, "records", len(testkit.Must(c.Poll(t.Context(), 10))(t)), 1)
+		written := make(chan struct{})
+		from := time.Now()
+		go func() {
+			defer close(written)
+			time.Sleep(time.Minute)
+			g.write(a, 1, 0)
+		}()
+		testkit.Eq(t, "records", len(testkit.Must(c.Poll(t.Context(), 10))(t)), 1)
+		if d := time.Since(from); d > 61*time.Second {
+			t.Errorf("what was appended after a minute was seen after %v", d)
+		}
+		<-written
+		testkit.Check(t, c.Close(t.Context()))
+		testkit.Check(t, ro.Close())
+	})
+}
+
+// F5: the cleaner of an engine that is read only does nothing: no byte, no warning and no event of the clock, whatever
+// is too old or deleted.
+func TestReadOnlyEngineCleansNothing(t *testing.T) {
+	inTime(t, func(t *testing.T, g *timed) {
+		a := tp("a", 0)
+		g.topic("a", stream.TopicConfig{Retention: time.Hour})
+		g.write(a, 30, 0)
+		testkit.Check(t, trim(g.eng, a, 10))
+		g.close()
+		time.Sleep(20 * 24 * time.Hour)
+		ops := g.sim().Ops()
+		var out strings.Builder
+		g.open(func(o *stream.Options) {
+			o.ReadOnly, o.Logger = true, slog.New(slog.NewTextHandler(&out, &slog.HandlerOptions{Level: slog.LevelWarn}))
+		})
+		testkit.Eq(t, "bounds", g.bounds(a), [2]int64{10, 30})
+		g.wait(10 * time.Minute)
+		testkit.Eq(t, "bounds", g.bounds(a), [2]int64{10, 30})
+		g.close()
+		testkit.Eq(t, "warnings", out.String(), "")
+		testkit.Eq(t, "events", len(g.seen.jumps), 0)
+		testkit.Eq(t, "changes of the disk", g.sim().Ops()-ops, 0)
+	})
+}

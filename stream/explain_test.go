@@ -1,0 +1,277 @@
+package stream_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/streamtest"
+)
+
+// Explain has a sentence for each cause that keeps records from being delivered, with who and how much and how long.
+func TestExplainSaysWhy(t *testing.T) {
+	for name, tc := range map[string]struct {
+		act  func(t *testing.T, eng *stream.Engine, m *member) map[string]stream.Consumer // names of members beside "m"
+		want string
+	}{
+		"caught up": {func(t *testing.T, eng *stream.Engine, m *member) map[string]stream.Consumer {
+			m.turn(t)
+			time.Sleep(time.Second)
+			return nil
+		}, "member m is caught up at offset 5"},
+		"behind": {func(t *testing.T, eng *stream.Engine, m *member) map[string]stream.Consumer {
+			_ = testkit.Must(m.Poll(t.Context(), 2))(t)
+			time.Sleep(1500 * time.Millisecond)
+			return nil
+		}, "member m is at offset 2 and has not asked for more (last poll 1.5s ago, limit 16s); 3 records wait, the first for 1.5s"},
+		"never polled": {func(t *testing.T, eng *stream.Engine, m *member) map[string]stream.Consumer {
+			time.Sleep(2 * time.Second)
+			return nil
+		}, "member m is at offset 0 and has not asked for more (last poll 2s ago, limit 16s); 5 records wait, the first for 2s"},
+		"given and not taken": {func(t *testing.T, eng *stream.Engine, m *member) map[string]stream.Consumer {
+			m.turn(t)
+			testkit.Check(t, m.Close(t.Context()))
+			fill(t, eng, tp("a", 0), 5, 7)
+			x, y := newMember(t, eng, stream.ConsumerConfig{Topics: []string{"b"}}), newMember(t, eng,
+				stream.ConsumerConfig{MaxPollInterval: time.Minute})
+			x.turn(t) // leads
+			time.Sleep(3 * time.Second)
+			return map[string]stream.Consumer{"x": x, "y": y}
+		}, "member y has been given it and has not polled since (last poll 3s ago, limit 1m0s)"},
+		"paused": {func(t *testing.T, eng *stream.Engine, m *member) map[string]stream.Consumer {
+			_ = testkit.Must(m.Poll(t.Context(), 1))(t)
+			m.Pause(tp("a", 0))
+			time.Sleep(3 * time.Second)
+			m.Pause(tp("a", 0)) // it was already
+			time.Sleep(time.Second)
+			return nil
+		}, "paused by the application for 4s at offset 1; 4 records wait, the first for 4s"},
+		"rebalance": {func(t *testing.T, eng *stream.Engine, m *member) map[string]stream.Consumer {
+			m.turn(t)
+			x := newMember(t, eng, stream.ConsumerConfig{})
+			time.Sleep(2 * time.Second)
+			return map[string]stream.Consumer{"x": x}
+		}, "a rebalance waits for m (last poll 2s ago, limit 16s) to give up what it has"},
+		"leader": {func(t *testing.T, eng *stream.Engine, m *member) map[string]stream.Consumer {
+			x := newMember(t, eng, stream.ConsumerConfig{})
+			settle(t, eng, m, x)
+			y := newMember(t, eng, stream.ConsumerConfig{})
+			m.turn(t) // was the last that could join, but for x
+			time.Sleep(time.Second)
+			testkit.Check(t, x.Close(t.Context()))
+			time.Sleep(time.Second)
+			return map[string]stream.Consumer{"y": y}
+		}, "a rebalance waits for the assignment by leader m (last poll 2s ago, limit 16s)"},
+		"no member": {func(t *testing.T, eng *stream.Engine, m *member) map[string]stream.Consumer {
+			_ = testkit.Must(m.Poll(t.Context(), 2))(t)
+			testkit.Check(t, m.Close(t.Context()))
+			time.Sleep(time.Minute)
+			return nil
+		}, "the group has no member; 3 records wait, the first for 1m0s"},
+		"nobody has it": {func(t *testing.T, eng *stream.Engine, m *member) map[string]stream.Consumer {
+			_ = testkit.Must(m.Poll(t.Context(), 2))(t)
+			testkit.Check(t, m.Commit(t.Context()))
+			testkit.Check(t, m.Subscribe("b"))
+			m.turn(t)
+			return nil
+		}, "no member has it; 3 records wait, the first for 0s"},
+		"static": {func(t *testing.T, eng *stream.Engine, m *member) map[string]stream.Consumer {
+			testkit.Check(t, m.Close(t.Context()))
+			time.Sleep(time.Second)
+			m.Consumer = newConsumer(t, eng, stream.ConsumerConfig{
+				Group: "g", Topics: []string{"a"}, InstanceID: "s", Reset: stream.ResetEarliest,
+			})
+			testkit.Check(t, m.Close(t.Context()))
+			time.Sleep(time.Second)
+			return nil
+		}, "static member * has closed and has not come back; 5 records wait, the first for 2s"},
+		"reading": {func(t *testing.T, eng *stream.Engine, m *member) map[string]stream.Consumer {
+			ctx, cancel := context.WithCancel(t.Context())
+			testkit.Check(t, m.Close(t.Context()))
+			x := newMember(t, eng, stream.ConsumerConfig{MinBytes: 1 << 20, MaxWait: forever})
+			done := make(chan struct{})
+			go func() {
+				defer close(done)
+				_, _ = x.Poll(ctx, 1)
+			}()
+			t.Cleanup(func() { cancel(); <-done })
+			time.Sleep(time.Second)
+			return map[string]stream.Consumer{"x": x}
+		}, "member x is reading at offset 0; 5 records wait, the first for 1s"},
+		"stopped": {func(t *testing.T, eng *stream.Engine, m *member) map[string]stream.Consumer {
+			testkit.Check(t, m.Close(t.Context()))
+			x := newMember(t, eng, stream.ConsumerConfig{Reset: stream.ResetNone})
+			_, err := x.Poll(t.Context(), 1)
+			wantErr(t, err, stream.ErrNoOffset)
+			return map[string]stream.Consumer{"x": x}
+		}, "member x stopped at offset 0 until Seek or Resume: a-0: " + stream.ErrNoOffset.Error()},
+	} {
+		t.Run(name, func(t *testing.T) {
+			streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+				create(t, eng, "a", 1)
+				create(t, eng, "b", 1)
+				fill(t, eng, tp("a", 0), 0, 5)
+				m := newMember(t, eng, stream.ConsumerConfig{MaxPollInterval: limit})
+				names := tc.act(t, eng, m)
+				if names == nil {
+					names = map[string]stream.Consumer{}
+				}
+				names["m"] = m
+				text := explained(t, eng, tp("a", 0), names)
+				if name == "static" {
+					for _, mi := range groupOf(t, eng).Members {
+						text = strings.ReplaceAll(text, mi.MemberID, "*")
+					}
+				}
+				testkit.Eq(t, "explained", text, tc.want)
+			})
+		})
+	}
+}
+
+// Explain tells apart what is not durable yet, and what is offline after a storage error; it names the owner.
+func TestExplainWhatIsNotDurableAndWhatHasFailed(t *testing.T) {
+	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+		fill(t, eng, tp("a", 0), 0, 3)
+		m := newMember(t, eng, stream.ConsumerConfig{Visibility: stream.Durable, ManualCommit: true})
+		m.turn(t)
+		names := map[string]stream.Consumer{"m": m}
+		testkit.Eq(t, "explained", explained(t, eng, tp("a", 0), names),
+			"member m has read everything that is durable, up to offset 0; 3 records are not synced yet")
+		testkit.Check(t, newConsumer(t, eng, stream.ConsumerConfig{Group: "other"}).CommitOffsets(t.Context(),
+			stream.Offsets{tp("a", 0): {Offset: 3}}))
+		m.turn(t)
+		testkit.Eq(t, "explained", explained(t, eng, tp("a", 0), names), "member m is caught up at offset 3")
+		xs := testkit.Must(eng.Admin().Explain(t.Context(), "g"))(t)
+		testkit.Eq(t, "owner", []any{len(xs), xs[0].TopicPartition, xs[0].Member}, []any{1, tp("a", 0), m.Group().MemberID})
+
+		d.Inject(func(op vfs.Op) error {
+			if op.Kind == vfs.OpSync && strings.Contains(op.Name, "/a-0/") {
+				return errors.New("injected")
+			}
+			return nil
+		})
+		_, err := newProducer(t, eng, stream.ProducerConfig{}).ProduceSync(t.Context(), &stream.Record{Topic: "a"})
+		wantErr(t, err, stream.ErrPartitionFailed)
+		text := explained(t, eng, tp("a", 0), nil)
+		if !strings.HasPrefix(text, "the partition is offline after a storage error: ") || !strings.Contains(text, "injected") {
+			t.Errorf("explained: %s", text)
+		}
+		d.Inject(nil)
+		time.Sleep(time.Minute)
+		testkit.Eq(t, "state", testkit.Must(eng.Admin().Health(t.Context(), tp("a", 0)))(t)[0].State, stream.PartitionOK)
+	})
+}
+
+// Partitions that a group has offsets in are explained though nobody subscribes to them, those of a subscription though
+// they have no offset, in order.
+func TestExplainNamesEveryPartition(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		create(t, eng, "a", 11)
+		create(t, eng, "b", 2)
+		testkit.Check(t, eng.Admin().SetOffsets(t.Context(), "g", stream.Offsets{tp("b", 1): {}}))
+		ms := []*member{newMember(t, eng, stream.ConsumerConfig{}), newMember(t, eng, stream.ConsumerConfig{})}
+		settle(t, eng, ms...)
+		var got []stream.TopicPartition
+		owner := owners(t, ms, 5, 6)
+		for _, x := range testkit.Must(eng.Admin().Explain(t.Context(), "g"))(t) {
+			got = append(got, x.TopicPartition)
+			id := ""
+			if m := owner[x.TopicPartition]; m != nil {
+				id = m.Group().MemberID
+			}
+			testkit.Eq(t, fmt.Sprint(x.TopicPartition), x.Member, id)
+		}
+		testkit.Eq(t, "partitions", got, slices.Concat(partitionsOf("a", 0, 11), partitionsOf("b", 1, 2)))
+	})
+}
+
+// Explain knows who reads for a group without being a member, tells apart what several owners of a partition do, and
+// names topics that are not there.
+func TestExplainOfSeveralReaders(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		create(t, eng, "a", 1)
+		fill(t, eng, tp("a", 0), 0, 5)
+		texts := func() (all []string) {
+			for _, x := range testkit.Must(eng.Admin().Explain(t.Context(), "g"))(t) {
+				all = append(all, strings.ReplaceAll(x.String(), "member "+x.Member, "it"))
+			}
+			return all
+		}
+		alone := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Reset: stream.ResetEarliest})
+		testkit.Check(t, alone.Assign(tp("a", 0)))
+		_ = testkit.Must(alone.Poll(t.Context(), 2))(t)
+		testkit.Eq(t, "before the first commit", texts(), []string{
+			"a-0: a consumer that has chosen it by Assign is reading at offset 2; 3 records wait, the first for 0s",
+		})
+		testkit.Check(t, alone.Close(t.Context()))
+		everybody := []stream.Assignor{ownAssignor{false,
+			func(ms []stream.GroupMember, _ map[string]int32) map[string][]stream.TopicPartition {
+				out := map[string][]stream.TopicPartition{}
+				for _, m := range ms {
+					out[m.ID] = partitionsOf("a", 0, 1)
+				}
+				return out
+			}}}
+		c := stream.ConsumerConfig{Topics: []string{"a", "mistyped"}, Assignors: everybody}
+		x, y := newMember(t, eng, c), newMember(t, eng, c)
+		settle(t, eng, x, y)
+		y.Pause(tp("a", 0))
+		all := texts()
+		slices.Sort(all)
+		testkit.Eq(t, "explained", all, []string{
+			"a-0: it is caught up at offset 5",
+			"a-0: paused by the application for 0s at offset 5; caught up",
+			"mistyped-0: it is subscribed to, and there is no topic of this name",
+		})
+	})
+}
+
+// B2: Explain names the transaction that holds a reader of committed records, its producer, its offset and its age;
+// others who read everything are not held.
+func TestExplainHeldReaders(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		create(t, eng, "a", 1)
+		fill(t, eng, tp("a", 0), 0, 2)
+		tx := begin(t, txnProducer(t, eng, "payments"))
+		put(t, tx, tp("a", 0), "open")
+		fill(t, eng, tp("a", 0), 3, 5)
+		testkit.Check(t, eng.Admin().SetOffsets(t.Context(), "g", offsetAt(tp("a", 0), 0)))
+		say := func(when string, m *member, want ...string) {
+			t.Helper()
+			text := explained(t, eng, tp("a", 0), map[string]stream.Consumer{"m": m})
+			for _, w := range want {
+				if !strings.Contains(text, w) {
+					t.Errorf("%s: %q does not say %q", when, text, w)
+				}
+			}
+		}
+		nobody := &member{Consumer: newConsumer(t, eng, stream.ConsumerConfig{Group: "g"})}
+		say("without members", nobody, "no member", "at offset 2 by the open transaction payments of producer")
+		m := newMember(t, eng, stream.ConsumerConfig{Isolation: stream.ReadCommitted, ManualCommit: true})
+		testkit.Eq(t, "polled", values(m.turn(t)), numbers(0, 2))
+		time.Sleep(7 * time.Second)
+		info := testkit.Must(eng.Admin().Transactions(t.Context()))(t)[0]
+		say("held", m, "member m is held at offset 2 by the open transaction payments of producer "+
+			fmt.Sprintf("%d, epoch %d", info.ProducerID, info.ProducerEpoch), "7s old")
+		testkit.Check(t, m.Close(t.Context()))
+		m = newMember(t, eng, stream.ConsumerConfig{ManualCommit: true})
+		testkit.Eq(t, "polled", len(m.turn(t)), 5)
+		if text := explained(t, eng, tp("a", 0), nil); strings.Contains(text, "transaction") {
+			t.Errorf("one who reads everything: %s", text)
+		}
+		testkit.Check(t, tx.Commit(t.Context()))
+		testkit.Check(t, m.Close(t.Context()))
+		m = newMember(t, eng, stream.ConsumerConfig{Isolation: stream.ReadCommitted, ManualCommit: true})
+		testkit.Eq(t, "polled", len(m.turn(t)), 5)
+		m.turn(t)
+		say("at the end, behind a marker", m, "caught up at offset 6")
+	})
+}

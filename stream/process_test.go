@@ -1,0 +1,739 @@
+package stream_test
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/streamtest"
+)
+
+// processConfig is that of a loop from topic "in", which group "g" shares.
+func processConfig(id string) stream.ProcessConfig {
+	return stream.ProcessConfig{
+		Producer:   stream.ProducerConfig{TransactionalID: id, Partitioner: stream.ManualPartitioner()},
+		Consumer:   stream.ConsumerConfig{Group: "g", Topics: []string{"in"}, Reset: stream.ResetEarliest},
+		MaxRecords: 7,
+	}
+}
+
+// primed sends each record on to the same partition of topic "out", and of half of them to partition 0 of "half" too.
+func primed(ctx context.Context, tx stream.Txn, rs []stream.Record) error {
+	for i := range rs {
+		v := append(slices.Clone(rs[i].Value), '\'')
+		tx.Produce(ctx, &stream.Record{Topic: "out", Partition: rs[i].Partition, Value: v}, nil)
+		if rs[i].Offset%2 == 0 {
+			if _, err := tx.ProduceSync(ctx, &stream.Record{Topic: "half", Value: v}); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// ins makes the topics, with n records in each partition of "in".
+func ins(t testing.TB, eng *stream.Engine, partitions, n int) {
+	t.Helper()
+	create(t, eng, "in", partitions)
+	create(t, eng, "out", partitions)
+	create(t, eng, "half", 1)
+	for p := range partitions {
+		fill(t, eng, tp("in", int32(p)), p*1000, p*1000+n)
+	}
+}
+
+// wantOnce fails the test unless the first n records of each partition of "in" have been sent on, each once and in
+// order, and the group stands behind them.
+func wantOnce(t testing.TB, eng *stream.Engine, partitions, n int) {
+	t.Helper()
+	var half []string
+	for p := range partitions {
+		var want []string
+		for k := range n {
+			v := fmt.Sprint(p*1000+k, "'")
+			want = append(want, v)
+			if k%2 == 0 {
+				half = append(half, v)
+			}
+		}
+		testkit.Eq(t, fmt.Sprint("out ", p), seen(t, eng, stream.ReadCommitted, tp("out", int32(p))),
+			append([]string{}, want...))
+		testkit.Eq(t, fmt.Sprint("offset ", p), offsetOf(t, eng, tp("in", int32(p))), int64(n))
+	}
+	got := seen(t, eng, stream.ReadCommitted, tp("half", 0))
+	slices.Sort(got)
+	slices.Sort(half)
+	testkit.Eq(t, "half", got, half)
+}
+
+// A running is a Process that goes on in the background.
+type running struct {
+	cancel context.CancelFunc
+	ended  chan error
+}
+
+func start(
+	t testing.TB, eng *stream.Engine, c stream.ProcessConfig,
+	fn func(ctx context.Context, tx stream.Txn, rs []stream.Record) error,
+) *running {
+	ctx, cancel := context.WithCancel(t.Context())
+	r := &running{cancel, make(chan error, 1)}
+	go func() { r.ended <- eng.Process(ctx, c, fn) }()
+	return r
+}
+
+// stop ends it, and fails the test unless it says that its context has ended.
+func (r *running) stop(t testing.TB) {
+	t.Helper()
+	r.cancel()
+	select {
+	case err := <-r.ended:
+		wantErr(t, err, context.Canceled)
+	case <-time.After(time.Minute): // a hang
+		t.Fatal("Process does not return")
+	}
+}
+
+// E5: through whatever happens to one of its turns, Process sends each input on exactly once, for who reads committed
+// records. What can be tried again it tries again by itself; else it returns the reason, with the turn undone, and the
+// next Process takes the work up where the group stands.
+func TestProcessThroughTrouble(t *testing.T) {
+	boom := errors.New("boom")
+	type turn struct {
+		t      *testing.T
+		eng    *stream.Engine
+		ctx    context.Context
+		cancel context.CancelFunc
+		tx     stream.Txn
+		rs     []stream.Record
+	}
+	for name, c := range map[string]struct {
+		do   func(x turn) error
+		want error // that Process returns; nil: it goes on
+	}{
+		"an error": {func(turn) error { return boom }, boom},
+		"a retriable error": {func(turn) error {
+			return fmt.Errorf("the database: %w", stream.ErrTimeout)
+		}, nil},
+		"a record too large": {func(x turn) error {
+			_, err := x.tx.ProduceSync(x.ctx, &stream.Record{Topic: "out", Value: make([]byte, 2<<20)})
+			return err
+		}, stream.ErrRecordTooLarge},
+		"a record too large that nobody looks at": {func(x turn) error {
+			x.tx.Produce(x.ctx, &stream.Record{Topic: "out", Value: make([]byte, 2<<20)}, nil)
+			return nil
+		}, stream.ErrRecordTooLarge},
+		"the timeout, and nothing": {func(turn) error {
+			time.Sleep(2 * time.Minute)
+			return nil
+		}, nil},
+		"the timeout, and more records": {func(x turn) error {
+			time.Sleep(2 * time.Minute)
+			_, err := x.tx.ProduceSync(x.ctx, &stream.Record{Topic: "out", Value: []byte("late")})
+			return err
+		}, nil},
+		"the operator": {func(x turn) error {
+			for _, i := range testkit.Must(x.eng.Admin().Transactions(x.ctx))(x.t) {
+				testkit.Check(x.t, x.eng.Admin().AbortTransaction(x.ctx, tp("half", 0), i.ProducerID))
+			}
+			return nil
+		}, nil},
+		"the poll interval": {func(turn) error {
+			time.Sleep(20 * time.Minute)
+			return nil
+		}, nil},
+		"another instance": {func(x turn) error {
+			txnProducer(x.t, x.eng, "x")
+			return nil
+		}, stream.ErrFenced},
+		"another member": {func(x turn) error {
+			m := newConsumer(x.t, x.eng, stream.ConsumerConfig{
+				Group: "g", Topics: []string{"in"}, Reset: stream.ResetEarliest, ManualCommit: true,
+			})
+			_, err := m.Poll(x.ctx, 1)
+			report(x.t, err)
+			return m.Close(x.ctx)
+		}, nil},
+		"the end of the context": {func(x turn) error {
+			x.cancel()
+			return nil
+		}, context.Canceled},
+		"the end of the context as an error": {func(x turn) error {
+			x.cancel()
+			return x.ctx.Err()
+		}, context.Canceled},
+		"Commit and Abort": {func(x turn) error {
+			wantErr(x.t, x.tx.Commit(x.ctx), stream.ErrUnsupported)
+			wantErr(x.t, x.tx.Abort(x.ctx), stream.ErrUnsupported)
+			return nil
+		}, nil},
+		"ErrRebalance of fn": {func(turn) error { return stream.ErrRebalance }, nil},
+	} {
+		for _, first := range []bool{true, false} { // before it sends its records, or after
+			t.Run(fmt.Sprintf("%s, first %t", name, first), func(t *testing.T) {
+				if first && (name == "the operator" || name == "the timeout, and more records") {
+					t.Skip("nothing is open yet")
+				}
+				streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+					const parts, n = 2, 30
+					ins(t, eng, parts, n)
+					turns := 0
+					var r *running
+					fn := func(ctx context.Context, tx stream.Txn, rs []stream.Record) error {
+						turns++
+						if len(rs) == 0 || len(rs) > 7 {
+							t.Errorf("%d records", len(rs))
+						}
+						if turns != 3 {
+							return primed(ctx, tx, rs)
+						}
+						x := turn{t, eng, ctx, r.cancel, tx, rs}
+						if first {
+							if err := c.do(x); err != nil {
+								return err
+							}
+							return primed(ctx, tx, rs)
+						}
+						if err := primed(ctx, tx, rs); err != nil {
+							return err
+						}
+						return c.do(x)
+					}
+					ready := make(chan struct{})
+					r = start(t, eng, processConfig("x"), func(ctx context.Context, tx stream.Txn, rs []stream.Record) error {
+						<-ready
+						return fn(ctx, tx, rs)
+					})
+					close(ready)
+					time.Sleep(time.Hour)
+					if c.want != nil {
+						select {
+						case err := <-r.ended:
+							wantErr(t, err, c.want)
+						default:
+							t.Fatal("Process goes on")
+						}
+						testkit.Eq(t, "turns", turns, 3)
+						r = start(t, eng, processConfig("x"), primed)
+						time.Sleep(time.Minute)
+					} else if turns < 4 {
+						t.Errorf("%d turns", turns)
+					}
+					select {
+					case err := <-r.ended:
+						t.Fatalf("Process ends: %v", err)
+					default:
+					}
+					r.stop(t)
+					wantOnce(t, eng, parts, n)
+				})
+			})
+		}
+	}
+}
+
+// E5: a panic in fn is the caller's, as in every function that it calls; the transaction is aborted and the member
+// leaves on its way, so that others go on at once.
+func TestProcessAndAPanic(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		ins(t, eng, 1, 10)
+		func() {
+			defer func() { testkit.Eq(t, "recovered", recover(), any("boom")) }()
+			_ = eng.Process(t.Context(), processConfig("x"), func(ctx context.Context, tx stream.Txn, rs []stream.Record) error {
+				report(t, primed(ctx, tx, rs))
+				panic("boom")
+			})
+		}()
+		testkit.Eq(t, "members", len(groupOf(t, eng).Members), 0)
+		testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("out", 0)), []string{})
+		r := start(t, eng, processConfig("y"), primed)
+		synctest.Wait()
+		r.stop(t)
+		wantOnce(t, eng, 1, 10)
+	})
+}
+
+// E5: when the engine is closed in the middle of a turn, Process returns ErrClosed, and in the next life its work is
+// taken up.
+func TestProcessAndTheEnginesClose(t *testing.T) {
+	for _, inFn := range []bool{true, false} {
+		t.Run(fmt.Sprint("in fn ", inFn), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				sim := vfs.NewSim(1)
+				eng := testkit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1}))(t)
+				ins(t, eng, 2, 20)
+				turns := 0
+				r := start(t, eng, processConfig("x"), func(ctx context.Context, tx stream.Txn, rs []stream.Record) error {
+					if err := primed(ctx, tx, rs); err != nil {
+						return err
+					}
+					if turns++; inFn && turns == 2 {
+						return eng.Close()
+					}
+					return nil
+				})
+				synctest.Wait()
+				if !inFn {
+					testkit.Check(t, eng.Close())
+				}
+				wantErr(t, <-r.ended, stream.ErrClosed)
+				eng = testkit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1}))(t)
+				r = start(t, eng, processConfig("x"), primed)
+				synctest.Wait()
+				r.stop(t)
+				wantOnce(t, eng, 2, 20)
+				testkit.Check(t, eng.Close())
+			})
+		})
+	}
+}
+
+// E5: through storage that fails and comes back, in the store of decisions, in a partition that is read or in one that
+// is written, Process goes on by itself, and sends each input on exactly once.
+func TestProcessThroughStorageErrors(t *testing.T) {
+	for _, where := range []string{"/meta/", "topics/in-", "topics/out-", "topics/"} {
+		for _, kind := range []vfs.OpKind{vfs.OpSync, vfs.OpWrite} {
+			t.Run(fmt.Sprint(strings.Trim(where, "/"), " ", kind), func(t *testing.T) {
+				inBubble(t, func(o *stream.Options) {
+					o.SyncInterval = time.Second
+				}, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, _ *states) {
+					const parts, n = 2, 60
+					ins(t, eng, parts, n)
+					time.Sleep(5 * time.Second) // what there is is durable
+					turns := 0
+					r := start(t, eng, processConfig("x"), func(ctx context.Context, tx stream.Txn, rs []stream.Record) error {
+						if turns++; turns%5 == 0 && turns <= 30 {
+							// without an end, each would come before what the one before has taken offline is back
+							failing(sim, where, kind)
+							go func() {
+								time.Sleep(3 * time.Second)
+								sim.Inject(nil)
+							}()
+						}
+						return primed(ctx, tx, rs)
+					})
+					time.Sleep(time.Hour)
+					select {
+					case err := <-r.ended:
+						t.Errorf("Process ends: %v", err)
+						r = start(t, eng, processConfig("x"), primed)
+						time.Sleep(time.Hour)
+					default:
+					}
+					sim.Inject(nil)
+					time.Sleep(time.Minute)
+					r.stop(t)
+					wantOnce(t, eng, parts, n)
+					if turns < 5 {
+						t.Errorf("%d turns", turns)
+					}
+				})
+			})
+		}
+	}
+}
+
+// E5: a context that ends while Process waits for the disk in a commit ends Process, soon, with nothing half done: what
+// was in hand is sent on by the next Process, once.
+func TestProcessEndsInCommit(t *testing.T) {
+	for _, after := range []time.Duration{time.Millisecond, 2 * time.Second, 2 * time.Minute} {
+		t.Run(after.String(), func(t *testing.T) {
+			onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+				ins(t, eng, 1, 20)
+				testkit.Must(newProducer(t, eng, stream.ProducerConfig{}).ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+				turns := 0
+				release := func() {}
+				defer func() { release() }()
+				r := start(t, eng, processConfig("x"), func(ctx context.Context, tx stream.Txn, rs []stream.Record) error {
+					if turns++; turns == 2 {
+						release = d.hang()
+					}
+					return primed(ctx, tx, rs)
+				})
+				time.Sleep(after)
+				synctest.Wait()
+				if turns < 2 { // more, when the time of the transaction that waits is up
+					t.Errorf("%d turns", turns)
+				}
+				began := time.Now()
+				r.cancel()
+				wantErr(t, <-r.ended, context.Canceled)
+				if took := time.Since(began); took > time.Minute {
+					t.Errorf("Process ends after %v", took)
+				}
+				release()
+				r = start(t, eng, processConfig("x"), primed)
+				time.Sleep(10 * time.Minute)
+				r.stop(t)
+				wantOnce(t, eng, 1, 20)
+			})
+		})
+	}
+}
+
+// A transaction of Process that fn keeps is of no use when the turn has ended, however it has.
+func TestTxnOfProcessIsDoneAfterItsTurn(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		ins(t, eng, 1, 20)
+		var kept []stream.Txn
+		r := start(t, eng, processConfig("x"), func(ctx context.Context, tx stream.Txn, rs []stream.Record) error {
+			if kept = append(kept, tx); len(kept) == 2 {
+				return stream.ErrTimeout
+			}
+			return primed(ctx, tx, rs)
+		})
+		time.Sleep(time.Minute)
+		synctest.Wait()
+		r.stop(t)
+		testkit.Eq(t, "turns", len(kept), 4)
+		for _, tx := range kept {
+			_, err := tx.ProduceSync(t.Context(), &stream.Record{Topic: "out"})
+			wantErr(t, err, stream.ErrTxnDone)
+			wantErr(t, tx.SendOffsets(t.Context(), noMember, offsetAt(tp("in", 0), 0)), stream.ErrTxnDone)
+		}
+		wantOnce(t, eng, 1, 20)
+	})
+}
+
+var processHistories = flag.Int("processhistories", 40,
+	"random histories of TestProcessesShareAGroup, a tenth without -long; NIGHT: 5000")
+
+// E5: three Process loops that share a group, each with a transactional id of its own, beside members that come and go.
+// Loops are ended and begun again, fenced, evicted since they do not poll, return errors, take too long, and have their
+// transactions aborted; records are written meanwhile. In the end each input has been sent on exactly once, for who
+// reads committed records, in order, and the group stands at the end.
+func TestProcessesShareAGroup(t *testing.T) {
+	histories := *processHistories
+	if !testkit.Long() {
+		histories = (histories + 9) / 10
+	}
+	rnd := testkit.Rand(t)
+	for i := range histories {
+		seed := rnd.Uint64()
+		if testkit.SeedOr(0) != 0 && histories == 1 { // one that has failed
+			seed = testkit.SeedOr(0)
+		}
+		streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+			shareAGroup(t, eng, rand.New(rand.NewPCG(seed, 5)))
+		})
+		if t.Failed() {
+			t.Fatalf("history %d (repeat with -args -seed=%d -processhistories=1)", i, seed)
+		}
+	}
+}
+
+func shareAGroup(t *testing.T, eng *stream.Engine, r *rand.Rand) {
+	parts := 1 + r.IntN(4)
+	n := 20
+	ins(t, eng, parts, n)
+	boom := errors.New("boom")
+	var turns atomic.Int64
+	loops := make([]*running, 3)
+	begin := func(i int) {
+		c := processConfig(fmt.Sprint("x", i))
+		c.MaxRecords = 1 + r.IntN(9)
+		c.Producer.TransactionTimeout = 20 * time.Second
+		c.Consumer.MaxPollInterval = time.Minute
+		if r.IntN(3) == 0 {
+			c.Consumer.Assignors = []stream.Assignor{stream.CooperativeStickyAssignor()}
+		}
+		own := rand.New(rand.NewPCG(r.Uint64(), 6))
+		loops[i] = start(t, eng, c, func(ctx context.Context, tx stream.Txn, rs []stream.Record) error {
+			turns.Add(1)
+			trouble := own.IntN(40)
+			if trouble == 0 {
+				time.Sleep(time.Duration(own.IntN(100)) * time.Second)
+			}
+			if err := primed(ctx, tx, rs); err != nil {
+				return err
+			}
+			time.Sleep(time.Duration(own.IntN(300)) * time.Millisecond)
+			switch trouble {
+			case 1:
+				time.Sleep(time.Duration(own.IntN(100)) * time.Second)
+			case 2:
+				return boom
+			case 3:
+				return fmt.Errorf("busy: %w", stream.ErrTimeout)
+			}
+			return nil
+		})
+	}
+	for i := range loops {
+		begin(i)
+	}
+	var guests []stream.Consumer
+	for range 30 {
+		time.Sleep(time.Duration(r.IntN(3000)) * time.Millisecond)
+		i := r.IntN(len(loops))
+		for k, l := range loops { // those that have ended begin again
+			select {
+			case err := <-l.ended:
+				if !errors.Is(err, boom) && !errors.Is(err, stream.ErrFenced) && !errors.Is(err, context.Canceled) {
+					t.Errorf("Process ends: %v", err)
+				}
+				begin(k)
+			default:
+			}
+		}
+		switch r.IntN(9) {
+		case 0:
+			loops[i].cancel()
+		case 1:
+			testkit.Check(t, txnProducer(t, eng, fmt.Sprint("x", i)).Close(t.Context()))
+		case 2:
+			c := newConsumer(t, eng, stream.ConsumerConfig{
+				Group: "g", Topics: []string{"in"}, Reset: stream.ResetEarliest, ManualCommit: true, MaxPollInterval: time.Minute,
+			})
+			if _, err := c.Poll(t.Context(), 1); err != nil {
+				t.Error(err)
+			}
+			guests = append(guests, c) // until it is evicted, or closes
+		case 3:
+			if len(guests) > 0 {
+				testkit.Check(t, guests[0].Close(t.Context()))
+				guests = guests[1:]
+			}
+		case 4:
+			for _, info := range testkit.Must(eng.Admin().Transactions(t.Context()))(t) {
+				if len(info.Partitions) > 0 {
+					err := eng.Admin().AbortTransaction(t.Context(), info.Partitions[0], info.ProducerID)
+					if err != nil && !errors.Is(err, stream.ErrNoTxn) && !errors.Is(err, stream.ErrInvalidTxnState) {
+						t.Error(err)
+					}
+				}
+			}
+		case 5, 6:
+			for p := range parts {
+				fill(t, eng, tp("in", int32(p)), p*1000+n, p*1000+n+10)
+			}
+			n += 10
+		}
+	}
+	for _, g := range guests {
+		testkit.Check(t, g.Close(t.Context()))
+	}
+	for range 20 { // to its end
+		time.Sleep(5 * time.Minute)
+		for k, l := range loops {
+			select {
+			case <-l.ended:
+				begin(k)
+			default:
+			}
+		}
+	}
+	for _, l := range loops {
+		l.cancel()
+		err := <-l.ended
+		if !errors.Is(err, context.Canceled) && !errors.Is(err, boom) {
+			t.Error(err)
+		}
+	}
+	wantOnce(t, eng, parts, n)
+	if turns.Load() == 0 {
+		t.Error("nothing has been done")
+	}
+}
+
+// D5: the records are the function's: whatever it makes of the slice, also before an error, the group commits all of
+// them, once, and an abort goes back to the first.
+func TestProcessWhoseFunctionChangesItsRecords(t *testing.T) {
+	for name, change := range map[string]func(rs []stream.Record){
+		"sorts":  slices.Reverse[[]stream.Record],
+		"clears": func(rs []stream.Record) { clear(rs) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			eng, err := stream.OpenMemory(nil)
+			testkit.Check(t, err)
+			defer eng.Close()
+			create(t, eng, "in", 2)
+			create(t, eng, "a", 1)
+			in := newProducer(t, eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()})
+			for i := range 20 {
+				testkit.Must(in.ProduceSync(t.Context(), &stream.Record{
+					Topic: "in", Partition: int32(i % 2), Value: []byte(fmt.Sprint(i)),
+				}))(t)
+			}
+			turns := 0
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			err = eng.Process(ctx, stream.ProcessConfig{
+				Producer: stream.ProducerConfig{TransactionalID: "x"}, MaxRecords: 5,
+				Consumer: stream.ConsumerConfig{Group: "g", Topics: []string{"in"}, Reset: stream.ResetEarliest, MaxWait: -1},
+			}, func(ctx context.Context, tx stream.Txn, rs []stream.Record) error {
+				var vs []stream.Record
+				for _, r := range rs {
+					vs = append(vs, stream.Record{Topic: "a", Value: slices.Clone(r.Value)})
+				}
+				change(rs)
+				if _, err := tx.ProduceAll(ctx, vs, nil); err != nil {
+					return err
+				}
+				if turns++; turns == 2 {
+					return fmt.Errorf("%w: on purpose", stream.ErrDiskFull) // it is tried again
+				}
+				if turns == 5 {
+					cancel()
+				}
+				return nil
+			})
+			if !errors.Is(err, context.Canceled) {
+				t.Fatal(err)
+			}
+			got := map[string]int{}
+			for _, v := range drained(t, reader(t, eng, stream.ReadCommitted)) {
+				got[v]++
+			}
+			committed := int64(0)
+			for _, g := range testkit.Must(eng.Admin().Groups(t.Context(), "g"))(t) {
+				for _, o := range g.Offsets {
+					committed += o.Offset
+				}
+			}
+			if int64(len(got)) != committed || committed < 15 {
+				t.Errorf("%d records have come out, %d are committed: %v", len(got), committed, got)
+			}
+			for v, n := range got {
+				if n != 1 {
+					t.Errorf("%s has come out %d times", v, n)
+				}
+			}
+		})
+	}
+}
+
+// Process resumes an input partition that failed a poll and has recovered (E5). Polls skip it until then.
+func TestProcessResumesARecoveredPartition(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		sim := vfs.NewSim(1)
+		eng := testkit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1}))(t)
+		defer func() { report(t, eng.Close()) }()
+		ins(t, eng, 2, 10)
+		testkit.Check(t, eng.Close())
+		eng = testkit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1}))(t)
+		failing(sim, "topics/in-0", vfs.OpRead) // its log cannot be opened
+		r := start(t, eng, processConfig("x"), primed)
+		time.Sleep(5 * time.Second)
+		testkit.Eq(t, "state of the unreadable partition", health(t, eng, tp("in", 0)).State, stream.PartitionFailed)
+		sim.Inject(nil)
+		time.Sleep(time.Minute)
+		r.stop(t)
+		testkit.Eq(t, "committed offset a minute after the partition recovered", offsetOf(t, eng, tp("in", 0)), 10)
+		wantOnce(t, eng, 2, 10)
+	})
+}
+
+// The backoff of Process doubles up to a second, and a committed transaction resets it.
+func TestProcessBackoff(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		ins(t, eng, 1, 10) // two transactions
+		var calls []time.Time
+		r := start(t, eng, processConfig("x"), func(ctx context.Context, tx stream.Txn, rs []stream.Record) error {
+			calls = append(calls, time.Now())
+			if n := len(calls); n == 7 || n == 10 {
+				return primed(ctx, tx, rs)
+			}
+			return stream.ErrTimeout
+		})
+		time.Sleep(time.Minute)
+		r.stop(t)
+		var pauses []int64
+		for i := 1; i < len(calls); i++ {
+			pauses = append(pauses, calls[i].Sub(calls[i-1]).Milliseconds())
+		}
+		testkit.Eq(t, "pauses in ms after six failures, a commit and two failures",
+			pauses, []int64{100, 200, 400, 800, 1000, 1000, 0, 100, 200})
+		wantOnce(t, eng, 1, 10)
+	})
+}
+
+// Process repeats a commit of unknown outcome until it knows the outcome (E5). The commit is the last one, so no later
+// transaction can make up for it.
+func TestProcessResolvesAnUnknownCommit(t *testing.T) {
+	for name, kind := range map[string]vfs.OpKind{"lost": vfs.OpWrite, "stored": vfs.OpSync} {
+		t.Run(name, func(t *testing.T) {
+			onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+				ins(t, eng, 1, 10) // two transactions
+				calls := 0
+				fn := func(ctx context.Context, tx stream.Txn, rs []stream.Record) error {
+					if calls++; calls == 2 {
+						failing(d.Sim, "/meta/", kind)
+					}
+					return primed(ctx, tx, rs)
+				}
+				r := start(t, eng, processConfig("x"), fn)
+				time.Sleep(3 * time.Second)
+				d.Inject(nil)
+				time.Sleep(time.Minute)
+				r.stop(t)
+				testkit.Eq(t, "committed offset after the store recovered", offsetOf(t, eng, tp("in", 0)), 10)
+				testkit.Eq(t, "calls", calls, 2)
+				wantOnce(t, eng, 1, 10)
+			})
+		})
+	}
+}
+
+// Process returns ErrUnknownTopic when an output topic has been deleted. It does not retry, though the error is
+// retriable, and it does not commit the input.
+func TestProcessEndsWhenAnOutputTopicIsDeleted(t *testing.T) {
+	for name, topic := range map[string]string{"Produce": "out", "ProduceSync": "half"} {
+		t.Run(name, func(t *testing.T) {
+			streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+				ins(t, eng, 1, 10)
+				calls := 0
+				fn := func(ctx context.Context, tx stream.Txn, rs []stream.Record) error {
+					switch calls++; calls {
+					case 2:
+						testkit.Check(t, eng.Admin().DeleteTopic(ctx, topic))
+					case 3:
+						return errors.New("retried although the output topic is gone")
+					}
+					return primed(ctx, tx, rs)
+				}
+				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+				defer cancel()
+				wantErr(t, eng.Process(ctx, processConfig("x"), fn), stream.ErrUnknownTopic)
+				testkit.Eq(t, "committed offset", offsetOf(t, eng, tp("in", 0)), 7)
+			})
+		})
+	}
+}
+
+// A topic that is not there ends Process at once, whichever way the function sends.
+func TestProcessIntoATopicThatIsNotThere(t *testing.T) {
+	inBubble(t, nil, func(t *testing.T, _ *vfs.Sim, eng *stream.Engine, _ *states) {
+		ins(t, eng, 1, 5)
+		for _, waits := range []bool{true, false} {
+			calls := 0
+			wantErr(t, eng.Process(t.Context(), processConfig("p"),
+				func(ctx context.Context, tx stream.Txn, rs []stream.Record) error {
+					if calls++; calls > 1 {
+						return errors.Join(stream.ErrUnknownTopic, context.Canceled) // ends the retries
+					}
+					r := stream.Record{Topic: "mistyped"}
+					if waits {
+						_, err := tx.ProduceSync(ctx, &r)
+						return err
+					}
+					tx.Produce(ctx, &r, nil)
+					return nil
+				}), stream.ErrUnknownTopic)
+			if calls != 1 {
+				t.Errorf("%d calls, want 1: Process must not retry when the output topic does not exist", calls)
+			}
+		}
+	})
+}

@@ -1,0 +1,293 @@
+package stream_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"runtime"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/streamtest"
+)
+
+// Promises run in the order of the offsets of each partition, whatever order the partitions' syncs end in, and one at a
+// time; a record that a fast partition has does not wait for a slow one.
+func TestPromisesOfASlowPartitionHoldBackNoOther(t *testing.T) {
+	onSlowDisk(t, 2, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+		p := newProducer(t, eng, stream.ProducerConfig{BatchSize: 1, Partitioner: stream.ManualPartitioner(), MaxInFlight: 5})
+		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: 1}))(t)
+		d.onSync(func(name string) {
+			if name == "/data/topics/a-0/00000000000000000000.log" {
+				time.Sleep(time.Second)
+			}
+		})
+		a := newAnswers(t)
+		for i := range 8 {
+			p.Produce(t.Context(), &stream.Record{Topic: "a", Partition: int32(i % 2)}, a.promise(i))
+		}
+		synctest.Wait()
+		testkit.Eq(t, "answers of the fast one at once", len(a.list), 4)
+		next := [2]int64{1, 1}
+		for _, got := range a.some(8) {
+			testkit.Check(t, got.err)
+			testkit.Eq(t, "offset", got.rec.Offset, next[got.rec.Partition])
+			next[got.rec.Partition]++
+			if got.n%2 == 1 {
+				testkit.Eq(t, "answered after", got.at, 0)
+			}
+		}
+	})
+}
+
+// AcksNone is answered when it is buffered, whatever the log does, with offset -1, and is in the log later.
+func TestAcksNoneIsAnsweredWhenItIsBuffered(t *testing.T) {
+	for name, produce := range verbs {
+		t.Run(name, func(t *testing.T) {
+			onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+				p := newProducer(t, eng, stream.ProducerConfig{Linger: time.Hour, DeliveryTimeout: 2 * time.Hour})
+				begin := time.Now()
+				p.Produce(t.Context(), &stream.Record{Topic: "a", Value: []byte("0")}, nil) // a batch that lingers
+				rec := testkit.Must(produce(p, t.Context(),
+					&stream.Record{Topic: "a", Value: []byte("1"), Acks: stream.AcksNone}))(t)
+				testkit.Eq(t, "waited", time.Since(begin), 0)
+				testkit.Eq(t, "receipt", []any{rec.Offset, rec.Acks, rec.Partition, rec.Topic}, []any{-1, stream.AcksNone, 0, "a"})
+				testkit.Check(t, p.Flush(t.Context()))
+				testkit.Eq(t, "log", values(readAll(t, eng, tp("a", 0))), numbers(0, 2))
+			})
+		})
+	}
+}
+
+// However promises end, all run, once, in order.
+func TestPromisesThatPanicAndExit(t *testing.T) {
+	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+		p := newProducer(t, eng, stream.ProducerConfig{BatchSize: 200})
+		var order []int
+		ctx, cancel := context.WithCancel(t.Context())
+		for i := range 200 {
+			c := t.Context()
+			if i%10 == 9 {
+				c = ctx
+			}
+			p.Produce(c, &stream.Record{Topic: "a", Acks: stream.AcksWritten + stream.Acks(i%2)},
+				func(_ stream.Receipt, err error) {
+					if err == nil {
+						order = append(order, i)
+					}
+					switch i % 4 {
+					case 0:
+						panic(fmt.Sprint(i))
+					case 1:
+						runtime.Goexit()
+					case 2:
+						panic(errors.New("in a promise"))
+					}
+				})
+		}
+		cancel()
+		testkit.Check(t, p.Flush(t.Context()))
+		last := -1
+		for _, i := range order {
+			if i <= last {
+				t.Fatalf("promise %d after %d", i, last)
+			}
+			last = i
+		}
+		testkit.Eq(t, "records", endOf(t, eng, tp("a", 0)), int64(len(order)))
+		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+		testkit.Check(t, p.Close(t.Context()))
+	})
+}
+
+// A promise that ends its goroutine, as t.FailNow does, holds back none behind it.
+func TestPromiseThatEndsItsGoroutine(t *testing.T) {
+	eng := streamtest.New(t)
+	create(t, eng, "a", 1)
+	p := newProducer(t, eng, stream.ProducerConfig{})
+	var got []int
+	for i := range 20 {
+		p.Produce(t.Context(), &stream.Record{Topic: "a"}, func(stream.Receipt, error) {
+			got = append(got, i)
+			if i%3 == 0 {
+				runtime.Goexit()
+			}
+		})
+	}
+	testkit.Check(t, p.Flush(t.Context()))
+	testkit.Eq(t, "promises", len(got), 20)
+	for i, n := range got {
+		testkit.Eq(t, "order", n, i)
+	}
+}
+
+// One promise runs at a time, also when the producer has been closed.
+func TestPromisesOfAClosedProducerRunOneAtATime(t *testing.T) {
+	eng := streamtest.New(t)
+	create(t, eng, "a", 1)
+	p := newProducer(t, eng, stream.ProducerConfig{})
+	testkit.Check(t, p.Close(t.Context()))
+	var running, ran atomic.Int32
+	done := make(chan struct{}, 100)
+	for range 100 {
+		go p.Produce(context.Background(), &stream.Record{Topic: "a"}, func(_ stream.Receipt, err error) {
+			if running.Add(1) != 1 {
+				t.Error("two promises at once")
+			}
+			wantErr(t, err, stream.ErrClosed)
+			ran.Add(1)
+			running.Add(-1)
+			done <- struct{}{}
+		})
+	}
+	for range 100 {
+		<-done
+	}
+	testkit.Eq(t, "promises", ran.Load(), 100)
+}
+
+// Each promise runs once, one at a time, in the order of the offsets of its partition; Flush waits for all.
+func TestPromisesRunOnceInOffsetOrder(t *testing.T) {
+	const goroutines, each, partitions = 4, 250, 3
+	onGrounds(t, func(t *testing.T, g *ground) {
+		eng := g.open()
+		create(t, eng, "a", partitions)
+		p := newProducer(t, eng, stream.ProducerConfig{Partitioner: stream.RoundRobinPartitioner()})
+		var running atomic.Int32
+		var runs [goroutines * each]int
+		var last [partitions]int64
+		for i := range last {
+			last[i] = -1
+		}
+		var wg sync.WaitGroup
+		for k := range goroutines {
+			wg.Go(func() {
+				for i := range each {
+					r := &stream.Record{Topic: "a", Acks: stream.AcksWritten}
+					if i%50 == 0 {
+						r.Acks = stream.AcksSynced
+					}
+					p.Produce(t.Context(), r, func(rec stream.Receipt, err error) {
+						defer running.Add(-1)
+						if n := running.Add(1); n != 1 || err != nil {
+							t.Errorf("%d promises at once, error %v", n, err)
+						}
+						runs[k*each+i]++
+						if rec.Offset != last[rec.Partition]+1 {
+							t.Errorf("partition %d: offset %d after %d", rec.Partition, rec.Offset, last[rec.Partition])
+						}
+						last[rec.Partition] = rec.Offset
+					})
+				}
+			})
+		}
+		wg.Wait()
+		testkit.Check(t, p.Flush(t.Context()))
+		for i, n := range runs {
+			if n != 1 {
+				t.Fatalf("promise %d ran %d times", i, n)
+			}
+		}
+	})
+}
+
+func TestPromiseMayPanicAndMayProduce(t *testing.T) {
+	onGrounds(t, func(t *testing.T, g *ground) {
+		eng := g.open()
+		create(t, eng, "a", 1)
+		p := newProducer(t, eng, stream.ProducerConfig{})
+		order := make(chan int64, 2)
+		note := func(r stream.Receipt, err error) {
+			if err != nil {
+				t.Error(err)
+			}
+			order <- r.Offset
+		}
+		p.Produce(t.Context(), &stream.Record{Topic: "a"}, func(r stream.Receipt, err error) {
+			note(r, err)
+			p.Produce(t.Context(), &stream.Record{Topic: "a"}, func(r stream.Receipt, err error) {
+				note(r, err)
+				p.Produce(t.Context(), &stream.Record{Topic: "a"}, nil)
+				panic("in a promise")
+			})
+			panic(errors.New("in a promise"))
+		})
+		testkit.Eq(t, "order", []int64{<-order, <-order}, []int64{0, 1})
+		testkit.Check(t, p.Flush(t.Context()))
+		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+		testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 4)
+	})
+}
+
+// Flush returns after the promises of records that were refused too.
+func TestFlushWaitsForThePromisesOfRefusedRecords(t *testing.T) {
+	for _, how := range refusals() {
+		for _, name := range []string{"", "n"} {
+			t.Run(how.name+" "+name, func(t *testing.T) {
+				onFullBuffer(t, name, func(t *testing.T, eng *stream.Engine, p stream.Producer, release func()) {
+					release()
+					if how.want == stream.ErrBufferFull {
+						how.ctx, how.want = refusals()[0].ctx, context.Canceled // there is room now
+					}
+					testkit.Check(t, p.Flush(t.Context()))
+					begin := time.Now()
+					ran := false
+					p.Produce(how.ctx, &stream.Record{Topic: "a", Value: make([]byte, how.size)}, func(_ stream.Receipt, err error) {
+						time.Sleep(time.Second)
+						ran = true
+						wantErr(t, err, how.want)
+					})
+					testkit.Check(t, p.Flush(t.Context()))
+					testkit.Eq(t, "Flush waited", time.Since(begin), time.Second)
+					testkit.Eq(t, "ran", ran, true)
+				})
+			})
+		}
+	}
+}
+
+// Flush returns after the promises of records whose ctx has ended while they were buffered, and of those that a failed
+// sequence holds back.
+func TestFlushWaitsForThePromisesOfCancelledRecords(t *testing.T) {
+	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+		p := newProducer(t, eng, stream.ProducerConfig{Name: "n", Linger: time.Minute})
+		ctx, cancel := context.WithCancel(t.Context())
+		ran := 0
+		slow := func(stream.Receipt, error) { time.Sleep(time.Second); ran++ }
+		p.Produce(ctx, &stream.Record{Topic: "a", Sequence: 1}, slow)
+		p.Produce(t.Context(), &stream.Record{Topic: "a", Sequence: 2}, slow)
+		time.Sleep(time.Second)
+		cancel()
+		p.Produce(t.Context(), &stream.Record{Topic: "a", Sequence: 3}, slow)
+		p.Produce(t.Context(), &stream.Record{Topic: "a"}, slow)
+		testkit.Check(t, p.Flush(t.Context()))
+		testkit.Eq(t, "promises", ran, 4)
+		p.Produce(t.Context(), &stream.Record{Topic: "a", Sequence: 4}, slow)
+		testkit.Check(t, p.Flush(t.Context()))
+		testkit.Eq(t, "promises", ran, 5)
+		testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 1)
+	})
+}
+
+func TestFlushWaitsForThePromisesOrItsContext(t *testing.T) {
+	eng := streamtest.New(t)
+	create(t, eng, "a", 1)
+	p := newProducer(t, eng, stream.ProducerConfig{})
+	release := make(chan struct{})
+	ran := false
+	p.Produce(t.Context(), &stream.Record{Topic: "a"}, func(stream.Receipt, error) { <-release; ran = true })
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	wantErr(t, p.Flush(ctx), context.Canceled)
+	close(release)
+	testkit.Check(t, p.Flush(t.Context()))
+	if !ran {
+		t.Fatal("Flush returned before the promise had run")
+	}
+}

@@ -1,0 +1,814 @@
+package stream_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// What a record has to survive.
+const (
+	promisedNothing = iota
+	promisedWritten // everything but a power cut and the failure of its partition
+	promisedSynced
+)
+
+// An item is one record of the model, however often it is sent.
+type item struct {
+	chain, value string // value begins with the chain and the number in it
+	n            int    // place in the chain: order of the calls of one goroutine
+	part         int32
+	maybe        bool // it is, or may be, in the log
+	inFlight     int  // attempts without an answer
+	runs, sends  int  // promises that have run, attempts
+	level        int
+	offset       int64 // -1: not known
+	epoch        int32
+	stamp        int64
+	at           int64 // where it was found last, -1: nowhere
+	cancels      bool  // its ctx may end
+	story        []string
+}
+
+// tell adds to the story that a failure prints.
+func (it *item) tell(format string, args ...any) {
+	it.story = append(it.story, time.Now().Format("4:05.000 ")+fmt.Sprintf(format, args...))
+}
+
+func (it *item) String() string {
+	return fmt.Sprintf("%s/%d in partition %d, level %d, offset %d\n\t%s",
+		it.chain, it.n, it.part, it.level, it.offset, strings.Join(it.story, "\n\t"))
+}
+
+// A chain is what one goroutine sends by one producer, in this order.
+type chain struct {
+	items []*item
+	named bool // sequences 1, 2, … in one partition: what is there is always a prefix
+}
+
+// A producerModel is what the log may and must hold. Everything in it is guarded by mu.
+type producerModel struct {
+	t      *testing.T
+	seed   uint64
+	mu     sync.Mutex
+	chains map[string]*chain
+	byID   map[string]*item
+	// Of the current life.
+	dead    bool // what is answered now is answered by a process that is no more
+	faults  map[string]bool
+	tainted map[int32]bool // partitions with syncs that have failed
+	failure string
+}
+
+func newProducerModel(t *testing.T, seed uint64) *producerModel {
+	return &producerModel{t: t, seed: seed, chains: map[string]*chain{}, byID: map[string]*item{}}
+}
+
+// fail notes the first failure; goroutines go on, so that the bubble ends.
+func (m *producerModel) fail(format string, args ...any) {
+	if m.failure == "" {
+		m.failure = fmt.Sprintf(format, args...)
+	}
+}
+
+// add makes the next item of a chain.
+func (m *producerModel) add(name string, named bool, part int32, padding int) *item {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	c := m.chains[name]
+	if c == nil {
+		c = &chain{named: named}
+		m.chains[name] = c
+	}
+	it := &item{chain: name, n: len(c.items), part: part, offset: -1, at: -1}
+	id := name + "/" + strconv.Itoa(it.n)
+	it.value = id + " " + strings.Repeat("x", padding)
+	c.items = append(c.items, it)
+	m.byID[id] = it
+	return it
+}
+
+// send notes that an attempt begins.
+func (m *producerModel) send(verb string, ctx context.Context, its ...*item) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, it := range its {
+		it.tell("%s, ctx %v", verb, ctx.Err())
+		if it.sends++; !m.dead {
+			it.inFlight++
+		}
+	}
+}
+
+// answer notes the answer to an attempt that asked for acks.
+func (m *producerModel) answer(it *item, acks stream.Acks, rec stream.Receipt, err error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if it.runs++; it.runs > it.sends {
+		m.fail("%s is answered %d times, it was sent %d times", it.chain, it.runs, it.sends)
+	}
+	it.tell("answered: acks %v, %+v, %v (dead %t)", acks, rec, err, m.dead)
+	if m.dead {
+		return
+	}
+	it.inFlight--
+	if err != nil {
+		m.explained(it, err)
+		if errors.Is(err, stream.ErrOutcomeUnknown) {
+			it.maybe = true
+		}
+		return
+	}
+	it.maybe = true
+	if rec.Acks != acks || rec.Topic != "a" || rec.Partition != it.part {
+		m.fail("%s/%d: receipt %+v for acks %v, partition %d", it.chain, it.n, rec, acks, it.part)
+	}
+	if acks == stream.AcksNone {
+		if rec.Offset != -1 {
+			m.fail("%s/%d: offset %d for AcksNone", it.chain, it.n, rec.Offset)
+		}
+		return
+	}
+	if level := promisedWritten + int(acks-stream.AcksWritten); level > it.level {
+		it.level = level
+	}
+	switch {
+	case rec.Duplicate && m.chains[it.chain].named:
+	case rec.Duplicate || rec.Offset < 0:
+		m.fail("%s/%d: receipt %+v", it.chain, it.n, rec)
+	default:
+		it.offset, it.epoch, it.stamp = rec.Offset, rec.LeaderEpoch, rec.Timestamp.UnixMilli()
+	}
+}
+
+// explained checks that something in this life can be the reason of an error.
+func (m *producerModel) explained(it *item, err error) {
+	held := m.chains[it.chain].named // a record with a sequence fails with the error of one before it
+	fault := len(m.faults) > 0
+	for reason, ok := range map[error]bool{
+		context.Canceled:          it.cancels || held && m.faults["cancel"],
+		context.DeadlineExceeded:  it.cancels || held && m.faults["cancel"],
+		stream.ErrBufferFull:      true,
+		stream.ErrDiskFull:        m.faults["full"],
+		stream.ErrPartitionFailed: m.faults["sync"] || held,
+		stream.ErrTimeout:         m.faults["sync"] || m.faults["full"] || m.faults["slow"] || m.faults["timeout"] && fault,
+		stream.ErrClosed:          m.faults["closing"],
+	} {
+		if errors.Is(err, reason) {
+			if !ok {
+				m.fail("nothing explains %v: %v", err, it)
+			}
+			return
+		}
+	}
+	m.fail("unexpected error %v: %v, faults %v", err, it, m.faults)
+}
+
+// lost notes that partitions may have lost what was written and not synced.
+func (m *producerModel) lost(part int32) {
+	for _, it := range m.byID {
+		if it.part == part && it.level == promisedWritten {
+			it.tell("the partition has failed and come back")
+			it.level = promisedNothing
+		}
+	}
+}
+
+// die ends the life of a process: what it has not answered stays open. image is taken while nothing can be answered.
+func (m *producerModel) die(power bool, image func()) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	image()
+	m.dead = true
+	for _, it := range m.byID {
+		it.tell("end of the process (power %t, tainted %t)", power, m.tainted[it.part])
+		if it.inFlight > 0 {
+			it.maybe, it.inFlight = true, 0
+		}
+		if it.level == promisedWritten && (power || m.tainted[it.part]) {
+			it.level = promisedNothing
+		}
+	}
+}
+
+// closed notes that the engine was closed in order: what it holds is durable.
+func (m *producerModel) closed() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, it := range m.byID {
+		if it.runs != it.sends || it.inFlight != 0 {
+			m.fail("%s/%d: %d answers to %d attempts, %d open", it.chain, it.n, it.runs, it.sends, it.inFlight)
+		}
+		if it.level == promisedWritten {
+			it.level = promisedSynced
+			if m.tainted[it.part] {
+				it.level = promisedNothing
+			}
+		}
+	}
+}
+
+// check compares the log with the model, and takes what it sees for what is there. It ends one life and begins the
+// next.
+func (m *producerModel) check(eng *stream.Engine, partitions int) {
+	t := m.t
+	t.Helper()
+	var all [][]stream.Record
+	for n := range int32(partitions) {
+		all = append(all, readAll(t, eng, tp("a", n)))
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, it := range m.byID {
+		it.at = -1
+		it.tell("checked")
+	}
+	for n, rs := range all {
+		last := map[string]int{}
+		for _, r := range rs {
+			id, _, _ := strings.Cut(string(r.Value), " ")
+			it := m.byID[id]
+			if it == nil || it.value != string(r.Value) || it.part != int32(n) {
+				t.Fatalf("seed %d: partition %d, offset %d: no such record was sent: %.60q", m.seed, n, r.Offset, r.Value)
+			}
+			switch prev, ok := last[it.chain]; {
+			case it.at >= 0:
+				t.Fatalf("seed %d: partition %d: %s is at offset %d and at %d", m.seed, n, id, it.at, r.Offset)
+			case ok && prev > it.n:
+				t.Fatalf("seed %d: behind %v\ncomes %v", m.seed, m.chains[it.chain].items[prev], it)
+			case !it.maybe:
+				t.Fatalf("seed %d: at offset %d is what was refused, or lost already: %v", m.seed, r.Offset, it)
+			case it.level > promisedNothing && it.offset >= 0 &&
+				(it.offset != r.Offset || it.epoch != r.LeaderEpoch || it.stamp != r.Timestamp.UnixMilli()):
+				t.Fatalf("seed %d: at offset %d, epoch %d: %v", m.seed, r.Offset, r.LeaderEpoch, it)
+			}
+			it.at, last[it.chain] = r.Offset, it.n
+		}
+	}
+	for name, c := range m.chains {
+		missing := -1
+		for _, it := range c.items {
+			switch {
+			case it.at < 0 && it.level > promisedNothing:
+				later := slices.IndexFunc(c.items[it.n:], func(o *item) bool { return o.at >= 0 })
+				if later < 0 {
+					t.Fatalf("seed %d: lost: %v\nnone of its chain is behind it", m.seed, it)
+				}
+				t.Fatalf("seed %d: lost: %v\nthis is behind it: %v", m.seed, it, c.items[it.n+later])
+			case it.at < 0 && missing < 0:
+				missing = it.n
+			case it.at >= 0 && missing >= 0 && c.named:
+				t.Fatalf("seed %d: %s has a hole: %v\nis missing, this is there: %v", m.seed, name, c.items[missing], it)
+			}
+			if it.at < 0 {
+				it.maybe, it.offset = false, -1
+			}
+		}
+	}
+	if m.failure != "" {
+		t.Fatalf("seed %d: %s", m.seed, m.failure)
+	}
+	m.dead, m.faults, m.tainted = false, map[string]bool{}, map[int32]bool{}
+}
+
+// present returns how many items of a named chain the log held when it was checked.
+func (m *producerModel) present(name string) (n int) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if c := m.chains[name]; c != nil {
+		n = slices.IndexFunc(c.items, func(it *item) bool { return it.at < 0 })
+		if n < 0 {
+			n = len(c.items)
+		}
+	}
+	return n
+}
+
+// A driver is one goroutine with a producer of its own.
+type driver struct {
+	m     *producerModel
+	r     *rand.Rand
+	p     stream.Producer
+	acks  stream.Acks // of the producer
+	name  string      // of its chains
+	parts int
+	quiet bool // no ctx ends
+	life  context.Context
+
+	// Of a named producer, for each partition.
+	named  bool
+	next   []int
+	broken []int // the first that has failed, or -1; guarded by m.mu
+	again  []int // how often the failed one was sent again without asking
+}
+
+func (d *driver) one(n int) bool { return d.r.IntN(n) == 0 }
+
+// context returns a ctx for an attempt to send these.
+func (d *driver) context(its ...*item) context.Context {
+	if d.quiet || !d.one(6) {
+		return context.Background()
+	}
+	d.m.mu.Lock()
+	d.m.faults["cancel"] = true
+	for _, it := range its {
+		it.cancels = true
+	}
+	d.m.mu.Unlock()
+	ctx, cancel := context.WithCancel(context.Background())
+	after := time.Duration(d.r.IntN(40)) * time.Millisecond
+	if after == 0 {
+		cancel()
+		return ctx
+	}
+	time.AfterFunc(after, cancel)
+	return ctx
+}
+
+// record takes the next record to send, and says what answers to it are to be noted as.
+func (d *driver) record() (*item, stream.Record, stream.Acks) {
+	part := d.r.IntN(d.parts)
+	padding := d.r.IntN(60)
+	if d.one(12) {
+		padding = d.r.IntN(900)
+	}
+	r := stream.Record{Topic: "a", Partition: int32(part), Acks: stream.Acks(d.r.IntN(4))}
+	if d.one(2) {
+		r.Acks = stream.AcksDefault
+	}
+	var it *item
+	if d.named && !d.one(8) {
+		if r.Acks == stream.AcksNone {
+			r.Acks = stream.AcksSynced
+		}
+		chain := fmt.Sprintf("%s:%d", d.name, part)
+		if d.m.mu.Lock(); d.m.chains[chain] != nil && d.next[part] < len(d.m.chains[chain].items) {
+			it = d.m.chains[chain].items[d.next[part]]
+		}
+		d.m.mu.Unlock()
+		if it == nil {
+			it = d.m.add(chain, true, int32(part), padding)
+		}
+		d.next[part]++
+		r.Sequence = int64(it.n + 1)
+	} else {
+		it = d.m.add(d.name+"-", false, int32(part), padding)
+	}
+	r.Value = []byte(it.value)
+	acks := r.Acks
+	if acks == stream.AcksDefault {
+		acks = d.acks
+	}
+	return it, r, acks
+}
+
+// answered notes an answer; a sequence that has failed has to be sent again before those behind it.
+func (d *driver) answered(it *item, acks stream.Acks, rec stream.Receipt, err error) {
+	d.m.answer(it, acks, rec, err)
+	if d.named && err != nil && d.m.chainOf(it).named {
+		d.m.mu.Lock()
+		if b := &d.broken[it.part]; *b < 0 || it.n < *b {
+			*b = it.n
+		}
+		d.m.mu.Unlock()
+	}
+}
+
+func (m *producerModel) chainOf(it *item) *chain {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.chains[it.chain]
+}
+
+// repair goes back to what has failed: it asks for the last sequence, or sends the failed one again and hopes.
+func (d *driver) repair(part int) {
+	d.m.mu.Lock()
+	failed := d.broken[part]
+	d.m.mu.Unlock()
+	if failed < 0 {
+		return
+	}
+	if d.p.Flush(d.life) != nil {
+		return
+	}
+	d.m.mu.Lock()
+	failed = d.broken[part]
+	d.m.mu.Unlock()
+	if d.again[part]++; d.again[part]%3 == 1 {
+		d.next[part] = failed
+	} else {
+		last, err := d.p.LastSequence(d.life, tp("a", int32(part)))
+		if err != nil {
+			time.Sleep(100 * time.Millisecond)
+			return
+		}
+		d.next[part] = int(last)
+	}
+	d.m.mu.Lock()
+	d.broken[part] = -1
+	d.m.mu.Unlock()
+}
+
+// start learns where a named producer stands, which the log shows.
+func (d *driver) start(t *testing.T) {
+	if !d.named {
+		return
+	}
+	for part := range d.parts {
+		last := testkit.Must(d.p.LastSequence(context.Background(), tp("a", int32(part))))(t)
+		if want := int64(d.m.present(fmt.Sprintf("%s:%d", d.name, part))); last != want {
+			t.Errorf("seed %d: last sequence of %s in partition %d: %d, the log has %d", d.m.seed, d.name, part, last, want)
+		}
+		d.next, d.broken, d.again = append(d.next, int(last)), append(d.broken, -1), append(d.again, 0)
+	}
+}
+
+// run makes calls until there have been n, or until the life ends.
+func (d *driver) run(n int) {
+	for range n {
+		if d.life.Err() != nil {
+			return
+		}
+		if d.named {
+			for part := range d.parts {
+				d.repair(part)
+			}
+		}
+		switch k := d.r.IntN(100); {
+		case k < 60:
+			d.produce()
+		case k < 70:
+			it, r, acks := d.record()
+			ctx := d.context(it)
+			d.m.send("ProduceSync", ctx, it)
+			rec, err := d.p.ProduceSync(ctx, &r)
+			d.answered(it, acks, rec, err)
+		case k < 77:
+			d.produceAll()
+		case k < 82:
+			d.flush()
+		case k < 98:
+			time.Sleep(time.Duration(d.r.IntN(20)) * time.Millisecond)
+		default:
+			time.Sleep(time.Duration(d.r.IntN(1500)) * time.Millisecond)
+		}
+	}
+}
+
+func (d *driver) produce() {
+	it, r, acks := d.record()
+	inner := d.one(15)
+	ctx := d.context(it)
+	d.m.send("Produce", ctx, it)
+	d.p.Produce(ctx, &r, func(rec stream.Receipt, err error) {
+		d.answered(it, acks, rec, err)
+		if inner {
+			next := d.m.add(d.name+"!", false, it.part, 10)
+			d.m.send("Produce in a promise", context.Background(), next)
+			d.p.Produce(context.Background(), &stream.Record{
+				Topic: "a", Partition: it.part, Value: []byte(next.value), Acks: stream.AcksSynced,
+			}, func(rec stream.Receipt, err error) {
+				d.m.answer(next, stream.AcksSynced, rec, err)
+			})
+		}
+	})
+}
+
+func (d *driver) produceAll() {
+	var its []*item
+	var rs []stream.Record
+	var acks []stream.Acks
+	for range 1 + d.r.IntN(8) {
+		it, r, a := d.record()
+		its, rs, acks = append(its, it), append(rs, r), append(acks, a)
+	}
+	ctx := d.context(its...)
+	d.m.send("ProduceAll", ctx, its...)
+	out, first := d.p.ProduceAll(ctx, rs, nil)
+	var want error
+	for i, res := range out {
+		d.answered(its[i], acks[i], res.Receipt, res.Err)
+		if want == nil {
+			want = res.Err
+		}
+	}
+	d.m.mu.Lock()
+	defer d.m.mu.Unlock()
+	if len(out) != len(rs) || first != want {
+		d.m.fail("ProduceAll of %d records: %d results, error %v, the first is %v", len(rs), len(out), first, want)
+	}
+}
+
+// flush checks that everything that this goroutine sent before has been answered.
+func (d *driver) flush() {
+	ctx := context.Background()
+	if !d.quiet && d.one(3) {
+		c, cancel := context.WithTimeout(ctx, time.Duration(d.r.IntN(30))*time.Millisecond)
+		defer cancel()
+		ctx = c
+	}
+	err := d.p.Flush(ctx)
+	d.m.mu.Lock()
+	defer d.m.mu.Unlock()
+	switch {
+	case d.m.faults["closing"], d.m.dead:
+	case err != nil && ctx.Err() == nil:
+		d.m.fail("Flush: %v", err)
+	case err == nil:
+		for name, c := range d.m.chains {
+			if !d.owns(name) {
+				continue
+			}
+			for _, it := range c.items {
+				if it.inFlight > 0 {
+					d.m.fail("no answer after Flush: %v\nnow %s", it, time.Now().Format("4:05.000"))
+				}
+			}
+		}
+	}
+}
+
+// owns says whether a chain's records are sent by this goroutine, and not by promises.
+func (d *driver) owns(chain string) bool {
+	return chain == d.name+"-" || len(chain) > len(d.name) && chain[:len(d.name)+1] == d.name+":"
+}
+
+// finish sends what a named producer has, until the log has all of it.
+func (d *driver) finish(t *testing.T) {
+	for part := range d.parts {
+		chain := fmt.Sprintf("%s:%d", d.name, part)
+		d.m.mu.Lock()
+		c := d.m.chains[chain]
+		d.m.mu.Unlock()
+		if c == nil {
+			continue
+		}
+		for i := d.next[part]; i < len(c.items); i++ {
+			it := c.items[i]
+			d.m.send("ProduceSync", context.Background(), it)
+			rec, err := d.p.ProduceSync(context.Background(), &stream.Record{
+				Topic: "a", Partition: int32(part), Value: []byte(it.value), Sequence: int64(it.n + 1), Acks: stream.AcksSynced,
+			})
+			d.m.answer(it, stream.AcksSynced, rec, err)
+			testkit.Check(t, err)
+		}
+	}
+}
+
+var producerHistories = testkit.SizeFlag("producerhistories", 20, 300, "random histories of TestProducersAsAModel")
+
+// A1, A2, C1, F2, F4: whatever producers are asked for, and whatever fails and ends meanwhile: nothing is lost that was
+// acknowledged, at the level asked; nothing is there that was refused; nothing is there twice; order is kept; receipts
+// say where records are; and a named client that sends again what it has no answer for, or what LastSequence says, has
+// each record once in the end.
+func TestProducersAsAModel(t *testing.T) {
+	first := testkit.Rand(t).Uint64() >> 1
+	if testkit.SeedOr(0) != 0 {
+		first = testkit.SeedOr(0)
+	}
+	n := *producerHistories
+	for i := range n {
+		seed := first + uint64(i)
+		synctest.Test(t, func(t *testing.T) {
+			(&producerHistory{t: t, r: rand.New(rand.NewPCG(seed, 7)), m: newProducerModel(t, seed)}).run()
+		})
+		if t.Failed() {
+			t.Fatalf("history %d of %d; repeat with -args -producerhistories=1 -seed=%d", i, n, seed)
+		}
+	}
+}
+
+// A producerHistory is some lives of a directory.
+type producerHistory struct {
+	t     *testing.T
+	r     *rand.Rand
+	m     *producerModel
+	d     *slowDisk
+	eng   *stream.Engine
+	parts int
+	names int
+	rolls bool // segments are small
+}
+
+func (h *producerHistory) run() {
+	h.d = &slowDisk{Sim: vfs.NewSim(h.r.Uint64())}
+	defer func() {
+		h.heal()
+		_ = h.eng.Close()
+	}()
+	h.parts, h.names, h.rolls = 1+h.r.IntN(3), h.r.IntN(3), h.r.IntN(2) == 0
+	h.m.check(h.open(), 0)
+	c := stream.TopicConfig{Partitions: h.parts}
+	if h.rolls {
+		c.SegmentBytes = 4096
+	}
+	testkit.Check(h.t, h.eng.Admin().CreateTopic(context.Background(), "a", c))
+	lives := 1 + h.r.IntN(4)
+	for life := range lives {
+		h.life(life)
+		h.m.check(h.open(), h.parts)
+	}
+	for _, d := range h.drivers(lives) {
+		if d.named {
+			d.finish(h.t)
+		}
+		testkit.Check(h.t, d.p.Close(context.Background()))
+	}
+	h.m.closed()
+	h.m.check(h.eng, h.parts)
+	testkit.Check(h.t, h.eng.Close())
+	h.m.mu.Lock()
+	defer h.m.mu.Unlock()
+	for name, c := range h.m.chains {
+		for _, it := range c.items {
+			if c.named && it.at < 0 {
+				h.t.Fatalf("seed %d: %s/%d is missing in the end", h.m.seed, name, it.n)
+			}
+		}
+	}
+}
+
+func (h *producerHistory) open() *stream.Engine {
+	h.d.SetWriteBack(0.2)
+	h.eng = testkit.Must(stream.Open("/data", &stream.Options{FS: h.d, MinFree: -1,
+		SyncInterval: time.Duration(50+h.r.IntN(2000)) * time.Millisecond, Events: stream.Events{
+			PartitionState: func(tp stream.TopicPartition, s stream.PartitionState, _ error) {
+				if s == stream.PartitionOK {
+					h.m.mu.Lock()
+					defer h.m.mu.Unlock()
+					if h.m.tainted[tp.Partition] && !h.m.dead {
+						h.m.lost(tp.Partition)
+					}
+				}
+			},
+		}}))(h.t)
+	return h.eng
+}
+
+// drivers makes the producers of a life: plain ones, and one for each name.
+func (h *producerHistory) drivers(life int) (ds []*driver) {
+	for i := range h.names + 1 + h.r.IntN(2) {
+		r := rand.New(rand.NewPCG(h.r.Uint64(), 0))
+		c := stream.ProducerConfig{
+			Acks: stream.Acks(r.IntN(4)), Partitioner: stream.ManualPartitioner(),
+			Linger:    []time.Duration{0, 0, time.Millisecond, 7 * time.Millisecond, 100 * time.Millisecond}[r.IntN(5)],
+			BatchSize: []int{1, 150, 400, 0}[r.IntN(4)], MaxInFlight: 1 + r.IntN(5),
+			MaxBlock:        []time.Duration{-1, 10 * time.Millisecond, time.Second, 0}[r.IntN(4)],
+			DeliveryTimeout: []time.Duration{0, 0, 150 * time.Millisecond, 2 * time.Second}[r.IntN(4)],
+			Retries:         []int{0, 2, -1}[r.IntN(3)],
+			Compression:     stream.Compression(r.IntN(5)),
+		}
+		if c.BatchSize != 0 && r.IntN(2) == 0 {
+			c.BufferMemory = int64(1200 + r.IntN(2000))
+		}
+		d := &driver{m: h.m, r: r, acks: c.Acks, name: fmt.Sprintf("%d.%d", life, i), parts: h.parts, quiet: r.IntN(3) == 0}
+		if d.acks == stream.AcksDefault {
+			d.acks = stream.AcksSynced
+		}
+		if i < h.names {
+			c.Name, d.name, d.named = fmt.Sprint("n", i), fmt.Sprint("n", i), true
+			if c.Acks == stream.AcksNone {
+				c.Acks, d.acks = stream.AcksWritten, stream.AcksWritten
+			}
+		}
+		d.p = testkit.Must(h.eng.NewProducer(context.Background(), c))(h.t)
+		d.start(h.t)
+		ds = append(ds, d)
+	}
+	return ds
+}
+
+// life is one process: producers at work, faults, and an end: in order, or by a crash, or by a loss of power.
+func (h *producerHistory) life(number int) {
+	ds := h.drivers(number)
+	ctx, end := context.WithCancel(context.Background())
+	defer end()
+	var working, trouble sync.WaitGroup
+	calls := 10 + h.r.IntN(60)
+	for _, d := range ds {
+		d.life = ctx
+		working.Go(func() { d.run(calls) })
+	}
+	r := rand.New(rand.NewPCG(h.r.Uint64(), 0))
+	trouble.Go(func() { h.trouble(ctx, r) })
+
+	how := h.r.IntN(4)
+	if how < 2 { // the process, or the power, goes in the middle of it
+		time.Sleep(time.Duration(h.r.IntN(1+calls*15)) * time.Millisecond)
+		var image *vfs.Sim
+		h.m.die(how == 0, func() {
+			if image = h.d.Crash(); how == 0 {
+				image = h.d.Cut(vfs.Cut{Seed: h.r.Uint64(), Keep: -1})
+			}
+		})
+		end()
+		trouble.Wait()
+		working.Wait()
+		h.heal()
+		_ = h.eng.Close() // of a process that is no more: its goroutines have to end
+		image.SetFree(-1)
+		h.d = &slowDisk{Sim: image}
+		return
+	}
+	if how == 2 {
+		working.Wait()
+		end()
+		trouble.Wait()
+		h.heal()
+		time.Sleep(15 * time.Second) // partitions that failed are opened again
+	}
+	h.note("closing")
+	for _, d := range ds {
+		c, cancel := context.WithTimeout(context.Background(), time.Duration(h.r.IntN(200))*time.Millisecond)
+		if h.r.IntN(2) == 0 {
+			c = context.Background()
+		}
+		_ = d.p.Close(c)
+		cancel()
+	}
+	end()
+	trouble.Wait()
+	working.Wait()
+	h.heal()
+	time.Sleep(15 * time.Second)
+	testkit.Check(h.t, h.eng.Close())
+	synctest.Wait()
+	h.m.closed()
+}
+
+func (h *producerHistory) note(fault string) {
+	h.m.mu.Lock()
+	defer h.m.mu.Unlock()
+	h.m.faults[fault] = true
+}
+
+func (h *producerHistory) heal() {
+	h.d.onSync(nil)
+	h.d.Inject(nil)
+}
+
+// trouble is what the disk does meanwhile: nothing, or syncs that fail, no space, or slow syncs, which come and go.
+func (h *producerHistory) trouble(ctx context.Context, r *rand.Rand) {
+	kind := []string{"", "sync", "full", "slow"}[r.IntN(4)]
+	if h.rolls && kind == "slow" {
+		return // the sync of a segment that is full holds a lock: no bubble goes on then
+	}
+	d := h.d
+	for ctx.Err() == nil && kind != "" {
+		if wait(ctx, time.Duration(r.IntN(300))*time.Millisecond); ctx.Err() != nil {
+			return
+		}
+		part := r.IntN(h.parts)
+		dir := fmt.Sprintf("topics/a-%d/", part)
+		h.note(kind)
+		switch kind {
+		case "sync":
+			d.Inject(func(op vfs.Op) error {
+				if op.Kind == vfs.OpSync && strings.Contains(op.Name, dir) {
+					h.m.mu.Lock()
+					h.m.tainted[int32(part)] = true
+					h.m.mu.Unlock()
+					return syscall.EIO
+				}
+				return nil
+			})
+		case "full":
+			d.Inject(func(op vfs.Op) error {
+				if strings.Contains(op.Name, dir) && (op.Kind == vfs.OpReserve || op.Kind == vfs.OpCreate) {
+					return vfs.ErrNoSpace
+				}
+				return nil
+			})
+		case "slow":
+			most := 1 + r.IntN(400)
+			seed := r.Uint64()
+			d.onSync(func(name string) {
+				seed := seed + uint64(time.Now().UnixNano())
+				time.Sleep(time.Duration(seed%uint64(most)) * time.Millisecond)
+			})
+		}
+		wait(ctx, time.Duration(r.IntN(600))*time.Millisecond)
+		h.heal()
+	}
+}
+
+// wait sleeps for d, or until ctx ends.
+func wait(ctx context.Context, d time.Duration) {
+	select {
+	case <-ctx.Done():
+	case <-time.After(d):
+	}
+}

@@ -1,0 +1,337 @@
+package stream_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// A batch goes when its first record has waited for Linger: neither earlier, nor later because records come after it.
+func TestLingerIsCountedFromTheFirstRecordOfABatch(t *testing.T) {
+	for _, linger := range []time.Duration{time.Millisecond, 20 * time.Millisecond, 7 * time.Second, time.Hour} {
+		onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+			p := newProducer(t, eng, stream.ProducerConfig{Linger: linger, DeliveryTimeout: 2*linger + time.Minute})
+			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+			a := newAnswers(t)
+			for i := range 4 {
+				p.Produce(t.Context(), &stream.Record{Topic: "a"}, a.promise(i))
+				time.Sleep(linger / 5)
+			}
+			synctest.Wait()
+			a.none("before Linger has passed")
+			testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 1)
+			for i, got := range a.some(4) {
+				testkit.Check(t, got.err)
+				testkit.Eq(t, "order", got.n, i)
+				testkit.Eq(t, "offset", got.rec.Offset, int64(1+i))
+				testkit.Eq(t, "answered after", got.at, linger)
+			}
+			// The next batch has its own time.
+			time.Sleep(3 * linger)
+			a = newAnswers(t)
+			p.Produce(t.Context(), &stream.Record{Topic: "a"}, a.promise(0))
+			testkit.Eq(t, "answered after", a.next().at, linger)
+		})
+	}
+}
+
+// Linger alone makes no record fail, however long it is.
+func TestLingerAboveTheDefaultDeliveryTimeout(t *testing.T) {
+	for _, linger := range []time.Duration{
+		119 * time.Second, 120 * time.Second, 121 * time.Second, time.Hour, 1000 * time.Hour,
+	} {
+		onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+			p := newProducer(t, eng, stream.ProducerConfig{Linger: linger})
+			a := newAnswers(t)
+			p.Produce(t.Context(), &stream.Record{Topic: "a"}, a.promise(0))
+			got := a.next()
+			testkit.Check(t, got.err)
+			testkit.Eq(t, "answered after", got.at, linger)
+		})
+	}
+}
+
+// What does not have to linger goes at once, and takes with it what lingers in its partition: Flush, ProduceSync,
+// ProduceAll, Close.
+func TestLingeringBatchGoesWithWhoeverWaits(t *testing.T) {
+	for name, hurry := range map[string]func(p stream.Producer, ctx context.Context) error{
+		"Flush": func(p stream.Producer, ctx context.Context) error { return p.Flush(ctx) },
+		"Close": func(p stream.Producer, ctx context.Context) error { return p.Close(ctx) },
+		"ProduceSync": func(p stream.Producer, ctx context.Context) error {
+			rec, err := p.ProduceSync(ctx, &stream.Record{Topic: "a"})
+			if err == nil && rec.Offset != 10 {
+				err = fmt.Errorf("offset %d", rec.Offset)
+			}
+			return err
+		},
+		"ProduceAll": func(p stream.Producer, ctx context.Context) error {
+			out, err := p.ProduceAll(ctx, []stream.Record{{Topic: "a"}}, nil)
+			if err == nil && out[0].Receipt.Offset != 10 {
+				err = fmt.Errorf("offset %d", out[0].Receipt.Offset)
+			}
+			return err
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+				p := newProducer(t, eng, stream.ProducerConfig{Linger: time.Hour})
+				a := newAnswers(t)
+				for i := range 10 {
+					p.Produce(t.Context(), &stream.Record{Topic: "a"}, a.promise(i))
+				}
+				time.Sleep(time.Minute)
+				a.none("lingering")
+				testkit.Check(t, hurry(p, t.Context()))
+				testkit.Eq(t, "waited", time.Since(a.begin), time.Minute)
+				for i, got := range a.some(10) {
+					testkit.Check(t, got.err)
+					testkit.Eq(t, "order", got.n, i)
+					testkit.Eq(t, "answered after", got.at, time.Minute)
+				}
+			})
+		})
+	}
+}
+
+// A batch that is full goes at once; what does not fit into it lingers on.
+func TestFullBatchDoesNotLinger(t *testing.T) {
+	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+		p := newProducer(t, eng, stream.ProducerConfig{Linger: time.Hour, BatchSize: 1000, DeliveryTimeout: 2 * time.Hour})
+		a := newAnswers(t)
+		const n = 25
+		for i := range n {
+			p.Produce(t.Context(), &stream.Record{Topic: "a", Value: make([]byte, 90)}, a.promise(i)) // about 100 bytes each
+		}
+		synctest.Wait()
+		went := len(a.list)
+		if went < 16 || went >= n {
+			t.Fatalf("%d of %d records went at once", went, n)
+		}
+		for i, got := range a.some(n) {
+			testkit.Check(t, got.err)
+			testkit.Eq(t, "order", got.n, i)
+			want := time.Duration(0)
+			if i >= went {
+				want = time.Hour
+			}
+			testkit.Eq(t, "answered after", got.at, want)
+		}
+	})
+}
+
+// A record that is larger than a batch fills one by itself: it does not linger, and takes what lingers before it along.
+func TestRecordLargerThanABatchDoesNotLinger(t *testing.T) {
+	for _, size := range []int{950, 999, 1000, 1001, 5000, 100_000} {
+		t.Run(strconv.Itoa(size), func(t *testing.T) {
+			onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+				p := newProducer(t, eng, stream.ProducerConfig{Linger: time.Hour, BatchSize: 1000, DeliveryTimeout: 2 * time.Hour})
+				a := newAnswers(t)
+				p.Produce(t.Context(), &stream.Record{Topic: "a"}, a.promise(0))
+				p.Produce(t.Context(), &stream.Record{Topic: "a", Value: make([]byte, size)}, a.promise(1))
+				for i, got := range a.some(2) {
+					testkit.Check(t, got.err)
+					testkit.Eq(t, "order", got.n, i)
+					testkit.Eq(t, fmt.Sprintf("record %d, %d bytes, answered after", i, size), got.at, 0)
+				}
+			})
+		})
+	}
+}
+
+// A record whose ctx ends while it lingers is answered at once and not sent; its neighbours are, when their time has
+// come.
+func TestCancelledRecordOfALingeringBatch(t *testing.T) {
+	cause := errors.New("the cause")
+	onSlowDisk(t, 2, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+		p := newProducer(t, eng, stream.ProducerConfig{
+			Linger: time.Hour, DeliveryTimeout: 2 * time.Hour, Partitioner: stream.ManualPartitioner(),
+		})
+		for _, which := range [][]int{{0}, {4}, {9}, {0, 1, 2, 3, 4, 5, 6, 7, 8, 9}, {3, 5}} {
+			a := newAnswers(t)
+			ctx, cancel := context.WithCancelCause(t.Context())
+			end := endOf(t, eng, tp("a", 0))
+			for i := range 10 {
+				c := t.Context()
+				for _, w := range which {
+					if w == i {
+						c = ctx
+					}
+				}
+				p.Produce(c, &stream.Record{Topic: "a", Value: fmt.Append(nil, i)}, a.promise(i))
+			}
+			time.Sleep(time.Minute)
+			a.none("lingering")
+			cancel(cause)
+			synctest.Wait()
+			testkit.Eq(t, "answers at once", len(a.list), len(which))
+			for _, got := range a.some(len(which)) {
+				wantErr(t, got.err, context.Canceled)
+				if errors.Is(got.err, stream.ErrOutcomeUnknown) {
+					t.Fatal(got.err)
+				}
+				testkit.Eq(t, "answered after", got.at, time.Minute)
+			}
+			for i, got := range a.some(10 - len(which)) {
+				testkit.Check(t, got.err)
+				testkit.Eq(t, "answered after", got.at, time.Hour)
+				testkit.Eq(t, "offset", got.rec.Offset, end+int64(i))
+			}
+			testkit.Check(t, p.Flush(t.Context()))
+			testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), end+int64(10-len(which)))
+			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t) // nothing is left behind
+		}
+	})
+}
+
+// A deadline ends a lingering record like a cancellation does, at its exact time.
+func TestDeadlineOfALingeringRecord(t *testing.T) {
+	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+		p := newProducer(t, eng, stream.ProducerConfig{Linger: time.Hour})
+		a := newAnswers(t)
+		ctx, cancel := context.WithTimeout(t.Context(), 17*time.Second)
+		defer cancel()
+		p.Produce(ctx, &stream.Record{Topic: "a"}, a.promise(0))
+		got := a.next()
+		wantErr(t, got.err, context.DeadlineExceeded)
+		testkit.Eq(t, "unknown", errors.Is(got.err, stream.ErrOutcomeUnknown), false)
+		testkit.Eq(t, "answered after", got.at, 17*time.Second)
+		time.Sleep(2 * time.Hour)
+		testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 0)
+	})
+}
+
+// full makes every growth of a log file fail for want of space, until the returned function is called.
+func full(sim *vfs.Sim) (space func()) {
+	sim.Inject(func(op vfs.Op) error {
+		if op.Kind == vfs.OpReserve && strings.HasSuffix(op.Name, ".log") ||
+			op.Kind == vfs.OpCreate && strings.Contains(op.Name, "topics/") {
+			return vfs.ErrNoSpace
+		}
+		return nil
+	})
+	return func() { sim.Inject(nil) }
+}
+
+// F14: behind a full window records gather in one batch.
+func TestRecordsGatherBehindTheWindow(t *testing.T) {
+	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+		p := newProducer(t, eng, stream.ProducerConfig{MaxInFlight: 1, BufferMemory: 20 << 14, MaxBlock: -1})
+		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+		release := d.hang()
+		defer release()
+		a := newAnswers(t)
+		for i := range 100 {
+			p.Produce(t.Context(), &stream.Record{Topic: "a"}, a.promise(i))
+			synctest.Wait()
+		}
+		release()
+		testkit.Check(t, p.Flush(t.Context()))
+		for _, got := range a.some(100) {
+			testkit.Check(t, got.err)
+		}
+		testkit.Eq(t, "batches", p.(interface{ Metrics() stream.ProducerMetrics }).Metrics().Batches, 3)
+	})
+}
+
+// F1: what waits for the window goes when somebody else's sync has opened it.
+func TestBatchesBehindAWindowThatOpensUnseen(t *testing.T) {
+	onSlowDisk(t, 5, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+		p := newProducer(t, eng, stream.ProducerConfig{
+			MaxInFlight: 1, DeliveryTimeout: 10 * time.Second, Partitioner: stream.ManualPartitioner(),
+		})
+		for n := range int32(5) {
+			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: n}))(t)
+		}
+		release := d.hang()
+		defer release()
+		other := newAnswers(t)
+		for n := range int32(4) {
+			p.Produce(t.Context(), &stream.Record{Topic: "a", Partition: n}, other.promise(0))
+			synctest.Wait()
+		}
+		a := newAnswers(t)
+		p.Produce(t.Context(), &stream.Record{Topic: "a", Partition: 4, Value: []byte("1")}, a.promise(1))
+		time.Sleep(5 * time.Second)
+		p.Produce(t.Context(), &stream.Record{Topic: "a", Partition: 4, Value: []byte("2")}, a.promise(2))
+		time.Sleep(6 * time.Second)
+		got := a.next()
+		wantErr(t, got.err, stream.ErrOutcomeUnknown)
+		release() // at 11 s
+		got = a.next()
+		testkit.Eq(t, "answered after", got.at, 11*time.Second)
+		testkit.Check(t, got.err)
+	})
+}
+
+type hangCreate struct {
+	*vfs.Sim
+	wait atomic.Pointer[chan struct{}]
+}
+
+func (d *hangCreate) Create(name string, limit int64) (vfs.File, error) {
+	if w := d.wait.Load(); w != nil && strings.HasSuffix(name, ".log") {
+		<-*w
+	}
+	return d.Sim.Create(name, limit)
+}
+
+// F1: full batches that a sender leaves for its next turn do not linger.
+func TestFullBatchesThatASenderLeavesDoNotLinger(t *testing.T) {
+	onFullDisk(t, func(t *testing.T, eng *stream.Engine, space func()) {
+		p := newProducer(t, eng, stream.ProducerConfig{
+			Retries: -1, BatchSize: 200, Linger: time.Hour, DeliveryTimeout: 2 * time.Hour, Acks: stream.AcksWritten,
+		})
+		a := newAnswers(t)
+		for i := range 201 {
+			p.Produce(t.Context(), &stream.Record{Topic: "a", Value: make([]byte, 100)}, a.promise(i))
+		}
+		time.Sleep(2 * time.Second)
+		space()
+		for i, got := range a.some(200) {
+			testkit.Check(t, got.err)
+			if got.at > 4*time.Second {
+				t.Fatalf("answer %d of a full batch after %v", i, got.at)
+			}
+		}
+	})
+}
+
+// F1: with BatchSize 1 every record is a batch, which is full and does not linger.
+func TestBatchOfOneRecordIsFull(t *testing.T) {
+	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+		p := newProducer(t, eng, stream.ProducerConfig{BatchSize: 1, Linger: time.Minute})
+		a := newAnswers(t)
+		p.Produce(t.Context(), &stream.Record{Topic: "a"}, a.promise(0))
+		testkit.Eq(t, "after", a.next().at, 0)
+	})
+}
+
+// F1: a cancelled record behind a full window is answered at once.
+func TestCancelledBehindTheWindow(t *testing.T) {
+	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+		p := newProducer(t, eng, stream.ProducerConfig{MaxInFlight: 1})
+		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+		release := d.hang()
+		defer release()
+		a := newAnswers(t)
+		p.Produce(t.Context(), &stream.Record{Topic: "a"}, a.promise(0))
+		synctest.Wait()
+		ctx, cancel := context.WithCancel(t.Context())
+		p.Produce(ctx, &stream.Record{Topic: "a"}, a.promise(1))
+		synctest.Wait()
+		cancel()
+		synctest.Wait()
+		testkit.Eq(t, "answers", len(a.list), 1)
+		wantErr(t, a.next().err, context.Canceled)
+	})
+}

@@ -1,0 +1,360 @@
+package stream_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/streamtest"
+)
+
+// onFullDisk gives fn a partition a-0 whose disk is full, though nothing has been written that a record could still fit
+// into.
+func onFullDisk(t *testing.T, fn func(t *testing.T, eng *stream.Engine, space func())) {
+	t.Helper()
+	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+		fn(t, eng, full(d.Sim))
+	})
+}
+
+// Behind a full disk, with retries without end, DeliveryTimeout answers at the exact time that the record was not sent;
+// it is not sent afterwards either.
+func TestDeliveryTimeoutBehindAFullDisk(t *testing.T) {
+	for _, linger := range []time.Duration{0, time.Second} {
+		onFullDisk(t, func(t *testing.T, eng *stream.Engine, space func()) {
+			p := newProducer(t, eng, stream.ProducerConfig{
+				Retries: -1, DeliveryTimeout: 10 * time.Second, BatchSize: 200, Linger: linger,
+			})
+			a := newAnswers(t)
+			for i := range 20 {
+				p.Produce(t.Context(), &stream.Record{Topic: "a", Value: make([]byte, 50)}, a.promise(i))
+			}
+			time.Sleep(3 * time.Second)
+			for i := range 5 {
+				p.Produce(t.Context(), &stream.Record{Topic: "a", Value: make([]byte, 50)}, a.promise(20+i))
+			}
+			for i, got := range a.some(25) {
+				wantErr(t, got.err, stream.ErrTimeout)
+				testkit.Eq(t, "unknown", errors.Is(got.err, stream.ErrOutcomeUnknown), false)
+				testkit.Eq(t, "retriable", stream.IsRetriable(got.err), true)
+				want := 10 * time.Second
+				if i >= 20 {
+					want = 13 * time.Second
+				}
+				testkit.Eq(t, fmt.Sprintf("answer %d, record %d, after", i, got.n), got.at, want)
+			}
+			space()
+			testkit.Check(t, p.Flush(t.Context()))
+			time.Sleep(time.Minute)
+			testkit.Eq(t, "offset", testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t).Offset, 0)
+		})
+	}
+}
+
+// When space comes back in time everything is sent, once and in order.
+func TestRetriesSendEverythingInOrderWhenThereIsSpace(t *testing.T) {
+	for _, name := range []string{"", "n"} {
+		for _, inFlight := range []int{1, 2, 5} {
+			onFullDisk(t, func(t *testing.T, eng *stream.Engine, space func()) {
+				p := newProducer(t, eng, stream.ProducerConfig{Name: name, Retries: -1, BatchSize: 200, MaxInFlight: inFlight})
+				a := newAnswers(t)
+				send := func(i int) {
+					r := stream.Record{Topic: "a", Value: fmt.Appendf(nil, "%d", i)}
+					if name != "" {
+						r.Sequence = int64(i + 1)
+					}
+					p.Produce(t.Context(), &r, a.promise(i))
+				}
+				for i := range 50 {
+					send(i)
+					time.Sleep(100 * time.Millisecond)
+				}
+				a.none("while the disk is full")
+				space()
+				for i := range 10 {
+					send(50 + i)
+				}
+				for i, got := range a.some(60) {
+					testkit.Check(t, got.err)
+					testkit.Eq(t, "order", got.n, i)
+					testkit.Eq(t, "offset", got.rec.Offset, int64(i))
+					if got.at > 6*time.Second+time.Millisecond { // 5 s and the longest pause between two tries
+						t.Fatalf("answered after %v", got.at)
+					}
+				}
+				testkit.Eq(t, "log", values(readAll(t, eng, tp("a", 0))), numbers(0, 60))
+			})
+		}
+	}
+}
+
+// Retries counts: with n of them a batch is tried n+1 times, and its records get the reason of the last.
+func TestRetriesAreCounted(t *testing.T) {
+	var first time.Duration
+	for retries := range 4 {
+		onFullDisk(t, func(t *testing.T, eng *stream.Engine, space func()) {
+			p := newProducer(t, eng, stream.ProducerConfig{Retries: retries})
+			a := newAnswers(t)
+			p.Produce(t.Context(), &stream.Record{Topic: "a"}, a.promise(0))
+			got := a.next()
+			wantErr(t, got.err, stream.ErrDiskFull)
+			testkit.Eq(t, "unknown", errors.Is(got.err, stream.ErrOutcomeUnknown), false)
+			switch {
+			case retries == 0:
+				testkit.Eq(t, "answered after", got.at, 0)
+			case retries == 1:
+				first = got.at
+				if first < 50*time.Millisecond || first > 200*time.Millisecond {
+					t.Fatalf("the first retry came after %v", first)
+				}
+			case got.at <= first || got.at > time.Duration(retries)*time.Second:
+				t.Fatalf("%d retries took %v", retries, got.at)
+			}
+			space()
+			testkit.Eq(t, "offset", testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t).Offset, 0)
+		})
+	}
+}
+
+// Records behind a batch that is tried again wait for it, also those of ProduceSync and ProduceAll, and cancelling one
+// of those behind leaves the others.
+func TestRecordsBehindARetryWaitForIt(t *testing.T) {
+	onFullDisk(t, func(t *testing.T, eng *stream.Engine, space func()) {
+		p := newProducer(t, eng, stream.ProducerConfig{Retries: -1, BatchSize: 1})
+		a := newAnswers(t)
+		p.Produce(t.Context(), &stream.Record{Topic: "a", Value: []byte("0")}, a.promise(0))
+		synctest.Wait()
+		ctx, cancel := context.WithCancel(t.Context())
+		p.Produce(ctx, &stream.Record{Topic: "a", Value: []byte("cancelled")}, a.promise(1))
+		ends := make(chan error, 2)
+		go func() {
+			rec, err := p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: []byte("1")})
+			if err == nil && rec.Offset != 1 {
+				err = fmt.Errorf("ProduceSync: offset %d", rec.Offset)
+			}
+			ends <- err
+		}()
+		synctest.Wait()
+		go func() {
+			out, err := p.ProduceAll(t.Context(), []stream.Record{
+				{Topic: "a", Value: []byte("2")}, {Topic: "a", Value: []byte("3")},
+			}, nil)
+			if err == nil && out[1].Receipt.Offset != 3 {
+				err = fmt.Errorf("ProduceAll: offset %d", out[1].Receipt.Offset)
+			}
+			ends <- err
+		}()
+		time.Sleep(2500 * time.Millisecond)
+		testkit.Eq(t, "calls that have ended", len(ends), 0)
+		a.none("behind a retry")
+		cancel()
+		synctest.Wait()
+		got := a.next()
+		wantErr(t, got.err, context.Canceled)
+		testkit.Eq(t, "unknown", errors.Is(got.err, stream.ErrOutcomeUnknown), false)
+		testkit.Eq(t, "answered after", got.at, 2500*time.Millisecond)
+		space()
+		testkit.Check(t, a.next().err)
+		testkit.Check(t, <-ends)
+		testkit.Check(t, <-ends)
+		testkit.Eq(t, "log", values(readAll(t, eng, tp("a", 0))), numbers(0, 4))
+	})
+}
+
+func onHang(t *testing.T, partitions int, fn func(t *testing.T, d *hangCreate, eng *stream.Engine)) {
+	synctest.Test(t, func(t *testing.T) {
+		d := &hangCreate{Sim: vfs.NewSim(1)}
+		eng := testkit.Must(stream.Open("/data", &stream.Options{FS: d, MinFree: -1, SyncInterval: forever}))(t)
+		defer func() { report(t, eng.Close()) }()
+		create(t, eng, "a", partitions)
+		fn(t, d, eng)
+	})
+}
+
+// F1: DeliveryTimeout and contexts hold for records behind a hand-over that takes long.
+func TestTimesHoldBehindASlowHandOver(t *testing.T) {
+	onHang(t, 1, func(t *testing.T, d *hangCreate, eng *stream.Engine) {
+		free := make(chan struct{})
+		defer close(free)
+		d.wait.Store(&free)
+		p := newProducer(t, eng, stream.ProducerConfig{DeliveryTimeout: 10 * time.Second, BatchSize: 100})
+		a := newAnswers(t)
+		p.Produce(t.Context(), &stream.Record{Topic: "a"}, a.promise(0))
+		synctest.Wait()
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		p.Produce(ctx, &stream.Record{Topic: "a", Value: make([]byte, 60)}, a.promise(1))
+		p.Produce(t.Context(), &stream.Record{Topic: "a", Value: make([]byte, 60)}, a.promise(2))
+		p.Produce(t.Context(), &stream.Record{Topic: "a", Value: make([]byte, 60)}, a.promise(3))
+		cancel()
+		time.Sleep(time.Minute)
+		if len(a.list) < 3 {
+			t.Errorf("%d answers after a minute", len(a.list))
+		}
+	})
+}
+
+// life returns the life that a partition is in.
+func life(t *testing.T, eng *stream.Engine, tp stream.TopicPartition) *broker.LogHandle {
+	t.Helper()
+	return testkit.Must(testkit.Must(eng.Broker().Partition(tp))(t).Log())(t)
+}
+
+// batches returns the batches of a partition.
+func batches(t *testing.T, eng *stream.Engine, tp stream.TopicPartition) (bs []batch.Batch) {
+	t.Helper()
+	f := life(t, eng, tp)
+	c := f.NewCursor(0)
+	defer c.Close()
+	for {
+		b := testkit.Must(c.Next(f.EndOffset()))(t)
+		if b == nil {
+			return bs
+		}
+		bs = append(bs, append(batch.Batch(nil), b...))
+	}
+}
+
+// C1, C2: sequences go on behind 2^31-1 with 0, whether a batch ends there or goes over it, and a batch that is
+// repeated is found on both sides, also after the engine was opened again.
+func TestSequencesGoAroundTheirEnd(t *testing.T) {
+	onGrounds(t, func(t *testing.T, g *ground) {
+		eng := g.open()
+		create(t, eng, "a", 2)
+		p := newProducer(t, eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner(), BatchSize: 200})
+		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+		id := batches(t, eng, tp("a", 0))[0].ProducerID()
+		// In the other partition the producer's sequence is near its end already.
+		var b batch.Builder
+		b.Reset(nil)
+		b.Append(1, nil, []byte("first"), nil)
+		first := b.Seal(batch.Stamp{ProducerID: id, BaseSequence: math.MaxInt32 - 5})
+		testkit.Must(life(t, eng, tp("a", 1)).Append(first))(t)
+		want := int32(math.MaxInt32 - 4)
+		for n := range 10 {
+			rs := make([]stream.Record, 1+n%3)
+			for i := range rs {
+				rs[i] = stream.Record{Topic: "a", Partition: 1, Value: make([]byte, 10)}
+			}
+			testkit.Must(p.ProduceAll(t.Context(), rs, nil))(t)
+		}
+		check := func(eng *stream.Engine) {
+			t.Helper()
+			next := want
+			around := 0
+			for i, b := range batches(t, eng, tp("a", 1))[1:] {
+				testkit.Eq(t, "sequence", b.BaseSequence(), next)
+				next = (b.LastSequence() + 1) & math.MaxInt32
+				if b.LastSequence() < b.BaseSequence() {
+					around++
+				}
+				if i < 5 {
+					continue
+				}
+				// One of the last five batches, sent again.
+				a := testkit.Must(life(t, eng, tp("a", 1)).Append(append(batch.Batch(nil), b...)))(t)
+				if !a.Duplicate || a.Base != b.BaseOffset() {
+					t.Errorf("a batch at offset %d that is repeated: %+v", b.BaseOffset(), a)
+				}
+			}
+			testkit.Eq(t, "batches over the end", around, 1)
+			testkit.Eq(t, "sequences", next, (want+19)&math.MaxInt32)
+		}
+		check(eng)
+		check(g.reopen())
+	})
+}
+
+// C1, C2: a topic that is deleted and made again under a producer never makes it begin its sequences twice in one life
+// of the topic: no record is acknowledged that is not there, none is refused.
+func TestTopicMadeAgainUnderAProducer(t *testing.T) {
+	eng := streamtest.New(t, streamtest.WithOptions(stream.Options{AutoCreate: &stream.TopicConfig{}}))
+	p := newProducer(t, eng, stream.ProducerConfig{Acks: stream.AcksWritten})
+	var stop atomic.Bool
+	var wg sync.WaitGroup
+	for range 6 {
+		wg.Go(func() {
+			for !stop.Load() {
+				_, err := p.ProduceSync(t.Context(), &stream.Record{Topic: "a"})
+				if err != nil && !errors.Is(err, stream.ErrUnknownTopic) {
+					t.Error(err)
+					return
+				}
+			}
+		})
+	}
+	for range 500 {
+		if err := eng.Admin().DeleteTopic(t.Context(), "a"); err != nil && !errors.Is(err, stream.ErrUnknownTopic) {
+			t.Error(err)
+		}
+		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "b"}))(t) // the others have their turn
+	}
+	stop.Store(true)
+	wg.Wait()
+}
+
+// DeliveryTimeout bounds a sync that hangs, for every verb: the record is in the log, so the outcome is unknown, at the
+// exact time.
+func TestDeliveryTimeoutBehindASyncThatHangs(t *testing.T) {
+	for name, produce := range verbs {
+		t.Run(name, func(t *testing.T) {
+			onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+				p := newProducer(t, eng, stream.ProducerConfig{DeliveryTimeout: 3 * time.Second})
+				testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+				release := d.hang()
+				defer release()
+				begin := time.Now()
+				_, err := produce(p, t.Context(), &stream.Record{Topic: "a", Value: []byte("late")})
+				wantErr(t, err, stream.ErrTimeout, stream.ErrOutcomeUnknown)
+				testkit.Eq(t, "retriable", stream.IsRetriable(err), false)
+				testkit.Eq(t, "answered after", time.Since(begin), 3*time.Second)
+				release()
+				rec := testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+				testkit.Eq(t, "offset", rec.Offset, 2)
+			})
+		})
+	}
+}
+
+// DeliveryTimeout of what is in the log is unknown; of what waits behind it, because MaxInFlight batches are on their
+// way, it is not, and that is never sent.
+func TestDeliveryTimeoutKnowsWhatHasBeenHandedOver(t *testing.T) {
+	for inFlight := 1; inFlight <= 3; inFlight++ {
+		onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+			p := newProducer(t, eng, stream.ProducerConfig{DeliveryTimeout: 3 * time.Second, BatchSize: 1, MaxInFlight: inFlight})
+			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: []byte("first")}))(t)
+			release := d.hang()
+			defer release()
+			a := newAnswers(t)
+			for i := range 6 {
+				p.Produce(t.Context(), &stream.Record{Topic: "a", Value: fmt.Append(nil, i)}, a.promise(i))
+				synctest.Wait()
+			}
+			testkit.Eq(t, "handed over", endOf(t, eng, tp("a", 0)), int64(1+inFlight))
+			unknown := 0
+			for _, got := range a.some(6) {
+				wantErr(t, got.err, stream.ErrTimeout)
+				testkit.Eq(t, "unknown", errors.Is(got.err, stream.ErrOutcomeUnknown), got.n < inFlight)
+				if got.n < inFlight {
+					unknown++
+				}
+				testkit.Eq(t, "answered after", got.at, 3*time.Second)
+			}
+			testkit.Eq(t, "unknown", unknown, inFlight)
+			release()
+			testkit.Eq(t, "offset", testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t).Offset,
+				int64(1+inFlight))
+		})
+	}
+}

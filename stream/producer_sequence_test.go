@@ -1,0 +1,623 @@
+package stream_test
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"math"
+	"strconv"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/streamtest"
+)
+
+func lastSequence(t testing.TB, p stream.Producer, part stream.TopicPartition) int64 {
+	t.Helper()
+	return testkit.Must(p.LastSequence(t.Context(), part))(t)
+}
+
+// C1: a record whose sequence is not above the last one of its name in its partition is not appended, by any verb, also
+// after reopening; gaps are allowed.
+func TestNamedProducerAppendsEachSequenceOnce(t *testing.T) {
+	onGrounds(t, func(t *testing.T, g *ground) {
+		eng := g.open()
+		create(t, eng, "a", 2)
+		name := stream.ProducerConfig{Name: "n", Partitioner: stream.ManualPartitioner()}
+		p := newProducer(t, eng, name)
+		testkit.Eq(t, "last of none", lastSequence(t, p, tp("a", 0)), 0)
+		_, err := p.LastSequence(t.Context(), tp("a", 2))
+		wantErr(t, err, stream.ErrUnknownTopic)
+		end := int64(0)
+		for _, s := range []int64{1, 2, 5, 100} { // with gaps
+			for _, produce := range verbs {
+				rec := testkit.Must(produce(p, t.Context(), &stream.Record{Topic: "a", Sequence: s}))(t)
+				if duplicate := endOf(t, eng, tp("a", 0)) == end; rec.Duplicate != duplicate {
+					t.Fatalf("sequence %d: %+v, end %d, was %d", s, rec, endOf(t, eng, tp("a", 0)), end)
+				}
+				if !rec.Duplicate {
+					testkit.Eq(t, "offset", rec.Offset, end)
+					end++
+				}
+			}
+			testkit.Eq(t, "last", lastSequence(t, p, tp("a", 0)), s)
+		}
+		testkit.Eq(t, "end", end, 4)
+		// Records without a sequence are always appended and move nothing.
+		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+		testkit.Eq(t, "last", lastSequence(t, p, tp("a", 0)), 100)
+		// Each partition has its own.
+		testkit.Eq(t, "last of the other partition", lastSequence(t, p, tp("a", 1)), 0)
+		testkit.Eq(t, "other partition",
+			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: 1, Sequence: 3}))(t).Duplicate, false)
+
+		for range 3 {
+			eng = g.reopen()
+			p = newProducer(t, eng, name)
+			testkit.Eq(t, "last after reopening", []int64{lastSequence(t, p, tp("a", 0)), lastSequence(t, p, tp("a", 1))},
+				[]int64{100, 3})
+			rec := testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 100}))(t)
+			testkit.Eq(t, "receipt of a duplicate", []any{rec.Duplicate, rec.Offset}, []any{true, -1})
+		}
+		testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 5)
+		other := newProducer(t, eng, stream.ProducerConfig{Name: "m", Partitioner: stream.ManualPartitioner()})
+		testkit.Eq(t, "last of another name", lastSequence(t, other, tp("a", 0)), 0)
+		testkit.Eq(t, "another name",
+			testkit.Must(other.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 1}))(t).Duplicate, false)
+	})
+}
+
+func TestNamedProducerFindsDuplicatesWithinOneCall(t *testing.T) {
+	onGrounds(t, func(t *testing.T, g *ground) {
+		eng := g.open()
+		create(t, eng, "a", 1)
+		p := newProducer(t, eng, stream.ProducerConfig{Name: "n", BatchSize: 200})
+		var rs []stream.Record
+		for _, s := range []int64{1, 1, 3, 2, 0, 3, 4, 0, 4, 10, 9, 11} {
+			rs = append(rs, stream.Record{Topic: "a", Sequence: s, Value: []byte(strconv.FormatInt(s, 10))})
+		}
+		out := testkit.Must(p.ProduceAll(t.Context(), rs, nil))(t)
+		var duplicates []bool
+		for _, r := range out {
+			duplicates = append(duplicates, r.Receipt.Duplicate)
+		}
+		testkit.Eq(t, "duplicates", duplicates, []bool{
+			false, true, false, true, false, true, false, false, true, false, true, false,
+		})
+		testkit.Eq(t, "records", values(readAll(t, eng, tp("a", 0))), []string{"1", "3", "0", "4", "0", "10", "11"})
+	})
+}
+
+// "Duplicate" says that the record is in the partition. When the first of two equal ones could not be appended, the
+// second is not there either.
+func TestDuplicateOfARecordThatFailedIsNoDuplicate(t *testing.T) {
+	onSim(t, func(t *testing.T, g *ground) {
+		eng := g.open(func(o *stream.Options) { o.MinFree = 64 << 20 })
+		create(t, eng, "a", 1)
+		p := newProducer(t, eng, stream.ProducerConfig{Name: "n"})
+		g.sim.SetFree(32 << 20)
+		rs := []stream.Record{{Topic: "a", Sequence: 1}, {Topic: "a", Sequence: 1}}
+		out, err := p.ProduceAll(t.Context(), rs, nil)
+		wantErr(t, err, stream.ErrDiskFull)
+		for i, r := range out {
+			if !errors.Is(r.Err, stream.ErrDiskFull) {
+				t.Errorf("record %d: %+v", i, r)
+			}
+		}
+		g.sim.SetFree(-1)
+		testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 0)
+		out = testkit.Must(p.ProduceAll(t.Context(), rs, out))(t)
+		testkit.Eq(t, "offset", out[0].Receipt.Offset, 0)
+	})
+}
+
+// A receipt at AcksSynced is safe from a power cut, also that of a duplicate whose first record was only written.
+func TestDuplicateWaitsForTheDurabilityThatItAsksFor(t *testing.T) {
+	for _, together := range []bool{false, true} {
+		t.Run(strconv.FormatBool(together), func(t *testing.T) {
+			onSim(t, func(t *testing.T, g *ground) {
+				eng := g.open(func(o *stream.Options) { o.SyncInterval = forever })
+				create(t, eng, "a", 1)
+				p := newProducer(t, eng, stream.ProducerConfig{Name: "n"})
+				testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 1}))(t)
+				rs := []stream.Record{
+					{Topic: "a", Sequence: 2, Acks: stream.AcksWritten}, {Topic: "a", Sequence: 2, Acks: stream.AcksSynced},
+				}
+				if together {
+					testkit.Eq(t, "duplicate", testkit.Must(p.ProduceAll(t.Context(), rs, nil))(t)[1].Receipt.Duplicate, true)
+				} else {
+					testkit.Must(p.ProduceSync(t.Context(), &rs[0]))(t)
+					testkit.Eq(t, "duplicate", testkit.Must(p.ProduceSync(t.Context(), &rs[1]))(t).Duplicate, true)
+				}
+				durable := newConsumer(t, eng, stream.ConsumerConfig{
+					Topics: []string{"a"}, Reset: stream.ResetEarliest, Visibility: stream.Durable,
+				})
+				testkit.Eq(t, "durable records", len(poll(t, durable, 9)), 2)
+			})
+		})
+	}
+}
+
+// C2: the second live instance of a name fences the first, at once and for good; nothing that the first sends is
+// appended.
+func TestSecondInstanceFencesTheFirst(t *testing.T) {
+	onGrounds(t, func(t *testing.T, g *ground) {
+		eng := g.open()
+		create(t, eng, "a", 1)
+		conf := stream.ProducerConfig{Name: "n"}
+		first := newProducer(t, eng, conf)
+		testkit.Must(first.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 1}))(t)
+		bystander := newProducer(t, eng, stream.ProducerConfig{Name: "m"})
+		second := newProducer(t, eng, conf)
+		for name, produce := range verbs {
+			for _, sequence := range []int64{0, 1, 2} {
+				rec, err := produce(first, t.Context(), &stream.Record{Topic: "a", Sequence: sequence})
+				if !errors.Is(err, stream.ErrFenced) && !(rec.Duplicate && sequence == 1) {
+					t.Errorf("%s of sequence %d: %+v, %v", name, sequence, rec, err)
+				}
+				if err != nil && (!stream.IsFatal(err) || stream.IsRetriable(err)) {
+					t.Errorf("%v is fatal: %v, retriable: %v", err, stream.IsFatal(err), stream.IsRetriable(err))
+				}
+			}
+		}
+		_, err := first.LastSequence(t.Context(), tp("a", 0))
+		wantErr(t, err, stream.ErrFenced)
+		testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 1)
+		testkit.Eq(t, "last", lastSequence(t, second, tp("a", 0)), 1)
+		testkit.Eq(t, "offset",
+			testkit.Must(second.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 2}))(t).Offset, 1)
+		_, err = first.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 9})
+		wantErr(t, err, stream.ErrFenced)
+		testkit.Must(bystander.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 1}))(t)
+		testkit.Check(t, first.Close(t.Context()))
+		testkit.Must(second.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 3}))(t)
+	})
+}
+
+func TestSequencesAreForNamedProducers(t *testing.T) {
+	eng := streamtest.New(t)
+	create(t, eng, "a", 1)
+	p := newProducer(t, eng, stream.ProducerConfig{})
+	_, err := p.LastSequence(t.Context(), tp("a", 0))
+	wantErr(t, err, stream.ErrUnsupported)
+	_, err = p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 1})
+	wantErr(t, err, stream.ErrInvalidRecord)
+	testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 0)
+}
+
+// A program that forwards records forwards their headers. A runnel.seq that came with them is not this producer's
+// sequence.
+func TestForwardedSequenceHeaderIsNotTheProducersOwn(t *testing.T) {
+	forwarded := []stream.Header{{Key: "runnel.seq", Value: binary.BigEndian.AppendUint64(nil, 1000)}}
+	for name, own := range map[string]int64{"with a sequence": 7, "without": 0} {
+		t.Run(name, func(t *testing.T) {
+			onGrounds(t, func(t *testing.T, g *ground) {
+				eng := g.open()
+				create(t, eng, "a", 1)
+				p := newProducer(t, eng, stream.ProducerConfig{Name: "n"})
+				testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: own, Headers: forwarded}))(t)
+				testkit.Eq(t, "last", lastSequence(t, p, tp("a", 0)), own)
+				eng = g.reopen()
+				p = newProducer(t, eng, stream.ProducerConfig{Name: "n"})
+				testkit.Eq(t, "last after reopening", lastSequence(t, p, tp("a", 0)), own)
+			})
+		})
+	}
+}
+
+// C1: after a crash of the process the source sends again what it is not sure of, and every record is there once.
+func TestNamedProducerAfterCrashOfTheProcess(t *testing.T) {
+	onSim(t, func(t *testing.T, g *ground) {
+		eng := g.open()
+		create(t, eng, "a", 1)
+		p := newProducer(t, eng, stream.ProducerConfig{Name: "n", Acks: stream.AcksWritten})
+		for i := range 50 {
+			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{
+				Topic: "a", Sequence: int64(i + 1), Value: []byte(strconv.Itoa(i)),
+			}))(t)
+		}
+		crashed := g.sim.Crash()
+		o := stream.Options{FS: crashed, MinFree: -1}
+		after := testkit.Must(stream.Open(g.dir, &o))(t)
+		defer func() { testkit.Check(t, after.Close()) }()
+		p = newProducer(t, after, stream.ProducerConfig{Name: "n"})
+		testkit.Eq(t, "last", lastSequence(t, p, tp("a", 0)), 50)
+		for i := 40; i < 60; i++ {
+			rec := testkit.Must(p.ProduceSync(t.Context(), &stream.Record{
+				Topic: "a", Sequence: int64(i + 1), Value: []byte(strconv.Itoa(i)),
+			}))(t)
+			testkit.Eq(t, "duplicate", rec.Duplicate, i < 50)
+		}
+		testkit.Eq(t, "records", values(readAll(t, after, tp("a", 0))), numbers(0, 60))
+	})
+}
+
+// C1: a record of a named producer that failed can be sent again: nothing behind it has been written, for which it
+// would be taken for a duplicate of something later, and be lost.
+func TestRecordBehindAFailedOneOfItsName(t *testing.T) {
+	big := make([]byte, 600<<10) // more than is reserved
+	sends := map[string]func(t *testing.T, p stream.Producer, rs []stream.Record) []error{
+		"ProduceSync": func(t *testing.T, p stream.Producer, rs []stream.Record) (errs []error) {
+			for i := range rs {
+				_, err := p.ProduceSync(t.Context(), &rs[i])
+				errs = append(errs, err)
+			}
+			return errs
+		},
+		"Produce": func(t *testing.T, p stream.Producer, rs []stream.Record) (errs []error) {
+			for i := range rs {
+				p.Produce(t.Context(), &rs[i], func(_ stream.Receipt, err error) { errs = append(errs, err) })
+			}
+			testkit.Check(t, p.Flush(t.Context()))
+			return errs
+		},
+		"ProduceAll": func(t *testing.T, p stream.Producer, rs []stream.Record) (errs []error) {
+			out, _ := p.ProduceAll(t.Context(), rs, nil)
+			for _, r := range out {
+				errs = append(errs, r.Err)
+			}
+			return errs
+		},
+	}
+	for name, send := range sends {
+		t.Run(name, func(t *testing.T) {
+			sim := vfs.NewSim(1)
+			eng := testkit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: 64 << 20}))(t)
+			defer eng.Close()
+			create(t, eng, "a", 2)
+			p := newProducer(t, eng, stream.ProducerConfig{Name: "n", Partitioner: stream.ManualPartitioner()})
+			for n := range int32(2) {
+				testkit.Must(p.ProduceSync(t.Context(),
+					&stream.Record{Topic: "a", Partition: n, Sequence: 1, Value: []byte("1")}))(t)
+			}
+			sim.SetFree(32 << 20)
+			errs := send(t, p, []stream.Record{
+				{Topic: "a", Sequence: 2, Value: big},
+				{Topic: "a", Sequence: 3, Value: []byte("3")},
+				{Topic: "a", Partition: 1, Sequence: 3, Value: []byte("other partition")},
+			})
+			for i, want := range []error{stream.ErrDiskFull, stream.ErrDiskFull, nil} {
+				if !errors.Is(errs[i], want) {
+					t.Fatalf("record %d: %v, want %v", i, errs[i], want)
+				}
+			}
+			for _, err := range send(t, p, []stream.Record{{Topic: "a", Value: []byte("without")}}) {
+				testkit.Check(t, err)
+			}
+			// Sent again in order.
+			sim.SetFree(-1)
+			for _, err := range send(t, p, []stream.Record{
+				{Topic: "a", Sequence: 2, Value: []byte("2")}, {Topic: "a", Sequence: 3, Value: []byte("3")},
+			}) {
+				testkit.Check(t, err)
+			}
+			testkit.Eq(t, "records", values(readAll(t, eng, tp("a", 0))), []string{"1", "without", "2", "3"})
+			// Or given up, by asking where the log stands.
+			sim.SetFree(32 << 20)
+			errs = send(t, p, []stream.Record{{Topic: "a", Sequence: 4, Value: big}, {Topic: "a", Sequence: 5}})
+			if errs[1] == nil {
+				t.Fatal("5 was written behind 4 that was not")
+			}
+			sim.SetFree(-1)
+			testkit.Eq(t, "last", testkit.Must(p.LastSequence(t.Context(), tp("a", 0)))(t), 3)
+			for _, err := range send(t, p, []stream.Record{{Topic: "a", Sequence: 5, Value: []byte("5")}}) {
+				testkit.Check(t, err)
+			}
+			// One that can never be written is a gap.
+			errs = send(t, p, []stream.Record{
+				{Topic: "a", Sequence: 6, Value: make([]byte, 2<<20)}, {Topic: "a", Sequence: 7, Value: []byte("7")},
+			})
+			if !errors.Is(errs[0], stream.ErrRecordTooLarge) || errs[1] != nil {
+				t.Fatal(errs)
+			}
+			testkit.Eq(t, "records", values(readAll(t, eng, tp("a", 0))), []string{"1", "without", "2", "3", "5", "7"})
+		})
+	}
+}
+
+// failSyncs makes syncs of log files fail until the returned func is called.
+func failSyncs(d *slowDisk) (heal func()) {
+	d.Inject(func(op vfs.Op) error {
+		if op.Kind == vfs.OpSync && strings.HasSuffix(op.Name, ".log") {
+			return errors.New("disk")
+		}
+		return nil
+	})
+	return func() { d.Inject(nil) }
+}
+
+// C1: records that a failure of the partition has lost are no duplicates when they are sent again while a batch waits.
+func TestDuplicateOfALostSequence(t *testing.T) {
+	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+		p := newProducer(t, eng, stream.ProducerConfig{Name: "n", Retries: -1, MaxInFlight: 1})
+		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+		a := newAnswers(t)
+		release := d.hang()
+		defer release()
+		for i := range 3 {
+			p.Produce(t.Context(), &stream.Record{Topic: "a", Sequence: int64(i + 1), Value: []byte("v")}, a.promise(i+1))
+		}
+		synctest.Wait()
+		p.Produce(t.Context(), &stream.Record{Topic: "a", Sequence: 4, Value: []byte("v")}, a.promise(4))
+		synctest.Wait()
+		fail := failSyncs(d)
+		release()
+		synctest.Wait()
+		p.Produce(t.Context(), &stream.Record{Topic: "a", Sequence: 1, Value: []byte("v")}, a.promise(11))
+		time.Sleep(time.Second)
+		fail()
+		time.Sleep(time.Minute)
+		for len(a.list) > 0 {
+			got := a.next()
+			t.Log(got.n, got.rec.Offset, got.rec.Duplicate, got.err)
+			if got.n == 11 && got.err == nil {
+				testkit.Eq(t, "log", len(readAll(t, eng, tp("a", 0))), 2)
+			}
+		}
+		t.Log(values(readAll(t, eng, tp("a", 0))))
+	})
+}
+
+// C1, C2: a name that has used up its epochs goes on under another producer id: what it has written is known, and its
+// older instance is fenced.
+func TestNameWhoseEpochsAreUsedUp(t *testing.T) {
+	g := &ground{t: t, fs: vfs.NewMemory(), dir: "/data"}
+	defer g.close()
+	eng := g.open()
+	create(t, eng, "a", 1)
+	p := newProducer(t, eng, stream.ProducerConfig{Name: "n"})
+	testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 7, Value: []byte("7")}))(t)
+	first := batches(t, eng, tp("a", 0))[0]
+	var epoch int16
+	for n := 0; epoch < math.MaxInt16-1; n++ {
+		_, id, e, err := eng.Broker().OpenNamedProducer("n")
+		testkit.Check(t, err)
+		testkit.Eq(t, "producer id", id, first.ProducerID())
+		epoch = e
+	}
+	last := newProducer(t, eng, stream.ProducerConfig{Name: "n"})
+	testkit.Must(last.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 8, Value: []byte("8")}))(t)
+	next := newProducer(t, eng, stream.ProducerConfig{Name: "n"})
+	_, err := last.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 9, Value: []byte("fenced")})
+	wantErr(t, err, stream.ErrFenced)
+	for range 2 {
+		testkit.Eq(t, "last sequence", testkit.Must(next.LastSequence(t.Context(), tp("a", 0)))(t), 8)
+		testkit.Eq(t, "duplicate",
+			testkit.Must(next.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 8}))(t).Duplicate, true)
+		eng = g.reopen()
+		next = newProducer(t, eng, stream.ProducerConfig{Name: "n"})
+	}
+	testkit.Must(next.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 9, Value: []byte("9")}))(t)
+	bs := batches(t, eng, tp("a", 0))
+	testkit.Eq(t, "batches", len(bs), 3)
+	testkit.Eq(t, "epoch of the last instance", bs[1].ProducerEpoch(), math.MaxInt16)
+	if bs[2].ProducerID() == first.ProducerID() || bs[2].ProducerEpoch() > 2 {
+		t.Errorf("the next one has id %d, epoch %d; the first had id %d",
+			bs[2].ProducerID(), bs[2].ProducerEpoch(), first.ProducerID())
+	}
+}
+
+// A refusal is a way in which Produce refuses a record before it is buffered.
+type refusal struct {
+	name string
+	ctx  context.Context
+	size int // of the value
+	want error
+}
+
+func refusals() []refusal {
+	ended, cancel := context.WithCancel(context.Background())
+	cancel()
+	return []refusal{
+		{"ended ctx", ended, 10, context.Canceled},
+		{"too large", context.Background(), 50_000, stream.ErrRecordTooLarge},
+		{"full buffer", context.Background(), wholeValue, stream.ErrBufferFull},
+	}
+}
+
+// onFullBuffer gives fn a producer whose buffer has no room for a record that needs all of it, because a sync hangs.
+func onFullBuffer(t *testing.T, name string, fn func(t *testing.T, eng *stream.Engine, p stream.Producer, release func())) {
+	t.Helper()
+	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+		p := newProducer(t, eng, stream.ProducerConfig{
+			Name: name, BufferMemory: smallBuffer, BatchSize: 1000, MaxBlock: -1, MaxInFlight: 1, MaxMessageBytes: 20_000,
+		})
+		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+		release := d.hang()
+		defer release()
+		for range 4 { // one batch is on its way, one is open
+			p.Produce(t.Context(), &stream.Record{Topic: "a", Value: make([]byte, 500)}, nil)
+			time.Sleep(time.Millisecond)
+		}
+		fn(t, eng, p, release)
+	})
+}
+
+// C1: a record with a Sequence that is refused by the call itself holds back those behind it as any other that fails:
+// what is sent again later is no duplicate.
+func TestRefusedSequenceHoldsBackThoseBehindIt(t *testing.T) {
+	for _, how := range refusals() {
+		if how.want == stream.ErrRecordTooLarge {
+			continue // it can never be written, and is a gap
+		}
+		t.Run(how.name, func(t *testing.T) {
+			onFullBuffer(t, "n", func(t *testing.T, eng *stream.Engine, p stream.Producer, release func()) {
+				if how.want != stream.ErrBufferFull {
+					release()
+					testkit.Check(t, p.Flush(t.Context()))
+				}
+				a := newAnswers(t)
+				p.Produce(how.ctx, &stream.Record{Topic: "a", Sequence: 1, Value: make([]byte, how.size)}, a.promise(1))
+				p.Produce(t.Context(), &stream.Record{Topic: "a", Sequence: 2, Value: []byte("2")}, a.promise(2))
+				release()
+				testkit.Check(t, p.Flush(t.Context()))
+				for i, got := range a.some(2) {
+					wantErr(t, got.err, how.want)
+					testkit.Eq(t, "order", got.n, i+1)
+				}
+				testkit.Eq(t, "last", lastSequence(t, p, tp("a", 0)), 0)
+				for s := range int64(2) {
+					testkit.Eq(t, "duplicate",
+						testkit.Must(p.ProduceSync(t.Context(),
+							&stream.Record{Topic: "a", Sequence: s + 1, Value: fmt.Append(nil, s+1)}))(t).Duplicate, false)
+				}
+			})
+		})
+	}
+}
+
+// C1: a sequence that is sent again lets through those behind it, but not behind another that has failed meanwhile.
+func TestSequenceThatFailsBehindOneThatIsSentAgain(t *testing.T) {
+	ended, cancel := context.WithCancel(context.Background())
+	cancel()
+	for _, linger := range []time.Duration{0, time.Second} {
+		for name, produce := range verbs {
+			t.Run(fmt.Sprint(name, linger), func(t *testing.T) {
+				onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+					p := newProducer(t, eng, stream.ProducerConfig{Name: "n", Linger: linger})
+					a := newAnswers(t)
+					send := func(ctx context.Context, s int) {
+						p.Produce(ctx, &stream.Record{Topic: "a", Sequence: int64(s), Value: fmt.Append(nil, s)}, a.promise(s))
+					}
+					send(ended, 1)
+					send(t.Context(), 2)
+					wantErr(t, a.next().err, context.Canceled)
+					wantErr(t, a.next().err, context.Canceled)
+					send(t.Context(), 1)
+					send(ended, 2)
+					_, err := produce(p, t.Context(), &stream.Record{Topic: "a", Sequence: 3, Value: []byte("3")})
+					testkit.Check(t, p.Flush(t.Context()))
+					for _, got := range a.some(2) {
+						if got.n == 1 {
+							testkit.Check(t, got.err)
+						} else {
+							wantErr(t, got.err, context.Canceled)
+						}
+					}
+					wantErr(t, err, context.Canceled)
+					testkit.Eq(t, "log", values(readAll(t, eng, tp("a", 0))), []string{"1"})
+					testkit.Must(produce(p, t.Context(), &stream.Record{Topic: "a", Sequence: 2, Value: []byte("2")}))(t)
+					testkit.Must(produce(p, t.Context(), &stream.Record{Topic: "a", Sequence: 3, Value: []byte("3")}))(t)
+					testkit.Eq(t, "log", values(readAll(t, eng, tp("a", 0))), numbers(1, 4))
+				})
+			})
+		}
+	}
+}
+
+// C1: a record that was cancelled in its batch can be sent again, though the next one was sent.
+func TestSequenceCancelledInItsBatch(t *testing.T) {
+	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+		p := newProducer(t, eng, stream.ProducerConfig{Name: "n", Linger: time.Hour})
+		a := newAnswers(t)
+		ctx, cancel := context.WithCancel(t.Context())
+		p.Produce(ctx, &stream.Record{Topic: "a", Sequence: 1, Value: []byte("1")}, a.promise(1))
+		p.Produce(t.Context(), &stream.Record{Topic: "a", Sequence: 2, Value: []byte("2")}, a.promise(2))
+		cancel()
+		synctest.Wait()
+		testkit.Check(t, p.Flush(t.Context()))
+		for range 2 {
+			a.next()
+		}
+		rec, err := p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 1, Value: []byte("1")})
+		testkit.Check(t, err)
+		testkit.Eq(t, "duplicate", rec.Duplicate, false)
+	})
+}
+
+// C1: what repeats a record that was not written is no duplicate.
+func TestDuplicateOfASequenceThatFails(t *testing.T) {
+	onFullDisk(t, func(t *testing.T, eng *stream.Engine, space func()) {
+		p := newProducer(t, eng, stream.ProducerConfig{Name: "n", Retries: -1, DeliveryTimeout: 10 * time.Second})
+		a := newAnswers(t)
+		// Something that keeps the lane from being idle, with the sequence.
+		p.Produce(t.Context(), &stream.Record{Topic: "a", Sequence: 1, Value: []byte("1")}, a.promise(1))
+		time.Sleep(5 * time.Second)
+		p.Produce(t.Context(), &stream.Record{Topic: "a", Sequence: 1, Value: []byte("1")}, a.promise(2))
+		got := a.next()
+		testkit.Eq(t, "n", got.n, 1)
+		wantErr(t, got.err, stream.ErrTimeout)
+		space()
+		got = a.next()
+		rs := values(readAll(t, eng, tp("a", 0)))
+		if got.err == nil && len(rs) == 0 {
+			t.Fatal("said to be there, and is not")
+		}
+	})
+}
+
+// C1: a record of a named producer that its partition has lost, heard of or not, holds back those behind it until it
+// has been sent again, and is no duplicate then.
+func TestLostRecordOfANamedProducer(t *testing.T) {
+	inBubble(t, nil, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, seen *states) {
+		ctx := t.Context()
+		create(t, eng, "a", 1)
+		p := newProducer(t, eng, stream.ProducerConfig{Name: "n"})
+		send := func(sequence int64, acks stream.Acks) (stream.Receipt, error) {
+			return p.ProduceSync(ctx, &stream.Record{
+				Topic: "a", Value: fmt.Append(nil, sequence), Sequence: sequence, Acks: acks,
+			})
+		}
+		testkit.Must(send(10, stream.AcksSynced))(t)
+		for _, s := range []int64{20, 21, 30} { // with gaps
+			testkit.Must(send(s, stream.AcksWritten))(t)
+		}
+		failing(sim, "topics/a-0", vfs.OpSync)
+		errs := make(chan error, 1)
+		p.Produce(ctx, &stream.Record{Topic: "a", Value: []byte("40"), Sequence: 40}, func(_ stream.Receipt, err error) {
+			errs <- err
+		})
+		synctest.Wait()
+		_, err := p.LastSequence(ctx, tp("a", 0))
+		wantErr(t, err, stream.ErrPartitionFailed)
+		sim.Inject(nil)
+		time.Sleep(11 * time.Second)
+		wantErr(t, <-errs, stream.ErrOutcomeUnknown)
+		_, err = send(50, stream.AcksSynced)
+		wantErr(t, err, stream.ErrPartitionFailed)
+		for _, s := range []int64{20, 21, 30, 40, 50} {
+			testkit.Eq(t, "duplicate", testkit.Must(send(s, stream.AcksSynced))(t).Duplicate, false)
+		}
+		var values []string
+		for _, r := range readAll(t, eng, tp("a", 0)) {
+			values = append(values, string(r.Value))
+		}
+		testkit.Eq(t, "log", strings.Join(values, " "), "10 20 21 30 40 50")
+	})
+}
+
+// C1: what an instance of a named producer knows of an earlier one, and its partition loses, is a gap that it is told
+// of; while the partition has failed nothing is called a duplicate.
+func TestLostRecordOfAnEarlierInstance(t *testing.T) {
+	inBubble(t, nil, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, seen *states) {
+		ctx := t.Context()
+		create(t, eng, "a", 1)
+		send := func(p stream.Producer, sequence int64) error {
+			_, err := p.ProduceSync(ctx, &stream.Record{
+				Topic: "a", Value: fmt.Append(nil, sequence), Sequence: sequence, Acks: stream.AcksWritten,
+			})
+			return err
+		}
+		earlier := newProducer(t, eng, stream.ProducerConfig{Name: "n"})
+		for s := int64(1); s <= 5; s++ {
+			testkit.Check(t, send(earlier, s))
+		}
+		p := newProducer(t, eng, stream.ProducerConfig{Name: "n"})
+		testkit.Eq(t, "last", lastSequence(t, p, tp("a", 0)), 5)
+		failing(sim, "topics/a-0", vfs.OpSync)
+		_, err := newProducer(t, eng, stream.ProducerConfig{}).ProduceSync(ctx, &stream.Record{Topic: "a"})
+		wantErr(t, err, stream.ErrPartitionFailed)
+		wantErr(t, send(p, 5), stream.ErrPartitionFailed)
+		sim.Inject(nil)
+		time.Sleep(11 * time.Second)
+		wantErr(t, send(p, 6), stream.ErrPartitionFailed)
+		testkit.Eq(t, "last", lastSequence(t, p, tp("a", 0)), 0)
+		testkit.Check(t, send(p, 1))
+	})
+}

@@ -1,0 +1,201 @@
+package stream_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/stream"
+)
+
+func TestReceiptSaysWhereTheRecordWentAndWhatWasWaitedFor(t *testing.T) {
+	now := time.UnixMilli(1_700_000_000_123).Add(456 * time.Microsecond)
+	onGrounds(t, func(t *testing.T, g *ground) {
+		eng := g.open(func(o *stream.Options) { o.WallClock = func() time.Time { return now } })
+		create(t, eng, "a", 3)
+		next := int64(0)
+		for _, level := range []stream.Acks{stream.AcksDefault, stream.AcksNone, stream.AcksWritten, stream.AcksSynced} {
+			for _, own := range []stream.Acks{stream.AcksDefault, stream.AcksNone, stream.AcksWritten, stream.AcksSynced} {
+				p := newProducer(t, eng, stream.ProducerConfig{Acks: level, Partitioner: stream.ManualPartitioner()})
+				want := own
+				if want == stream.AcksDefault {
+					want = level
+				}
+				if want == stream.AcksDefault {
+					want = stream.AcksSynced
+				}
+				for name, produce := range verbs {
+					rec := testkit.Must(produce(p, t.Context(), &stream.Record{Topic: "a", Partition: 2, Acks: own}))(t)
+					testkit.Check(t, p.Flush(t.Context())) // AcksNone does not wait for the log
+					offset := next
+					if want == stream.AcksNone {
+						offset = -1
+					}
+					testkit.Eq(t, fmt.Sprintf("%s, producer %v, record %v", name, level, own), rec, stream.Receipt{
+						Topic: "a", Partition: 2, Offset: offset, Timestamp: now.Truncate(time.Millisecond), Acks: want,
+					})
+					next++
+				}
+			}
+		}
+		testkit.Eq(t, "records", len(readAll(t, eng, tp("a", 2))), int(next))
+	})
+}
+
+// A context that ends while the sync runs leaves the outcome open: the record is there.
+func TestContextEndsDuringTheSync(t *testing.T) {
+	for name, produce := range verbs {
+		if name == "Produce" {
+			continue // its ctx does not bound the promise
+		}
+		t.Run(name, func(t *testing.T) {
+			onSim(t, func(t *testing.T, g *ground) {
+				eng := g.open()
+				create(t, eng, "a", 1)
+				p := newProducer(t, eng, stream.ProducerConfig{})
+				testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: []byte("0")}))(t)
+				syncing, release := make(chan struct{}, 1), make(chan struct{})
+				g.sim.Inject(func(op vfs.Op) error {
+					if op.Kind == vfs.OpSync && strings.HasSuffix(op.Name, ".log") {
+						syncing <- struct{}{}
+						<-release
+					}
+					return nil
+				})
+				ctx, cancel := context.WithCancel(t.Context())
+				failed := make(chan error, 1)
+				go func() {
+					_, err := produce(p, ctx, &stream.Record{Topic: "a", Value: []byte("1")})
+					failed <- err
+				}()
+				<-syncing
+				cancel()
+				err := <-failed
+				wantErr(t, err, context.Canceled, stream.ErrOutcomeUnknown)
+				if stream.IsRetriable(err) {
+					t.Fatalf("%v is retriable", err)
+				}
+				g.sim.Inject(nil)
+				close(release)
+				testkit.Eq(t, "records", values(readAll(t, eng, tp("a", 0))), numbers(0, 2))
+			})
+		})
+	}
+}
+
+func TestProduceAllGivesOneResultPerRecord(t *testing.T) {
+	onGrounds(t, func(t *testing.T, g *ground) {
+		eng := g.open()
+		create(t, eng, "a", 3)
+		p := newProducer(t, eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner(), BatchSize: 300})
+		var rs []stream.Record
+		for i := range 100 {
+			rs = append(rs, stream.Record{Topic: "a", Partition: int32(i % 3), Value: []byte(strconv.Itoa(i))})
+		}
+		rs[10].Topic = "b"
+		rs[20].Value = make([]byte, 2<<20)
+		rs[30].Acks = stream.AcksNone
+
+		// What is in out before does not matter, nor how much of it there is.
+		stale := make([]stream.Result, 200)
+		for i := range stale {
+			stale[i] = stream.Result{Receipt: stream.Receipt{Offset: 77, Duplicate: true}, Err: errors.New("stale")}
+		}
+		out, err := p.ProduceAll(t.Context(), rs, stale)
+		if len(out) != len(rs) || &out[0] != &stale[0] {
+			t.Fatalf("%d results, in another slice: %v", len(out), &out[0] != &stale[0])
+		}
+		if err != out[10].Err {
+			t.Fatalf("error %v, the first is %v", err, out[10].Err)
+		}
+		var next [3]int64
+		for i, res := range out {
+			switch i {
+			case 10:
+				wantErr(t, res.Err, stream.ErrUnknownTopic)
+				continue
+			case 20:
+				wantErr(t, res.Err, stream.ErrRecordTooLarge)
+				continue
+			}
+			want := next[i%3]
+			next[i%3]++
+			if i == 30 {
+				want = -1
+			}
+			if res.Err != nil || res.Receipt.Partition != int32(i%3) || res.Receipt.Offset != want || res.Receipt.Duplicate {
+				t.Fatalf("record %d: %+v, want offset %d", i, res, want)
+			}
+		}
+		for n := range int32(3) {
+			last := -1
+			for _, r := range readAll(t, eng, tp("a", n)) {
+				v := testkit.Must(strconv.Atoi(string(r.Value)))(t)
+				if v <= last || v%3 != int(n) {
+					t.Fatalf("partition %d: %d after %d", n, v, last)
+				}
+				last = v
+			}
+		}
+		out, err = p.ProduceAll(t.Context(), nil, out)
+		testkit.Eq(t, "results of no records", len(out), 0)
+		testkit.Check(t, err)
+		out, err = p.ProduceAll(t.Context(), rs[:1], nil)
+		testkit.Eq(t, "results in a slice that had to grow", len(out), 1)
+		testkit.Check(t, err)
+	})
+}
+
+// C1: a promise runs though a ProduceSync that rode in its batch was given up.
+func TestPromiseBesideACallThatWasGivenUp(t *testing.T) {
+	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+		p := newProducer(t, eng, stream.ProducerConfig{MaxInFlight: 1})
+		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+		release := d.hang()
+		defer release()
+		a := newAnswers(t)
+		p.Produce(t.Context(), &stream.Record{Topic: "a", Value: []byte("1")}, a.promise(1))
+		synctest.Wait()
+		p.Produce(t.Context(), &stream.Record{Topic: "a", Value: []byte("2")}, a.promise(2))
+		ctx, cancel := context.WithCancel(t.Context())
+		ended := make(chan error)
+		go func() {
+			_, err := p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("3")})
+			ended <- err
+		}()
+		synctest.Wait()
+		cancel()
+		wantErr(t, <-ended, context.Canceled)
+		release()
+		testkit.Check(t, p.Flush(t.Context()))
+		testkit.Eq(t, "log", values(readAll(t, eng, tp("a", 0))), []string{"", "1", "2"})
+		testkit.Eq(t, "promises run", len(a.list), 2)
+	})
+}
+
+// F1: the results of a ProduceAll that was given up are not touched any more: the caller uses the slice again.
+func TestResultsOfACallThatWasGivenUpAreLeftAlone(t *testing.T) {
+	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+		p := newProducer(t, eng, stream.ProducerConfig{})
+		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+		release := d.hang()
+		defer release()
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		out, err := p.ProduceAll(ctx, []stream.Record{{Topic: "a", Value: []byte("1")}}, nil)
+		wantErr(t, err, stream.ErrOutcomeUnknown)
+		ctx2, cancel2 := context.WithTimeout(t.Context(), time.Hour)
+		defer cancel2()
+		time.AfterFunc(time.Second, release)
+		out, err = p.ProduceAll(ctx2, []stream.Record{{Topic: "a", Value: []byte("2")}}, out)
+		testkit.Check(t, err)
+		testkit.Eq(t, "offset", out[0].Receipt.Offset, 2)
+	})
+}

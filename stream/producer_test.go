@@ -1,0 +1,415 @@
+package stream_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/streamtest"
+)
+
+// verbs are the ways to send one record.
+var verbs = map[string]func(p stream.Producer, ctx context.Context, r *stream.Record) (stream.Receipt, error){
+	"ProduceSync": func(p stream.Producer, ctx context.Context, r *stream.Record) (stream.Receipt, error) {
+		return p.ProduceSync(ctx, r)
+	},
+	"Produce": func(p stream.Producer, ctx context.Context, r *stream.Record) (rec stream.Receipt, err error) {
+		done := make(chan struct{})
+		p.Produce(ctx, r, func(got stream.Receipt, e error) { rec, err = got, e; close(done) })
+		<-done
+		return rec, err
+	},
+	"ProduceAll": func(p stream.Producer, ctx context.Context, r *stream.Record) (stream.Receipt, error) {
+		out, err := p.ProduceAll(ctx, []stream.Record{*r}, nil)
+		if len(out) != 1 || out[0].Err != err {
+			panic(fmt.Sprint(out, err))
+		}
+		return out[0].Receipt, err
+	},
+}
+
+// What is refused reaches the promise as an error, takes no offset, and disturbs nothing that follows.
+func TestRefusedRecordTakesNoOffset(t *testing.T) {
+	ended, cancel := context.WithCancel(context.Background())
+	cancel()
+	for _, tc := range []struct {
+		name string
+		ctx  context.Context
+		r    stream.Record
+		want error
+	}{
+		{"ended context", ended, stream.Record{Topic: "a"}, context.Canceled},
+		{"unknown topic", context.Background(), stream.Record{Topic: "b"}, stream.ErrUnknownTopic},
+		{"no topic", context.Background(), stream.Record{}, stream.ErrUnknownTopic},
+		{"unknown partition", context.Background(), stream.Record{Topic: "a", Partition: 1}, stream.ErrUnknownTopic},
+		{"negative partition", context.Background(), stream.Record{Topic: "a", Partition: -1}, stream.ErrUnknownTopic},
+		{
+			"before 1970", context.Background(), stream.Record{Topic: "a", Timestamp: time.UnixMilli(-1)},
+			stream.ErrInvalidRecord,
+		},
+		{
+			"just before 1970", context.Background(), stream.Record{Topic: "a", Timestamp: time.Unix(0, -1)},
+			stream.ErrInvalidRecord,
+		},
+		{
+			"year 0", context.Background(), stream.Record{Topic: "a", Timestamp: time.Date(0, 1, 1, 0, 0, 0, 0, time.UTC)},
+			stream.ErrInvalidRecord,
+		},
+		{
+			"beyond milliseconds", context.Background(),
+			stream.Record{Topic: "a", Timestamp: time.Unix(math.MaxInt64/1000*2, 0)}, stream.ErrInvalidRecord,
+		},
+		{"too large", context.Background(), stream.Record{Topic: "a", Value: make([]byte, 2<<20)}, stream.ErrRecordTooLarge},
+		{"sequence without a name", context.Background(), stream.Record{Topic: "a", Sequence: 1}, stream.ErrInvalidRecord},
+		{"negative sequence", context.Background(), stream.Record{Topic: "a", Sequence: -1}, stream.ErrInvalidRecord},
+		{"acks that are none", context.Background(), stream.Record{Topic: "a", Acks: 9}, stream.ErrInvalidRecord},
+		{"negative acks", context.Background(), stream.Record{Topic: "a", Acks: -1}, stream.ErrInvalidRecord},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			eng := streamtest.New(t)
+			create(t, eng, "a", 1)
+			p := newProducer(t, eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()})
+			good := stream.Record{Topic: "a"}
+			testkit.Must(p.ProduceSync(t.Context(), &good))(t)
+			for name, produce := range verbs {
+				rec, err := produce(p, tc.ctx, &tc.r)
+				if !errors.Is(err, tc.want) || errors.Is(err, stream.ErrOutcomeUnknown) {
+					t.Errorf("%s: %v, %v", name, rec, err)
+				}
+			}
+			testkit.Eq(t, "next offset", testkit.Must(p.ProduceSync(t.Context(), &good))(t).Offset, 1)
+		})
+	}
+}
+
+func TestRecordIsTheCallersWhenTheCallReturns(t *testing.T) {
+	onGrounds(t, func(t *testing.T, g *ground) {
+		eng := g.open()
+		create(t, eng, "a", 1)
+		p := newProducer(t, eng, stream.ProducerConfig{Acks: stream.AcksWritten})
+		key, value, header := []byte("key"), []byte("value"), []byte("header")
+		headers := []stream.Header{{Key: "h", Value: header}}
+		r := stream.Record{Topic: "a", Key: key, Value: value, Headers: headers}
+		overwrite := func() {
+			r.Topic, r.Key, r.Timestamp = "z", nil, time.Unix(1, 0)
+			clear(key)
+			clear(value)
+			clear(header)
+			headers[0] = stream.Header{}
+		}
+		restore := func() {
+			copy(key, "key")
+			copy(value, "value")
+			copy(header, "header")
+			headers[0] = stream.Header{Key: "h", Value: header}
+			r = stream.Record{Topic: "a", Key: key, Value: value, Headers: headers, Timestamp: time.Unix(1000, 0)}
+		}
+		for range 20 {
+			restore()
+			p.Produce(t.Context(), &r, func(rec stream.Receipt, err error) {
+				if err != nil || rec.Topic != "a" || !rec.Timestamp.Equal(time.Unix(1000, 0)) {
+					t.Errorf("%v, %v", rec, err)
+				}
+			})
+			testkit.Eq(t, "record after Produce", r, stream.Record{
+				Topic: "a", Key: key, Value: value, Headers: headers, Timestamp: time.Unix(1000, 0),
+			})
+			overwrite()
+			restore()
+			testkit.Must(p.ProduceSync(t.Context(), &r))(t)
+			overwrite()
+			restore()
+			rs := []stream.Record{r, r}
+			testkit.Must(p.ProduceAll(t.Context(), rs, nil))(t)
+			clear(rs)
+			overwrite()
+		}
+		testkit.Check(t, p.Flush(t.Context()))
+		got := readAll(t, eng, tp("a", 0))
+		testkit.Eq(t, "records", len(got), 80)
+		for _, r := range got {
+			if string(r.Key) != "key" || string(r.Value) != "value" || r.Headers[0].Key != "h" ||
+				string(r.Headers[0].Value) != "header" {
+				t.Fatalf("%+v", r)
+			}
+		}
+	})
+}
+
+// Producers close once, flush what they have, and refuse everything afterwards.
+func TestProducerCloseFlushes(t *testing.T) {
+	onGrounds(t, func(t *testing.T, g *ground) {
+		eng := g.open()
+		create(t, eng, "a", 1)
+		p := newProducer(t, eng, stream.ProducerConfig{})
+		ran := 0
+		for range 50 {
+			p.Produce(t.Context(), &stream.Record{Topic: "a"}, func(_ stream.Receipt, err error) {
+				if ran++; err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		testkit.Check(t, p.Close(t.Context()))
+		testkit.Eq(t, "promises", ran, 50)
+		testkit.Check(t, p.Close(t.Context()))
+		for name, produce := range verbs {
+			if _, err := produce(p, t.Context(), &stream.Record{Topic: "a"}); !errors.Is(err, stream.ErrClosed) {
+				t.Errorf("%s: %v", name, err)
+			}
+		}
+		testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 50)
+	})
+}
+
+// F1: Close while everybody produces, with and without time: every record has one answer, and none is told of a success
+// after Close has returned.
+func TestCloseWhileEverybodyProduces(t *testing.T) {
+	r := testkit.Rand(t)
+	for round := range testkit.Size(48, 200) {
+		onSlowDisk(t, 3, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+			var slow sync.Mutex
+			some := func(most time.Duration) time.Duration {
+				slow.Lock()
+				defer slow.Unlock()
+				return time.Duration(r.Int64N(int64(most)))
+			}
+			p := newProducer(t, eng, stream.ProducerConfig{
+				BatchSize: 300, MaxInFlight: 1 + round%3, Linger: time.Duration(round%4) * time.Millisecond,
+				Partitioner: stream.RoundRobinPartitioner(),
+			})
+			for range 3 { // their first files
+				testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+			}
+			d.onSync(func(string) { time.Sleep(some(3 * time.Millisecond)) })
+			var closed atomic.Bool
+			var sent, answered, late atomic.Int64
+			var wg sync.WaitGroup
+			for range 4 {
+				wg.Go(func() {
+					for range 100 {
+						sent.Add(1)
+						p.Produce(t.Context(), &stream.Record{Topic: "a", Value: make([]byte, 100)}, func(_ stream.Receipt, err error) {
+							if err == nil && closed.Load() {
+								late.Add(1)
+							}
+							answered.Add(1)
+						})
+						time.Sleep(some(100 * time.Microsecond))
+					}
+				})
+			}
+			time.Sleep(some(10 * time.Millisecond))
+			ctx, cancel := context.WithTimeout(t.Context(), some(10*time.Millisecond))
+			_ = p.Close(ctx)
+			closed.Store(true)
+			cancel()
+			wg.Wait()
+			synctest.Wait()
+			testkit.Eq(t, "answers", answered.Load(), sent.Load())
+			testkit.Eq(t, "successes after Close", late.Load(), 0)
+		})
+	}
+}
+
+// A producer whose Close has no time left gives up the records that are waited for, at once.
+func TestProducerCloseGivesUpAtOnceWhenItsTimeIsOver(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		sim := vfs.NewSim(1)
+		eng := testkit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1, SyncInterval: forever}))(t)
+		t.Cleanup(func() { testkit.Check(t, eng.Close()) })
+		create(t, eng, "a", 1)
+		testkit.Must(newProducer(t, eng, stream.ProducerConfig{}).ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+		ended, cancel := context.WithCancel(t.Context())
+		cancel()
+		for round := range 200 {
+			p := newProducer(t, eng, stream.ProducerConfig{})
+			if round%2 == 1 { // the second goroutine that runs promises
+				p.Produce(t.Context(), &stream.Record{Topic: "a"}, nil)
+				testkit.Check(t, p.Flush(t.Context()))
+				synctest.Wait()
+			}
+			sim.Inject(func(op vfs.Op) error {
+				if op.Kind == vfs.OpSync && strings.HasSuffix(op.Name, ".log") && strings.Contains(op.Name, "/a-0/") {
+					time.Sleep(time.Minute) // a disk that hangs
+				}
+				return nil
+			})
+			var got error
+			p.Produce(t.Context(), &stream.Record{Topic: "a"}, func(_ stream.Receipt, err error) { got = err })
+			lasts(t, "close", 0, func() { wantErr(t, p.Close(ended), stream.ErrClosed) })
+			wantErr(t, got, stream.ErrClosed, stream.ErrOutcomeUnknown)
+			sim.Inject(nil)
+			time.Sleep(2 * time.Minute)
+		}
+	})
+}
+
+// Flush waits for what was sent before it, also in the midst of others that go on sending, and ends though they do.
+func TestFlushAmongManyThatProduce(t *testing.T) {
+	onSlowDisk(t, 3, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+		d.onSync(func(string) { time.Sleep(3 * time.Millisecond) })
+		p := newProducer(t, eng, stream.ProducerConfig{
+			BatchSize: 300, BufferMemory: smallBuffer, Linger: 2 * time.Millisecond, Partitioner: stream.RoundRobinPartitioner(),
+		})
+		var wg sync.WaitGroup
+		var stop atomic.Bool
+		for range 4 {
+			wg.Go(func() {
+				for !stop.Load() {
+					p.Produce(t.Context(), &stream.Record{Topic: "a", Value: make([]byte, 30)}, nil)
+					time.Sleep(100 * time.Microsecond)
+				}
+			})
+		}
+		var flushers sync.WaitGroup
+		for range 4 {
+			flushers.Go(func() {
+				for range 40 {
+					var ran atomic.Int32
+					for range 5 {
+						p.Produce(t.Context(), &stream.Record{Topic: "a"}, func(_ stream.Receipt, err error) {
+							report(t, err)
+							ran.Add(1)
+						})
+					}
+					report(t, p.Flush(t.Context()))
+					if ran.Load() != 5 {
+						t.Errorf("%d of 5 promises had run when Flush returned", ran.Load())
+					}
+				}
+			})
+		}
+		flushers.Wait()
+		stop.Store(true)
+		wg.Wait()
+		testkit.Check(t, p.Close(t.Context()))
+	})
+}
+
+// Flush of a closed producer waits for promises as before.
+func TestFlushAfterClose(t *testing.T) {
+	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+		p := newProducer(t, eng, stream.ProducerConfig{})
+		testkit.Check(t, p.Close(t.Context()))
+		ran := false
+		p.Produce(t.Context(), &stream.Record{Topic: "a"}, func(_ stream.Receipt, err error) {
+			time.Sleep(time.Second)
+			wantErr(t, err, stream.ErrClosed)
+			ran = true
+		})
+		testkit.Check(t, p.Flush(t.Context()))
+		early := !ran
+		time.Sleep(time.Minute)
+		testkit.Eq(t, "Flush returned before the promise had run", early, false)
+	})
+}
+
+// Close without time answers everything: what is in the log is unknown, what is not was not sent. It does not wait for
+// the disk.
+func TestCloseWithoutTime(t *testing.T) {
+	ended, cancel := context.WithCancel(context.Background())
+	cancel()
+	for _, timeout := range []time.Duration{0, 1500 * time.Millisecond} {
+		onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+			p := newProducer(t, eng, stream.ProducerConfig{BatchSize: 1, MaxInFlight: 2})
+			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+			release := d.hang()
+			defer release()
+			a := newAnswers(t)
+			for i := range 5 {
+				p.Produce(t.Context(), &stream.Record{Topic: "a", Value: fmt.Append(nil, i)}, a.promise(i))
+				synctest.Wait()
+			}
+			call := make(chan error, 1)
+			go func() {
+				_, err := p.ProduceAll(t.Context(), []stream.Record{{Topic: "a", Value: []byte("5")}}, nil)
+				call <- err
+			}()
+			synctest.Wait()
+			ctx := ended
+			if timeout > 0 {
+				c, cancel := context.WithTimeout(t.Context(), timeout)
+				defer cancel()
+				ctx = c
+			}
+			_ = p.Close(ctx)
+			testkit.Eq(t, "Close took", time.Since(a.begin), timeout)
+			synctest.Wait()
+			testkit.Eq(t, "answers when Close has returned", len(a.list), 5)
+			for i, got := range a.some(5) {
+				testkit.Eq(t, "order", got.n, i)
+				wantErr(t, got.err, stream.ErrClosed)
+				testkit.Eq(t, fmt.Sprintf("record %d: unknown", i), errors.Is(got.err, stream.ErrOutcomeUnknown), i < 2)
+				testkit.Eq(t, "answered after", got.at, timeout)
+			}
+			err := <-call
+			wantErr(t, err, stream.ErrClosed)
+			testkit.Eq(t, "unknown", errors.Is(err, stream.ErrOutcomeUnknown), false)
+			release()
+			testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 3)
+		})
+	}
+}
+
+// Close with time waits for what is on its way, also behind a linger of an hour and retries, and then nothing is left.
+func TestCloseWithTimeSendsEverything(t *testing.T) {
+	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+		space := full(d.Sim)
+		p := newProducer(t, eng, stream.ProducerConfig{
+			BatchSize: 100, Linger: time.Hour, DeliveryTimeout: 2 * time.Hour, Retries: -1,
+		})
+		a := newAnswers(t)
+		for i := range 20 {
+			p.Produce(t.Context(), &stream.Record{Topic: "a", Value: fmt.Append(nil, i)}, a.promise(i))
+		}
+		time.AfterFunc(10*time.Second, space)
+		testkit.Check(t, p.Close(t.Context()))
+		if took := time.Since(a.begin); took < 10*time.Second || took > 12*time.Second {
+			t.Fatalf("Close took %v", took)
+		}
+		for i, got := range a.some(20) {
+			testkit.Check(t, got.err)
+			testkit.Eq(t, "offset", got.rec.Offset, int64(i))
+		}
+		testkit.Eq(t, "log", values(readAll(t, eng, tp("a", 0))), numbers(0, 20))
+	})
+}
+
+// F1: Flush and Close wait for records of an earlier life of a topic.
+func TestFlushKnowsAnEarlierLifeOfItsTopic(t *testing.T) {
+	for _, how := range []string{"flush", "close"} {
+		onFullDisk(t, func(t *testing.T, eng *stream.Engine, space func()) {
+			p := newProducer(t, eng, stream.ProducerConfig{Retries: -1})
+			a := newAnswers(t)
+			p.Produce(t.Context(), &stream.Record{Topic: "a"}, a.promise(0))
+			time.Sleep(time.Second)
+			space()
+			testkit.Check(t, eng.Admin().DeleteTopic(t.Context(), "a"))
+			create(t, eng, "a", 1)
+			p.Produce(t.Context(), &stream.Record{Topic: "a"}, a.promise(1))
+			if how == "flush" {
+				testkit.Check(t, p.Flush(t.Context()))
+			} else {
+				testkit.Check(t, p.Close(t.Context()))
+			}
+			n := len(a.list)
+			time.Sleep(time.Minute)
+			a.next()
+			a.next()
+			if n != 2 {
+				t.Errorf("%s: promises run %d, want 2", how, n)
+			}
+		})
+	}
+}

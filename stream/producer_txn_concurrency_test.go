@@ -1,0 +1,321 @@
+package stream_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/streamtest"
+)
+
+// D1: what many goroutines send by one transaction is committed together, each one's records in its order.
+func TestManyGoroutinesInOneTxn(t *testing.T) {
+	eng := streamtest.New(t)
+	create(t, eng, "a", 3)
+	p := txnProducer(t, eng, "x", func(c *stream.ProducerConfig) { c.BatchSize = 300 })
+	const workers, each = 8, 60
+	for turn := range 3 {
+		tx := begin(t, p)
+		var wg sync.WaitGroup
+		for w := range workers {
+			wg.Go(func() {
+				for n := range each {
+					r := stream.Record{Topic: "a", Partition: int32(w % 3), Value: fmt.Appendf(nil, "%d.%d.%d", turn, w, n)}
+					if n%10 == 9 {
+						_, err := tx.ProduceSync(t.Context(), &r)
+						report(t, err)
+						continue
+					}
+					tx.Produce(t.Context(), &r, func(_ stream.Receipt, err error) { report(t, err) })
+				}
+			})
+		}
+		wg.Wait()
+		testkit.Eq(t, "seen before", len(seen(t, eng, stream.ReadCommitted, partitionsOf("a", 0, 3)...)), turn*workers*each)
+		testkit.Check(t, tx.Commit(t.Context()))
+	}
+	all := seen(t, eng, stream.ReadCommitted, partitionsOf("a", 0, 3)...)
+	testkit.Eq(t, "seen", len(all), 3*workers*each)
+	for turn := range 3 {
+		for w := range workers {
+			prefix := fmt.Sprintf("%d.%d.", turn, w)
+			n := 0
+			for _, v := range all {
+				if len(v) >= len(prefix) && v[:len(prefix)] == prefix {
+					testkit.Eq(t, "order", v, fmt.Sprint(prefix, n))
+					n++
+				}
+			}
+			testkit.Eq(t, "of one goroutine", n, each)
+		}
+	}
+}
+
+// D1: what is sent just when the transaction is committed is either part of it or refused, and each promise says which;
+// of two calls that end it, one does.
+func TestProduceRacesCommit(t *testing.T) {
+	eng := streamtest.New(t)
+	create(t, eng, "a", 2)
+	p := txnProducer(t, eng, "x")
+	var want []string
+	for turn := range 100 {
+		commit := turn%3 > 0
+		tx := begin(t, p)
+		put(t, tx, tp("a", 0), fmt.Sprint(turn))
+		var mu sync.Mutex
+		in := []string{fmt.Sprint(turn)}
+		answers := 0
+		var wg sync.WaitGroup
+		start := make(chan struct{})
+		const senders, each = 3, 5
+		for w := range senders {
+			wg.Go(func() {
+				<-start
+				for n := range each {
+					v := fmt.Sprintf("%d/%d.%d", turn, w, n)
+					told := make(chan struct{})
+					tx.Produce(t.Context(), &stream.Record{Topic: "a", Partition: int32(n % 2), Value: []byte(v)},
+						func(_ stream.Receipt, err error) {
+							mu.Lock()
+							defer mu.Unlock()
+							defer close(told)
+							if answers++; err == nil {
+								in = append(in, v)
+							} else if !errors.Is(err, stream.ErrInvalidTxnState) && !errors.Is(err, stream.ErrTxnDone) &&
+								(commit || !errors.Is(err, stream.ErrTxnAborted)) {
+								t.Error(err)
+							}
+						})
+					if n%2 == 0 {
+						<-told
+					}
+				}
+			})
+		}
+		ends := make(chan error, 2)
+		for range 2 {
+			wg.Go(func() {
+				<-start
+				if commit {
+					ends <- tx.Commit(t.Context())
+				} else {
+					ends <- tx.Abort(t.Context())
+				}
+			})
+		}
+		close(start)
+		wg.Wait()
+		testkit.Check(t, p.Flush(t.Context()))
+		one, other := <-ends, <-ends
+		if one != nil {
+			one, other = other, one
+		}
+		testkit.Check(t, one)
+		wantErr(t, other, stream.ErrTxnDone)
+		mu.Lock()
+		testkit.Eq(t, "answers", answers, senders*each)
+		if commit {
+			want = append(want, in...)
+		}
+		mu.Unlock()
+	}
+	got := seen(t, eng, stream.ReadCommitted, tp("a", 0), tp("a", 1))
+	slices.Sort(got)
+	slices.Sort(want)
+	testkit.Eq(t, "seen", got, want)
+}
+
+// B2, D1: several transactional producers and readers at once. Who reads committed records, waiting for them, sees the
+// transactions of each producer in their order, in every partition the same ones, whole ones only, and all that were
+// committed without anything else having to happen.
+func TestReadersWakeUpAtCommits(t *testing.T) {
+	eng := streamtest.New(t)
+	const parts, makers, turns = 3, 3, 60
+	create(t, eng, "a", parts)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute) // a hang
+	defer cancel()
+	r := testkit.Rand(t)
+	var wg sync.WaitGroup
+	committed := make([][]int, makers)
+	for m := range makers {
+		seed := r.Uint64()
+		wg.Go(func() {
+			p, err := eng.NewProducer(ctx, stream.ProducerConfig{
+				TransactionalID: fmt.Sprint(m), Partitioner: stream.ManualPartitioner(),
+			})
+			if err != nil {
+				t.Error(err)
+				return
+			}
+			for n := range turns {
+				tx, err := p.Begin(ctx)
+				report(t, err)
+				for part := range int32(parts) {
+					for k := range 2 {
+						tx.Produce(ctx, &stream.Record{Topic: "a", Partition: part, Value: fmt.Appendf(nil, "%d %d %d", m, n, k)}, nil)
+					}
+				}
+				if (seed>>(n%60))&3 == 0 {
+					report(t, tx.Abort(ctx))
+					continue
+				}
+				report(t, tx.Commit(ctx))
+				committed[m] = append(committed[m], n)
+			}
+			tx, err := p.Begin(ctx)
+			report(t, err)
+			for part := range int32(parts) {
+				tx.Produce(ctx, &stream.Record{Topic: "a", Partition: part, Value: fmt.Appendf(nil, "%d last 0", m)}, nil)
+			}
+			report(t, tx.Commit(ctx))
+		})
+	}
+	type log [makers][]string
+	read := make([][parts]log, 3)
+	for i, c := range []stream.ConsumerConfig{{}, {Borrow: true}, {Visibility: stream.Durable}} {
+		c.Isolation, c.Reset, c.MaxWait = stream.ReadCommitted, stream.ResetEarliest, time.Minute
+		co := newConsumer(t, eng, c)
+		testkit.Check(t, co.Assign(partitionsOf("a", 0, parts)...))
+		wg.Go(func() {
+			for last := 0; last < parts*makers; {
+				rs, err := co.Poll(ctx, 50)
+				if err != nil {
+					t.Error(err)
+					return
+				}
+				for _, r := range rs {
+					m := r.Value[0] - '0'
+					read[i][r.Partition][m] = append(read[i][r.Partition][m], string(r.Value))
+					if bytes.HasSuffix(r.Value, []byte("last 0")) {
+						last++
+					}
+				}
+			}
+		})
+	}
+	wg.Wait()
+	for m := range makers {
+		var want []string
+		for _, n := range committed[m] {
+			want = append(want, fmt.Sprintf("%d %d 0", m, n), fmt.Sprintf("%d %d 1", m, n))
+		}
+		want = append(want, fmt.Sprintf("%d last 0", m))
+		for i := range read {
+			for part := range parts {
+				testkit.Eq(t, fmt.Sprintf("reader %d, partition %d, producer %d", i, part, m), read[i][part][m], want)
+			}
+		}
+	}
+}
+
+// Abort does not wait for a call that waits for memory: nothing of the transaction is sent any more.
+func TestAbortWhileProduceWaitsForMemory(t *testing.T) {
+	inBubble(t, nil, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, _ *states) {
+		create(t, eng, "a", 1)
+		p := txnProducer(t, eng, "x", func(c *stream.ProducerConfig) {
+			c.BufferMemory, c.BatchSize, c.Retries, c.MaxBlock = 64<<10, 16<<10, -1, time.Minute
+		})
+		tx := begin(t, p)
+		put(t, tx, tp("a", 0), "first")
+		failing(sim, "topics/a-0", vfs.OpSync, vfs.OpWrite, vfs.OpRead, vfs.OpCreate)
+		other := newProducer(t, eng, stream.ProducerConfig{})
+		_, err := other.ProduceSync(t.Context(), &stream.Record{Topic: "a"})
+		wantErr(t, err, stream.ErrPartitionFailed)
+		sent := make(chan struct{})
+		go func() {
+			defer close(sent)
+			for range 40 {
+				tx.Produce(context.Background(), &stream.Record{Topic: "a", Value: make([]byte, 4000)}, nil)
+			}
+		}()
+		synctest.Wait()
+		select {
+		case <-sent:
+			t.Fatal("there is room for all records")
+		default:
+		}
+		began := time.Now()
+		testkit.Check(t, tx.Abort(t.Context()))
+		if took := time.Since(began); took > 2*time.Second { // for what is on its way
+			t.Errorf("Abort took %v", took)
+		}
+		<-sent
+		sim.Inject(nil)
+		time.Sleep(15 * time.Second)
+		goesOn(t, eng, p, tp("a", 0))
+	})
+}
+
+// F1: Close whose context has ended, beside a Commit.
+func TestCloseBesideCommitOfATxn(t *testing.T) {
+	for range 30 {
+		eng := openMemory(t)
+		create(t, eng, "a", 2)
+		p := txnProducer(t, eng, "x")
+		tx := begin(t, p)
+		put(t, tx, tp("a", 0), "v")
+		put(t, tx, tp("a", 1), "v")
+		done := make(chan struct{})
+		go func() {
+			defer close(done)
+			_ = tx.Commit(context.Background())
+		}()
+		ended, cancel := context.WithCancel(t.Context())
+		cancel()
+		_ = p.Close(ended)
+		<-done
+		if n := len(seen(t, eng, stream.ReadCommitted, tp("a", 0), tp("a", 1))); n != 0 && n != 2 {
+			t.Fatalf("%d of 2 records are seen", n)
+		}
+	}
+}
+
+// D1: a promise that sends while Commit waits for it is answered, and holds Commit up neither by that nor by waiting
+// for its turn; what it sends is not part of the transaction.
+func TestPromiseProducesDuringCommit(t *testing.T) {
+	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+		p := txnProducer(t, eng, "x")
+		for _, commit := range []bool{true, false} {
+			release := d.hang()
+			defer release()
+			tx := begin(t, p)
+			var late, other atomic.Pointer[error]
+			tx.Produce(t.Context(), &stream.Record{Topic: "a", Value: []byte("in time"), Acks: stream.AcksSynced},
+				func(_ stream.Receipt, err error) {
+					report(t, err)
+					tx.Produce(t.Context(), &stream.Record{Topic: "a", Value: []byte("late")}, func(_ stream.Receipt, err error) {
+						late.Store(&err)
+					})
+					err = tx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 0), 0))
+					other.Store(&err)
+				})
+			ended := make(chan error, 1)
+			synctest.Wait()
+			go func() {
+				if commit {
+					ended <- tx.Commit(t.Context())
+				} else {
+					ended <- tx.Abort(t.Context())
+				}
+			}()
+			synctest.Wait()
+			release()
+			testkit.Check(t, <-ended)
+			testkit.Check(t, p.Flush(t.Context()))
+			wantErr(t, *late.Load(), stream.ErrInvalidTxnState)
+			wantErr(t, *other.Load(), stream.ErrInvalidTxnState)
+			testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), []string{"in time"})
+			testkit.Eq(t, "offset", offsetOf(t, eng, tp("a", 0)), -1)
+		}
+	})
+}

@@ -1,0 +1,297 @@
+package stream_test
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// D1, F4: a partition that fails while a transaction has records in it takes them from under it: the transaction can
+// only be aborted, and nothing of it is seen, nor is an offset moved. When the disk works again the producer does the
+// same again, with success, and readers go on.
+func TestPartitionFailsDuringATxn(t *testing.T) {
+	for _, back := range []bool{false, true} { // before Commit
+		t.Run(fmt.Sprint("back before Commit ", back), func(t *testing.T) {
+			inBubble(t, nil, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, _ *states) {
+				create(t, eng, "a", 2)
+				p := txnProducer(t, eng, "x")
+				goesOn(t, eng, p, tp("a", 0), tp("a", 1))
+				other := newProducer(t, eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()})
+				tx := begin(t, p)
+				put(t, tx, tp("a", 0), "never")
+				put(t, tx, tp("a", 1), "never")
+				testkit.Check(t, tx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 1), 1)))
+				failing(sim, "topics/a-0", vfs.OpSync)
+				_, err := other.ProduceSync(t.Context(), &stream.Record{Topic: "a"})
+				wantErr(t, err, stream.ErrPartitionFailed)
+				if back {
+					sim.Inject(nil)
+					time.Sleep(15 * time.Second)
+				}
+				wantAbort(t, tx.Commit(t.Context()), stream.ErrPartitionFailed)
+				wantAbort(t, tx.Commit(t.Context()))
+				testkit.Check(t, tx.Abort(t.Context()))
+				if !back {
+					// the markers have gone with the partition, or are to come: those of both transactions do when it is back.
+					// Others are held up by nothing
+					testkit.Eq(t, "seen in the other one", seen(t, eng, stream.ReadCommitted, tp("a", 1)), []string{"goes on"})
+					sim.Inject(nil)
+					time.Sleep(15 * time.Second)
+				}
+				testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0), tp("a", 1)), []string{"goes on", "goes on"})
+				testkit.Eq(t, "offset", offsetOf(t, eng, tp("a", 1)), -1)
+				tx = begin(t, p)
+				put(t, tx, tp("a", 0), "again")
+				put(t, tx, tp("a", 1), "again")
+				testkit.Check(t, tx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 1), 1)))
+				testkit.Check(t, tx.Commit(t.Context()))
+				testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0), tp("a", 1)),
+					[]string{"goes on", "again", "goes on", "again"})
+				testkit.Eq(t, "offset", offsetOf(t, eng, tp("a", 1)), 1)
+			})
+		})
+	}
+}
+
+// D1: when the metadata store fails in Commit, its error says that the outcome is unknown, or that nothing has
+// happened; calling again when the store works tells, and the transaction is there once. Abort in its place takes
+// effect, or says that the transaction has been committed. Offsets go with the records.
+func TestStoreFailsInCommit(t *testing.T) {
+	for _, kind := range []vfs.OpKind{vfs.OpSync, vfs.OpWrite} {
+		for _, then := range []string{"Commit", "Abort", "Commit at once", "new instance", "Close"} {
+			t.Run(fmt.Sprint(kind, ", then ", then), func(t *testing.T) {
+				inBubble(t, nil, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, _ *states) {
+					create(t, eng, "a", 2)
+					p := txnProducer(t, eng, "x")
+					tx := begin(t, p)
+					put(t, tx, tp("a", 0), "one")
+					put(t, tx, tp("a", 1), "one")
+					testkit.Check(t, tx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 0), 0)))
+					failing(sim, "/meta/", kind, vfs.OpCreate)
+					err := tx.Commit(t.Context())
+					if !errors.Is(err, stream.ErrOutcomeUnknown) && !errors.Is(err, stream.ErrMetaFailed) ||
+						stream.NeedsAbort(err) || stream.IsFatal(err) {
+						t.Fatal(err)
+					}
+					if then == "Commit at once" {
+						if err := tx.Commit(t.Context()); err == nil || stream.IsFatal(err) || stream.NeedsAbort(err) {
+							t.Fatal(err)
+						}
+					}
+					sim.Inject(nil)
+					time.Sleep(15 * time.Second)
+					count := -1
+					switch then {
+					case "Commit", "Commit at once":
+						testkit.Check(t, tx.Commit(t.Context()))
+						count = 1
+						goesOn(t, eng, p, tp("a", 0), tp("a", 1))
+					case "Abort":
+						if err := tx.Abort(t.Context()); err == nil {
+							count = 0
+						} else {
+							wantErr(t, err, stream.ErrInvalidTxnState)
+							count = 1
+							wantErr(t, tx.Commit(t.Context()), stream.ErrTxnDone)
+						}
+						goesOn(t, eng, p, tp("a", 0), tp("a", 1))
+					case "new instance":
+						goesOn(t, eng, txnProducer(t, eng, "x"), tp("a", 0), tp("a", 1))
+					case "Close":
+						testkit.Check(t, p.Close(t.Context())) // it has ended one way or the other
+						goesOn(t, eng, txnProducer(t, eng, "x"), tp("a", 0), tp("a", 1))
+					}
+					vs := seen(t, eng, stream.ReadCommitted, tp("a", 0), tp("a", 1))
+					want := []string{"goes on", "goes on"}
+					if len(vs) == 4 {
+						want = []string{"one", "goes on", "one", "goes on"}
+					}
+					testkit.Eq(t, "seen", vs, want)
+					if n := len(vs)/2 - 1; count >= 0 && n != count {
+						t.Errorf("there %d times, want %d", n, count)
+					}
+					testkit.Eq(t, "offset", offsetOf(t, eng, tp("a", 0)), []int64{-1, 0}[len(vs)/2-1])
+				})
+			})
+		}
+	}
+}
+
+// D1, F2: a record that finds the disk full leaves its transaction to be aborted, which needs no space that appends may
+// use; when there is space again the producer goes on.
+func TestDiskFullDuringATxn(t *testing.T) {
+	const free = 8 << 20
+	inBubble(t, func(o *stream.Options) {
+		o.FS.(*vfs.Sim).SetFree(free)
+		o.MinFree = 1 << 20
+	}, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, _ *states) {
+		create(t, eng, "a", 1)
+		p := txnProducer(t, eng, "x")
+		tx := begin(t, p)
+		var err error
+		for err == nil {
+			_, err = tx.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: make([]byte, 100<<10)})
+		}
+		wantErr(t, err, stream.ErrDiskFull)
+		wantAbort(t, tx.Commit(t.Context()), stream.ErrDiskFull)
+		testkit.Check(t, tx.Abort(t.Context()))
+		testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), []string{})
+		tx = begin(t, p)
+		_, err = tx.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: make([]byte, 1<<20-1000)})
+		wantErr(t, err, stream.ErrDiskFull)
+		wantAbort(t, tx.Commit(t.Context()), stream.ErrDiskFull)
+		testkit.Check(t, tx.Abort(t.Context()))
+		sim.SetFree(3 * free)
+		goesOn(t, eng, p, tp("a", 0))
+	})
+}
+
+// D1: a topic that is deleted during a transaction takes its records with it and keeps nothing else from being
+// committed; a record for it that comes later, or lingers, breaks the transaction. A new topic with the same name has
+// nothing to do with it.
+func TestTopicDeletedDuringATxn(t *testing.T) {
+	for _, with := range []string{"nothing", "a record that lingers", "a record later", "a new topic of that name"} {
+		t.Run(with, func(t *testing.T) {
+			inBubble(t, nil, func(t *testing.T, _ *vfs.Sim, eng *stream.Engine, _ *states) {
+				create(t, eng, "a", 1)
+				create(t, eng, "b", 1)
+				p := txnProducer(t, eng, "x", func(c *stream.ProducerConfig) { c.Linger = time.Hour })
+				tx := begin(t, p)
+				put(t, tx, tp("a", 0), "one")
+				put(t, tx, tp("b", 0), "one")
+				testkit.Check(t, tx.SendOffsets(t.Context(), noMember, stream.Offsets{
+					tp("a", 0): {LeaderEpoch: -1}, tp("b", 0): {LeaderEpoch: -1},
+				}))
+				if with == "a record that lingers" {
+					tx.Produce(t.Context(), &stream.Record{Topic: "b"}, nil)
+				}
+				testkit.Check(t, eng.Admin().DeleteTopic(t.Context(), "b"))
+				synctest.Wait()
+				switch with {
+				case "a record later":
+					_, err := tx.ProduceSync(t.Context(), &stream.Record{Topic: "b"})
+					wantErr(t, err, stream.ErrUnknownTopic)
+				case "a new topic of that name":
+					create(t, eng, "b", 1)
+					put(t, tx, tp("b", 0), "new")
+				}
+				if with == "a record later" || with == "a record that lingers" {
+					wantAbort(t, tx.Commit(t.Context()), stream.ErrUnknownTopic)
+					testkit.Check(t, tx.Abort(t.Context()))
+					testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), []string{})
+					testkit.Eq(t, "offset", offsetOf(t, eng, tp("a", 0)), -1)
+					goesOn(t, eng, p, tp("a", 0))
+					return
+				}
+				testkit.Check(t, tx.Commit(t.Context()))
+				testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), []string{"one"})
+				testkit.Eq(t, "offset", offsetOf(t, eng, tp("a", 0)), 0)
+				if with == "nothing" {
+					create(t, eng, "b", 1)
+				} else {
+					testkit.Eq(t, "seen in the new topic", seen(t, eng, stream.ReadCommitted, tp("b", 0)), []string{"new"})
+				}
+				testkit.Eq(t, "offset in the new topic", offsetOf(t, eng, tp("b", 0)), -1)
+				goesOn(t, eng, p, tp("a", 0), tp("b", 0))
+			})
+		})
+	}
+}
+
+// D4, B2: a record of a transaction that has been aborted is refused also when the log has forgotten its producer: it
+// would hold readers of committed records for ever.
+func TestRecordOfATxnThatEndedDaysAgo(t *testing.T) {
+	for _, how := range []string{"time is up", "another instance"} {
+		t.Run(how, func(t *testing.T) {
+			inBubble(t, func(o *stream.Options) {
+				o.SyncInterval = 0
+			}, func(t *testing.T, _ *vfs.Sim, eng *stream.Engine, _ *states) {
+				create(t, eng, "a", 1)
+				p := txnProducer(t, eng, "x")
+				tx := begin(t, p)
+				put(t, tx, tp("a", 0), "one")
+				if how == "another instance" {
+					p = txnProducer(t, eng, "x")
+				}
+				other := newProducer(t, eng, stream.ProducerConfig{})
+				for range 30 {
+					time.Sleep(time.Hour)
+					put(t, other, tp("a", 0), "plain")
+				}
+				_, err := tx.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: []byte("late")})
+				if how == "another instance" {
+					wantErr(t, err, stream.ErrFenced)
+				} else {
+					wantAbort(t, err)
+					testkit.Check(t, tx.Abort(t.Context()))
+				}
+				goesOn(t, eng, p, tp("a", 0))
+				testkit.Eq(t, "seen", len(seen(t, eng, stream.ReadCommitted, tp("a", 0))), 31)
+			})
+		})
+	}
+}
+
+// D1: when a partition has failed and is up again, a transaction that was committed is there, or not there at all: the
+// marker that the failure has taken is written before anybody reads.
+func TestCommittedTxnIsWholeWhenAPartitionComesBack(t *testing.T) {
+	for _, offline := range []time.Duration{0, time.Second, 7 * time.Second, 17 * time.Second, 37 * time.Second} {
+		inBubble(t, nil, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, _ *states) {
+			create(t, eng, "a", 2)
+			tx := begin(t, txnProducer(t, eng, "x"))
+			put(t, tx, tp("a", 0), "v")
+			put(t, tx, tp("a", 1), "v")
+			testkit.Check(t, tx.Commit(t.Context()))
+			failing(sim, "topics/a-0", vfs.OpSync)
+			other := newProducer(t, eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()})
+			_, err := other.ProduceSync(t.Context(), &stream.Record{Topic: "a"})
+			wantErr(t, err, stream.ErrPartitionFailed)
+			time.Sleep(offline)
+			sim.Inject(nil)
+			for health(t, eng, tp("a", 0)).State != stream.PartitionOK {
+				time.Sleep(time.Millisecond)
+			}
+			testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0), tp("a", 1)), []string{"v", "v"})
+		})
+	}
+}
+
+// A partition whose disk hangs holds the next transaction of the id up for a moment, and those after it, which write
+// elsewhere, not at all.
+func TestTxnsBesideAPartitionThatHangs(t *testing.T) {
+	onSlowDisk(t, 2, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+		p := txnProducer(t, eng, "x")
+		tx := begin(t, p)
+		put(t, tx, tp("a", 0), "v")
+		testkit.Check(t, tx.Commit(t.Context()))
+		over := make(chan struct{})
+		d.onSync(func(name string) {
+			if strings.Contains(name, "a-0/") {
+				<-over
+			}
+		})
+		for i := range 30 {
+			began := time.Now()
+			tx := begin(t, p)
+			put(t, tx, tp("a", 1), "v")
+			testkit.Check(t, tx.Commit(t.Context()))
+			most := 20 * time.Millisecond
+			if i == 0 {
+				most = time.Second
+			}
+			if took := time.Since(began); took > most {
+				t.Errorf("transaction %d took %v", i, took)
+			}
+			time.Sleep(300 * time.Millisecond)
+		}
+		d.onSync(nil)
+		close(over)
+	})
+}

@@ -1,0 +1,856 @@
+package stream_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/stream"
+)
+
+var txnHistories = testkit.SizeFlag("txnhistories", 20, 300, "random histories of TestTxnsAsAModel")
+
+// B2, D1, D4, D5: whatever transactional producers, several of an id among them, and plain ones do in whatever order,
+// with whatever ends: readers of committed records see exactly what has been committed, in the order of the offsets, up
+// to the first record of a transaction that is open; others see all that is in the log. Positions, lags and ends are
+// right, also behind markers. Committed offsets move if and only if their transaction commits. Every record has one
+// answer, which is right.
+func TestTxnsAsAModel(t *testing.T) {
+	first := testkit.Rand(t).Uint64() >> 1
+	if testkit.SeedOr(0) != 0 {
+		first = testkit.SeedOr(0)
+	}
+	n := *txnHistories
+	for i := range n {
+		seed := first + uint64(i)
+		synctest.Test(t, func(t *testing.T) {
+			defer func() {
+				if t.Failed() {
+					t.Logf("history %d of %d; repeat with -args -txnhistories=1 -seed=%d", i, n, seed)
+				}
+			}()
+			(&txnHistory{
+				t: t, r: rand.New(rand.NewPCG(seed, 3)), logs: map[stream.TopicPartition]*txnLog{},
+				offsets: map[string]map[stream.TopicPartition]int64{"g": {}, "h": {}},
+			}).run()
+		})
+		if t.Failed() {
+			return
+		}
+	}
+}
+
+// A txnHistory is one history. One goroutine does all of it, and waits after each step until nothing moves any more.
+type txnHistory struct {
+	answering sync.Mutex // promises run beside the test
+	t         *testing.T
+	r         *rand.Rand
+	sim       *vfs.Sim
+	eng       *stream.Engine
+	tps       []stream.TopicPartition
+	logs      map[stream.TopicPartition]*txnLog
+	offsets   map[string]map[stream.TopicPartition]int64 // committed, by group
+	items     map[string]*txnItem
+	makers    []*txnMaker
+	plain     stream.Producer
+	groups    map[string]stream.Consumer // that say what is committed
+	spy       stream.Consumer            // which reads everything
+	readers   []*txnReader
+	mu        sync.Mutex // of the story, which promises tell too
+	story     []string
+}
+
+func (h *txnHistory) tell(format string, args ...any) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.story = append(h.story, time.Now().Format("4:05.000 ")+fmt.Sprintf(format, args...))
+}
+
+func (h *txnHistory) fatal(format string, args ...any) {
+	h.t.Helper()
+	for _, s := range h.story[max(0, len(h.story)-60):] {
+		h.t.Log(s)
+	}
+	h.t.Fatalf(format, args...)
+}
+
+func (h *txnHistory) check(err error) {
+	h.t.Helper()
+	if err != nil {
+		h.fatal("%v", err)
+	}
+}
+
+func (h *txnHistory) run() {
+	h.sim, h.items = vfs.NewSim(h.r.Uint64()), map[string]*txnItem{}
+	h.open()
+	defer func() { _ = h.eng.Close() }()
+	for _, topic := range []string{"a", "b"} {
+		c := stream.TopicConfig{Partitions: 1 + h.r.IntN(2)}
+		if h.r.IntN(2) == 0 {
+			c.SegmentBytes = 1024
+		}
+		h.check(h.eng.Admin().CreateTopic(h.t.Context(), topic, c))
+		for n := range int32(c.Partitions) {
+			h.tps = append(h.tps, tp(topic, n))
+			h.logs[tp(topic, n)] = &txnLog{}
+		}
+	}
+	for i := range 2 + h.r.IntN(3) {
+		h.makers = append(h.makers, &txnMaker{h: h, id: string(rune('x' + i))})
+	}
+	for range 4 {
+		h.readers = append(h.readers, &txnReader{h: h, pos: map[stream.TopicPartition]int64{},
+			paused: map[stream.TopicPartition]bool{}, c: stream.ConsumerConfig{
+				Reset: stream.ResetEarliest, MaxWait: -1, Isolation: stream.Isolation(h.r.IntN(2)),
+				Visibility: stream.Visibility(h.r.IntN(2)), Borrow: h.r.IntN(2) == 0,
+			}})
+	}
+	h.live()
+	for range 30 + h.r.IntN(60) {
+		h.step()
+		h.settle()
+	}
+	h.restart()
+	h.settle()
+	for _, r := range h.readers {
+		r.pause(nil)
+		r.drain()
+	}
+	for _, it := range h.items {
+		if it.answers != 1 {
+			h.fatal("%s has %d answers", it.value, it.answers)
+		}
+		unheard := it.acks == stream.AcksNone && it.tx != nil && !it.tx.commit // what nobody wants to hear of may be gone
+		if (it.err == nil) != (it.offset >= 0) && !unheard {
+			h.fatal("%s in %v: error %v, receipt %+v, found at %d", it.value, it.tp, it.err, it.rec, it.offset)
+		}
+		if it.err == nil && it.acks != stream.AcksNone && it.rec.Offset != it.offset {
+			h.fatal("%s is at %d, its receipt says %d", it.value, it.offset, it.rec.Offset)
+		}
+	}
+}
+
+func (h *txnHistory) open() {
+	every := []time.Duration{100 * time.Millisecond, forever}[h.r.IntN(2)]
+	h.eng = testkit.Must(stream.Open("/data", &stream.Options{FS: h.sim, MinFree: -1, SyncInterval: every}))(h.t)
+}
+
+// live makes what a life of the engine has besides transactional producers.
+func (h *txnHistory) live() {
+	h.plain = newProducer(h.t, h.eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner(), Linger: h.linger()})
+	h.spy = newConsumer(h.t, h.eng, stream.ConsumerConfig{})
+	h.check(h.spy.Assign(h.tps...))
+	h.groups = map[string]stream.Consumer{}
+	for g := range h.offsets {
+		h.groups[g] = newConsumer(h.t, h.eng, stream.ConsumerConfig{Group: g})
+	}
+	for _, p := range h.tps {
+		h.check(h.spy.Seek(p, int64(len(h.logs[p].entries))))
+	}
+	for _, r := range h.readers {
+		r.open()
+	}
+}
+
+// restart closes the engine, which aborts what is open, and opens it again.
+func (h *txnHistory) restart() {
+	h.tell("restart")
+	h.check(h.eng.Close())
+	synctest.Wait()
+	for _, m := range h.makers {
+		m.gone()
+	}
+	h.open()
+	h.live()
+}
+
+func (h *txnHistory) linger() time.Duration {
+	return []time.Duration{0, 0, 5 * time.Millisecond, 300 * time.Millisecond}[h.r.IntN(4)]
+}
+
+func (h *txnHistory) anyPartition() stream.TopicPartition { return h.tps[h.r.IntN(len(h.tps))] }
+
+// step does one thing.
+func (h *txnHistory) step() {
+	switch n := h.r.IntN(100); {
+	case n < 60:
+		h.makers[h.r.IntN(len(h.makers))].step()
+	case n < 65:
+		h.tell("plain")
+		h.produce(nil, h.plain)
+	case n < 67:
+		g, p := []string{"g", "h"}[h.r.IntN(2)], h.anyPartition()
+		o := h.r.Int64N(int64(len(h.logs[p].entries)) + 1)
+		h.tell("set %s of %s to %d", p, g, o)
+		h.check(h.eng.Admin().SetOffsets(h.t.Context(), g, offsetAt(p, o)))
+		h.offsets[g][p] = o
+	case n < 75:
+		h.sleep()
+	case n < 76:
+		h.restart()
+	default:
+		h.readers[h.r.IntN(len(h.readers))].step()
+	}
+}
+
+// sleep lets time pass: batches that linger go, and what is open for too long is aborted.
+func (h *txnHistory) sleep() {
+	d := time.Duration(1+h.r.IntN(4000)) * time.Millisecond
+	if h.r.IntN(2) == 0 {
+		d /= 200
+	}
+	h.tell("sleep %v", d)
+	time.Sleep(d)
+	for near := true; near; {
+		near = false
+		for _, m := range h.makers {
+			if tx := m.running(); tx != nil && (time.Since(tx.began)-tx.timeout).Abs() < 20*time.Millisecond {
+				near = true
+			}
+		}
+		if near { // it is not said to the millisecond when a time has passed
+			time.Sleep(50 * time.Millisecond)
+		}
+	}
+	for _, m := range h.makers {
+		if tx := m.running(); tx != nil && time.Since(tx.began) > tx.timeout {
+			h.tell("%s has taken too long", m.id)
+			h.end(tx, false)
+		}
+	}
+}
+
+// produce sends records by one of the verbs; tx is nil for a plain producer.
+func (h *txnHistory) produce(tx *txnState, s stream.Sender) {
+	send := func() (*txnItem, *stream.Record) {
+		it := &txnItem{
+			h: h, tx: tx, tp: h.anyPartition(), value: fmt.Sprintf("%d of %s", len(h.items), tx), offset: -1,
+			acks: stream.Acks(h.r.IntN(4)),
+		}
+		h.items[it.value] = it
+		r := &stream.Record{Topic: it.tp.Topic, Partition: it.tp.Partition, Value: []byte(it.value), Acks: it.acks}
+		n := h.r.IntN(60)
+		switch n {
+		case 0:
+			r.Value = make([]byte, 2<<20)
+		case 1:
+			r.Partition = 9
+		}
+		if tx != nil && r.Partition != 9 {
+			tx.touch(it.tp)
+		}
+		if tx != nil && n < 2 {
+			tx.broken = true
+		}
+		h.tell("\t%q to %v, acks %v, %d bytes", it.value, it.tp, it.acks, len(r.Value))
+		return it, r
+	}
+	ctx := context.Background()
+	switch h.r.IntN(3) {
+	case 0:
+		it, r := send()
+		s.Produce(ctx, r, func(rec stream.Receipt, err error) { it.answer(rec, err) })
+	case 1:
+		it, r := send()
+		it.answer(s.ProduceSync(ctx, r))
+	default:
+		var its []*txnItem
+		var rs []stream.Record
+		for range 1 + h.r.IntN(3) {
+			it, r := send()
+			its, rs = append(its, it), append(rs, *r)
+		}
+		out, _ := s.ProduceAll(ctx, rs, nil)
+		for i, it := range its {
+			it.answer(out[i].Receipt, out[i].Err)
+		}
+	}
+}
+
+// A txnMaker is a transactional id with the producers that have it, or have had it.
+type txnMaker struct {
+	h   *txnHistory
+	id  string
+	all []*txnInstance // of this life of the engine; the last one has the id
+	n   int            // transactions
+}
+
+// A txnInstance is a producer.
+type txnInstance struct {
+	p       stream.Producer
+	timeout time.Duration
+	fenced  bool
+	tx      stream.Txn
+	st      *txnState // of tx
+}
+
+// running is the transaction that the engine has open for the id.
+func (m *txnMaker) running() *txnState {
+	if len(m.all) == 0 {
+		return nil
+	}
+	if st := m.all[len(m.all)-1].st; st != nil && st.open && !st.began.IsZero() {
+		return st
+	}
+	return nil
+}
+
+// gone takes note of the engine's end.
+func (m *txnMaker) gone() {
+	for _, i := range m.all {
+		if i.st != nil {
+			m.h.end(i.st, false)
+		}
+	}
+	m.all = nil
+}
+
+// step does one thing with one of the id's producers.
+func (m *txnMaker) step() {
+	h := m.h
+	if len(m.all) == 0 || h.r.IntN(25) == 0 {
+		m.take()
+		return
+	}
+	i := m.all[len(m.all)-1]
+	if h.r.IntN(10) == 0 {
+		i = m.all[h.r.IntN(len(m.all))]
+	}
+	if i.tx == nil {
+		if h.r.IntN(20) == 0 {
+			h.tell("%s closes", m.id)
+			h.check(i.p.Close(h.t.Context()))
+			for k, o := range m.all {
+				if o == i {
+					m.all = append(m.all[:k:k], m.all[k+1:]...)
+				}
+			}
+			return
+		}
+		m.n++
+		h.tell("%s begins %d (fenced %t)", m.id, m.n, i.fenced)
+		i.tx = testkit.Must(i.p.Begin(h.t.Context()))(h.t)
+		i.st = &txnState{
+			maker: m, n: m.n, open: true, timeout: i.timeout, parts: map[stream.TopicPartition]bool{},
+			offsets: map[string]map[stream.TopicPartition]int64{},
+		}
+		if i.fenced {
+			i.st.open, i.st.fenced = false, true
+		}
+	}
+	switch n := h.r.IntN(100); {
+	case n < 55:
+		h.tell("%s", i.st)
+		h.produce(i.st, i.tx)
+	case n < 65:
+		i.sendOffsets(h)
+	case n < 67:
+		_, err := i.p.Begin(h.t.Context())
+		wantErr(h.t, err, stream.ErrInvalidTxnState)
+	case n < 69:
+		h.check(i.p.Flush(h.t.Context()))
+	case n < 72:
+		m.operator(i)
+	case n < 74 && !i.fenced:
+		h.tell("%s closes", i.st)
+		h.check(i.p.Close(h.t.Context()))
+		h.end(i.st, false)
+		m.all = m.all[:len(m.all)-1]
+	case n < 88:
+		i.end(h, true)
+	default:
+		i.end(h, false)
+	}
+}
+
+// take makes a new producer, which fences those before.
+func (m *txnMaker) take() {
+	h := m.h
+	h.tell("%s is taken over", m.id)
+	timeout := time.Duration(1+h.r.IntN(20)) * time.Second
+	p := testkit.Must(h.eng.NewProducer(h.t.Context(), stream.ProducerConfig{
+		TransactionalID: m.id, TransactionTimeout: timeout, Partitioner: stream.ManualPartitioner(), Linger: h.linger(),
+		BatchSize: []int{1, 100, 0}[h.r.IntN(3)], Compression: stream.Compression(h.r.IntN(5)),
+	}))(h.t)
+	for _, i := range m.all {
+		i.fenced = true
+		if i.st != nil {
+			h.end(i.st, false)
+			i.st.fenced = true
+		}
+	}
+	m.all = append(m.all, &txnInstance{p: p, timeout: timeout})
+}
+
+// operator has the transaction aborted by somebody else, if it has a record somewhere.
+func (m *txnMaker) operator(i *txnInstance) {
+	h := m.h
+	for _, info := range testkit.Must(h.eng.Admin().Transactions(h.t.Context()))(h.t) {
+		if info.TransactionalID != m.id || i.fenced || !i.st.open {
+			continue
+		}
+		for _, it := range i.st.items() {
+			if it.offset < 0 {
+				continue
+			}
+			h.tell("%s is aborted by the operator", i.st)
+			h.check(h.eng.Admin().AbortTransaction(h.t.Context(), it.tp, info.ProducerID))
+			h.end(i.st, false)
+			return
+		}
+	}
+}
+
+func (i *txnInstance) sendOffsets(h *txnHistory) {
+	g, p := []string{"g", "h"}[h.r.IntN(2)], h.anyPartition()
+	o := h.r.Int64N(int64(len(h.logs[p].entries)) + 1)
+	h.tell("%s sends offset %d of %s in %s", i.st, o, g, p)
+	err := i.tx.SendOffsets(h.t.Context(), stream.GroupMetadata{Group: g, Generation: -1}, offsetAt(p, o))
+	switch {
+	case i.st.fenced:
+		if !errors.Is(err, stream.ErrFenced) {
+			h.fatal("of a fenced one: %v", err)
+		}
+		i.st.began = time.Now()
+	case !i.st.open:
+		if !errors.Is(err, stream.ErrTxnAborted) {
+			h.fatal("of an aborted one: %v", err)
+		}
+	default:
+		h.check(err)
+		i.st.use()
+		if i.st.offsets[g] == nil {
+			i.st.offsets[g] = map[stream.TopicPartition]int64{}
+		}
+		i.st.offsets[g][p] = o
+	}
+}
+
+// end commits or aborts.
+func (i *txnInstance) end(h *txnHistory, commit bool) {
+	st, what := i.st, i.tx.Abort
+	if commit {
+		what = i.tx.Commit
+	}
+	err := what(context.Background())
+	synctest.Wait()
+	h.tell("%s ends, commit %t: %v", st, commit, err)
+	bad := st.failed()
+	switch {
+	case st.fenced && !st.began.IsZero():
+		if !errors.Is(err, stream.ErrFenced) && (!commit || !errors.Is(err, stream.ErrTxnAborted)) {
+			h.fatal("%s: a fenced one, commit %t: %v", st, commit, err)
+		}
+		return
+	case commit && (bad || !st.open && !st.fenced):
+		wantAbort(h.t, err)
+		return
+	}
+	h.check(err)
+	if h.r.IntN(5) == 0 {
+		wantErr(h.t, what(context.Background()), stream.ErrTxnDone)
+	}
+	if commit && bad {
+		h.fatal("%s is committed without all of its records", st)
+	}
+	if st.open {
+		h.end(st, commit)
+	}
+	i.tx, i.st = nil, nil
+}
+
+// A txnReader is a consumer of all partitions.
+type txnReader struct {
+	h *txnHistory
+	c stream.ConsumerConfig
+	stream.Consumer
+	pos    map[stream.TopicPartition]int64 // not behind the next record
+	paused map[stream.TopicPartition]bool
+}
+
+func (r *txnReader) open() {
+	r.Consumer = newConsumer(r.h.t, r.h.eng, r.c)
+	r.h.check(r.Assign(r.h.tps...))
+	for p, at := range r.pos {
+		r.h.check(r.Seek(p, at))
+	}
+	for p, yes := range r.paused {
+		if yes {
+			r.Pause(p)
+		}
+	}
+}
+
+// step does one thing.
+func (r *txnReader) step() {
+	h := r.h
+	p := h.anyPartition()
+	switch h.r.IntN(12) {
+	case 0:
+		at := h.r.Int64N(int64(len(h.logs[p].entries)) + 1)
+		h.tell("seek %v to %d", p, at)
+		h.check(r.Seek(p, at))
+		r.pos[p] = at
+	case 1:
+		h.check(r.SeekToStart(p))
+		r.pos[p] = 0
+	case 2:
+		if h.check(r.SeekToEnd(p)); r.c.Visibility == stream.Durable {
+			r.pos[p] = testkit.Must(r.Position(p))(h.t)
+			return
+		}
+		r.pos[p] = h.logs[p].limit(r.c.Isolation)
+		testkit.Eq(h.t, "at the end", testkit.Must(r.Position(p))(h.t), r.pos[p])
+	case 3:
+		r.pause(&p)
+	case 4:
+		r.lag()
+	case 5, 6, 7:
+		r.some()
+	default:
+		r.drain()
+	}
+}
+
+// pause pauses a partition, or resumes it; nil resumes all.
+func (r *txnReader) pause(p *stream.TopicPartition) {
+	if p == nil {
+		r.Resume(r.h.tps...)
+		clear(r.paused)
+	} else if r.paused[*p] = !r.paused[*p]; r.paused[*p] {
+		r.Pause(*p)
+	} else {
+		r.Resume(*p)
+	}
+}
+
+// take compares records with what has to come next.
+func (r *txnReader) take(rs []stream.Record) {
+	for i := range rs {
+		p := tp(rs[i].Topic, rs[i].Partition)
+		view := r.h.logs[p].view(r.c.Isolation, r.pos[p])
+		switch {
+		case r.paused[p]:
+			r.h.fatal("%v is paused", p)
+		case len(view) == 0:
+			r.h.fatal("%+v: %v offset %d: %q is read, and nothing has to come behind %d",
+				r.c, p, rs[i].Offset, rs[i].Value, r.pos[p])
+		case view[0].offset != rs[i].Offset || view[0].value != string(rs[i].Value):
+			r.h.fatal("%+v: %v offset %d: %q is read, not %q at %d",
+				r.c, p, rs[i].Offset, rs[i].Value, view[0].value, view[0].offset)
+		}
+		r.pos[p] = rs[i].Offset + 1
+	}
+}
+
+// some reads some records in one of the ways that there are. No time passes: a loop is left before it waits.
+func (r *txnReader) some() {
+	h := r.h
+	n := 1 + h.r.IntN(5)
+	ready := 0
+	for _, p := range h.tps {
+		if !r.paused[p] && r.c.Visibility == stream.Published {
+			ready += len(h.logs[p].view(r.c.Isolation, r.pos[p]))
+		}
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), time.Millisecond) // the end of a reader that waits in vain
+	defer cancel()
+	switch way := h.r.IntN(4); {
+	case way == 0:
+		dst := make([]stream.Record, n)
+		n = testkit.Must(r.PollInto(h.t.Context(), dst))(h.t)
+		r.take(dst[:n])
+	case way == 1 && ready > 0:
+		n = min(n, ready)
+		for rec, err := range r.Records(ctx) {
+			h.check(err)
+			r.take([]stream.Record{rec})
+			if n--; n == 0 {
+				break
+			}
+		}
+	case way == 2 && ready > 0:
+		for rs, err := range r.Batches(ctx, n, 0) {
+			h.check(err)
+			if len(rs) > n {
+				h.fatal("%d records of %d", len(rs), n)
+			}
+			r.take(rs)
+			break
+		}
+	default:
+		rs := testkit.Must(r.Poll(h.t.Context(), n))(h.t)
+		r.take(rs)
+	}
+	r.positions(false)
+}
+
+// drain reads until nothing comes.
+func (r *txnReader) drain() {
+	for n := 1; n > 0; {
+		rs := testkit.Must(r.Poll(r.h.t.Context(), 1+r.h.r.IntN(20)))(r.h.t)
+		r.take(rs)
+		n = len(rs)
+	}
+	for _, p := range r.h.tps {
+		l := r.h.logs[p]
+		if r.paused[p] {
+			continue
+		}
+		for _, it := range l.view(r.c.Isolation, r.pos[p]) {
+			if r.c.Visibility == stream.Published || it.offset < l.durable {
+				r.h.fatal("%+v: %q at %v %d is not read", r.c, it.value, p, it.offset)
+			}
+		}
+	}
+	r.positions(true)
+}
+
+// positions compares positions: of one who has drained everything they lie where it has to stop, behind markers and
+// what is aborted.
+func (r *txnReader) positions(drained bool) {
+	for _, p := range r.h.tps {
+		l := r.h.logs[p]
+		at := testkit.Must(r.Position(p))(r.h.t)
+		limit := l.limit(r.c.Isolation)
+		view := l.view(r.c.Isolation, r.pos[p])
+		if at < r.pos[p] || at > max(limit, r.pos[p]) || len(view) > 0 && at > view[0].offset {
+			r.h.fatal("%+v: position of %v is %d, the last record is before %d, the limit is %d", r.c, p, at, r.pos[p], limit)
+		}
+		if drained && !r.paused[p] && r.c.Visibility == stream.Published && at != max(limit, r.pos[p]) {
+			r.h.fatal("%+v: position of %v is %d, and it has read everything up to %d", r.c, p, at, limit)
+		}
+	}
+}
+
+// lag compares lags.
+func (r *txnReader) lag() {
+	if r.c.Visibility == stream.Durable {
+		return
+	}
+	lags := testkit.Must(r.Lag(r.h.t.Context()))(r.h.t)
+	for _, p := range r.h.tps {
+		if got, want := lags[p].Records, len(r.h.logs[p].view(r.c.Isolation, r.pos[p])); int(got) != want {
+			r.h.fatal("%+v: lag of %v is %d, want %d", r.c, p, got, want)
+		}
+	}
+}
+
+// A txnItem is a record.
+type txnItem struct {
+	h       *txnHistory
+	value   string
+	tp      stream.TopicPartition
+	tx      *txnState // nil: of a plain producer
+	acks    stream.Acks
+	offset  int64 // where it was found, -1: nowhere
+	answers int
+	rec     stream.Receipt
+	err     error
+}
+
+func (it *txnItem) answer(rec stream.Receipt, err error) {
+	it.h.answering.Lock()
+	defer it.h.answering.Unlock()
+	it.answers++
+	it.rec, it.err = rec, err
+	it.h.tell("\t%q is answered: offset %d, %v", it.value, rec.Offset, err)
+	if err == nil && it.acks == stream.AcksSynced {
+		l := it.h.logs[it.tp]
+		l.durable = max(l.durable, rec.Offset+1)
+	}
+}
+
+// A txnState is a transaction.
+type txnState struct {
+	maker   *txnMaker
+	n       int
+	open    bool
+	commit  bool // it has been committed
+	fenced  bool // another producer has the id
+	broken  bool // a record is not going to be written
+	began   time.Time
+	timeout time.Duration
+	parts   map[stream.TopicPartition]bool // that a record was meant for
+	offsets map[string]map[stream.TopicPartition]int64
+}
+
+func (st *txnState) String() string {
+	if st == nil {
+		return "plain"
+	}
+	return fmt.Sprintf("%s.%d", st.maker.id, st.n)
+}
+
+func (st *txnState) use() {
+	if st.began.IsZero() {
+		st.began = time.Now()
+	}
+}
+
+// touch takes note of a record that is about to be sent.
+func (st *txnState) touch(p stream.TopicPartition) {
+	if st.broken {
+		return
+	}
+	st.use()
+	if st.open {
+		st.parts[p] = true
+	}
+}
+
+func (st *txnState) items() (its []*txnItem) {
+	for _, it := range st.maker.h.items {
+		if it.tx == st {
+			its = append(its, it)
+		}
+	}
+	return its
+}
+
+// failed reports whether a record was not written.
+func (st *txnState) failed() bool {
+	for _, it := range st.items() {
+		if it.answers > 0 && it.err != nil {
+			return true
+		}
+	}
+	return false
+}
+
+// A txnLog is what a partition holds.
+type txnLog struct {
+	entries []*txnItem // by offset; nil: a marker
+	durable int64      // at least
+	must    int        // markers that have to come
+	may     int        // markers that may come
+}
+
+// end takes note of the end of a transaction that is open.
+func (h *txnHistory) end(st *txnState, commit bool) {
+	if !st.open {
+		return
+	}
+	h.find() // what has come to be part of it
+	st.open, st.commit = false, commit
+	for p := range st.parts {
+		h.logs[p].may++
+	}
+	written := map[stream.TopicPartition]bool{}
+	for _, it := range st.items() {
+		if it.offset < 0 {
+			continue
+		}
+		written[it.tp] = true
+		if l := h.logs[it.tp]; commit {
+			l.durable = max(l.durable, it.offset+1)
+		}
+	}
+	for p := range written {
+		h.logs[p].must++
+	}
+	if commit {
+		for g, o := range st.offsets {
+			for p, offset := range o {
+				h.offsets[g][p] = offset
+			}
+		}
+	}
+	h.find()
+}
+
+// find takes note of what is new in the logs.
+func (h *txnHistory) find() {
+	synctest.Wait()
+	if h.eng == nil {
+		return
+	}
+	for {
+		rs, err := h.spy.Poll(h.t.Context(), 0)
+		if err != nil { // the engine is closed: live looks again
+			return
+		}
+		for _, r := range rs {
+			p := tp(r.Topic, r.Partition)
+			h.fillUp(p, r.Offset)
+			it := h.items[string(r.Value)]
+			if it == nil || it.offset >= 0 || it.tp != p {
+				h.fatal("%v offset %d: %q, which is %+v", p, r.Offset, r.Value, it)
+			}
+			it.offset = r.Offset
+			h.logs[p].entries = append(h.logs[p].entries, it)
+		}
+		if len(rs) == 0 {
+			return
+		}
+	}
+}
+
+// fillUp takes what lies before an offset for markers.
+func (h *txnHistory) fillUp(p stream.TopicPartition, offset int64) {
+	l := h.logs[p]
+	if offset < int64(len(l.entries)) {
+		h.fatal("%v: offset %d after %d", p, offset, len(l.entries)-1)
+	}
+	for offset > int64(len(l.entries)) {
+		l.entries = append(l.entries, nil)
+		l.must, l.may = l.must-1, l.may-1
+	}
+}
+
+// settle compares everything that can be asked for with the model.
+func (h *txnHistory) settle() {
+	h.t.Helper()
+	h.find()
+	ends := testkit.Must(h.eng.Admin().EndOffsets(h.t.Context(), h.tps...))(h.t)
+	for _, p := range h.tps {
+		l := h.logs[p]
+		h.fillUp(p, ends[p].Offset)
+		if l.must > 0 || l.may < 0 {
+			h.fatal("%v: %d markers are missing, of %d more nobody knows", p, max(0, l.must), max(0, -l.may))
+		}
+		l.must, l.may = 0, 0
+		for offset, it := range l.entries {
+			if it != nil && it.tx != nil && it.tx.fenced && it.tx.open {
+				h.fatal("%v offset %d is of a fenced producer", p, offset)
+			}
+		}
+	}
+	for g, c := range h.groups {
+		o := testkit.Must(c.Committed(h.t.Context(), h.tps...))(h.t)
+		for _, p := range h.tps {
+			want, ok := h.offsets[g][p]
+			if got, has := o[p]; has != ok || got.Offset != want {
+				h.fatal("group %s, %v: committed %v %d, want %v %d", g, p, has, got.Offset, ok, want)
+			}
+		}
+	}
+}
+
+// limit is where readers of committed records stop.
+func (l *txnLog) limit(i stream.Isolation) int64 {
+	for offset, it := range l.entries {
+		if i == stream.ReadCommitted && it != nil && it.tx != nil && it.tx.open {
+			return int64(offset)
+		}
+	}
+	return int64(len(l.entries))
+}
+
+// view is what a reader at an offset has before it.
+func (l *txnLog) view(i stream.Isolation, from int64) (its []*txnItem) {
+	for offset := from; offset < l.limit(i); offset++ {
+		if it := l.entries[offset]; it != nil && (i == stream.ReadUncommitted || it.tx == nil || it.tx.commit) {
+			its = append(its, it)
+		}
+	}
+	return its
+}

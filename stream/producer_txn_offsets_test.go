@@ -1,0 +1,150 @@
+package stream_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/streamtest"
+)
+
+// D5, E5: who gets a partition while a transaction is about to commit its offset does not begin to read there, and says
+// why; other partitions it reads. When the transaction is decided, by whomever, the poll that waits goes on by itself:
+// behind the offset if it was committed, at the one before if not.
+func TestReaderWaitsForAPendingOffset(t *testing.T) {
+	for name, decide := range map[string]func(t *testing.T, eng *stream.Engine, p stream.Producer,
+		tx stream.Txn) (committed bool){
+		"Commit": func(t *testing.T, _ *stream.Engine, _ stream.Producer, tx stream.Txn) bool {
+			testkit.Check(t, tx.Commit(t.Context()))
+			return true
+		},
+		"Abort": func(t *testing.T, _ *stream.Engine, _ stream.Producer, tx stream.Txn) bool {
+			testkit.Check(t, tx.Abort(t.Context()))
+			return false
+		},
+		"the timeout": func(*testing.T, *stream.Engine, stream.Producer, stream.Txn) bool {
+			time.Sleep(time.Minute)
+			return false
+		},
+		"Close": func(t *testing.T, _ *stream.Engine, p stream.Producer, _ stream.Txn) bool {
+			testkit.Check(t, p.Close(t.Context()))
+			return false
+		},
+		"a new instance": func(t *testing.T, eng *stream.Engine, _ stream.Producer, _ stream.Txn) bool {
+			txnProducer(t, eng, "x")
+			return false
+		},
+	} {
+		for _, before := range []int64{-1, 2} { // the offset that was committed before
+			t.Run(fmt.Sprintf("%s, before %d", name, before), func(t *testing.T) {
+				streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+					create(t, eng, "a", 2)
+					fill(t, eng, tp("a", 0), 0, 9)
+					if before >= 0 {
+						testkit.Check(t, eng.Admin().SetOffsets(t.Context(), "g", offsetAt(tp("a", 0), before)))
+					}
+					first := newMember(t, eng, stream.ConsumerConfig{ManualCommit: true})
+					settle(t, eng, first)
+					p := txnProducer(t, eng, "x")
+					tx := begin(t, p)
+					testkit.Check(t, tx.SendOffsets(t.Context(), first.Group(), offsetAt(tp("a", 0), 5)))
+					testkit.Check(t, first.Close(t.Context()))
+
+					next := newMember(t, eng, stream.ConsumerConfig{ManualCommit: true, MaxWait: time.Hour})
+					fill(t, eng, tp("a", 1), 100, 101)
+					testkit.Eq(t, "read of the other partition", poll(t, next, 9), numbers(100, 101))
+					text := explained(t, eng, tp("a", 0), map[string]stream.Consumer{"next": next})
+					if !strings.Contains(text, "next") || !strings.Contains(text, "transaction x") {
+						t.Errorf("explained: %s", text)
+					}
+					polled := make(chan []string, 1)
+					go func() { polled <- poll(t, next, 99) }()
+					synctest.Wait()
+					select {
+					case vs := <-polled:
+						t.Fatalf("the poll returns %v", vs)
+					default:
+					}
+					if before >= 0 {
+						testkit.Eq(t, "offset while it is pending", offsetOf(t, eng, tp("a", 0)), before)
+					}
+					from := max(0, int(before))
+					if decide(t, eng, p, tx) {
+						from = 5
+					}
+					synctest.Wait()
+					select {
+					case vs := <-polled:
+						testkit.Eq(t, "read", vs, numbers(from, 9))
+					default:
+						t.Error("the poll does not wake up")
+						fill(t, eng, tp("a", 1), 101, 102)
+						<-polled
+					}
+					if text := explained(t, eng, tp("a", 0), nil); strings.Contains(text, "transaction") {
+						t.Errorf("explained: %s", text)
+					}
+					testkit.Check(t, next.Commit(t.Context()))
+					testkit.Eq(t, "offset", committed(t, next, tp("a", 0)), 9)
+				})
+			})
+		}
+	}
+}
+
+// D5: a poll whose time passes while it waits for a pending offset returns nothing, and no error.
+func TestPollOfAPendingOffsetReturnsNothing(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		create(t, eng, "a", 1)
+		fill(t, eng, tp("a", 0), 0, 3)
+		tx := begin(t, txnProducer(t, eng, "x"))
+		testkit.Check(t, tx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 0), 2)))
+		c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Reset: stream.ResetEarliest, MaxWait: time.Second})
+		testkit.Check(t, c.Assign(tp("a", 0)))
+		began := time.Now()
+		testkit.Eq(t, "polled", poll(t, c, 9), []string{})
+		if took := time.Since(began).Round(time.Millisecond); took < time.Second || took > 1010*time.Millisecond {
+			t.Errorf("the poll took %v", took)
+		}
+		testkit.Check(t, tx.Commit(t.Context()))
+		testkit.Eq(t, "polled", poll(t, c, 9), numbers(2, 3))
+	})
+}
+
+// D5, E4: automatic commits of a member and offsets in transactions beside each other: a transaction's offset, once
+// committed, is not gone back behind by an automatic commit of what was polled before it, and one that is aborted
+// changes nothing.
+func TestAutomaticCommitsBesideTxns(t *testing.T) {
+	for _, commit := range []bool{true, false} {
+		t.Run(fmt.Sprint("commit ", commit), func(t *testing.T) {
+			streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+				create(t, eng, "a", 2)
+				fill(t, eng, tp("a", 0), 0, 10)
+				fill(t, eng, tp("a", 1), 0, 10)
+				m := newMember(t, eng, stream.ConsumerConfig{CommitInterval: 10 * time.Second})
+				settle(t, eng, m)
+				m.read()
+				tx := begin(t, txnProducer(t, eng, "x"))
+				testkit.Check(t, tx.SendOffsets(t.Context(), m.Group(), offsetAt(tp("a", 0), 7)))
+				time.Sleep(11 * time.Second)
+				testkit.Eq(t, "polled", poll(t, m, 9), []string{})
+				testkit.Eq(t, "offset of the other partition", committed(t, m, tp("a", 1)), 10)
+				if commit {
+					testkit.Check(t, tx.Commit(t.Context()))
+				} else {
+					before := committed(t, m, tp("a", 0))
+					testkit.Check(t, tx.Abort(t.Context()))
+					testkit.Eq(t, "offset", committed(t, m, tp("a", 0)), before)
+				}
+				testkit.Check(t, m.Close(t.Context()))
+				if o := offsetOf(t, eng, tp("a", 0)); o != 10 && (!commit || o != 7) {
+					t.Errorf("offset %d in the end", o)
+				}
+			})
+		})
+	}
+}

@@ -1,0 +1,627 @@
+package stream_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/streamtest"
+)
+
+// txnProducer returns a producer of a transactional id, which leaves the choice of partitions to its records.
+func txnProducer(t testing.TB, eng *stream.Engine, id string, change ...func(*stream.ProducerConfig)) stream.Producer {
+	t.Helper()
+	c := stream.ProducerConfig{TransactionalID: id, Partitioner: stream.ManualPartitioner()}
+	for _, f := range change {
+		f(&c)
+	}
+	return newProducer(t, eng, c)
+}
+
+func begin(t testing.TB, p stream.Producer) stream.Txn {
+	t.Helper()
+	return testkit.Must(p.Begin(t.Context()))(t)
+}
+
+// put sends a value and waits for it.
+func put(t testing.TB, s stream.Sender, to stream.TopicPartition, value string) {
+	t.Helper()
+	testkit.Must(s.ProduceSync(t.Context(), &stream.Record{
+		Topic: to.Topic, Partition: to.Partition, Value: []byte(value),
+	}))(t)
+}
+
+// seen returns the values that somebody who begins to read now gets of each partition, one partition after the other.
+func seen(t testing.TB, eng *stream.Engine, i stream.Isolation, tps ...stream.TopicPartition) []string {
+	t.Helper()
+	vs := []string{}
+	for _, p := range tps {
+		c := newConsumer(t, eng, stream.ConsumerConfig{Reset: stream.ResetEarliest, Isolation: i})
+		testkit.Check(t, c.Assign(p))
+		for {
+			got := poll(t, c, 0)
+			if len(got) == 0 {
+				break
+			}
+			vs = append(vs, got...)
+		}
+		testkit.Check(t, c.Close(t.Context()))
+	}
+	return vs
+}
+
+// offsetOf returns the offset that group "g" has committed, -1 if none.
+func offsetOf(t testing.TB, eng *stream.Engine, p stream.TopicPartition) int64 {
+	t.Helper()
+	c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g"})
+	o := committed(t, c, p)
+	testkit.Check(t, c.Close(t.Context()))
+	return o
+}
+
+// noMember is who sends offsets for group "g" without being a member.
+var noMember = stream.GroupMetadata{Group: "g", Generation: -1}
+
+func offsetAt(p stream.TopicPartition, offset int64) stream.Offsets {
+	return stream.Offsets{p: {Offset: offset, LeaderEpoch: -1}}
+}
+
+// wantAbort fails the test unless err says that the transaction can only be aborted, for this reason, and that neither
+// waiting nor a new producer is needed.
+func wantAbort(t testing.TB, err error, why ...error) {
+	t.Helper()
+	wantErr(t, err, append(why, stream.ErrTxnAborted)...)
+	if !stream.NeedsAbort(err) || stream.IsFatal(err) || stream.IsRetriable(err) {
+		t.Fatalf("%v: needs an abort %t, fatal %t, retriable %t",
+			err, stream.NeedsAbort(err), stream.IsFatal(err), stream.IsRetriable(err))
+	}
+}
+
+// goesOn fails the test unless the producer's next transaction can be committed, and is seen.
+func goesOn(t testing.TB, eng *stream.Engine, p stream.Producer, to ...stream.TopicPartition) {
+	t.Helper()
+	var before, after []string
+	for _, to := range to {
+		before = append(before, seen(t, eng, stream.ReadCommitted, to)...)
+	}
+	tx := begin(t, p)
+	for _, to := range to {
+		put(t, tx, to, "goes on")
+	}
+	testkit.Check(t, tx.Commit(t.Context()))
+	for _, to := range to {
+		vs := seen(t, eng, stream.ReadCommitted, to)
+		testkit.Eq(t, "the last record", vs[len(vs)-1], "goes on")
+		after = append(after, vs[:len(vs)-1]...)
+	}
+	testkit.Eq(t, "those before", after, before)
+}
+
+// everyCall makes every call that a transaction has, each with a record for to, and passes its error to judge.
+func everyCall(t testing.TB, tx stream.Txn, to stream.TopicPartition, judge func(call string, err error)) {
+	t.Helper()
+	ctx := context.Background()
+	r := stream.Record{Topic: to.Topic, Partition: to.Partition, Value: []byte("too late")}
+	told := make(chan error, 1)
+	tx.Produce(ctx, &r, func(_ stream.Receipt, err error) { told <- err })
+	judge("Produce", <-told)
+	_, err := tx.ProduceSync(ctx, &r)
+	judge("ProduceSync", err)
+	out, err := tx.ProduceAll(ctx, []stream.Record{r, r}, nil)
+	judge("ProduceAll", err)
+	testkit.Eq(t, "results", len(out), 2)
+	judge("ProduceAll's first", out[0].Err)
+	judge("ProduceAll's second", out[1].Err)
+	judge("SendOffsets", tx.SendOffsets(ctx, noMember, offsetAt(to, 0)))
+	judge("Commit", tx.Commit(ctx))
+	judge("Abort", tx.Abort(ctx))
+}
+
+// D1, B2: what a transaction sends to several partitions is seen together at Commit by those who read committed
+// records, and never after Abort; who reads everything sees it at once.
+func TestTransaction(t *testing.T) {
+	eng, err := stream.OpenMemory(nil)
+	testkit.Check(t, err)
+	defer eng.Close()
+	create(t, eng, "a", 3)
+	p, err := eng.NewProducer(t.Context(), stream.ProducerConfig{
+		TransactionalID: "x", Partitioner: stream.ManualPartitioner(),
+	})
+	testkit.Check(t, err)
+	if _, err := p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: []byte("outside")}); !errors.Is(err,
+		stream.ErrNoTxn) {
+		t.Fatal(err)
+	}
+	committed, all := reader(t, eng, stream.ReadCommitted), reader(t, eng, stream.ReadUncommitted)
+	var want []string
+	for i, commit := range []bool{true, false, true, true, false} {
+		tx, err := p.Begin(t.Context())
+		testkit.Check(t, err)
+		var sent []string
+		for n := range int32(3) {
+			v := fmt.Sprint("tx", i, "-", n)
+			tx.Produce(t.Context(), &stream.Record{Topic: "a", Partition: n, Value: []byte(v)}, nil)
+			sent = append(sent, v)
+		}
+		testkit.Check(t, p.Flush(t.Context()))
+		testkit.Eq(t, "open, committed reader", drained(t, committed), nil)
+		testkit.Eq(t, "open, other reader", drained(t, all), sent)
+		if commit {
+			testkit.Check(t, tx.Commit(t.Context()))
+			want = sent
+		} else {
+			testkit.Check(t, tx.Abort(t.Context()))
+			want = nil
+		}
+		testkit.Eq(t, "ended, committed reader", drained(t, committed), want)
+		testkit.Eq(t, "ended, other reader", drained(t, all), nil)
+		if err := tx.Commit(t.Context()); !errors.Is(err, stream.ErrTxnDone) {
+			t.Fatal(err)
+		}
+	}
+	testkit.Check(t, p.Close(t.Context()))
+}
+
+// reader reads all of topic a from its start.
+func reader(t *testing.T, eng *stream.Engine, i stream.Isolation) stream.Consumer {
+	c, err := eng.NewConsumer(t.Context(), stream.ConsumerConfig{
+		Topics: []string{"a"}, Reset: stream.ResetEarliest, Isolation: i, MaxWait: -1,
+	})
+	testkit.Check(t, err)
+	return c
+}
+
+// drained polls until nothing is there.
+func drained(t *testing.T, c stream.Consumer) (vs []string) {
+	for {
+		rs, err := c.Poll(context.Background(), 100)
+		testkit.Check(t, err)
+		if len(rs) == 0 {
+			return vs
+		}
+		for _, r := range rs {
+			vs = append(vs, string(r.Value))
+		}
+	}
+}
+
+// A transactional producer has one transaction at a time, and produces in it only; a plain one has none. Whatever is
+// refused leaves what is open as it is.
+func TestBeginAndWhatIsOutside(t *testing.T) {
+	eng := streamtest.New(t)
+	create(t, eng, "a", 1)
+	p := txnProducer(t, eng, "x")
+	r := stream.Record{Topic: "a"}
+	outside := func(when string) {
+		t.Helper()
+		told := make(chan error, 1)
+		p.Produce(t.Context(), &r, func(_ stream.Receipt, err error) { told <- err })
+		wantErr(t, <-told, stream.ErrNoTxn)
+		p.Produce(t.Context(), &r, nil)
+		_, err := p.ProduceSync(t.Context(), &r)
+		wantErr(t, err, stream.ErrNoTxn)
+		out, err := p.ProduceAll(t.Context(), []stream.Record{r, r}, nil)
+		wantErr(t, err, stream.ErrNoTxn)
+		wantErr(t, out[0].Err, stream.ErrNoTxn)
+		wantErr(t, out[1].Err, stream.ErrNoTxn)
+		testkit.Check(t, p.Flush(t.Context()))
+	}
+	outside("before the first transaction")
+	testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 0)
+	tx := begin(t, p)
+	put(t, tx, tp("a", 0), "one")
+	_, err := p.Begin(t.Context())
+	wantErr(t, err, stream.ErrInvalidTxnState)
+	outside("beside a transaction")
+	put(t, tx, tp("a", 0), "two")
+	testkit.Check(t, tx.Commit(t.Context()))
+	outside("after a transaction")
+	testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), []string{"one", "two"})
+
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	_, err = p.Begin(ended)
+	wantErr(t, err, context.Canceled)
+	_, err = p.LastSequence(t.Context(), tp("a", 0))
+	wantErr(t, err, stream.ErrUnsupported)
+	goesOn(t, eng, p, tp("a", 0))
+	testkit.Check(t, p.Close(t.Context()))
+	_, err = p.Begin(t.Context())
+	wantErr(t, err, stream.ErrClosed)
+
+	plain := newProducer(t, eng, stream.ProducerConfig{})
+	_, err = plain.Begin(t.Context())
+	wantErr(t, err, stream.ErrInvalidTxnState)
+	put(t, plain, tp("a", 0), "plain")
+}
+
+// The configuration of a transactional producer is checked as a whole.
+func TestTxnConfigIsChecked(t *testing.T) {
+	eng := streamtest.New(t)
+	for _, c := range []stream.ProducerConfig{
+		{Name: "n", TransactionalID: "x"},
+		{TransactionTimeout: time.Second},
+		{TransactionalID: "x", TransactionTimeout: -1},
+		{TransactionalID: "x", TransactionTimeout: 15*time.Minute + 1},
+	} {
+		_, err := eng.NewProducer(t.Context(), c)
+		wantErr(t, err, stream.ErrInvalidConfig)
+	}
+	for _, d := range []time.Duration{0, time.Millisecond, 15 * time.Minute} {
+		newProducer(t, eng, stream.ProducerConfig{TransactionalID: "x", TransactionTimeout: d})
+	}
+	for _, c := range []stream.ProcessConfig{
+		{},
+		{Producer: stream.ProducerConfig{TransactionalID: "x"}},
+		{Consumer: stream.ConsumerConfig{Group: "g"}},
+		{Producer: stream.ProducerConfig{TransactionalID: "x"}, Consumer: stream.ConsumerConfig{Group: "g"}, MaxRecords: -1},
+	} {
+		err := eng.Process(t.Context(), c, func(context.Context, stream.Txn, []stream.Record) error { return nil })
+		wantErr(t, err, stream.ErrInvalidConfig)
+	}
+}
+
+// After its end, whichever it was, a transaction answers every call with ErrTxnDone, and changes nothing.
+func TestTxnIsDoneAfterItsEnd(t *testing.T) {
+	for name, end := range map[string]func(t *testing.T, p stream.Producer, tx stream.Txn){
+		"Commit": func(t *testing.T, _ stream.Producer, tx stream.Txn) { testkit.Check(t, tx.Commit(t.Context())) },
+		"Abort":  func(t *testing.T, _ stream.Producer, tx stream.Txn) { testkit.Check(t, tx.Abort(t.Context())) },
+		"Close":  func(t *testing.T, p stream.Producer, _ stream.Txn) { testkit.Check(t, p.Close(t.Context())) },
+	} {
+		for _, used := range []bool{true, false} {
+			t.Run(fmt.Sprintf("%s, used %t", name, used), func(t *testing.T) {
+				eng := streamtest.New(t)
+				create(t, eng, "a", 1)
+				p := txnProducer(t, eng, "x")
+				tx := begin(t, p)
+				if used {
+					put(t, tx, tp("a", 0), "in time")
+				}
+				end(t, p, tx)
+				before := endOf(t, eng, tp("a", 0))
+				everyCall(t, tx, tp("a", 0), func(call string, err error) {
+					if !errors.Is(err, stream.ErrTxnDone) {
+						t.Errorf("%s: %v", call, err)
+					}
+				})
+				testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), before)
+				testkit.Eq(t, "offset", offsetOf(t, eng, tp("a", 0)), -1)
+				want := []string{}
+				if used && name == "Commit" {
+					want = append(want, "in time")
+				}
+				testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), want)
+			})
+		}
+	}
+}
+
+// A transaction of nothing is ended without a trace, also one that has not been able to do what it was asked for.
+func TestTxnOfNothing(t *testing.T) {
+	eng := streamtest.New(t)
+	create(t, eng, "a", 1)
+	p := txnProducer(t, eng, "x")
+	for range 3 {
+		testkit.Check(t, begin(t, p).Commit(t.Context()))
+		testkit.Check(t, begin(t, p).Abort(t.Context()))
+		tx := begin(t, p)
+		out, err := tx.ProduceAll(t.Context(), nil, nil)
+		testkit.Check(t, err)
+		testkit.Eq(t, "results", len(out), 0)
+		testkit.Check(t, tx.SendOffsets(t.Context(), noMember, nil))
+		testkit.Check(t, tx.Commit(t.Context()))
+	}
+	testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 0)
+	testkit.Eq(t, "transactions", testkit.Must(eng.Admin().Transactions(t.Context()))(t)[0].State, "Empty")
+	goesOn(t, eng, p, tp("a", 0))
+}
+
+// D5: offsets that are refused, without the group's refusing the member, are not part of the transaction and no harm to
+// it: it can be committed, with and without records and other offsets.
+func TestRefusedOffsetsLeaveTheTxnAsItIs(t *testing.T) {
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	for name, refused := range map[string]struct {
+		ctx  context.Context
+		g    stream.GroupMetadata
+		o    stream.Offsets
+		want error
+	}{
+		"behind the end": {t.Context(), noMember, offsetAt(tp("a", 0), 99), stream.ErrOffsetOutOfRange},
+		"negative":       {t.Context(), noMember, offsetAt(tp("a", 0), -1), stream.ErrOffsetOutOfRange},
+		"unknown topic":  {t.Context(), noMember, offsetAt(tp("b", 0), 0), stream.ErrUnknownTopic},
+		"no group":       {t.Context(), stream.GroupMetadata{Generation: -1}, offsetAt(tp("a", 0), 0), stream.ErrInvalidGroup},
+		"much metadata": {
+			t.Context(), noMember, stream.Offsets{tp("a", 0): {LeaderEpoch: -1, Metadata: string(make([]byte, 5000))}},
+			stream.ErrMetadataTooLarge,
+		},
+		"ended context":   {ended, noMember, offsetAt(tp("a", 0), 1), context.Canceled},
+		"no group at all": {t.Context(), stream.GroupMetadata{}, offsetAt(tp("a", 0), 0), stream.ErrInvalidGroup},
+	} {
+		for _, with := range []string{"nothing", "a record", "other offsets"} {
+			t.Run(name+", with "+with, func(t *testing.T) {
+				eng := streamtest.New(t)
+				create(t, eng, "a", 1)
+				fill(t, eng, tp("a", 0), 0, 2)
+				p := txnProducer(t, eng, "x")
+				tx := begin(t, p)
+				switch with {
+				case "a record":
+					put(t, tx, tp("a", 0), "2")
+				case "other offsets":
+					testkit.Check(t, tx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 0), 1)))
+				}
+				wantErr(t, tx.SendOffsets(refused.ctx, refused.g, refused.o), refused.want)
+				testkit.Check(t, tx.Commit(t.Context()))
+				want := int64(-1)
+				if with == "other offsets" {
+					want = 1
+				}
+				testkit.Eq(t, "offset", offsetOf(t, eng, tp("a", 0)), want)
+				goesOn(t, eng, p, tp("a", 0))
+			})
+		}
+	}
+}
+
+// D1, D5: a member that the group does not know, or that has missed a rebalance, does not get its offsets into a
+// transaction; it can only be aborted then, and nothing of it is seen.
+func TestOffsetsOfAStrangerAbortTheTxn(t *testing.T) {
+	eng := streamtest.New(t)
+	create(t, eng, "a", 1)
+	create(t, eng, "out", 1)
+	fill(t, eng, tp("a", 0), 0, 3)
+	m := newMember(t, eng, stream.ConsumerConfig{ManualCommit: true})
+	testkit.Eq(t, "polled", poll(t, m, 2), numbers(0, 2))
+	p := txnProducer(t, eng, "x")
+	now := m.Group()
+	old, stranger := now, now
+	old.Generation--
+	stranger.MemberID = "somebody"
+	for _, g := range []struct {
+		stream.GroupMetadata
+		want error
+	}{{old, stream.ErrIllegalGeneration}, {stranger, stream.ErrUnknownMember}, {noMember, stream.ErrUnknownMember}} {
+		tx := begin(t, p)
+		put(t, tx, tp("out", 0), "never")
+		wantAbort(t, tx.SendOffsets(t.Context(), g.GroupMetadata, offsetAt(tp("a", 0), 2)), g.want)
+		wantAbort(t, tx.Commit(t.Context()), g.want)
+		_, err := tx.ProduceSync(t.Context(), &stream.Record{Topic: "out"})
+		wantAbort(t, err, g.want)
+		testkit.Check(t, tx.Abort(t.Context()))
+		testkit.Eq(t, "offset", committed(t, m, tp("a", 0)), -1)
+		testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("out", 0)), []string{})
+	}
+	tx := begin(t, p)
+	put(t, tx, tp("out", 0), "once")
+	testkit.Check(t, tx.SendOffsets(t.Context(), now, offsetAt(tp("a", 0), 2)))
+	testkit.Eq(t, "offset while it is open", committed(t, m, tp("a", 0)), -1)
+	testkit.Check(t, tx.Commit(t.Context()))
+	testkit.Eq(t, "offset", committed(t, m, tp("a", 0)), 2)
+	testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("out", 0)), []string{"once"})
+}
+
+// D1: a record that is not written, for whatever reason and by whatever verb, leaves its transaction fit for nothing
+// but Abort: it cannot be committed without it. The producer then goes on.
+func TestTxnWithoutOneOfItsRecordsIsAborted(t *testing.T) {
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	big := []byte(strings.Repeat("x", 2000))
+	cases := map[string]struct {
+		ctx  context.Context
+		r    stream.Record
+		want error
+	}{
+		"too large for the producer": {t.Context(), stream.Record{Topic: "a", Value: big}, stream.ErrRecordTooLarge},
+		"too large for the topic":    {t.Context(), stream.Record{Topic: "small", Value: big[:500]}, stream.ErrRecordTooLarge},
+		"unknown topic":              {t.Context(), stream.Record{Topic: "b"}, stream.ErrUnknownTopic},
+		"unknown partition":          {t.Context(), stream.Record{Topic: "a", Partition: 7}, stream.ErrUnknownTopic},
+		"ended context":              {ended, stream.Record{Topic: "a"}, context.Canceled},
+		"time before 1970": {
+			t.Context(), stream.Record{Topic: "a", Timestamp: time.Unix(-1, 0)}, stream.ErrInvalidRecord,
+		},
+		"no key":                    {t.Context(), stream.Record{Topic: "compacted"}, stream.ErrInvalidRecord},
+		"a sequence without a name": {t.Context(), stream.Record{Topic: "a", Sequence: 3}, stream.ErrInvalidRecord},
+	}
+	send := map[string]func(ctx context.Context, tx stream.Txn, r stream.Record) error{
+		"Produce": func(ctx context.Context, tx stream.Txn, r stream.Record) error {
+			told := make(chan error, 1)
+			tx.Produce(ctx, &r, func(_ stream.Receipt, err error) { told <- err })
+			return <-told
+		},
+		"Produce, nobody listens": nil,
+		"ProduceSync": func(ctx context.Context, tx stream.Txn, r stream.Record) error {
+			_, err := tx.ProduceSync(ctx, &r)
+			return err
+		},
+		"ProduceAll": func(ctx context.Context, tx stream.Txn, r stream.Record) error {
+			_, err := tx.ProduceAll(ctx, []stream.Record{{Topic: "a", Value: []byte("beside")}, r}, nil)
+			return err
+		},
+	}
+	for name, c := range cases {
+		for verb, send := range send {
+			for _, first := range []bool{false, true} {
+				t.Run(name+", "+verb, func(t *testing.T) {
+					eng := streamtest.New(t)
+					create(t, eng, "a", 2)
+					testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "small", stream.TopicConfig{
+						Partitions: 1, Config: map[string]string{"max.message.bytes": "300"},
+					}))
+					testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "compacted",
+						stream.TopicConfig{Partitions: 1, Cleanup: stream.CleanupCompact}))
+					p := txnProducer(t, eng, "x", func(c *stream.ProducerConfig) { c.MaxMessageBytes = 1000 })
+					goesOn(t, eng, p, tp("a", 0))
+					tx := begin(t, p)
+					if !first {
+						put(t, tx, tp("a", 1), "written")
+					}
+					if send == nil {
+						tx.Produce(c.ctx, &c.r, nil)
+						testkit.Check(t, p.Flush(t.Context()))
+					} else {
+						wantErr(t, send(c.ctx, tx, c.r), c.want)
+					}
+					_, err := tx.ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: 1})
+					wantErr(t, err, stream.ErrTxnAborted, c.want)
+					for range 2 {
+						err := tx.Commit(t.Context())
+						wantErr(t, err, c.want, stream.ErrTxnAborted)
+						if !stream.NeedsAbort(err) || stream.IsFatal(err) {
+							t.Fatalf("%v: needs an abort %t, fatal %t", err, stream.NeedsAbort(err), stream.IsFatal(err))
+						}
+						if stream.IsRetriable(err) {
+							t.Errorf("%v: committing again does not help", err)
+						}
+					}
+					testkit.Check(t, tx.Abort(t.Context()))
+					wantErr(t, tx.Abort(t.Context()), stream.ErrTxnDone)
+					testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0), tp("a", 1)), []string{"goes on"})
+					goesOn(t, eng, p, tp("a", 0), tp("a", 1))
+				})
+			}
+		}
+	}
+}
+
+// Whatever keeps a record from being written, its error says that the transaction can only be aborted, by whichever
+// call.
+func TestErrorsOfRecordsInATxn(t *testing.T) {
+	eng := openMemory(t)
+	create(t, eng, "a", 1)
+	p := txnProducer(t, eng, "x")
+	for _, bad := range []struct {
+		r   stream.Record
+		why error
+	}{
+		{stream.Record{Topic: "missing"}, stream.ErrUnknownTopic},
+		{stream.Record{Topic: "a", Value: make([]byte, 2<<20)}, stream.ErrRecordTooLarge},
+		{stream.Record{Topic: "a", Partition: 7}, stream.ErrUnknownTopic},
+	} {
+		for call, send := range map[string]func(tx stream.Txn) error{
+			"ProduceSync": func(tx stream.Txn) error { _, err := tx.ProduceSync(t.Context(), &bad.r); return err },
+			"ProduceAll": func(tx stream.Txn) error {
+				_, err := tx.ProduceAll(t.Context(), []stream.Record{bad.r}, nil)
+				return err
+			},
+			"Produce": func(tx stream.Txn) error {
+				told := make(chan error)
+				tx.Produce(t.Context(), &bad.r, func(_ stream.Receipt, err error) { told <- err })
+				return <-told
+			},
+		} {
+			t.Run(call+" "+bad.why.Error(), func(t *testing.T) {
+				tx := begin(t, p)
+				wantAbort(t, send(tx), bad.why)
+				wantAbort(t, tx.Commit(t.Context()), bad.why)
+				testkit.Check(t, tx.Abort(t.Context()))
+			})
+		}
+	}
+	goesOn(t, eng, p, tp("a", 0))
+}
+
+// Typed records go into a transaction like others: a typed producer over it takes part in it, and a record that cannot
+// be encoded does not break it, since it was never sent.
+func TestTypedProducerInATxn(t *testing.T) {
+	eng := streamtest.New(t)
+	create(t, eng, "a", 1)
+	p := newProducer(t, eng, stream.ProducerConfig{TransactionalID: "x"})
+	read := func() (ns []int) {
+		c := stream.NewTypedConsumer(newConsumer(t, eng, stream.ConsumerConfig{
+			Topics: []string{"a"}, Reset: stream.ResetEarliest, Isolation: stream.ReadCommitted,
+		}), stream.StringCodec(), stream.JSONCodec[map[string]any]())
+		defer func() { testkit.Check(t, c.Close(t.Context())) }()
+		for _, r := range testkit.Must(c.Poll(t.Context(), 0))(t) {
+			ns = append(ns, int(r.Value["n"].(float64)))
+		}
+		return ns
+	}
+	send := func(tx stream.Txn, n int) {
+		typed := stream.NewTypedProducer(tx, stream.StringCodec(), stream.JSONCodec[map[string]any]())
+		testkit.Must(typed.ProduceSync(t.Context(),
+			&stream.TypedRecord[string, map[string]any]{Topic: "a", Key: "k", Value: map[string]any{"n": n}}))(t)
+		typed.Produce(t.Context(), &stream.TypedRecord[string, map[string]any]{
+			Topic: "a", Key: "k", Value: map[string]any{"n": n + 1},
+		}, nil)
+		_, err := typed.ProduceSync(t.Context(),
+			&stream.TypedRecord[string, map[string]any]{Topic: "a", Value: map[string]any{"n": func() {}}})
+		if err == nil {
+			t.Error("a function is encoded")
+		}
+	}
+	tx := begin(t, p)
+	send(tx, 1)
+	testkit.Eq(t, "open", read(), nil)
+	testkit.Check(t, tx.Commit(t.Context()))
+	testkit.Eq(t, "committed", read(), []int{1, 2})
+	tx = begin(t, p)
+	send(tx, 3)
+	testkit.Check(t, tx.Abort(t.Context()))
+	typed := stream.NewTypedProducer(tx, stream.StringCodec(), stream.JSONCodec[map[string]any]())
+	_, err := typed.ProduceSync(t.Context(), &stream.TypedRecord[string, map[string]any]{Topic: "a"})
+	wantErr(t, err, stream.ErrTxnDone)
+	testkit.Eq(t, "aborted", read(), []int{1, 2})
+}
+
+// D3, D4: Close aborts what is open, as far as its context leaves time: readers go on, offsets are free, what has not
+// been handed over is answered, and the id can be had at once. What it has no time for, whoever has the id next does.
+func TestCloseWithAnOpenTxn(t *testing.T) {
+	for _, hung := range []bool{false, true} {
+		t.Run(fmt.Sprint("disk hangs ", hung), func(t *testing.T) {
+			onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+				p := txnProducer(t, eng, "x", func(c *stream.ProducerConfig) { c.Linger = time.Hour })
+				tx := begin(t, p)
+				put(t, tx, tp("a", 0), "never")
+				testkit.Check(t, tx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 0), 0)))
+				fill(t, eng, tp("a", 0), 0, 1)
+				answers := newAnswers(t)
+				release := d.hang()
+				defer release()
+				if hung {
+					tx.Produce(t.Context(), &stream.Record{Topic: "a", Acks: stream.AcksSynced}, answers.promise(0))
+					flush, cancel := context.WithTimeout(t.Context(), time.Second)
+					wantErr(t, p.Flush(flush), context.DeadlineExceeded)
+					cancel()
+				} else {
+					release()
+					tx.Produce(t.Context(), &stream.Record{Topic: "a"}, answers.promise(0))
+				}
+				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+				defer cancel()
+				began := time.Now()
+				err := p.Close(ctx)
+				if hung {
+					if err == nil || time.Since(began) > 3*time.Second {
+						t.Errorf("error %v after %v", err, time.Since(began))
+					}
+				} else {
+					testkit.Check(t, err)
+				}
+				a := answers.next()
+				if !errors.Is(a.err, stream.ErrTxnAborted) && !(hung && errors.Is(a.err, stream.ErrClosed)) {
+					t.Error(a.err)
+				}
+				_, err = p.Begin(t.Context())
+				wantErr(t, err, stream.ErrClosed)
+				release()
+				next := txnProducer(t, eng, "x")
+				testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), numbers(0, 1))
+				c := newConsumer(t, eng, stream.ConsumerConfig{
+					Group: "g", Reset: stream.ResetEarliest, Isolation: stream.ReadCommitted,
+				})
+				testkit.Check(t, c.Assign(tp("a", 0)))
+				testkit.Eq(t, "polled", poll(t, c, 9), numbers(0, 1))
+				testkit.Eq(t, "offset", committed(t, c, tp("a", 0)), -1)
+				testkit.Check(t, c.Close(t.Context()))
+				goesOn(t, eng, next, tp("a", 0))
+				testkit.Check(t, p.Close(t.Context()))
+			})
+		})
+	}
+}

@@ -1,0 +1,222 @@
+package stream_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/streamtest"
+)
+
+// D4: a transaction that has been open for longer than TransactionTimeout, counted from its first record or offsets, is
+// aborted at that moment: readers that it held go on by themselves, and its offsets are free. Whatever its producer
+// asks it for then is ErrTxnAborted, which needs an abort and is not fatal; Abort works, and the producer goes on.
+func TestTxnThatTakesTooLong(t *testing.T) {
+	calls := map[string]func(ctx context.Context, tx stream.Txn) error{
+		"Commit": func(ctx context.Context, tx stream.Txn) error { return tx.Commit(ctx) },
+		"ProduceSync, the same partition": func(ctx context.Context, tx stream.Txn) error {
+			_, err := tx.ProduceSync(ctx, &stream.Record{Topic: "a"})
+			return err
+		},
+		"ProduceSync, another partition": func(ctx context.Context, tx stream.Txn) error {
+			_, err := tx.ProduceSync(ctx, &stream.Record{Topic: "a", Partition: 1})
+			return err
+		},
+		"Produce": func(ctx context.Context, tx stream.Txn) error {
+			told := make(chan error, 1)
+			tx.Produce(ctx, &stream.Record{Topic: "a"}, func(_ stream.Receipt, err error) { told <- err })
+			return <-told
+		},
+		"ProduceAll": func(ctx context.Context, tx stream.Txn) error {
+			_, err := tx.ProduceAll(ctx, []stream.Record{{Topic: "a"}, {Topic: "a", Partition: 1}}, nil)
+			return err
+		},
+		"SendOffsets": func(ctx context.Context, tx stream.Txn) error {
+			return tx.SendOffsets(ctx, noMember, offsetAt(tp("a", 0), 0))
+		},
+	}
+	for name, call := range calls {
+		for _, with := range []string{"a record", "offsets"} {
+			t.Run(name+", with "+with, func(t *testing.T) {
+				streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+					create(t, eng, "a", 2)
+					p := txnProducer(t, eng, "x", func(c *stream.ProducerConfig) { c.TransactionTimeout = 10 * time.Second })
+					tx := begin(t, p)
+					time.Sleep(time.Hour) // nothing has been done yet
+					began := time.Now()
+					if with == "a record" {
+						put(t, tx, tp("a", 0), "late")
+					} else {
+						testkit.Check(t, tx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 0), 0)))
+					}
+					fill(t, eng, tp("a", 0), 0, 1)
+					c := newConsumer(t, eng, stream.ConsumerConfig{
+						Group: "g", Reset: stream.ResetEarliest, Isolation: stream.ReadCommitted, MaxWait: time.Hour,
+					})
+					testkit.Check(t, c.Assign(tp("a", 0)))
+					testkit.Eq(t, "read", poll(t, c, 9), numbers(0, 1))
+					if waited := time.Since(began); waited < 10*time.Second || waited > 10*time.Second+5*time.Millisecond {
+						t.Errorf("the reader was held for %v", waited)
+					}
+					wantAbort(t, call(t.Context(), tx))
+					wantAbort(t, tx.Commit(t.Context()))
+					_, err := tx.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: []byte("later")})
+					wantAbort(t, err)
+					testkit.Check(t, tx.Abort(t.Context()))
+					goesOn(t, eng, p, tp("a", 0), tp("a", 1))
+					testkit.Eq(t, "offset", offsetOf(t, eng, tp("a", 0)), -1)
+					testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), []string{"0", "goes on"})
+				})
+			})
+		}
+	}
+}
+
+// D4: a transaction that is aborted before its end is known to have passed, or left without one, does not come back:
+// its producer can abort it at once, or after others have had the id.
+func TestTimeoutThenAbortOrNothing(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		create(t, eng, "a", 1)
+		p := txnProducer(t, eng, "x")
+		tx := begin(t, p)
+		put(t, tx, tp("a", 0), "late")
+		time.Sleep(65 * time.Second) // the default is a minute
+		testkit.Eq(t, "state", testkit.Must(eng.Admin().Transactions(t.Context()))(t)[0].State, "CompleteAbort")
+		testkit.Check(t, tx.Abort(t.Context()))
+		goesOn(t, eng, p, tp("a", 0))
+		tx = begin(t, p)
+		put(t, tx, tp("a", 0), "late")
+		time.Sleep(61 * time.Second)
+		next := txnProducer(t, eng, "x")
+		wantErr(t, tx.Commit(t.Context()), stream.ErrFenced)
+		goesOn(t, eng, next, tp("a", 0))
+		testkit.Check(t, p.Close(t.Context()))
+		goesOn(t, eng, next, tp("a", 0))
+	})
+}
+
+// D4: what comes within a few milliseconds of the timeout is either in time or refused: a transaction whose Commit was
+// nil is seen as a whole, and of every other one nothing is, whatever was being sent just then.
+func TestLateSendsRaceTheTimeout(t *testing.T) {
+	const timeout = time.Second
+	for _, before := range []time.Duration{-1500, -1000, -500, -1, 0, 1, 500, 1000, 1500} { // µs
+		for _, busy := range []bool{false, true} {
+			t.Run(fmt.Sprintf("%v, busy %t", before*time.Microsecond, busy), func(t *testing.T) {
+				streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+					create(t, eng, "a", 2)
+					p := txnProducer(t, eng, "x", func(c *stream.ProducerConfig) { c.TransactionTimeout = timeout })
+					var want []string
+					for n := range 20 {
+						began := time.Now()
+						tx := begin(t, p)
+						put(t, tx, tp("a", 0), fmt.Sprint(n))
+						time.Sleep(time.Until(began.Add(timeout - before*time.Microsecond)))
+						sent := []string{fmt.Sprint(n)}
+						if busy {
+							for range 3 {
+								go tx.Produce(t.Context(), &stream.Record{Topic: "a", Partition: 1, Value: []byte("beside")}, nil)
+							}
+						}
+						v := fmt.Sprint(n, "'")
+						tx.Produce(t.Context(), &stream.Record{Topic: "a", Value: []byte(v)}, nil)
+						sent = append(sent, v)
+						if busy {
+							synctest.Wait()
+						}
+						if err := tx.Commit(t.Context()); err == nil {
+							want = append(want, sent...)
+						} else {
+							wantAbort(t, err)
+							testkit.Check(t, tx.Abort(t.Context()))
+						}
+					}
+					testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), want)
+					if n := len(seen(t, eng, stream.ReadCommitted, tp("a", 1))); busy && n != len(want)/2*3 {
+						t.Errorf("%d records of %d transactions", n, len(want)/2)
+					}
+					if before > 1000 && len(want) != 40 || before < -1000 && len(want) != 0 {
+						t.Errorf("%d are committed", len(want)/2)
+					}
+				})
+			})
+		}
+	}
+}
+
+// D1: a Commit whose context ends before the records are durable has done nothing: more can be sent, and a later
+// Commit, or Abort, ends the transaction.
+func TestCommitAgainAfterItsContextHasEnded(t *testing.T) {
+	for _, then := range []string{"Commit", "Abort"} {
+		for _, acks := range []stream.Acks{stream.AcksNone, stream.AcksWritten, stream.AcksSynced} {
+			t.Run(fmt.Sprint(then, ", acks ", acks), func(t *testing.T) {
+				onSlowDisk(t, 2, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+					p := txnProducer(t, eng, "x", func(c *stream.ProducerConfig) { c.Acks = acks })
+					release := d.hang()
+					defer release()
+					tx := begin(t, p)
+					answers := newAnswers(t)
+					tx.Produce(t.Context(), &stream.Record{Topic: "a", Value: []byte("one")}, answers.promise(0))
+					for range 2 {
+						ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+						err := tx.Commit(ctx)
+						cancel()
+						wantErr(t, err, context.DeadlineExceeded)
+						if stream.NeedsAbort(err) || stream.IsFatal(err) {
+							t.Fatal(err)
+						}
+						testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), []string{})
+					}
+					tx.Produce(t.Context(), &stream.Record{Topic: "a", Partition: 1, Value: []byte("two")}, answers.promise(1))
+					release()
+					want := []string{"one", "two"}
+					if then == "Abort" {
+						testkit.Check(t, tx.Abort(t.Context()))
+						want = []string{}
+					} else {
+						testkit.Check(t, tx.Commit(t.Context()))
+					}
+					testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0), tp("a", 1)), want)
+					synctest.Wait()
+					for range 2 {
+						if a := answers.next(); a.err != nil && then == "Commit" {
+							t.Error(a.err)
+						}
+					}
+					goesOn(t, eng, p, tp("a", 0), tp("a", 1))
+				})
+			})
+		}
+	}
+}
+
+// D4: a Commit that waits for a disk that hangs ends when the transaction's time is up, and so does an abort by the
+// timeout: readers of other partitions are not held up for ever, and the producer hears that it can only abort.
+func TestCommitOnAHungDiskEndsWithTheTimeout(t *testing.T) {
+	onSlowDisk(t, 2, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+		p := txnProducer(t, eng, "x", func(c *stream.ProducerConfig) { c.TransactionTimeout = 10 * time.Second })
+		release := d.hang()
+		defer release()
+		tx := begin(t, p)
+		put(t, tx, tp("a", 0), "never")
+		began := time.Now()
+		err := tx.Commit(t.Context())
+		if took := time.Since(began); took < 9*time.Second || took > 11*time.Second {
+			t.Errorf("Commit took %v", took)
+		}
+		if errors.Is(err, context.Canceled) || err == nil {
+			t.Error(err)
+		}
+		time.Sleep(time.Second)
+		wantAbort(t, tx.Commit(t.Context()))
+		fill(t, eng, tp("a", 0), 0, 1)
+		testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), numbers(0, 1))
+		testkit.Check(t, tx.Abort(t.Context()))
+		release()
+		goesOn(t, eng, p, tp("a", 0), tp("a", 1))
+	})
+}
