@@ -19,8 +19,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// small makes a topic with segments of 1 KiB.
-func small(t testing.TB, eng *stream.Engine, topic string, partitions int) {
+// createWithSmallSegments creates a topic with segments of 1 KiB.
+func createWithSmallSegments(t testing.TB, eng *stream.Engine, topic string, partitions int) {
 	t.Helper()
 	testkit.Check(t, eng.Admin().CreateTopic(t.Context(), topic,
 		stream.TopicConfig{Partitions: partitions, SegmentBytes: 1 << 10}))
@@ -31,12 +31,12 @@ func trim(eng *stream.Engine, p stream.TopicPartition, offset int64) error {
 	return eng.Admin().DeleteRecords(context.Background(), map[stream.TopicPartition]int64{p: offset})
 }
 
-// A11: DeleteRecords moves the log start to anywhere in the log, at once and durably, also to the middle of a batch;
-// doing it again, or further down, changes nothing.
+// DeleteRecords moves the log start to any offset, even within a batch, immediately and durably. Repeating it, or
+// asking for a lower offset, changes nothing (A11).
 func TestDeleteRecords(t *testing.T) {
-	onGrounds(t, func(t *testing.T, g *ground) {
+	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
-		small(t, eng, "a", 2)
+		createWithSmallSegments(t, eng, "a", 2)
 		a := tp("a", 0)
 		fill(t, eng, a, 0, 100) // batches of many records
 		for i := 100; i < 140; i++ {
@@ -63,7 +63,7 @@ func TestDeleteRecords(t *testing.T) {
 		testkit.Eq(t, "log start", startOf(t, eng, a), 123)
 		testkit.Eq(t, "records", values(readAll(t, eng, a)), numbers(123, 140))
 
-		// To the end: nothing is left, offsets go on, and it holds for ever.
+		// To the end: nothing is left, offsets continue, and it holds forever.
 		testkit.Check(t, trim(eng, a, -1))
 		testkit.Check(t, trim(eng, a, -1))
 		testkit.Check(t, trim(eng, a, 140))
@@ -84,11 +84,11 @@ func TestDeleteRecords(t *testing.T) {
 	})
 }
 
-// Of several partitions each is done that can be; the error tells of those that cannot, and asking again does the rest.
+// DeleteRecords handles every partition that it can. The error names the others, and a retry completes them.
 func TestDeleteRecordsOfSeveralPartitions(t *testing.T) {
 	eng := openMemory(t)
 	ctx := t.Context()
-	small(t, eng, "a", 4)
+	createWithSmallSegments(t, eng, "a", 4)
 	for i := range int32(4) {
 		fill(t, eng, tp("a", i), 0, 60)
 	}
@@ -117,14 +117,14 @@ func openMemory(t *testing.T) *stream.Engine {
 	return eng
 }
 
-// A11, A2: what DeleteRecords has reported survives a loss of power, also where the records had only been written; the
-// log start never leads the log.
+// What DeleteRecords has reported survives a power cut, also where the records had only been written; the log start
+// never leads the log (A11, A2).
 func TestDeleteRecordsIsDurable(t *testing.T) {
 	r := testkit.Rand(t)
 	for range 20 {
 		sim := vfs.NewSim(r.Uint64())
 		eng := testkit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1}))(t)
-		small(t, eng, "a", 1)
+		createWithSmallSegments(t, eng, "a", 1)
 		a := tp("a", 0)
 		n, start := 0, int64(0)
 		for range 3 {
@@ -150,12 +150,12 @@ func TestDeleteRecordsIsDurable(t *testing.T) {
 	}
 }
 
-// B1, A11: beside producers and consumers, of owned and of borrowed records, records are deleted all the time: nobody
-// sees a wrong byte, a gap that is none of a deletion, or an error.
+// Records are deleted continuously while producers and consumers (copying and borrowing) run. No reader sees a wrong
+// byte, an error, or a gap other than a deletion (B1, A11).
 func TestDeleteRecordsUnderLiveReadersAndWriters(t *testing.T) {
-	onGrounds(t, func(t *testing.T, g *ground) {
+	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
-		small(t, eng, "a", 1)
+		createWithSmallSegments(t, eng, "a", 1)
 		a := tp("a", 0)
 		total := testkit.Size(600, 3000)
 		if g.disk {
@@ -243,11 +243,11 @@ func TestDeleteRecordsUnderLiveReadersAndWriters(t *testing.T) {
 	})
 }
 
-// What is asked for a partition whose disk fails changes nothing, is an error, and can be done again.
+// DeleteRecords on a partition with a failing disk returns an error, changes nothing and can be retried.
 func TestDeleteRecordsWhileTheDiskFails(t *testing.T) {
-	onSim(t, func(t *testing.T, g *ground) {
+	onSim(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
-		small(t, eng, "a", 1)
+		createWithSmallSegments(t, eng, "a", 1)
 		a := tp("a", 0)
 		for i := range 100 {
 			fill(t, eng, a, i, i+1)
@@ -265,7 +265,7 @@ func TestDeleteRecordsWhileTheDiskFails(t *testing.T) {
 			g.sim.Inject(nil)
 			now := startOf(t, eng, a)
 			if err == nil {
-				t.Fatalf("%v fails, and nobody says so", kind)
+				t.Fatalf("%v fails without an error", kind)
 			}
 			if now != start && now != start+30 {
 				t.Fatalf("the log starts at %d, before at %d", now, start)
@@ -282,7 +282,7 @@ func TestDeleteRecordsWhileTheDiskFails(t *testing.T) {
 }
 
 // directories returns the names in topics/.
-func directories(t testing.TB, g *ground) (names []string) {
+func directories(t testing.TB, g *testDir) (names []string) {
 	t.Helper()
 	for _, i := range testkit.Must(g.fs.List(path.Join(g.dir, "topics")))(t) {
 		names = append(names, i.Name)
@@ -290,13 +290,12 @@ func directories(t testing.TB, g *ground) (names []string) {
 	return names
 }
 
-// A10: nothing of a topic is left for one that is made with its name at once: no records, no log start, no committed
-// offset, no sequence of a name, no point up to which it was compacted, no setting, no file; consumers and producers of
-// the old one are around all the time.
+// A topic that is recreated immediately inherits nothing: no records, log start, committed offset, named sequence,
+// compaction point, setting or file. Consumers and producers of the old topic stay open throughout (A10).
 func TestNothingOfTheOldTopicIsSeen(t *testing.T) {
-	onGrounds(t, func(t *testing.T, g *ground) {
+	onFileSystems(t, func(t *testing.T, g *testDir) {
 		ctx := t.Context()
-		seen := &cleanings{}
+		seen := &cleanerEvents{}
 		options := func(o *stream.Options) { o.Events, o.CleanInterval = seen.events(), time.Millisecond }
 		eng := g.open(options)
 		admin := eng.Admin()
@@ -357,7 +356,7 @@ func TestNothingOfTheOldTopicIsSeen(t *testing.T) {
 				admin = eng.Admin()
 			}
 		}
-		for _, c := range old { // those of the lives that have ended are told, or read the new one from where its log starts
+		for _, c := range old { // consumers of deleted incarnations get an error, or read the new one from its log start
 			for range 20 {
 				rs, err := c.Poll(ctx, 10)
 				if err != nil && !errors.Is(err, stream.ErrUnknownTopic) {
@@ -376,12 +375,12 @@ func TestNothingOfTheOldTopicIsSeen(t *testing.T) {
 	})
 }
 
-// A10, B1: topics are deleted and made again under live producers and consumers while they are compacted and expire:
-// nobody sees a record of an older life, or one twice, or an error but ErrUnknownTopic; nothing of them is left at the
-// end.
+// Topics are deleted and recreated under live producers and consumers, during compaction and retention. No reader sees
+// a record of an older incarnation, a duplicate, or an error other than ErrUnknownTopic. Nothing is left at the end
+// (A10, B1).
 func TestDeleteTopicUnderLiveReadersAndWriters(t *testing.T) {
-	onGrounds(t, func(t *testing.T, g *ground) {
-		seen := &cleanings{}
+	onFileSystems(t, func(t *testing.T, g *testDir) {
+		seen := &cleanerEvents{}
 		eng := g.open(func(o *stream.Options) { o.Events, o.CleanInterval = seen.events(), time.Millisecond })
 		ctx, cancel := context.WithCancel(context.Background())
 		defer cancel()
@@ -398,21 +397,21 @@ func TestDeleteTopicUnderLiveReadersAndWriters(t *testing.T) {
 		var life, sent atomic.Int64
 		make()
 		var wg sync.WaitGroup
-		var turn sync.RWMutex // held to write while a life ends and the next begins
-		for who := range 2 {
+		var turn sync.RWMutex // locked for writing while the topic is deleted and recreated
+		for writer := range 2 {
 			wg.Go(func() {
 				p, err := eng.NewProducer(ctx, stream.ProducerConfig{Acks: stream.AcksWritten})
 				for i := 0; ctx.Err() == nil && err == nil; i++ {
-					// One of them knows the life that its record is of; the other's are on their way while lives end.
+					// One producer knows the incarnation of each record. The other's records are in flight during deletions.
 					of := int64(999999)
-					if who == 0 {
+					if writer == 0 {
 						turn.RLock()
 						of = life.Load()
 					}
 					_, serr := p.ProduceSync(ctx, &stream.Record{
 						Topic: "a", Key: fmt.Append(nil, i%5), Value: fmt.Appendf(nil, "%06d", of),
 					})
-					if who == 0 {
+					if writer == 0 {
 						turn.RUnlock()
 					}
 					if serr == nil {
@@ -427,7 +426,7 @@ func TestDeleteTopicUnderLiveReadersAndWriters(t *testing.T) {
 		for i := range 4 {
 			wg.Go(func() {
 				for ctx.Err() == nil {
-					if err := followLives(ctx, eng, i%2 == 0, &life); err != nil && ctx.Err() == nil {
+					if err := followIncarnations(ctx, eng, i%2 == 0, &life); err != nil && ctx.Err() == nil {
 						t.Error(err)
 						return
 					}
@@ -455,10 +454,10 @@ func TestDeleteTopicUnderLiveReadersAndWriters(t *testing.T) {
 	})
 }
 
-// followLives reads a topic from its start. The value of each record is the life in which it was sent, or an earlier
-// one while it was on its way.
-func followLives(ctx context.Context, eng *stream.Engine, borrow bool, life *atomic.Int64) error {
-	from := life.Load() - 1 // the life may be about to begin
+// followIncarnations reads a topic from its start. The value of each record is the incarnation in which it was sent, or
+// an earlier one while it was in flight.
+func followIncarnations(ctx context.Context, eng *stream.Engine, borrow bool, life *atomic.Int64) error {
+	from := life.Load() - 1 // the incarnation may be about to begin
 	c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{Reset: stream.ResetEarliest, Borrow: borrow, MaxWait: -1})
 	if err != nil {
 		return err
@@ -535,10 +534,9 @@ func TestHealthOfAPendingDeletion(t *testing.T) {
 	})
 }
 
-// A topic is deleted in the middle of a pass that has stopped to leave the disk to others: at once, and the pass ends
-// without a trace.
+// DeleteTopic does not wait for a throttled compaction pass, and the pass leaves no trace.
 func TestDeleteTopicInTheMiddleOfAPass(t *testing.T) {
-	inTime(t, func(t *testing.T, g *timed) {
+	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		g.reopen(func(o *stream.Options) { o.CleanRate = 2000 })
 		a, b := tp("a", 0), tp("b", 0)
 		config := stream.TopicConfig{

@@ -11,7 +11,7 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// Groups says who has what, and how far behind everybody is.
+// Groups reports the assignment and the lag of each member.
 func TestGroupsSayWhoHasWhat(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		admin := eng.Admin()
@@ -26,7 +26,7 @@ func TestGroupsSayWhoHasWhat(t *testing.T) {
 		time.Sleep(3 * time.Second)
 		g := groupOf(t, eng)
 		testkit.Eq(t, "state", []any{g.State, g.Generation, len(g.Members)}, []any{"PreparingRebalance", 1, 2})
-		settle(t, eng, x, y)
+		pollUntilStable(t, eng, x, y)
 		testkit.Check(t, x.CommitOffsets(t.Context(), stream.Offsets{x.Assignment()[0]: {Offset: 1, Metadata: "m"}}))
 		g = groupOf(t, eng)
 		testkit.Eq(t, "group", []any{g.Group, g.State, g.Assignor, g.Generation},
@@ -65,10 +65,9 @@ func TestGroupsSayWhoHasWhat(t *testing.T) {
 	})
 }
 
-// The verbs on a group's offsets do what they say, durably, for groups without members; with members they say so, and
-// change nothing.
+// Setting and deleting offsets works durably for a group without members. With members it fails and changes nothing.
 func TestOffsetsOfAGroupAreSetAndDeleted(t *testing.T) {
-	inTime(t, func(t *testing.T, g *timed) {
+	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		create(t, g.eng, "a", 2)
 		create(t, g.eng, "b", 1)
 		ctx := t.Context()
@@ -115,12 +114,12 @@ func TestOffsetsOfAGroupAreSetAndDeleted(t *testing.T) {
 		m := newMember(t, g.eng, stream.ConsumerConfig{})
 		before := offsets()
 		wantErr(t, admin.SetOffsets(ctx, "g", stream.Offsets{p: {Offset: 3}}), stream.ErrGroupNotEmpty)
-		wantErr(t, second(admin.ResetOffsets(ctx, "g", stream.ToStart(), p)), stream.ErrGroupNotEmpty)
-		wantErr(t, second(admin.ResetOffsets(ctx, "g", stream.ToStart())), stream.ErrGroupNotEmpty)
+		wantErr(t, errOf(admin.ResetOffsets(ctx, "g", stream.ToStart(), p)), stream.ErrGroupNotEmpty)
+		wantErr(t, errOf(admin.ResetOffsets(ctx, "g", stream.ToStart())), stream.ErrGroupNotEmpty)
 		wantErr(t, admin.DeleteGroup(ctx, "g"), stream.ErrGroupNotEmpty)
 		wantErr(t, admin.DeleteOffsets(ctx, "g", tp("b", 0), p), stream.ErrGroupSubscribed)
 		testkit.Eq(t, "nothing has changed", offsets(), before)
-		testkit.Check(t, admin.DeleteOffsets(ctx, "g", tp("b", 0))) // nobody subscribes to it
+		testkit.Check(t, admin.DeleteOffsets(ctx, "g", tp("b", 0))) // has no subscriber
 		testkit.Check(t, m.Close(ctx))
 		testkit.Eq(t, "deleted", offsets(), map[stream.TopicPartition]int64{p: 10, q: 0})
 
@@ -133,12 +132,12 @@ func TestOffsetsOfAGroupAreSetAndDeleted(t *testing.T) {
 			},
 			"no such topic":          {admin.SetOffsets(ctx, "g", stream.Offsets{tp("x", 0): {}}), stream.ErrUnknownTopic},
 			"no name":                {admin.SetOffsets(ctx, "", stream.Offsets{p: {}}), stream.ErrInvalidGroup},
-			"reset, no such topic":   {second(admin.ResetOffsets(ctx, "g", stream.ToEnd(), tp("x", 0))), stream.ErrUnknownTopic},
-			"reset, no such group":   {second(admin.ResetOffsets(ctx, "none", stream.ToEnd())), stream.ErrUnknownGroup},
+			"reset, no such topic":   {errOf(admin.ResetOffsets(ctx, "g", stream.ToEnd(), tp("x", 0))), stream.ErrUnknownTopic},
+			"reset, no such group":   {errOf(admin.ResetOffsets(ctx, "none", stream.ToEnd())), stream.ErrUnknownGroup},
 			"delete, no such topic":  {admin.DeleteOffsets(ctx, "g", tp("x", 0)), stream.ErrUnknownTopic},
 			"delete, no such group":  {admin.DeleteOffsets(ctx, "none", p), stream.ErrUnknownGroup},
 			"delete a group, none":   {admin.DeleteGroup(ctx, "none"), stream.ErrUnknownGroup},
-			"explain, no such group": {second(admin.Explain(ctx, "none")), stream.ErrUnknownGroup},
+			"explain, no such group": {errOf(admin.Explain(ctx, "none")), stream.ErrUnknownGroup},
 		} {
 			if wantErr(t, tc.err, tc.want); tc.err == nil {
 				t.Errorf("%s: no error", what)
@@ -155,22 +154,22 @@ func TestOffsetsOfAGroupAreSetAndDeleted(t *testing.T) {
 		_, err := g.eng.Admin().Groups(ctx, "g")
 		wantErr(t, err, stream.ErrUnknownGroup)
 		m = newMember(t, g.eng, stream.ConsumerConfig{})
-		testkit.Eq(t, "a new group begins anew", len(m.turn(t)), 8)
+		testkit.Eq(t, "a new group begins anew", len(m.pollOnce(t)), 8)
 		testkit.Check(t, m.Close(ctx))
 	})
 }
 
-// second is the error of a call that returns a value too.
-func second[T any](_ T, err error) error { return err }
+// errOf is the error of a call that returns a value too.
+func errOf[T any](_ T, err error) error { return err }
 
-// E2: generations rise across restarts, so that nobody of an earlier life can pass for one of this.
+// Generations rise across restarts, so a member from before a restart cannot pass for a current one (E2).
 func TestGenerationsRiseAcrossRestarts(t *testing.T) {
-	inTime(t, func(t *testing.T, g *timed) {
+	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		create(t, g.eng, "a", 2)
 		last := int32(-1)
 		for round := range 6 {
 			m := newMember(t, g.eng, stream.ConsumerConfig{})
-			settle(t, g.eng, m)
+			pollUntilStable(t, g.eng, m)
 			if n := m.Group().Generation; n <= last {
 				t.Fatalf("generation %d after %d", n, last)
 			}
@@ -185,8 +184,8 @@ func TestGenerationsRiseAcrossRestarts(t *testing.T) {
 	})
 }
 
-// Committed offsets are kept for ever, unless OffsetRetention says how long: then those go that nobody has needed for
-// so long, and no others.
+// Committed offsets are kept forever unless OffsetRetention is set. Then exactly those expire that were unused for that
+// long.
 func TestOffsetsExpire(t *testing.T) {
 	const day = 24 * time.Hour
 	for _, tc := range []struct {

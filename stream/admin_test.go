@@ -16,7 +16,7 @@ import (
 )
 
 func TestTopicsAreCreatedDescribedAndKept(t *testing.T) {
-	onGrounds(t, func(t *testing.T, g *ground) {
+	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
 		ctx := t.Context()
 		testkit.Eq(t, "no topics", testkit.Must(eng.Admin().Topics(ctx))(t), []stream.TopicInfo{})
@@ -59,7 +59,7 @@ func wantErr(t testing.TB, err error, want ...error) {
 
 func TestTopicNamesAreThoseOfKafkaAndOfEveryFileSystem(t *testing.T) {
 	long := strings.Repeat("x", 249)
-	onGrounds(t, func(t *testing.T, g *ground) {
+	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
 		for _, name := range []string{"a", "A.b_c-9", "...", "-", "con-1", "console", "com", "lpt10", "acon", "nul_", long} {
 			testkit.Check(t, eng.Admin().CreateTopic(t.Context(), name, stream.TopicConfig{}))
@@ -88,7 +88,7 @@ func TestTopicNamesAreThoseOfKafkaAndOfEveryFileSystem(t *testing.T) {
 }
 
 func TestTopicConfigReportsAllFaultsAtOnce(t *testing.T) {
-	onGrounds(t, func(t *testing.T, g *ground) {
+	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
 		create := func(c stream.TopicConfig) error { return eng.Admin().CreateTopic(t.Context(), "a", c) }
 		wantErr(t, create(stream.TopicConfig{
@@ -117,7 +117,7 @@ func TestTopicConfigReportsAllFaultsAtOnce(t *testing.T) {
 }
 
 func TestAddPartitionsKeepsRecordsAndIsSeenByAll(t *testing.T) {
-	onGrounds(t, func(t *testing.T, g *ground) {
+	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
 		ctx := t.Context()
 		create(t, eng, "a", 1)
@@ -143,9 +143,9 @@ func TestAddPartitionsKeepsRecordsAndIsSeenByAll(t *testing.T) {
 	})
 }
 
-// A topic that is made again under the name of a deleted one shows nothing of it.
+// A topic that is recreated under the name of a deleted one shows nothing of it.
 func TestDeletedTopicLeavesNothing(t *testing.T) {
-	onGrounds(t, func(t *testing.T, g *ground) {
+	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
 		ctx := t.Context()
 		create(t, eng, "a", 2)
@@ -184,7 +184,7 @@ func TestDeletedTopicLeavesNothing(t *testing.T) {
 		}
 		again(eng)
 		again(g.reopen())
-		// Producers made before the deletion go on with the new topic; the name's first record has offset 0.
+		// Producers made before the deletion continue with the new topic; the name's first record has offset 0.
 		p = newProducer(t, g.eng, stream.ProducerConfig{Name: "n"})
 		testkit.Eq(t, "offset", testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Sequence: 1}))(t).Offset, 0)
 	})
@@ -192,7 +192,7 @@ func TestDeletedTopicLeavesNothing(t *testing.T) {
 
 // "Readers and writers get ErrUnknownTopic", also one that stands in the middle of the log or at its end.
 func TestReaderOfADeletedTopicHearsOfIt(t *testing.T) {
-	onGrounds(t, func(t *testing.T, g *ground) {
+	onFileSystems(t, func(t *testing.T, g *testDir) {
 		for _, read := range []int{0, 3, 5} {
 			t.Run(strconv.Itoa(read), func(t *testing.T) {
 				eng := g.reopen()
@@ -216,7 +216,7 @@ func TestReaderOfADeletedTopicHearsOfIt(t *testing.T) {
 }
 
 func TestProducerAndSubscriptionFollowATopicThatIsMadeAgain(t *testing.T) {
-	onGrounds(t, func(t *testing.T, g *ground) {
+	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
 		ctx := t.Context()
 		create(t, eng, "a", 1)
@@ -234,11 +234,11 @@ func TestProducerAndSubscriptionFollowATopicThatIsMadeAgain(t *testing.T) {
 	})
 }
 
-// A name of the greatest length leaves no room in a file name for what is put behind it.
+// The longest topic name leaves no room for a suffix in a file name.
 func TestTopicWithTheLongestNameCanBeDeleted(t *testing.T) {
 	for _, what := range []string{"empty", "with a record"} {
 		t.Run(what, func(t *testing.T) {
-			onGrounds(t, func(t *testing.T, g *ground) {
+			onFileSystems(t, func(t *testing.T, g *testDir) {
 				eng := g.open()
 				name := strings.Repeat("x", 249)
 				create(t, eng, name, 1)
@@ -258,7 +258,7 @@ func TestTopicWithTheLongestNameCanBeDeleted(t *testing.T) {
 }
 
 func TestTopicsAreMadeByUseOnlyWithAutoCreate(t *testing.T) {
-	onGrounds(t, func(t *testing.T, g *ground) {
+	onFileSystems(t, func(t *testing.T, g *testDir) {
 		ctx := t.Context()
 		eng := g.open()
 		p := newProducer(t, eng, stream.ProducerConfig{})
@@ -286,14 +286,14 @@ func TestTopicsAreMadeByUseOnlyWithAutoCreate(t *testing.T) {
 }
 
 // configOf returns what differs from the defaults.
-func (g *timed) configOf(topic string) map[string]string {
+func (g *timedDir) configOf(topic string) map[string]string {
 	g.t.Helper()
 	return testkit.Must(g.eng.Admin().Topics(g.t.Context(), topic))(g.t)[0].Config
 }
 
 // AlterTopic reports all faults at once, and then nothing has changed, neither now nor after the next open.
 func TestAlterTopicReportsAllFaults(t *testing.T) {
-	inTime(t, func(t *testing.T, g *timed) {
+	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		ctx, admin := t.Context(), g.eng.Admin()
 		g.topic("a", stream.TopicConfig{Retention: time.Hour, Config: map[string]string{"min.compaction.lag.ms": "500"}})
 		was := map[string]string{"retention.ms": "3600000", "segment.bytes": "1024", "min.compaction.lag.ms": "500"}
@@ -320,7 +320,7 @@ func TestAlterTopicReportsAllFaults(t *testing.T) {
 		wantErr(t, admin.AlterTopic(ctx, "a", map[string]string{"cleanup.policy": ""}), stream.ErrInvalidConfig)
 		// below the other
 		wantErr(t, admin.AlterTopic(ctx, "a", map[string]string{"max.compaction.lag.ms": "400"}), stream.ErrInvalidConfig)
-		wantErr(t, admin.AlterTopic(ctx, "nobody", map[string]string{"retention.ms": "1"}), stream.ErrUnknownTopic)
+		wantErr(t, admin.AlterTopic(ctx, "missing", map[string]string{"retention.ms": "1"}), stream.ErrUnknownTopic)
 		err = admin.AlterTopic(ctx, "a", map[string]string{"retention.ms": "5", "nonsense": "1"}, "retention.ms")
 		wantErr(t, err, stream.ErrInvalidConfig)
 		containsAll(t, err, "retention.ms", "nonsense")
@@ -328,7 +328,7 @@ func TestAlterTopicReportsAllFaults(t *testing.T) {
 		g.crash(true, 1)
 		testkit.Eq(t, "config", g.configOf("a"), was)
 
-		// What the caller does to his map afterwards changes nothing.
+		// Later changes to the caller's map have no effect.
 		set := map[string]string{"retention.bytes": "77"}
 		g.alter("a", set)
 		set["retention.bytes"] = "78"
@@ -337,7 +337,8 @@ func TestAlterTopicReportsAllFaults(t *testing.T) {
 	})
 }
 
-// TopicConfig reports all faults at once too, those of fields and of names, and a field that is set twice.
+// TopicConfig reports all faults at once too, those of fields and of names, and a field that is set twice. The longest
+// Retention is valid.
 func TestTopicConfigReportsAllFaults(t *testing.T) {
 	c := stream.TopicConfig{
 		RetentionBytes: -1, Retention: -time.Hour, DeleteRetention: -1, Cleanup: 9,
@@ -371,7 +372,7 @@ func TestTopicConfigReportsAllFaults(t *testing.T) {
 // Settings hold from the moment that AlterTopic returns, also for what lies there already, and survive a reopen and a
 // crash; unset ones are the defaults again.
 func TestAlterTopicAtRunTime(t *testing.T) {
-	inTime(t, func(t *testing.T, g *timed) {
+	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		a := tp("a", 0)
 		g.topic("a", stream.TopicConfig{})
 		g.write(a, 100, time.Minute)
@@ -417,12 +418,12 @@ func TestAlterTopicAtRunTime(t *testing.T) {
 	})
 }
 
-// A metadata store that fails: AlterTopic says so and nothing has changed; when it works again the settings are what it
-// holds, and the same after the next open.
+// AlterTopic returns an error and changes nothing while the metadata store fails. After recovery the settings are those
+// in the store, also after a restart, and they wake the cleaner.
 func TestAlterTopicWhileTheStoreFails(t *testing.T) {
 	for _, kind := range []vfs.OpKind{vfs.OpWrite, vfs.OpSync} {
 		t.Run(kind.String(), func(t *testing.T) {
-			inTime(t, func(t *testing.T, g *timed) {
+			inVirtualTime(t, func(t *testing.T, g *timedDir) {
 				a := tp("a", 0)
 				g.topic("a", stream.TopicConfig{})
 				g.write(a, 100, time.Minute)
@@ -460,10 +461,10 @@ func TestAlterTopicWhileTheStoreFails(t *testing.T) {
 	}
 }
 
-// A13: the record found for a time is the one that a scan of the whole log finds, whatever the timestamps are and
-// however they lie in batches and segments.
+// The record found for a time is the one that a scan of the whole log finds, whatever the timestamps are and however
+// they lie in batches and segments (A13).
 func TestOffsetsForTimeIsWhatAScanFinds(t *testing.T) {
-	onGrounds(t, func(t *testing.T, g *ground) {
+	onFileSystems(t, func(t *testing.T, g *testDir) {
 		r := testkit.Rand(t)
 		rounds := 12
 		if !testkit.Long() || g.disk {
@@ -530,7 +531,7 @@ func TestOffsetsForTimeIsWhatAScanFinds(t *testing.T) {
 }
 
 func TestOffsetsForTimeLeavesOutPartitionsWithoutSuchARecord(t *testing.T) {
-	onGrounds(t, func(t *testing.T, g *ground) {
+	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
 		create(t, eng, "a", 3)
 		p := newProducer(t, eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()})

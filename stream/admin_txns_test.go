@@ -9,7 +9,7 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// Transactions and Producers say what is open, where, since when and by whom, and what has become of it.
+// Transactions and Producers report the partitions, start time, producer and state of each transaction.
 func TestTransactionsAndProducersAreDescribed(t *testing.T) {
 	eng := streamtest.New(t)
 	create(t, eng, "a", 3)
@@ -73,8 +73,8 @@ func TestTransactionsAndProducersAreDescribed(t *testing.T) {
 	wantErr(t, err, stream.ErrUnknownTopic)
 }
 
-// D4: an operator aborts a transaction in all of its partitions, and lets go of its offsets: its producer hears of it
-// as of a timeout, by whatever it calls, and goes on after an abort. What is not open cannot be aborted.
+// An operator's abort covers all partitions of a transaction and releases its offsets. Every call of its producer
+// reports it like a timeout, and the producer continues after Abort. Only an open transaction can be aborted (D4).
 func TestOperatorAbortsATxn(t *testing.T) {
 	for _, call := range []string{"Commit", "ProduceSync", "SendOffsets", "Abort", "nothing"} {
 		t.Run(call, func(t *testing.T) {
@@ -117,7 +117,7 @@ func TestOperatorAbortsATxn(t *testing.T) {
 			if call != "nothing" {
 				testkit.Check(t, tx.Abort(t.Context()))
 			}
-			goesOn(t, eng, p, tp("a", 0), tp("a", 1))
+			wantNextTxnCommits(t, eng, p, tp("a", 0), tp("a", 1))
 			testkit.Eq(t, "offset", offsetOf(t, eng, tp("a", 1)), -1)
 		})
 	}

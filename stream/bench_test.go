@@ -201,8 +201,8 @@ func produceWhileCleaning(b *testing.B, acks stream.Acks, clean bool) []time.Dur
 	return took
 }
 
-// fillToClean makes a log with a record of 126 bytes for each of 400 000 keys, and several more for most. It is closed,
-// so all of it is on the disk.
+// fillToClean creates a log with a record of 126 bytes for each of 400 000 keys, and several more for most. It is
+// closed, so all of it is on the disk.
 func fillToClean(b *testing.B, dir string) {
 	eng, err := stream.Open(dir, nil)
 	testkit.Check(b, err)
@@ -434,7 +434,7 @@ func quantile(sorted []time.Duration, q float64) time.Duration {
 
 // randomRecord is the record at an offset.
 func randomRecord(key, value []byte, at int64) (k, v []byte) {
-	const text = "a record of a log that somebody looks up; it says the same as every other one, but for its number: "
+	const text = "a record of a log that a reader looks up; it says the same as every other one, but for its number: "
 	key = fmt.Appendf(key[:0], "%016x", at)
 	value = append(binary.BigEndian.AppendUint64(value[:0], uint64(at)), text[:92]...)
 	return key, value

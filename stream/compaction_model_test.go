@@ -18,8 +18,8 @@ type history struct {
 	start int64 // log start offset, of topics that also expire
 }
 
-// last returns the last record of each key.
-func last(rs []stream.Record) map[string]stream.Record {
+// lastByKey returns the last record of each key.
+func lastByKey(rs []stream.Record) map[string]stream.Record {
 	m := map[string]stream.Record{}
 	for _, r := range rs {
 		m[string(r.Key)] = r
@@ -43,7 +43,7 @@ func (h *history) holds(t testing.TB, where string, got []stream.Record) {
 				where, r.Offset, r.Key, r.Value, s.Key, s.Value)
 		}
 	}
-	want, is := last(h.sent), last(got)
+	want, is := lastByKey(h.sent), lastByKey(got)
 	for k, s := range want {
 		r, there := is[k]
 		switch {
@@ -59,7 +59,7 @@ func (h *history) holds(t testing.TB, where string, got []stream.Record) {
 
 // A compactedTopic drives a topic with several partitions against what it has to hold.
 type compactedTopic struct {
-	g     *timed
+	g     *timedDir
 	r     *rand.Rand
 	name  string
 	parts []*history
@@ -152,7 +152,7 @@ func (c *compactedTopic) check(where string) (records int) {
 	return records
 }
 
-// lost forgets what a loss of power has taken.
+// lost forgets what a power cut has taken.
 func (c *compactedTopic) lost() {
 	for i, h := range c.parts {
 		end := endOf(c.g.t, c.g.eng, tp(c.name, int32(i)))
@@ -165,7 +165,7 @@ func (c *compactedTopic) lost() {
 	}
 }
 
-func newCompactedTopic(g *timed, r *rand.Rand, name string, partitions int) *compactedTopic {
+func newCompactedTopic(g *timedDir, r *rand.Rand, name string, partitions int) *compactedTopic {
 	c := &compactedTopic{g: g, r: r, name: name, named: map[int]int64{}}
 	for range partitions {
 		c.parts = append(c.parts, &history{})
@@ -173,15 +173,15 @@ func newCompactedTopic(g *timed, r *rand.Rand, name string, partitions int) *com
 	return c
 }
 
-// A12, C1: whatever is put and deleted, and however the engine stops in between, a compacted topic holds the last value
-// of every key; readers cross its holes from everywhere; where the named producer stands is kept. It gets small.
+// A compacted topic keeps the last value of every key through any puts, deletes and shutdowns, and it shrinks. Readers
+// cross its gaps from any offset. The named producer's last sequence is kept (A12, C1).
 func TestCompactedTopicAsAModel(t *testing.T) {
 	r := testkit.Rand(t)
 	rounds := testkit.Size(2, 6)
 	for range rounds {
 		policy := []stream.Cleanup{stream.CleanupCompact, stream.CleanupCompactDelete}[r.IntN(2)]
 		memory := []int64{0, 24 * 40}[r.IntN(2)]
-		inTime(t, func(t *testing.T, g *timed) {
+		inVirtualTime(t, func(t *testing.T, g *timedDir) {
 			options := func(o *stream.Options) { o.CleanInterval, o.CleanMemory = 10*time.Second, memory }
 			g.reopen(options)
 			config := stream.TopicConfig{

@@ -17,16 +17,16 @@ import (
 )
 
 // keyed appends n records with one of keys keys, at once.
-func (g *timed) keyed(to stream.TopicPartition, n, keys int) {
+func (g *timedDir) keyed(to stream.TopicPartition, n, keys int) {
 	g.t.Helper()
 	g.writeWith(stream.ProducerConfig{Acks: stream.AcksWritten}, to, n, 0, func(i int, r *stream.Record) {
 		r.Key = fmt.Append(nil, i%keys)
 	})
 }
 
-// min.compaction.lag.ms: what is younger is all there for whoever reads along; what is older is compacted.
+// Records younger than min.compaction.lag.ms all stay readable. Older ones are compacted.
 func TestMinCompactionLag(t *testing.T) {
-	inTime(t, func(t *testing.T, g *timed) {
+	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		a := tp("a", 0)
 		g.topic("a", stream.TopicConfig{
 			Cleanup: stream.CleanupCompact,
@@ -64,10 +64,9 @@ func TestMinCompactionLag(t *testing.T) {
 	})
 }
 
-// max.compaction.lag.ms: what is older is compacted, whatever the dirty ratio, and though nobody writes and the segment
-// is not full.
+// Records older than max.compaction.lag.ms are compacted at any dirty ratio, even in an idle segment that is not full.
 func TestMaxCompactionLag(t *testing.T) {
-	inTime(t, func(t *testing.T, g *timed) {
+	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		a, b := tp("a", 0), tp("b", 0)
 		for _, name := range []string{"a", "b"} {
 			g.topic(name, stream.TopicConfig{
@@ -99,7 +98,7 @@ func TestMaxCompactionLag(t *testing.T) {
 }
 
 // sealedBytes are those of all segments but the last.
-func (g *timed) sealedBytes(p stream.TopicPartition) (n int64) {
+func (g *timedDir) sealedBytes(p stream.TopicPartition) (n int64) {
 	g.t.Helper()
 	var last int64
 	for _, i := range testkit.Must(g.fs.List("/data/topics/" + p.String()))(g.t) { // by name
@@ -114,7 +113,7 @@ func (g *timed) sealedBytes(p stream.TopicPartition) (n int64) {
 func TestDirtyRatio(t *testing.T) {
 	for _, ratio := range []float64{0.2, 0.5, 0.8} {
 		t.Run(fmt.Sprint(ratio), func(t *testing.T) {
-			inTime(t, func(t *testing.T, g *timed) {
+			inVirtualTime(t, func(t *testing.T, g *timedDir) {
 				a := tp("a", 0)
 				g.topic("a", stream.TopicConfig{
 					Cleanup: stream.CleanupCompact, Config: map[string]string{"min.cleanable.dirty.ratio": "0"},
@@ -147,11 +146,11 @@ func TestDirtyRatio(t *testing.T) {
 	}
 }
 
-// CleanRate: a pass takes as long as its bytes say; nobody else waits for it, and Close ends it at once.
+// CleanRate sets the duration of a pass. No other work waits for the pass, and Close ends it immediately.
 func TestCleanRate(t *testing.T) {
 	const rate = 10_000
 	slow := func(o *stream.Options) { o.CleanRate = rate }
-	inTime(t, func(t *testing.T, g *timed) {
+	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		a := tp("a", 0)
 		g.reopen(slow)
 		g.topic("a", stream.TopicConfig{Cleanup: stream.CleanupCompact, SegmentBytes: 10_000})
@@ -163,7 +162,7 @@ func TestCleanRate(t *testing.T) {
 		g.wait(time.Minute)
 		from := time.Now()
 		for len(g.seen.compactions()) == 0 {
-			// Retention, producers and readers go on meanwhile.
+			// Retention, producers and readers continue meanwhile.
 			g.wait(time.Second)
 			g.keyed(tp("old", 0), 1, 1)
 			if n := len(readAll(t, g.eng, tp("old", 0))); time.Since(from) > 40*time.Second && n > 50 {
@@ -208,7 +207,7 @@ func TestCleanRate(t *testing.T) {
 
 // Events.Compacted: the ranges of the passes follow each other, and the bytes are those of the files.
 func TestCompactedEvents(t *testing.T) {
-	inTime(t, func(t *testing.T, g *timed) {
+	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		a := tp("a", 0)
 		g.topic("a", stream.TopicConfig{
 			Cleanup: stream.CleanupCompact, Config: map[string]string{"min.cleanable.dirty.ratio": "0"},
@@ -246,8 +245,8 @@ func TestCompactedEvents(t *testing.T) {
 
 // A live reader sees every last value, and never a key go back, while the topic is compacted under it and written to.
 func TestReadersWhileTheTopicIsCompacted(t *testing.T) {
-	onGrounds(t, func(t *testing.T, g *ground) {
-		seen := &cleanings{}
+	onFileSystems(t, func(t *testing.T, g *testDir) {
+		seen := &cleanerEvents{}
 		total := testkit.Size(600, 3000)
 		if g.disk {
 			total = 600
@@ -339,9 +338,9 @@ func readCompacted(ctx context.Context, eng *stream.Engine, borrow bool, done <-
 	}
 }
 
-// A12: what is deleted comes to an end: after delete.retention.ms the tombstone goes too, before that a reader sees it.
+// Readers see a tombstone until delete.retention.ms has passed. Then it is removed (A12).
 func TestTombstonesGo(t *testing.T) {
-	inTime(t, func(t *testing.T, g *timed) {
+	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		ctx, a := t.Context(), tp("a", 0)
 		g.topic("a", stream.TopicConfig{
 			Cleanup: stream.CleanupCompact, DeleteRetention: time.Hour,
@@ -392,7 +391,7 @@ func TestTombstonesGo(t *testing.T) {
 // Records without a key are refused by a compacted topic, in time and alone: by every way to send, typed ones too; with
 // a key of no length they are taken.
 func TestCompactedTopicWantsKeys(t *testing.T) {
-	inTime(t, func(t *testing.T, g *timed) {
+	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		ctx := t.Context()
 		for i, policy := range []stream.Cleanup{stream.CleanupCompact, stream.CleanupCompactDelete} {
 			name := fmt.Sprint("topic-", i)
@@ -434,9 +433,10 @@ func TestCompactedTopicWantsKeys(t *testing.T) {
 	})
 }
 
-// E3: a group whose committed offset lies in a hole goes on behind it; commits and positions are offsets, holes or not.
+// A group whose committed offset lies in a hole continues after it; commits and positions are offsets, holes or not
+// (E3).
 func TestCommitsInHoles(t *testing.T) {
-	inTime(t, func(t *testing.T, g *timed) {
+	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		ctx, a := t.Context(), tp("a", 0)
 		g.topic("a", stream.TopicConfig{
 			Cleanup: stream.CleanupCompact, Config: map[string]string{"min.cleanable.dirty.ratio": "0"},
@@ -475,11 +475,10 @@ func TestCommitsInHoles(t *testing.T) {
 	})
 }
 
-// A12: the policy changes to and fro in the middle of passes; whatever it was, nothing is lost that the last value of a
-// key is.
+// Changing the cleanup policy back and forth during passes never loses the last value of a key (A12).
 func TestPolicyChangesInTheMiddleOfAPass(t *testing.T) {
 	r := testkit.Rand(t)
-	inTime(t, func(t *testing.T, g *timed) {
+	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		g.reopen(func(o *stream.Options) { o.CleanRate, o.CleanInterval = 4<<10, time.Second })
 		g.topic("a", stream.TopicConfig{
 			Partitions: 2, Cleanup: stream.CleanupCompact, Config: map[string]string{"min.cleanable.dirty.ratio": "0"},
@@ -515,9 +514,9 @@ func TestPolicyChangesInTheMiddleOfAPass(t *testing.T) {
 	})
 }
 
-// A12: a pass that is under way when a topic ceases to be compacted takes nothing away any more.
+// A pass that is under way when a topic ceases to be compacted takes nothing away any more (A12).
 func TestPassOfATopicThatIsNotCompactedAnyMore(t *testing.T) {
-	inTime(t, func(t *testing.T, g *timed) {
+	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		g.reopen(func(o *stream.Options) { o.CleanRate = 1000 })
 		a := tp("a", 0)
 		g.topic("a", stream.TopicConfig{

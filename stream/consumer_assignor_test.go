@@ -16,7 +16,7 @@ var assignors = map[string]func() stream.Assignor{
 	"cooperative sticky": stream.CooperativeStickyAssignor,
 }
 
-// E1: members that know only eager assignors and such that know both agree on one that is shared.
+// Members with only eager assignors and members with both kinds agree on a common one (E1).
 func TestMembersWithDifferentAssignorsAgree(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 12)
@@ -26,12 +26,12 @@ func TestMembersWithDifferentAssignorsAgree(t *testing.T) {
 			newMember(t, eng, stream.ConsumerConfig{Assignors: both[:2]}),
 			newMember(t, eng, stream.ConsumerConfig{Assignors: both}),
 		}
-		settle(t, eng, ms...)
+		pollUntilStable(t, eng, ms...)
 		testkit.Eq(t, "assignor", groupOf(t, eng).Assignor, "cooperative-sticky")
 		owners(t, ms, 4, 4)
 		late := newMember(t, eng, stream.ConsumerConfig{Assignors: both[1:2]})
 		ms = append(ms, late)
-		settle(t, eng, ms...)
+		pollUntilStable(t, eng, ms...)
 		testkit.Eq(t, "assignor", groupOf(t, eng).Assignor, "roundrobin")
 		testkit.Eq(t, "owned", len(owners(t, ms, 3, 3)), 12)
 
@@ -39,15 +39,15 @@ func TestMembersWithDifferentAssignorsAgree(t *testing.T) {
 		for range 2 {
 			_, err := stranger.Poll(t.Context(), 1)
 			wantErr(t, err, stream.ErrInconsistentProtocol)
-			settle(t, eng, ms...)
+			pollUntilStable(t, eng, ms...)
 			owners(t, ms, 3, 3)
 		}
 		testkit.Check(t, ms[1].Close(t.Context()))
 		testkit.Check(t, late.Close(t.Context()))
 		ms = []*member{ms[0], ms[2]}
-		settle(t, eng, ms...)
+		pollUntilStable(t, eng, ms...)
 		ms = append(ms, stranger) // now there is one that all know
-		settle(t, eng, ms...)
+		pollUntilStable(t, eng, ms...)
 		testkit.Eq(t, "assignor", groupOf(t, eng).Assignor, "range")
 		testkit.Eq(t, "owned", len(owners(t, ms, 4, 4)), 12)
 	})
@@ -61,8 +61,8 @@ func wantClosed(t testing.TB, err error) {
 	}
 }
 
-// E5: a group is brought from an eager to a cooperative assignor member by member: nothing is lost, nobody stands
-// still, and each partition has one owner all the time.
+// A group is brought from an eager to a cooperative assignor member by member: nothing is lost, no member stalls, and
+// each partition has one owner all the time (E5).
 func TestRollingRestartFromEagerToCooperative(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 12)
@@ -80,7 +80,7 @@ func TestRollingRestartFromEagerToCooperative(t *testing.T) {
 		for i := range ms {
 			start(i, steps[0])
 		}
-		settle(t, eng, ms...)
+		pollUntilStable(t, eng, ms...)
 		begin, n := time.Now(), 0
 		write := func() {
 			for _, p := range partitionsOf("a", 0, 12) {
@@ -92,12 +92,12 @@ func TestRollingRestartFromEagerToCooperative(t *testing.T) {
 			for i := range ms {
 				write()
 				for _, m := range ms {
-					m.turn(t) // all have records in hand when one goes
+					m.pollOnce(t) // all have records in hand when one goes
 				}
 				testkit.Check(t, ms[i].Close(t.Context()))
 				start(i, to)
 				write()
-				settle(t, eng, ms...)
+				pollUntilStable(t, eng, ms...)
 				owners(t, ms, 3, 3)
 				for p, vs := range byPartition(all) {
 					testkit.Eq(t, p.String(), vs, numbers(0, n))
@@ -106,11 +106,11 @@ func TestRollingRestartFromEagerToCooperative(t *testing.T) {
 		}
 		testkit.Eq(t, "assignor", groupOf(t, eng).Assignor, "cooperative-sticky")
 		testkit.Eq(t, "time that has passed", time.Since(begin), 0)
-		// And now nobody gives up what stays.
+		// Now no member revokes a partition that it keeps.
 		late := newMember(t, eng, stream.ConsumerConfig{Assignors: steps[2]})
 		before := ms[0].Assignment()
-		late.turn(t)
-		ms[0].turn(t)
+		late.pollOnce(t)
+		ms[0].pollOnce(t)
 		testkit.Eq(t, "kept while the rebalance goes on", ms[0].Assignment(), before)
 	})
 }
@@ -132,17 +132,17 @@ func TestOwnAssignorGivesAPartitionToSeveralMembers(t *testing.T) {
 				var ms []*member
 				for i := range 3 {
 					ms = append(ms, newListener(t, eng, stream.ConsumerConfig{Assignors: []stream.Assignor{all}, ManualCommit: true}))
-					settle(t, eng, ms...)
+					pollUntilStable(t, eng, ms...)
 					fill(t, eng, tp("a", 0), i, i+1)
-					settle(t, eng, ms...)
+					pollUntilStable(t, eng, ms...)
 					for _, m := range ms {
 						testkit.Eq(t, "assignment", m.Assignment(), partitionsOf("a", 0, 2))
 					}
 				}
 				if cooperative {
-					// Nobody has given anything up, so nobody has read anything twice.
+					// Nothing was revoked, so nothing was read twice.
 					for i, m := range ms {
-						testkit.Eq(t, fmt.Sprint("heard by ", i), m.news(), []string{"assigned [a-0 a-1]"})
+						testkit.Eq(t, fmt.Sprint("heard by ", i), m.listenerEvents(), []string{"assigned [a-0 a-1]"})
 						testkit.Eq(t, fmt.Sprint("read by ", i), m.read(), numbers(0, 3))
 					}
 				}
@@ -151,12 +151,12 @@ func TestOwnAssignorGivesAPartitionToSeveralMembers(t *testing.T) {
 	}
 }
 
-// An assignor may answer with nonsense: unknown members, topics and partitions are passed over, what nobody is given
-// nobody has, and the group goes on.
+// The group survives an invalid assignment. Unknown members, topics and partitions are ignored, and unassigned
+// partitions have no owner.
 func TestOwnAssignorThatAnswersNonsense(t *testing.T) {
 	for name, answer := range map[string]func(id string) map[string][]stream.TopicPartition{
 		"nothing": func(string) map[string][]stream.TopicPartition { return nil },
-		"somebody else": func(string) map[string][]stream.TopicPartition {
+		"another member": func(string) map[string][]stream.TopicPartition {
 			return map[string][]stream.TopicPartition{"x": {tp("a", 0)}}
 		},
 		"strange partitions": func(id string) map[string][]stream.TopicPartition {
@@ -170,11 +170,11 @@ func TestOwnAssignorThatAnswersNonsense(t *testing.T) {
 					return answer(ms[0].ID)
 				}}
 				m := newMember(t, eng, stream.ConsumerConfig{Assignors: []stream.Assignor{own, stream.RangeAssignor()}})
-				settle(t, eng, m)
+				pollUntilStable(t, eng, m)
 				testkit.Eq(t, "assignment", len(m.Assignment()), 0)
 				testkit.Eq(t, "explained", explained(t, eng, tp("a", 0), nil), "no member has it; caught up")
 				better := newMember(t, eng, stream.ConsumerConfig{Assignors: []stream.Assignor{stream.RangeAssignor()}})
-				settle(t, eng, m, better)
+				pollUntilStable(t, eng, m, better)
 				owners(t, []*member{m, better}, 1, 1)
 			})
 		})
@@ -210,10 +210,10 @@ func TestAssignorThatPanics(t *testing.T) {
 			t.Errorf("%d polls failed", failed)
 		}
 		bad = false
-		settle(t, eng, ms...)
+		pollUntilStable(t, eng, ms...)
 		owners(t, ms, 2, 2)
 		testkit.Eq(t, "read", sortedValues(ms[0].read(), ms[1].read()), numbers(0, 3))
-		// A group that works goes on when the leader's assignor panics later.
+		// A group that works continues when the leader's assignor panics later.
 		bad = true
 		third := newMember(t, eng, stream.ConsumerConfig{Assignors: []stream.Assignor{own}})
 		ms = append(ms, third)
@@ -223,7 +223,7 @@ func TestAssignorThatPanics(t *testing.T) {
 			}
 		}
 		bad = false
-		settle(t, eng, ms...)
+		pollUntilStable(t, eng, ms...)
 		testkit.Eq(t, "owned", len(owners(t, ms, 1, 2)), 4)
 	})
 }
@@ -239,8 +239,8 @@ func (a ownAssignor) Assign(ms []stream.GroupMember, partitions map[string]int32
 	return a.assign(ms, partitions)
 }
 
-// E1: a leader whose assignor fails in a rebalance is out of the group, and others get what it had. It hears that it
-// has lost everything before anybody else has it, reads and commits none of it, and can join again.
+// A leader whose assignor fails in a rebalance is removed from the group. It learns of the loss before other members
+// get its partitions, neither reads nor commits them, and can rejoin (E1).
 func TestLeaderWhoseAssignorFailsIsOut(t *testing.T) {
 	for _, cooperative := range []bool{true, false} {
 		t.Run(fmt.Sprint("cooperative ", cooperative), func(t *testing.T) {
@@ -257,12 +257,12 @@ func TestLeaderWhoseAssignorFailsIsOut(t *testing.T) {
 						}}}}
 				}
 				leader := newListener(t, eng, own(true))
-				settle(t, eng, leader)
-				testkit.Eq(t, "heard", leader.news(), []string{"assigned [a-0 a-1 a-2 a-3]"})
+				pollUntilStable(t, eng, leader)
+				testkit.Eq(t, "heard", leader.listenerEvents(), []string{"assigned [a-0 a-1 a-2 a-3]"})
 				for _, p := range partitionsOf("a", 0, 4) {
 					fill(t, eng, p, 0, 5)
 				}
-				testkit.Eq(t, "read", len(leader.turn(t)), 20)
+				testkit.Eq(t, "read", len(leader.pollOnce(t)), 20)
 				bad = true
 				other := newMember(t, eng, own(false))
 				testkit.Eq(t, "the other one has", other.Assignment(), nil)
@@ -272,7 +272,7 @@ func TestLeaderWhoseAssignorFailsIsOut(t *testing.T) {
 				testkit.Eq(t, "the leader has", leader.Assignment(), nil)
 				testkit.Eq(t, "member", leader.Group().MemberID, "")
 				wantErr(t, leader.Commit(t.Context()), stream.ErrUnknownMember)
-				settle(t, eng, other)
+				pollUntilStable(t, eng, other)
 				testkit.Eq(t, "the other one has", other.Assignment(), partitionsOf("a", 0, 4))
 				testkit.Eq(t, "and reads", len(other.read()), 20) // nothing was committed
 				bad = false
@@ -281,21 +281,21 @@ func TestLeaderWhoseAssignorFailsIsOut(t *testing.T) {
 				}
 				rs, err := leader.Poll(t.Context(), 0) // joins again
 				testkit.Check(t, err)
-				testkit.Eq(t, "read by who has nothing", values(rs), []string{})
+				testkit.Eq(t, "read by the member without partitions", values(rs), []string{})
 				heard := []string{"lost [a-0 a-1 a-2 a-3]"}
 				if !cooperative { // it has given up everything for the rebalance
 					heard = []string{"revoked [a-0 a-1 a-2 a-3]"}
 				}
-				testkit.Eq(t, "heard", leader.news(), heard)
-				settle(t, eng, leader, other)
+				testkit.Eq(t, "heard", leader.listenerEvents(), heard)
+				pollUntilStable(t, eng, leader, other)
 				owners(t, []*member{leader, other}, 2, 2)
 			})
 		})
 	}
 }
 
-// StickyAssignor lets members keep as much as can be, also when a rebalance for which they have given up everything is
-// overtaken by another one before anybody has an assignment.
+// StickyAssignor moves as few partitions as possible, even if a second rebalance starts after all were revoked and
+// before any were assigned.
 func TestStickyMembersKeepWhatTheyHadAcrossRebalances(t *testing.T) {
 	for overtaken := range 3 {
 		t.Run(fmt.Sprint("overtaken ", overtaken, " times"), func(t *testing.T) {
@@ -309,18 +309,18 @@ func TestStickyMembersKeepWhatTheyHadAcrossRebalances(t *testing.T) {
 				for range overtaken {
 					leave = append(leave, sticky())
 				}
-				settle(t, eng, append(ms, leave...)...)
+				pollUntilStable(t, eng, append(ms, leave...)...)
 				had := [][]stream.TopicPartition{ms[0].Assignment(), ms[1].Assignment()}
 				ms = append(ms, sticky())
 				for i, x := range leave {
 					for _, m := range append(ms, leave[i+1:]...) {
-						m.turn(t)
+						m.pollOnce(t)
 					}
-					testkit.Check(t, x.Close(t.Context())) // now all have joined, and who leads does not poll
+					testkit.Check(t, x.Close(t.Context())) // now all have joined, and the leader does not poll
 					testkit.Eq(t, "state", groupOf(t, eng).State, "CompletingRebalance")
 					ms = append(ms, sticky())
 				}
-				settle(t, eng, ms...)
+				pollUntilStable(t, eng, ms...)
 				share := 60 / len(ms)
 				owners(t, ms, share, share)
 				for i, tps := range had {

@@ -109,8 +109,7 @@ func TestWrongAsynchronousCommitFailsAlone(t *testing.T) {
 	}
 }
 
-// A commit that somebody waits for keeps its place between asynchronous ones that were called before and after it,
-// whatever is on its way already.
+// A synchronous commit keeps its place between earlier and later asynchronous ones, whatever is in flight.
 func TestCommitKeepsItsPlaceBetweenAsynchronousOnes(t *testing.T) {
 	for before := range 3 {
 		t.Run(fmt.Sprint(before, " before"), func(t *testing.T) {
@@ -135,7 +134,7 @@ func TestCommitKeepsItsPlaceBetweenAsynchronousOnes(t *testing.T) {
 	}
 }
 
-// E4: an automatic commit that waits for the disk does not go back behind an explicit one that is called meanwhile.
+// An automatic commit that waits for the disk does not go back before an explicit one that is called meanwhile (E4).
 func TestAutomaticCommitOnItsWayDoesNotGoBack(t *testing.T) {
 	for name, commit := range map[string]func(t *testing.T, m *member) (ended chan error){
 		"CommitAsync": func(_ *testing.T, m *member) chan error {
@@ -174,13 +173,13 @@ func TestAutomaticCommitOnItsWayDoesNotGoBack(t *testing.T) {
 	}
 }
 
-// E4: asynchronous commits that are made together, and whose outcome is unknown, say so: one that fails otherwise has
-// had no effect.
+// Asynchronous commits that are made together, and whose outcome is unknown, say so: one that fails otherwise has had
+// no effect (E4).
 func TestAsynchronousCommitsSayThatTheirOutcomeIsUnknown(t *testing.T) {
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		fill(t, eng, tp("a", 0), 0, 10)
 		m := newMember(t, eng, stream.ConsumerConfig{ManualCommit: true})
-		m.turn(t)
+		m.pollOnce(t)
 		failing(d.Sim, "/meta/", vfs.OpSync)
 		errs := make(chan error, 3)
 		for i := range 3 {
@@ -198,8 +197,8 @@ func TestAsynchronousCommitsSayThatTheirOutcomeIsUnknown(t *testing.T) {
 	})
 }
 
-// Asynchronous commits wait for nobody, are made in the order of the calls, though the disk hangs, and answer in that
-// order, once each, with what they committed. A commit that waits comes after those before it.
+// Asynchronous commits do not block, even if the disk hangs. They are written in call order. Each callback runs once,
+// in that order, with the committed offsets. A synchronous commit comes after earlier ones.
 func TestAsynchronousCommitsAreMadeInOrder(t *testing.T) {
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		fill(t, eng, tp("a", 0), 0, 20)
@@ -209,7 +208,7 @@ func TestAsynchronousCommitsAreMadeInOrder(t *testing.T) {
 		release := d.hang()
 		defer release()
 		a := &answered{}
-		lasts(t, "the calls", 0, func() {
+		wantDuration(t, "the calls", 0, func() {
 			poll(t, c, 8)
 			c.CommitAsync(nil, a.done("1"))
 			c.CommitAsync(stream.Offsets{tp("a", 0): {Offset: 99}}, a.done("2"))
@@ -224,7 +223,9 @@ func TestAsynchronousCommitsAreMadeInOrder(t *testing.T) {
 		testkit.Eq(t, "committed", committed(t, c, tp("a", 0)), -1)
 		short, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		lasts(t, "a commit with a deadline", time.Second, func() { wantErr(t, c.Commit(short), context.DeadlineExceeded) })
+		wantDuration(t, "a commit with a deadline", time.Second, func() {
+			wantErr(t, c.Commit(short), context.DeadlineExceeded)
+		})
 		time.AfterFunc(time.Second, release)
 		testkit.Check(t, c.CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {Offset: 5}}))
 		testkit.Eq(t, "committed in the end", committed(t, c, tp("a", 0)), 5)
@@ -274,19 +275,19 @@ func TestCloseWaitsForAsynchronousCommits(t *testing.T) {
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		fill(t, eng, tp("a", 0), 0, 10)
 		m := newMember(t, eng, stream.ConsumerConfig{})
-		m.turn(t)
+		m.pollOnce(t)
 		release := d.hang()
 		defer release()
 		a := &answered{}
 		m.CommitAsync(stream.Offsets{tp("a", 0): {Offset: 4}}, a.done("1"))
 		time.AfterFunc(time.Second, release)
-		lasts(t, "close", time.Second, func() { testkit.Check(t, m.Close(t.Context())) })
+		wantDuration(t, "close", time.Second, func() { testkit.Check(t, m.Close(t.Context())) })
 		testkit.Eq(t, "answers", a.said(), []string{"1 4 <nil>"})
 		testkit.Eq(t, "committed", groupOf(t, eng).Offsets[tp("a", 0)].Offset, 10)
 	})
 }
 
-// E4: automatic commits never go back behind a commit that was on its way when they were due.
+// Automatic commits never go back before a commit that was in flight when they were due (E4).
 func TestAutomaticCommitDoesNotGoBackBehindAnAsynchronousOne(t *testing.T) {
 	for _, how := range []string{"poll", "close"} {
 		t.Run(how, func(t *testing.T) {

@@ -35,8 +35,7 @@ func (a *answered) said() []string {
 	return a.all
 }
 
-// E4, E5: across rebalances automatic commits rise, whoever makes them and wherever members seek; explicit ones may go
-// back.
+// Automatic commits only rise across rebalances, for any member and after any seek. Explicit ones may go back (E4, E5).
 func TestAutomaticCommitsRiseAcrossRebalances(t *testing.T) {
 	for name, assignor := range assignors {
 		t.Run(name, func(t *testing.T) {
@@ -76,7 +75,7 @@ func TestAutomaticCommitsRiseAcrossRebalances(t *testing.T) {
 						ms = append(ms, newMember(t, eng, c))
 					}
 					rises()
-					settle(t, eng, ms...)
+					pollUntilStable(t, eng, ms...)
 					rises()
 				}
 				p := tp("a", 0)
@@ -88,8 +87,8 @@ func TestAutomaticCommitsRiseAcrossRebalances(t *testing.T) {
 	}
 }
 
-// E2: who is no member commits nothing in a group that has members, whether it assigns itself partitions or names them;
-// what it would have committed by itself costs it no poll, nor Close. Without members, and in other groups, it may.
+// A non-member cannot commit in a group that has members, neither assigned partitions nor explicit offsets. Its refused
+// automatic commits fail neither Poll nor Close. It may commit in an empty group and in other groups (E2).
 func TestCommitOfNoMember(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 2)
@@ -102,7 +101,7 @@ func TestCommitOfNoMember(t *testing.T) {
 		testkit.Check(t, simple.Commit(t.Context()))
 		testkit.Eq(t, "generation", simple.Group(), stream.GroupMetadata{Group: "g", Generation: -1})
 		m := newMember(t, eng, stream.ConsumerConfig{})
-		testkit.Eq(t, "the member goes on there", len(m.turn(t)), 8)
+		testkit.Eq(t, "the member goes on there", len(m.pollOnce(t)), 8)
 		testkit.Check(t, m.Commit(t.Context()))
 		poll(t, simple, 1)
 		for _, err := range []error{
@@ -122,7 +121,7 @@ func TestCommitOfNoMember(t *testing.T) {
 		testkit.Check(t, simple.Commit(t.Context()))
 		testkit.Eq(t, "committed", committed(t, simple, tp("a", 0)), 2)
 		m = newMember(t, eng, stream.ConsumerConfig{})
-		testkit.Eq(t, "the next member", len(m.turn(t)), 3)
+		testkit.Eq(t, "the next member", len(m.pollOnce(t)), 3)
 		testkit.Check(t, simple.Close(t.Context()))
 		testkit.Eq(t, "committed", committed(t, m, tp("a", 0)), 2)
 	})
@@ -141,7 +140,7 @@ func TestRevokeWhileAnAsynchronousCommitIsUnderWay(t *testing.T) {
 				var all []stream.Record
 				a := newMember(t, eng, c)
 				a.all = &all
-				settle(t, eng, a)
+				pollUntilStable(t, eng, a)
 				release := d.hang()
 				defer release()
 				said := &answered{}
@@ -149,7 +148,7 @@ func TestRevokeWhileAnAsynchronousCommitIsUnderWay(t *testing.T) {
 				b := newMember(t, eng, c)
 				b.all = &all
 				time.AfterFunc(time.Second, release)
-				settle(t, eng, a, b)
+				pollUntilStable(t, eng, a, b)
 				owners(t, []*member{a, b}, 1, 1)
 				synctest.Wait()
 				testkit.Eq(t, "answers", said.said(), []string{"1 6 <nil>"})
@@ -161,8 +160,8 @@ func TestRevokeWhileAnAsynchronousCommitIsUnderWay(t *testing.T) {
 	}
 }
 
-// E2, E4: a commit waits for the disk, and the group does not: a rebalance goes on meanwhile. What the commit would say
-// of a partition that somebody else has by then does not count.
+// A rebalance proceeds while a commit waits for the disk. The commit has no effect on a partition that has moved to
+// another member by then (E2, E4).
 func TestRebalanceWhileACommitWaitsForTheDisk(t *testing.T) {
 	for _, how := range []string{"Commit", "CommitAsync", "Commit behind another one", "CommitAsync behind another one"} {
 		t.Run(how, func(t *testing.T) {
@@ -170,7 +169,7 @@ func TestRebalanceWhileACommitWaitsForTheDisk(t *testing.T) {
 				fill(t, eng, tp("a", 0), 0, 6)
 				fill(t, eng, tp("a", 1), 0, 6)
 				a := newMember(t, eng, stream.ConsumerConfig{ManualCommit: true})
-				a.turn(t)
+				a.pollOnce(t)
 				release := d.hang()
 				defer release()
 				ended := make(chan error, 1)
@@ -184,7 +183,7 @@ func TestRebalanceWhileACommitWaitsForTheDisk(t *testing.T) {
 				}
 				synctest.Wait()
 				b := newMember(t, eng, stream.ConsumerConfig{ManualCommit: true})
-				lasts(t, "rebalance", 0, func() { settle(t, eng, a, b) })
+				wantDuration(t, "rebalance", 0, func() { pollUntilStable(t, eng, a, b) })
 				owners(t, []*member{a, b}, 1, 1)
 				p := b.Assignment()[0]
 				testkit.Check(t, b.CommitOffsets(t.Context(), stream.Offsets{p: {}})) // of which nothing has to be durable
@@ -198,8 +197,8 @@ func TestRebalanceWhileACommitWaitsForTheDisk(t *testing.T) {
 	}
 }
 
-// E1, E5: what has gone to another member is committed by that one. A worker that is late, with the last record that
-// its member had read, would pass the others over.
+// Only the current owner commits a partition. Otherwise a late worker that commits its member's last record would skip
+// the other records (E1, E5).
 func TestMemberCommitsOnlyWhatItHas(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 2)
@@ -208,9 +207,9 @@ func TestMemberCommitsOnlyWhatItHas(t *testing.T) {
 		a := newMember(t, eng, c)
 		fill(t, eng, tp("a", 0), 0, 10)
 		fill(t, eng, tp("a", 1), 0, 10)
-		rs := a.turn(t)
+		rs := a.pollOnce(t)
 		b := newMember(t, eng, c)
-		settle(t, eng, a, b)
+		pollUntilStable(t, eng, a, b)
 		moved := b.Assignment()[0]
 		var late stream.Record
 		for _, r := range rs {
@@ -226,7 +225,7 @@ func TestMemberCommitsOnlyWhatItHas(t *testing.T) {
 		wantErr(t, <-told, stream.ErrNotAssigned)
 		p := txnProducer(t, eng, "x")
 		tx := begin(t, p)
-		put(t, tx, tp("out", 0), "from a record that is somebody else's")
+		put(t, tx, tp("out", 0), "from a record of another member")
 		wantAbort(t, tx.SendOffsets(t.Context(), a.Group(), offsetAt(moved, 10)), stream.ErrNotAssigned)
 		wantAbort(t, tx.Commit(t.Context()), stream.ErrNotAssigned)
 		testkit.Check(t, tx.Abort(t.Context()))
@@ -236,7 +235,7 @@ func TestMemberCommitsOnlyWhatItHas(t *testing.T) {
 	})
 }
 
-// E5: a record of a topic that was deleted says nothing of the topic that has its name now.
+// A record of a deleted topic is not committed in a new topic of the same name (E5).
 func TestRecordOfADeletedTopicIsNotCommitted(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 1)
@@ -244,7 +243,7 @@ func TestRecordOfADeletedTopicIsNotCommitted(t *testing.T) {
 		fill(t, eng, tp("a", 0), 0, 10)
 		fill(t, eng, tp("b", 0), 0, 10)
 		m := newMember(t, eng, stream.ConsumerConfig{Topics: []string{"a", "b"}, ManualCommit: true})
-		rs := m.turn(t)
+		rs := m.pollOnce(t)
 		testkit.Check(t, eng.Admin().DeleteTopic(t.Context(), "a"))
 		wantErr(t, m.CommitRecords(t.Context(), rs[7]), stream.ErrUnknownTopic)
 		create(t, eng, "a", 1)
@@ -258,8 +257,8 @@ func TestRecordOfADeletedTopicIsNotCommitted(t *testing.T) {
 	})
 }
 
-// E2, E5: a poll whose context ends while it commits what it is about to give up gives nothing up; the next poll does.
-// Nobody reads a record again, and the listener is told once.
+// A poll whose context ends during the commit before a revocation revokes nothing; the next poll does. No record is
+// read again, and the listener is called once (E2, E5).
 func TestRevocationWaitsForItsCommit(t *testing.T) {
 	for name, assignor := range assignors {
 		t.Run(name, func(t *testing.T) {
@@ -271,9 +270,9 @@ func TestRevocationWaitsForItsCommit(t *testing.T) {
 				var all []stream.Record
 				a, b := newListener(t, eng, c), newListener(t, eng, c)
 				a.all, b.all = &all, &all
-				settle(t, eng, a)
+				pollUntilStable(t, eng, a)
 				testkit.Eq(t, "read", len(all), 20)
-				testkit.Eq(t, "heard", a.news(), []string{"assigned [a-0 a-1]"})
+				testkit.Eq(t, "heard", a.listenerEvents(), []string{"assigned [a-0 a-1]"})
 				revoked := 0
 				a.on = func(what string, tps []stream.TopicPartition) {
 					if what != "revoked" {
@@ -284,11 +283,11 @@ func TestRevocationWaitsForItsCommit(t *testing.T) {
 						testkit.Eq(t, "committed", committed(t, a, p), 10)
 					}
 				}
-				b.turn(t)
+				b.pollOnce(t)
 				release := d.hang()
 				defer release()
 				for range 3 {
-					lasts(t, "the poll", time.Second, func() {
+					wantDuration(t, "the poll", time.Second, func() {
 						ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 						defer cancel()
 						for {
@@ -307,7 +306,7 @@ func TestRevocationWaitsForItsCommit(t *testing.T) {
 					testkit.Eq(t, "revoked", revoked, 0)
 				}
 				release()
-				settle(t, eng, a, b)
+				pollUntilStable(t, eng, a, b)
 				owners(t, []*member{a, b}, 1, 1)
 				for p, vs := range byPartition(all) {
 					testkit.Eq(t, p.String(), vs, numbers(0, 10))
@@ -322,7 +321,7 @@ func TestRevocationWaitsForItsCommit(t *testing.T) {
 	}
 }
 
-// What is given up is committed first, as Close does.
+// Revoked partitions are committed first, as in Close.
 func TestRevocationCommitsTheLatestPoll(t *testing.T) {
 	for name, giveUp := range map[string]func(c stream.Consumer) error{
 		"Unsubscribe": func(c stream.Consumer) error { return c.Unsubscribe() },

@@ -15,7 +15,7 @@ import (
 )
 
 func TestCommitCoversWhatPollReturned(t *testing.T) {
-	onGrounds(t, func(t *testing.T, g *ground) {
+	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
 		ctx := t.Context()
 		create(t, eng, "a", 2)
@@ -46,7 +46,7 @@ func TestCommitCoversWhatPollReturned(t *testing.T) {
 }
 
 func TestCommitRecordsTakesTheGreatestOfEachPartition(t *testing.T) {
-	onGrounds(t, func(t *testing.T, g *ground) {
+	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
 		create(t, eng, "a", 2)
 		fill(t, eng, tp("a", 0), 0, 5)
@@ -73,10 +73,10 @@ func TestCommitRecordsTakesTheGreatestOfEachPartition(t *testing.T) {
 	})
 }
 
-// CommitOffsets is all or nothing, keeps metadata, and takes any place in the log, the end included, and none behind it
+// CommitOffsets is all or nothing, keeps metadata, and takes any place in the log, the end included, and none after it
 // (E3).
 func TestCommitOffsetsAnywhereInTheLog(t *testing.T) {
-	onGrounds(t, func(t *testing.T, g *ground) {
+	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
 		ctx := t.Context()
 		create(t, eng, "a", 2)
@@ -117,9 +117,9 @@ func TestCommitOffsetsAnywhereInTheLog(t *testing.T) {
 	})
 }
 
-// E3: a commit waits until the log is durable up to it.
+// A commit waits until the log is durable up to it (E3).
 func TestCommitMakesTheLogDurableFirst(t *testing.T) {
-	onSim(t, func(t *testing.T, g *ground) {
+	onSim(t, func(t *testing.T, g *testDir) {
 		eng := g.open(func(o *stream.Options) { o.SyncInterval = forever })
 		create(t, eng, "a", 1)
 		fill(t, eng, tp("a", 0), 0, 5)
@@ -149,7 +149,7 @@ func TestCommitNeedsAGroup(t *testing.T) {
 func TestCloseCommitsWhatPollsReturned(t *testing.T) {
 	for _, how := range []string{"consumer", "engine"} {
 		t.Run(how, func(t *testing.T) {
-			onGrounds(t, func(t *testing.T, g *ground) {
+			onFileSystems(t, func(t *testing.T, g *testDir) {
 				eng := g.open()
 				create(t, eng, "a", 1)
 				fill(t, eng, tp("a", 0), 0, 9)
@@ -169,7 +169,7 @@ func TestCloseCommitsWhatPollsReturned(t *testing.T) {
 	}
 }
 
-// E4: automatic commits never move a group back, not by Seek, and not by another consumer that begins further back.
+// Automatic commits never move a group back, not by Seek, and not by another consumer that begins further back (E4).
 func TestAutomaticCommitsNeverGoBack(t *testing.T) {
 	for name, rewind := range map[string]func(t *testing.T, eng *stream.Engine, c stream.Consumer) stream.Consumer{
 		"Seek by the same consumer": func(t *testing.T, eng *stream.Engine, c stream.Consumer) stream.Consumer {
@@ -229,8 +229,8 @@ func TestSeekAndCommitGoesBack(t *testing.T) {
 	testkit.Eq(t, "committed", committed(t, c, tp("a", 0)), 1)
 }
 
-// A position behind the log end is the reset policy's to deal with at the next poll. It is no reason for Poll or Close
-// to fail.
+// A position past the log end is the reset policy's to deal with at the next poll. It is no reason for Poll or Close to
+// fail.
 func TestSeekBehindTheEndDoesNotBreakAutomaticCommits(t *testing.T) {
 	for _, then := range []string{"poll", "close"} {
 		t.Run(then, func(t *testing.T) {
@@ -256,7 +256,7 @@ func TestSeekBehindTheEndDoesNotBreakAutomaticCommits(t *testing.T) {
 // A partition that has failed does not keep the offsets of the others from being committed, nor their records from
 // being read.
 func TestFailedPartitionDoesNotStopTheOthers(t *testing.T) {
-	onSim(t, func(t *testing.T, g *ground) {
+	onSim(t, func(t *testing.T, g *testDir) {
 		eng := g.open(func(o *stream.Options) { o.SyncInterval = forever })
 		g.eng = nil
 		defer func() { _ = eng.Close() }() // which says that a partition has failed
@@ -288,8 +288,8 @@ func TestFailedPartitionDoesNotStopTheOthers(t *testing.T) {
 	})
 }
 
-// E2, F4: a partition that fails just as an automatic commit looks at it is left out, and no other: they are committed,
-// and read.
+// A partition that fails just as an automatic commit looks at it is left out, and no other: they are committed, and
+// read (E2, F4).
 func TestAutomaticCommitLeavesOutWhatFailsMeanwhile(t *testing.T) {
 	for _, then := range []string{"poll", "close"} {
 		t.Run(then, func(t *testing.T) {
@@ -314,7 +314,7 @@ func TestAutomaticCommitLeavesOutWhatFailsMeanwhile(t *testing.T) {
 						testkit.Check(t, sim.Remove("/data/topics/a-0/"+f.Name))
 					}
 					sim.Inject(nil)
-					time.Sleep(15 * time.Second) // it is opened again, and has lost what was durable
+					time.Sleep(15 * time.Second) // it is reopened, and has lost what was durable
 				}
 				testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 				fill(t, eng, tp("a", 0), 1, 5)
@@ -349,8 +349,8 @@ func TestAutomaticCommitLeavesOutWhatFailsMeanwhile(t *testing.T) {
 	}
 }
 
-// E4: a commit whose outcome is unknown, since the store failed under it, may have taken place: automatic commits do
-// not go back behind it when the store works again.
+// A commit whose outcome is unknown, since the store failed under it, may have taken place: automatic commits do not go
+// back before it when the store works again (E4).
 func TestAutomaticCommitDoesNotGoBackBehindAnUnknownOne(t *testing.T) {
 	for name, commit := range map[string]func(t *testing.T, m *member) error{
 		"Commit": func(t *testing.T, m *member) error { return m.Commit(t.Context()) },
@@ -392,7 +392,8 @@ func TestAutomaticCommitDoesNotGoBackBehindAnUnknownOne(t *testing.T) {
 	}
 }
 
-// E4: an unknown commit that would have gone back and did not take place does not keep automatic commits from going on.
+// An unknown commit that would have gone back and did not take place does not keep automatic commits from going on
+// (E4).
 func TestAutomaticCommitGoesOnAfterAnUnknownOne(t *testing.T) {
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		fill(t, eng, tp("a", 0), 0, 10)
@@ -440,7 +441,7 @@ func TestAutomaticCommitRepeatsALostOne(t *testing.T) {
 var commits = map[string]func(t *testing.T, eng *stream.Engine, m *member){
 	"interval": func(t *testing.T, eng *stream.Engine, m *member) {
 		time.Sleep(time.Minute)
-		m.turn(t)
+		m.pollOnce(t)
 	},
 	"Close":       func(t *testing.T, eng *stream.Engine, m *member) { testkit.Check(t, m.Close(t.Context())) },
 	"Unsubscribe": func(t *testing.T, eng *stream.Engine, m *member) { testkit.Check(t, m.Unsubscribe()) },
@@ -450,15 +451,15 @@ var commits = map[string]func(t *testing.T, eng *stream.Engine, m *member){
 	},
 }
 
-// E5: an automatic commit covers what was read of a partition that polls pass over: one that is paused, and one that is
-// damaged behind what was read. Neither keeps the commit from the others.
+// An automatic commit covers what was read of a partition that polls skip: one that is paused, and one that is damaged
+// after what was read. Neither keeps the commit from the others (E5).
 func TestAutomaticCommitCoversPartitionsThatArePassedOver(t *testing.T) {
 	for name, commit := range commits {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := newWreck(t)
+				w := newDamagedDir(t)
 				defer w.close()
-				small(t, w.open(), "a", 3)
+				createWithSmallSegments(t, w.open(), "a", 3)
 				damaged, paused, good := tp("a", 0), tp("a", 1), tp("a", 2)
 				w.write(damaged, 0, 100)
 				w.write(paused, 0, 20)
@@ -482,7 +483,7 @@ func TestAutomaticCommitCoversPartitionsThatArePassedOver(t *testing.T) {
 				m.Pause(paused)
 				w.write(paused, 20, 30)
 				w.write(good, 20, 30)
-				m.turn(t)
+				m.pollOnce(t)
 				testkit.Eq(t, "passed over", m.Paused(), []stream.TopicPartition{damaged, paused})
 				testkit.Eq(t, "committed before", groupOf(t, eng).Offsets, nil)
 				commit(t, eng, m)
@@ -494,7 +495,8 @@ func TestAutomaticCommitCoversPartitionsThatArePassedOver(t *testing.T) {
 	}
 }
 
-// E4: automatic commits come with the first poll that finds their interval over, and cover what earlier polls returned.
+// Automatic commits come with the first poll that finds their interval over, and cover what earlier polls returned
+// (E4).
 func TestAutomaticCommitsByInterval(t *testing.T) {
 	for _, interval := range []time.Duration{0, 300 * time.Millisecond} {
 		t.Run(interval.String(), func(t *testing.T) {
@@ -568,23 +570,23 @@ func TestEmptyAutomaticCommit(t *testing.T) {
 		})
 		testkit.Check(t, m.Commit(t.Context())) // of nothing
 		for range 5 {
-			m.turn(t)
+			m.pollOnce(t)
 			time.Sleep(2 * time.Second)
 		}
 		testkit.Eq(t, "commits", len(commits.all), 0)
 		fill(t, eng, tp("a", 0), 0, 3)
-		m.turn(t)
+		m.pollOnce(t)
 		for range 5 {
 			time.Sleep(2 * time.Second)
-			m.turn(t)
+			m.pollOnce(t)
 		}
 		testkit.Eq(t, "commits", len(commits.all), 1)
 		testkit.Eq(t, "committed", commits.all[0][tp("a", 0)].Offset, 3)
 	})
 }
 
-// E5: records in hand whose commit did not come about, since its context had ended, are read again by the next member,
-// and by nobody else.
+// If a commit fails because its context has ended, the next member, and no other, reads the uncommitted records again
+// (E5).
 func TestContextThatEndsBetweenPollAndCommit(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 1)
@@ -607,8 +609,8 @@ func TestContextThatEndsBetweenPollAndCommit(t *testing.T) {
 	})
 }
 
-// A commit that failed had no effect: the next poll goes on at the position, and a commit covers what that one should
-// have. Who joins again goes on at what was committed.
+// A commit that failed had no effect: the next poll continues at the position, and a commit covers what that one should
+// have. A member that rejoins continues at what was committed.
 func TestWhatAFailedCommitLeaves(t *testing.T) {
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		m := newMember(t, eng, stream.ConsumerConfig{ManualCommit: true, MaxPollInterval: limit})
@@ -637,8 +639,9 @@ func TestWhatAFailedCommitLeaves(t *testing.T) {
 	})
 }
 
-// E3: what a member has committed is durable, and so is the log up to there: after a power cut no committed offset lies
-// behind the log's end, and who goes on misses nothing. Records that were only written and not committed may be gone.
+// What a member has committed is durable, and so is the log up to there: after a power cut no committed offset lies
+// past the log's end, and the next member misses nothing. Records that were only written and not committed may be gone
+// (E3).
 func TestCommittedOffsetNeverLeadsItsLog(t *testing.T) {
 	rnd := testkit.Rand(t)
 	rounds := testkit.Size(10, 40)
@@ -663,7 +666,7 @@ func TestCommittedOffsetNeverLeadsItsLog(t *testing.T) {
 			for step := range 60 {
 				fill(t, eng, tp("a", int32(step%2)), step, step+1)
 				m := ms[step/2%2]
-				m.turn(t)
+				m.pollOnce(t)
 				switch step % 5 {
 				case 1:
 					testkit.Check(t, m.Commit(t.Context()))
@@ -693,7 +696,7 @@ func TestCommittedOffsetNeverLeadsItsLog(t *testing.T) {
 					t.Errorf("seed %d: %v: committed %d, which was %d before", seed, p, got, known[p])
 				}
 			}
-			settle(t, eng, m)
+			pollUntilStable(t, eng, m)
 		})
 	}
 }

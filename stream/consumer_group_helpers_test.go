@@ -18,7 +18,7 @@ type member struct {
 	stream.Consumer
 	mu   sync.Mutex
 	got  []stream.Record
-	all  *[]stream.Record // what several members have read, in order; nil: nobody wants to know
+	all  *[]stream.Record // what several members have read, in order; nil: not recorded
 	told []string
 	on   func(what string, tps []stream.TopicPartition) // called by the listener
 }
@@ -72,8 +72,8 @@ func (m *member) Assigned(tps []stream.TopicPartition) { m.heard("assigned", tps
 func (m *member) Revoked(tps []stream.TopicPartition)  { m.heard("revoked", tps) }
 func (m *member) Lost(tps []stream.TopicPartition)     { m.heard("lost", tps) }
 
-// news returns what the listener has heard since the last call.
-func (m *member) news() []string {
+// listenerEvents returns what the listener has heard since the last call.
+func (m *member) listenerEvents() []string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	told := m.told
@@ -81,8 +81,8 @@ func (m *member) news() []string {
 	return told
 }
 
-// turn polls once.
-func (m *member) turn(t testing.TB) []stream.Record {
+// pollOnce polls once.
+func (m *member) pollOnce(t testing.TB) []stream.Record {
 	t.Helper()
 	rs := testkit.Must(m.Poll(t.Context(), 0))(t)
 	m.mu.Lock()
@@ -103,13 +103,13 @@ func (m *member) read() []string {
 	return vs
 }
 
-// settle has members poll in turn until the group is stable and nothing changes any more.
-func settle(t testing.TB, eng *stream.Engine, ms ...*member) {
+// pollUntilStable has members poll in turn until the group is stable and nothing changes any more.
+func pollUntilStable(t testing.TB, eng *stream.Engine, ms ...*member) {
 	t.Helper()
 	before := ""
 	for range 30 {
 		for _, m := range ms {
-			m.turn(t)
+			m.pollOnce(t)
 		}
 		g := groupOf(t, eng)
 		now := fmt.Sprint(g.State, g.Generation)
@@ -130,7 +130,7 @@ func groupOf(t testing.TB, eng *stream.Engine) stream.GroupInfo {
 	return testkit.Must(eng.Admin().Groups(t.Context(), "g"))(t)[0]
 }
 
-// owners returns who has which partition, and fails the test if two have the same one, or if somebody's share is not
+// owners returns the owner of each partition. It fails the test if a partition has two, or if a member's share is not
 // between least and most.
 func owners(t testing.TB, ms []*member, least, most int) map[stream.TopicPartition]*member {
 	t.Helper()

@@ -21,12 +21,12 @@ var groupHistories = testkit.SizeFlag("grouphistories", 4, 300, "random historie
 // Consumers that join, leave, pause, seek, stop for too long, commit in every way and close in the middle of loops,
 // while records are written to two topics and these grow. In every history:
 //
-//   - E1: who is assigned a partition is its only owner.
-//   - E5: no record is passed over; in the end each has been dealt with by somebody, or is read by who comes then.
+//   - A partition has at most one owner (E1).
+//   - No record is skipped: each is processed by some member, or read by a final one (E5).
 //   - A partition is read in order, without holes.
 //   - A committed offset is never beyond what has been handed over; an automatic one covers no record whose loop body
 //     has not ended.
-//   - E4: automatic commits never go back, but where an explicit one has.
+//   - Automatic commits go back only after an explicit one has (E4).
 func TestGroupsAsAModel(t *testing.T) {
 	histories := *groupHistories
 	rnd := testkit.Rand(t)
@@ -53,14 +53,14 @@ func TestGroupsAsAModel(t *testing.T) {
 // A partModel is what is known of a partition.
 type partModel struct {
 	written int64  // records
-	handed  int64  // end of what somebody has been given
-	done    []bool // by offset: somebody has dealt with it
+	handed  int64  // end of the records delivered to any member
+	done    []bool // by offset: a member has processed it
 	last    int64  // commit
 	story   []string
 }
 
-// deal notes that a record has been dealt with.
-func (p *partModel) deal(offset int64) {
+// markProcessed records that a record has been processed.
+func (p *partModel) markProcessed(offset int64) {
 	p.done = append(p.done, make([]bool, max(0, int(offset)+1-len(p.done)))...)
 	p.done[offset] = true
 }
@@ -149,16 +149,16 @@ func (g *groupModel) part(p stream.TopicPartition) *partModel {
 	return g.parts[p]
 }
 
-// drain checks that who comes in the end reads everything that nobody has dealt with.
+// drain checks that a final member reads all unprocessed records.
 func (g *groupModel) drain() {
 	m := newMember(g.t, g.eng, stream.ConsumerConfig{
 		Topics: []string{"a", "b"}, SessionTimeout: time.Millisecond, MaxWait: time.Hour,
 	})
-	for len(m.Assignment()) < g.partitions("a", "b") || len(m.turn(g.t)) > 0 { // static members are to be waited for
-		m.turn(g.t)
+	for len(m.Assignment()) < g.partitions("a", "b") || len(m.pollOnce(g.t)) > 0 { // static members are to be waited for
+		m.pollOnce(g.t)
 	}
 	for _, r := range m.got {
-		g.part(tp(r.Topic, r.Partition)).deal(r.Offset)
+		g.part(tp(r.Topic, r.Partition)).markProcessed(r.Offset)
 	}
 	for tp, p := range g.parts {
 		if n := endOf(g.t, g.eng, tp); n != p.written {
@@ -166,7 +166,7 @@ func (g *groupModel) drain() {
 		}
 		for i := range p.written {
 			if int(i) >= len(p.done) || !p.done[i] {
-				g.fail(tp, "nobody has dealt with offset %d; committed is %d", i, committed(g.t, m, tp))
+				g.fail(tp, "no member has processed offset %d; committed is %d", i, committed(g.t, m, tp))
 				break
 			}
 		}
@@ -184,7 +184,7 @@ func (g *groupModel) fail(p stream.TopicPartition, format string, args ...any) {
 	g.t.Errorf("seed %d: %v: %s\n\t%s", g.seed, p, fmt.Sprintf(format, args...), strings.Join(g.part(p).story, "\n\t"))
 }
 
-// live is one consumer's life.
+// live runs one consumer from creation to Close.
 func (g *groupModel) live(name string, slot int, r *rand.Rand, stop chan struct{}) {
 	m := &modelMember{g: g, name: name, rnd: r, next: map[stream.TopicPartition]int64{}}
 	coop := stream.CooperativeStickyAssignor()
@@ -257,7 +257,7 @@ func (m *modelMember) allow(err error) {
 	m.g.t.Errorf("seed %d: member %s: %v", m.g.seed, m.name, err)
 }
 
-// act does something, and reports whether the life goes on.
+// act does something, and reports whether the consumer continues.
 func (m *modelMember) act() bool {
 	ctx := context.Background()
 	tps := m.Assignment()
@@ -272,7 +272,7 @@ func (m *modelMember) act() bool {
 		m.finish(m.hand)
 		rs, err := m.Poll(ctx, 1+m.rnd.IntN(20))
 		m.allow(err)
-		m.take(rs)
+		m.markDelivered(rs)
 		m.finish(rs)
 	case 4, 5:
 		m.loop(m.rnd.IntN(12), m.rnd.IntN(2) == 0)
@@ -315,7 +315,7 @@ func (m *modelMember) act() bool {
 	return true
 }
 
-// commit commits explicitly, only what somebody has dealt with.
+// commit explicitly commits processed records only.
 func (m *modelMember) commit(p stream.TopicPartition) {
 	ctx := context.Background()
 	switch m.rnd.IntN(3) {
@@ -349,7 +349,7 @@ func (m *modelMember) setExplicit(on bool) {
 func (m *modelMember) loop(n int, leave bool) {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
-	m.finish(m.hand) // who polls again is done with what it had
+	m.finish(m.hand) // the next poll marks earlier records as processed
 	for r, err := range m.Records(ctx) {
 		if err != nil {
 			if ctx.Err() == nil {
@@ -358,11 +358,11 @@ func (m *modelMember) loop(n int, leave bool) {
 			continue
 		}
 		rs := []stream.Record{r}
-		m.take(rs)
+		m.markDelivered(rs)
 		m.begin(rs)
 		if m.work(tp(r.Topic, r.Partition)); n <= 0 {
 			if leave {
-				return // unfinished: somebody reads it again
+				return // unfinished: it is read again
 			}
 			cancel()
 		}
@@ -375,7 +375,7 @@ func (m *modelMember) loop(n int, leave bool) {
 func (m *modelMember) batches(n int, leave bool) {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
-	m.finish(m.hand) // who polls again is done with what it had
+	m.finish(m.hand) // the next poll marks earlier records as processed
 	for rs, err := range m.Batches(ctx, 1+m.rnd.IntN(10), time.Duration(m.rnd.IntN(2))*time.Second) {
 		if err != nil {
 			if ctx.Err() == nil {
@@ -383,7 +383,7 @@ func (m *modelMember) batches(n int, leave bool) {
 			}
 			continue
 		}
-		m.take(rs)
+		m.markDelivered(rs)
 		m.begin(rs)
 		if m.work(tp(rs[0].Topic, rs[0].Partition)); n <= 0 {
 			if leave {
@@ -408,8 +408,8 @@ func (m *modelMember) work(p stream.TopicPartition) {
 	}
 }
 
-// take notes that records have been handed over.
-func (m *modelMember) take(rs []stream.Record) {
+// markDelivered records that records have been handed over.
+func (m *modelMember) markDelivered(rs []stream.Record) {
 	g := m.g
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -425,20 +425,20 @@ func (m *modelMember) take(rs []stream.Record) {
 	}
 }
 
-// begin notes that a body has begun.
+// begin records that a body has begun.
 func (m *modelMember) begin(rs []stream.Record) {
 	m.g.mu.Lock()
 	defer m.g.mu.Unlock()
 	m.hand = rs
 }
 
-// finish notes that records have been dealt with.
+// finish records that records have been processed.
 func (m *modelMember) finish(rs []stream.Record) {
 	m.g.mu.Lock()
 	defer m.g.mu.Unlock()
 	m.hand = nil
 	for _, r := range rs {
-		m.g.part(tp(r.Topic, r.Partition)).deal(r.Offset)
+		m.g.part(tp(r.Topic, r.Partition)).markProcessed(r.Offset)
 	}
 }
 
@@ -458,7 +458,7 @@ func (m *modelMember) OnCommit(o stream.Offsets) {
 		if explicit { // of what is in hand, too
 			for _, r := range m.hand {
 				if tp(r.Topic, r.Partition) == p && r.Offset < at {
-					pm.deal(r.Offset)
+					pm.markProcessed(r.Offset)
 				}
 			}
 			pm.last = at
@@ -496,8 +496,8 @@ func (m *modelMember) Assigned(tps []stream.TopicPartition) {
 	}
 }
 
-// out reports whether the group goes on without a member that has been at work for too long: it is out, or, if it is
-// static, keeps a place in a generation that it does not know. Such a member hears of it when it polls; it can commit
+// out reports whether the group continues without a member that has been at work for too long: it is out, or, if it is
+// static, keeps a place in a generation that it does not know. Such a member learns of it when it polls; it can commit
 // nothing.
 func (g *groupModel) out(m *modelMember) bool {
 	me, now := m.Group(), groupOf(g.t, g.eng)

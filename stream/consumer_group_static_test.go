@@ -10,29 +10,29 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// A static member that comes back within its session timeout has its partitions at once, and nobody notices: not the
-// others, not the generation. So it is when the engine was closed meanwhile.
+// A static member that returns within its session timeout gets its partitions immediately, even after an engine
+// restart. The other members and the generation are unaffected.
 func TestStaticMemberComesBack(t *testing.T) {
 	for _, restart := range []bool{false, true} {
 		t.Run(fmt.Sprint("engine restarted ", restart), func(t *testing.T) {
-			inTime(t, func(t *testing.T, g *timed) {
+			inVirtualTime(t, func(t *testing.T, g *timedDir) {
 				create(t, g.eng, "a", 4)
 				static := func(id string) *member {
 					return newListener(t, g.eng, stream.ConsumerConfig{InstanceID: id, SessionTimeout: time.Minute})
 				}
 				ms := []*member{static("x"), static("y")}
-				settle(t, g.eng, ms...)
+				pollUntilStable(t, g.eng, ms...)
 				for round := range 3 {
 					for i, id := range []string{"x", "y"} {
 						before := groupOf(t, g.eng)
 						mine := ms[i].Assignment()
 						oldID := ms[i].Group().MemberID
-						ms[1-i].news()
+						ms[1-i].listenerEvents()
 						if restart {
 							g.reopen()
 							time.Sleep(59 * time.Second)
 							ms[1-i] = static([]string{"y", "x"}[i])
-							ms[1-i].turn(t)
+							ms[1-i].pollOnce(t)
 						} else {
 							testkit.Check(t, ms[i].Close(t.Context()))
 							time.Sleep(59 * time.Second)
@@ -41,13 +41,13 @@ func TestStaticMemberComesBack(t *testing.T) {
 							fill(t, g.eng, p, round, round+1)
 						}
 						ms[i] = static(id)
-						ms[i].turn(t)
+						ms[i].pollOnce(t)
 						testkit.Eq(t, "assignment", ms[i].Assignment(), mine)
 						testkit.Eq(t, "read", len(ms[i].read()), len(mine))
-						testkit.Eq(t, "heard", ms[i].news(), []string{fmt.Sprint("assigned ", mine)})
-						ms[1-i].turn(t)
+						testkit.Eq(t, "heard", ms[i].listenerEvents(), []string{fmt.Sprint("assigned ", mine)})
+						ms[1-i].pollOnce(t)
 						if !restart {
-							testkit.Eq(t, "the other one hears", ms[1-i].news(), nil)
+							testkit.Eq(t, "the other one hears", ms[1-i].listenerEvents(), nil)
 						}
 						after := groupOf(t, g.eng)
 						testkit.Eq(t, "generation", after.Generation, before.Generation)
@@ -57,7 +57,7 @@ func TestStaticMemberComesBack(t *testing.T) {
 						}
 						testkit.Eq(t, "instance", ms[i].Group().InstanceID, id)
 						if restart {
-							settle(t, g.eng, ms...)
+							pollUntilStable(t, g.eng, ms...)
 						}
 					}
 				}
@@ -71,13 +71,13 @@ func TestStaticMemberComesBack(t *testing.T) {
 func TestStaticMemberThatStaysAway(t *testing.T) {
 	for _, restart := range []bool{false, true} {
 		t.Run(fmt.Sprint("engine restarted ", restart), func(t *testing.T) {
-			inTime(t, func(t *testing.T, g *timed) {
+			inVirtualTime(t, func(t *testing.T, g *timedDir) {
 				create(t, g.eng, "a", 4)
 				static := func(id string) *member {
 					return newMember(t, g.eng, stream.ConsumerConfig{InstanceID: id, SessionTimeout: time.Minute})
 				}
 				x, y := static("x"), static("y")
-				settle(t, g.eng, x, y)
+				pollUntilStable(t, g.eng, x, y)
 				if restart {
 					g.reopen()
 					x = static("x")
@@ -85,22 +85,22 @@ func TestStaticMemberThatStaysAway(t *testing.T) {
 					testkit.Check(t, y.Close(t.Context()))
 				}
 				g.wait(time.Minute - time.Millisecond)
-				x.turn(t)
-				x.turn(t)
+				x.pollOnce(t)
+				x.pollOnce(t)
 				testkit.Eq(t, "before", len(x.Assignment()), 2)
 				g.wait(2 * time.Millisecond)
-				settle(t, g.eng, x)
+				pollUntilStable(t, g.eng, x)
 				testkit.Eq(t, "after", len(x.Assignment()), 4)
 				y = static("y")
-				settle(t, g.eng, x, y)
+				pollUntilStable(t, g.eng, x, y)
 				owners(t, []*member{x, y}, 2, 2)
 			})
 		})
 	}
 }
 
-// E2: a second instance with the same name fences the first, which says so for ever; it loses its partitions and can
-// commit nothing.
+// A second instance with the same name fences the first, which says so forever; it loses its partitions and can commit
+// nothing (E2).
 func TestSecondStaticMemberFencesTheFirst(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 2)
@@ -108,14 +108,14 @@ func TestSecondStaticMemberFencesTheFirst(t *testing.T) {
 		c := stream.ConsumerConfig{InstanceID: "x", ManualCommit: true}
 		other := newMember(t, eng, stream.ConsumerConfig{InstanceID: "y"})
 		first := newListener(t, eng, c)
-		settle(t, eng, other, first)
+		pollUntilStable(t, eng, other, first)
 		other.read()
 		mine := first.Assignment()
 		fill(t, eng, mine[0], 3, 6)
 		rs := testkit.Must(first.Poll(t.Context(), 0))(t)
-		first.news()
+		first.listenerEvents()
 		second := newListener(t, eng, c)
-		second.turn(t)
+		second.pollOnce(t)
 		testkit.Eq(t, "the second has", second.Assignment(), mine)
 		wantErr(t, first.Commit(t.Context()), stream.ErrFenced)
 		wantErr(t, first.CommitRecords(t.Context(), rs...), stream.ErrFenced)
@@ -126,19 +126,19 @@ func TestSecondStaticMemberFencesTheFirst(t *testing.T) {
 				t.Errorf("%v is not fatal", err)
 			}
 		}
-		testkit.Eq(t, "heard", first.news(), []string{fmt.Sprint("lost ", mine)})
+		testkit.Eq(t, "heard", first.listenerEvents(), []string{fmt.Sprint("lost ", mine)})
 		for _, err := range first.Records(t.Context()) { // ends with it
 			wantErr(t, err, stream.ErrFenced)
 		}
 		testkit.Check(t, first.Close(t.Context()))
-		second.turn(t)
-		other.turn(t)
+		second.pollOnce(t)
+		other.pollOnce(t)
 		testkit.Eq(t, "the second keeps", second.Assignment(), mine)
 		testkit.Check(t, second.Commit(t.Context()))
 	})
 }
 
-// A poll that waits hears at once that it is fenced.
+// A waiting poll learns at once that it is fenced.
 func TestFencedPollEndsAtOnce(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 1)
@@ -147,7 +147,7 @@ func TestFencedPollEndsAtOnce(t *testing.T) {
 		ended := make(chan error, 1)
 		go func() { _, err := first.Poll(t.Context(), 1); ended <- err }()
 		time.Sleep(time.Second)
-		lasts(t, "fencing", 0, func() {
+		wantDuration(t, "fencing", 0, func() {
 			second := newMember(t, eng, c)
 			wantErr(t, <-ended, stream.ErrFenced)
 			testkit.Eq(t, "second", len(second.Assignment()), 1)
@@ -156,17 +156,17 @@ func TestFencedPollEndsAtOnce(t *testing.T) {
 }
 
 // A static leader that has come back and kept its assignment leads on: partitions that are added afterwards, to its own
-// topics or those of others, are given to somebody.
+// topics or those of others, get an owner.
 func TestStaticLeaderThatIsBackSeesNewPartitions(t *testing.T) {
 	for _, restart := range []bool{false, true} {
 		t.Run(fmt.Sprint("engine restarted ", restart), func(t *testing.T) {
-			inTime(t, func(t *testing.T, g *timed) {
+			inVirtualTime(t, func(t *testing.T, g *timedDir) {
 				create(t, g.eng, "a", 1)
 				static := func(id string) *member {
 					return newMember(t, g.eng, stream.ConsumerConfig{InstanceID: id, SessionTimeout: time.Minute})
 				}
 				leader, other := static("leader"), static("other")
-				settle(t, g.eng, leader, other)
+				pollUntilStable(t, g.eng, leader, other)
 				generation := groupOf(t, g.eng).Generation
 				if restart {
 					g.reopen()
@@ -175,19 +175,19 @@ func TestStaticLeaderThatIsBackSeesNewPartitions(t *testing.T) {
 					testkit.Check(t, leader.Close(t.Context()))
 				}
 				leader = static("leader")
-				settle(t, g.eng, leader, other)
+				pollUntilStable(t, g.eng, leader, other)
 				testkit.Eq(t, "generation", groupOf(t, g.eng).Generation, generation)
 				testkit.Check(t, g.eng.Admin().AddPartitions(t.Context(), "a", 4))
-				settle(t, g.eng, leader, other)
+				pollUntilStable(t, g.eng, leader, other)
 				owners(t, []*member{leader, other}, 2, 2)
 			})
 		})
 	}
 }
 
-// E1, E6: a static leader that comes back sees what has been added to the topics of all members while it was away, also
-// if the engine was closed so long: new partitions get an owner, and are read from their first record. If nothing was
-// added nobody notices.
+// A static leader that comes back sees what has been added to the topics of all members while it was away, even if the
+// engine was closed so long: new partitions get an owner, and are read from their first record. If nothing was added
+// the group is unaffected (E1, E6).
 func TestStaticLeaderSeesWhatWasAddedWhileItWasAway(t *testing.T) {
 	for name, tc := range map[string]struct {
 		add   func(t *testing.T, eng *stream.Engine)
@@ -203,11 +203,11 @@ func TestStaticLeaderSeesWhatWasAddedWhileItWasAway(t *testing.T) {
 		"a topic of another member": {
 			func(t *testing.T, eng *stream.Engine) { create(t, eng, "c", 2) }, partitionsOf("c", 0, 2),
 		},
-		"a topic of nobody": {func(t *testing.T, eng *stream.Engine) { create(t, eng, "d", 2) }, nil},
+		"a topic without subscribers": {func(t *testing.T, eng *stream.Engine) { create(t, eng, "d", 2) }, nil},
 	} {
 		for _, restart := range []bool{false, true} {
 			t.Run(fmt.Sprint(name, ", engine restarted ", restart), func(t *testing.T) {
-				inTime(t, func(t *testing.T, g *timed) {
+				inVirtualTime(t, func(t *testing.T, g *timedDir) {
 					create(t, g.eng, "a", 2)
 					create(t, g.eng, "b", 1)
 					static := func(id string, topics ...string) *member {
@@ -216,7 +216,7 @@ func TestStaticLeaderSeesWhatWasAddedWhileItWasAway(t *testing.T) {
 						})
 					}
 					leader, other := static("x", "a"), static("y", "a", "b", "c")
-					settle(t, g.eng, leader, other)
+					pollUntilStable(t, g.eng, leader, other)
 					before := groupOf(t, g.eng)
 					testkit.Eq(t, "leader", before.Leader, leader.Group().MemberID)
 					if restart {
@@ -230,16 +230,16 @@ func TestStaticLeaderSeesWhatWasAddedWhileItWasAway(t *testing.T) {
 						fill(t, g.eng, p, 0, 3)
 					}
 					for range 3 {
-						other.turn(t)
+						other.pollOnce(t)
 						time.Sleep(10 * time.Second)
 					}
 					leader = static("x", "a")
-					leader.turn(t)
+					leader.pollOnce(t)
 					testkit.Eq(t, "leader, come back", groupOf(t, g.eng).Leader, leader.Group().MemberID)
-					settle(t, g.eng, leader, other)
+					pollUntilStable(t, g.eng, leader, other)
 					ms := []*member{leader, other}
 					time.Sleep(time.Minute)
-					settle(t, g.eng, ms...)
+					pollUntilStable(t, g.eng, ms...)
 					after := groupOf(t, g.eng)
 					if len(tc.added) == 0 {
 						testkit.Eq(t, "generation", after.Generation, before.Generation)
@@ -259,15 +259,15 @@ func TestStaticLeaderSeesWhatWasAddedWhileItWasAway(t *testing.T) {
 // A static member that is away while the engine is started again and its topic gets a partition reads that one from its
 // first record.
 func TestPartitionAddedWhileAStaticMemberIsAway(t *testing.T) {
-	inTime(t, func(t *testing.T, g *timed) {
+	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		create(t, g.eng, "a", 2)
 		c := stream.ConsumerConfig{InstanceID: "x", Reset: fromTheEnd, ManualCommit: true}
-		settle(t, g.eng, newMember(t, g.eng, c))
+		pollUntilStable(t, g.eng, newMember(t, g.eng, c))
 		g.reopen()
 		testkit.Check(t, g.eng.Admin().AddPartitions(t.Context(), "a", 3))
 		fill(t, g.eng, tp("a", 2), 0, 3)
 		m := newMember(t, g.eng, c)
-		settle(t, g.eng, m)
+		pollUntilStable(t, g.eng, m)
 		testkit.Eq(t, "read", m.read(), numbers(0, 3))
 	})
 }

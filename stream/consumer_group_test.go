@@ -27,25 +27,25 @@ func TestPausedPartitionThatIsLostAndComesBack(t *testing.T) {
 		fill(t, eng, tp("a", 0), 0, 4)
 		fill(t, eng, tp("a", 1), 0, 4)
 		a := newMember(t, eng, stream.ConsumerConfig{})
-		settle(t, eng, a)
+		pollUntilStable(t, eng, a)
 		a.Pause(partitionsOf("a", 0, 2)...)
 		b := newMember(t, eng, stream.ConsumerConfig{})
-		settle(t, eng, a, b)
+		pollUntilStable(t, eng, a, b)
 		kept, gone := a.Assignment()[0], b.Assignment()[0]
 		testkit.Eq(t, "paused", a.Paused(), []stream.TopicPartition{kept})
 		a.Resume(gone) // not its own: ignored
 		fill(t, eng, kept, 4, 6)
 		fill(t, eng, gone, 4, 6)
-		settle(t, eng, a, b)
+		pollUntilStable(t, eng, a, b)
 		testkit.Eq(t, "read by the other", b.read(), numbers(4, 6))
 		testkit.Check(t, b.Close(t.Context()))
 		a.read()
 		fill(t, eng, gone, 6, 8)
-		settle(t, eng, a)
+		pollUntilStable(t, eng, a)
 		testkit.Eq(t, "read of what came back", a.read(), numbers(6, 8))
 		testkit.Eq(t, "paused", a.Paused(), []stream.TopicPartition{kept})
 		a.Resume(kept)
-		settle(t, eng, a)
+		pollUntilStable(t, eng, a)
 		testkit.Eq(t, "read of what stayed", a.read(), numbers(4, 6))
 	})
 }
@@ -56,7 +56,8 @@ type commitLog struct{ all []stream.Offsets }
 func (*commitLog) OnConsume([]stream.Record)   {}
 func (l *commitLog) OnCommit(o stream.Offsets) { l.all = append(l.all, o) }
 
-// E1: a member that comes back with a claim to what it had in an old generation does not get it while its owner has it.
+// A member that comes back with a claim to what it had in an old generation does not get it while its owner has it
+// (E1).
 func TestLateMemberHasNoClaim(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 4)
@@ -65,30 +66,30 @@ func TestLateMemberHasNoClaim(t *testing.T) {
 		for _, p := range partitionsOf("a", 0, 4) {
 			fill(t, eng, p, 0, 2)
 		}
-		settle(t, eng, late, a, b)
+		pollUntilStable(t, eng, late, a, b)
 		late.read()
 		for range 2 * int(limit/time.Second) {
 			time.Sleep(time.Second)
-			a.turn(t)
-			b.turn(t)
+			a.pollOnce(t)
+			b.pollOnce(t)
 		}
 		testkit.Eq(t, "owned by the others", len(owners(t, []*member{a, b}, 2, 2)), 4)
 		_, err := late.Poll(t.Context(), 1)
 		wantErr(t, err, stream.ErrTimeout)
 		for range 4 {
-			late.turn(t)
+			late.pollOnce(t)
 			testkit.Eq(t, "assignment while the others have it", len(late.Assignment()), 0)
 		}
-		a.news()
-		b.news()
-		settle(t, eng, late, a, b)
+		a.listenerEvents()
+		b.listenerEvents()
+		pollUntilStable(t, eng, late, a, b)
 		owners(t, []*member{late, a, b}, 1, 2)
-		testkit.Eq(t, "revoked partitions", len(a.news())+len(b.news()), 1)
+		testkit.Eq(t, "revoked partitions", len(a.listenerEvents())+len(b.listenerEvents()), 1)
 	})
 }
 
-// A partition that is added to a topic is read from its first record, whoever of the group gets it and whatever the
-// reset policy.
+// A partition that is added to a topic is read from its first record, whichever member gets it and whatever the reset
+// policy.
 func TestAddedPartitionIsReadFromItsFirstRecord(t *testing.T) {
 	for name, reset := range map[string]stream.Reset{"earliest": stream.ResetEarliest, "latest": fromTheEnd} {
 		t.Run(name, func(t *testing.T) {
@@ -100,13 +101,13 @@ func TestAddedPartitionIsReadFromItsFirstRecord(t *testing.T) {
 					if n < 5 {
 						ms = append(ms, newMember(t, eng, stream.ConsumerConfig{Reset: reset}))
 					}
-					settle(t, eng, ms...)
+					pollUntilStable(t, eng, ms...)
 					for _, m := range ms {
 						m.read()
 					}
 					testkit.Check(t, eng.Admin().AddPartitions(t.Context(), "a", int(n)+1))
 					fill(t, eng, tp("a", n), 0, 3)
-					settle(t, eng, ms...)
+					pollUntilStable(t, eng, ms...)
 					testkit.Eq(t, "owned", len(owners(t, ms, 0, 8)), int(n)+1)
 					var got []string
 					for _, m := range ms {
@@ -119,8 +120,8 @@ func TestAddedPartitionIsReadFromItsFirstRecord(t *testing.T) {
 	}
 }
 
-// E5: with automatic commits no record that is written while a group reads is passed over because its partition moves,
-// though nothing of the partition was read before.
+// With automatic commits no record that is written while a group reads is skipped because its partition moves, though
+// nothing of the partition was read before (E5).
 func TestNothingIsPassedOverWhenAnEmptyPartitionMoves(t *testing.T) {
 	for name, before := range map[string]int{"empty": 0, "read from its end": 3} {
 		t.Run(name, func(t *testing.T) {
@@ -130,16 +131,16 @@ func TestNothingIsPassedOverWhenAnEmptyPartitionMoves(t *testing.T) {
 					fill(t, eng, p, 0, before)
 				}
 				a := newMember(t, eng, stream.ConsumerConfig{Reset: fromTheEnd})
-				settle(t, eng, a)
+				pollUntilStable(t, eng, a)
 				b := newMember(t, eng, stream.ConsumerConfig{Reset: fromTheEnd})
 				for len(a.Assignment()) == 2 {
-					a.turn(t)
+					a.pollOnce(t)
 				}
-				// Now nobody has one of them.
+				// Now one of them has no owner.
 				for _, p := range partitionsOf("a", 0, 2) {
 					fill(t, eng, p, before, before+1)
 				}
-				settle(t, eng, a, b)
+				pollUntilStable(t, eng, a, b)
 				want := numbers(before, before+1)
 				testkit.Eq(t, "read", append(a.read(), b.read()...), append(want, want...))
 			})
@@ -158,22 +159,22 @@ func TestMatchingTopicsJoin(t *testing.T) {
 			testkit.Check(t, c.SubscribeRegexp(regexp.MustCompile("a.")))
 			ms = append(ms, c)
 		}
-		settle(t, eng, ms...)
+		pollUntilStable(t, eng, ms...)
 		owners(t, ms, 1, 1)
 		create(t, eng, "a2", 4)
 		create(t, eng, "b2", 4)
 		create(t, eng, "aa3", 4)
 		fill(t, eng, tp("a2", 0), 0, 3)
-		settle(t, eng, ms...)
+		pollUntilStable(t, eng, ms...)
 		testkit.Eq(t, "owned", len(owners(t, ms, 3, 3)), 6)
 		testkit.Eq(t, "read", append(ms[0].read(), ms[1].read()...), numbers(0, 3))
 		testkit.Check(t, eng.Admin().DeleteTopic(t.Context(), "a1"))
-		settle(t, eng, ms...)
+		pollUntilStable(t, eng, ms...)
 		testkit.Eq(t, "owned", len(owners(t, ms, 2, 2)), 4)
 	})
 }
 
-// A topic that is deleted under a group, and made again under the same name, is another one: its records are read from
+// A topic that is deleted under a group, and recreated under the same name, is another one: its records are read from
 // the first, and nothing of the old offsets is left. The group recovers.
 func TestTopicDeletedAndMadeAgainUnderAGroup(t *testing.T) {
 	for name, reset := range map[string]stream.Reset{"earliest": stream.ResetEarliest, "latest": fromTheEnd} {
@@ -184,25 +185,25 @@ func TestTopicDeletedAndMadeAgainUnderAGroup(t *testing.T) {
 					create(t, eng, "b", 2)
 					c := stream.ConsumerConfig{Topics: []string{"a", "b"}, Reset: reset}
 					ms := []*member{newListener(t, eng, c), newListener(t, eng, c)}
-					settle(t, eng, ms...)
+					pollUntilStable(t, eng, ms...)
 					for _, p := range append(partitionsOf("a", 0, 2), partitionsOf("b", 0, 2)...) {
 						fill(t, eng, p, 0, 5)
 					}
-					settle(t, eng, ms...)
+					pollUntilStable(t, eng, ms...)
 					for _, m := range ms {
 						testkit.Check(t, m.Commit(t.Context()))
 						m.read()
-						m.news()
+						m.listenerEvents()
 					}
 					testkit.Check(t, eng.Admin().DeleteTopic(t.Context(), "a"))
 					if seen {
-						settle(t, eng, ms...)
+						pollUntilStable(t, eng, ms...)
 						testkit.Eq(t, "owned", len(owners(t, ms, 1, 1)), 2)
 					}
 					create(t, eng, "a", 2)
 					fill(t, eng, tp("a", 0), 10, 13)
 					fill(t, eng, tp("a", 1), 20, 23)
-					settle(t, eng, ms...)
+					pollUntilStable(t, eng, ms...)
 					testkit.Eq(t, "owned", len(owners(t, ms, 2, 2)), 4)
 					testkit.Eq(t, "read", sortedValues(ms[0].read(), ms[1].read()), append(numbers(10, 13), numbers(20, 23)...))
 					for _, m := range ms {
@@ -213,14 +214,14 @@ func TestTopicDeletedAndMadeAgainUnderAGroup(t *testing.T) {
 						[]int64{3, 3, 5})
 					lost := 0
 					for _, m := range ms {
-						for _, s := range m.news() {
+						for _, s := range m.listenerEvents() {
 							if s == "lost [a-0]" || s == "lost [a-1]" || s == "lost [a-0 a-1]" {
 								lost++
 							}
 						}
 					}
 					if lost == 0 {
-						t.Error("nobody hears that partitions were lost")
+						t.Error("the loss of partitions is not reported")
 					}
 				})
 			})
@@ -247,7 +248,7 @@ func TestPositionAtAndPastTheEnd(t *testing.T) {
 		wantErr(t, m.Commit(t.Context()), stream.ErrOffsetOutOfRange)
 		testkit.Eq(t, "committed", committed(t, m, tp("a", 0)), 6)
 		b := newMember(t, eng, stream.ConsumerConfig{})
-		settle(t, eng, b, m) // the position past the end keeps nobody from going on
+		pollUntilStable(t, eng, b, m) // the position past the end blocks no member
 		testkit.Check(t, m.Close(t.Context()))
 		testkit.Check(t, b.Close(t.Context()))
 		testkit.Eq(t, "committed", groupOf(t, eng).Offsets[tp("a", 0)].Offset, 6)
@@ -262,28 +263,28 @@ func TestPositionAtAndPastTheEnd(t *testing.T) {
 	})
 }
 
-// E5: who begins at the end, and fails with its first records in hand, leaves them to the next owner: where the group
-// has begun is committed before anything is handed over.
+// If a member starts at the log end and fails while processing its first records, the next owner gets them. The start
+// position is committed before any record is delivered (E5).
 func TestRecordsInHandOfAMemberThatBeganAtTheEnd(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 1)
 		fill(t, eng, tp("a", 0), 0, 3)
 		c := stream.ConsumerConfig{Reset: fromTheEnd, MaxPollInterval: limit, CommitInterval: forever}
 		a := newMember(t, eng, c)
-		a.turn(t)
+		a.pollOnce(t)
 		fill(t, eng, tp("a", 0), 3, 4)
-		a.turn(t)
+		a.pollOnce(t)
 		testkit.Eq(t, "in hand", a.read(), numbers(3, 4))
 		c.MaxPollInterval = forever
 		b := newMember(t, eng, c)
 		fill(t, eng, tp("a", 0), 4, 7)
 		time.Sleep(2 * limit)
-		settle(t, eng, b)
+		pollUntilStable(t, eng, b)
 		testkit.Eq(t, "read by the next owner", b.read(), numbers(3, 7))
 	})
 }
 
-// A partition that is added while its topic is subscribed to is read from its first record, also if the only member was
+// A partition that is added while its topic is subscribed to is read from its first record, even if the only member was
 // out of the group meanwhile.
 func TestPartitionAddedBeforeAMemberIsOut(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
@@ -309,26 +310,26 @@ func TestPartitionAddedBeforeAMemberIsOut(t *testing.T) {
 	})
 }
 
-// Who subscribes to a topic that is there, and asks for the latest records, does not get the earlier ones, though the
-// topic is younger than the group.
+// A subscriber with ResetLatest gets no earlier records of an existing topic, even if the topic is younger than the
+// group.
 func TestLatestOfATopicThatWasThere(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 1)
 		m := newMember(t, eng, stream.ConsumerConfig{Reset: fromTheEnd})
-		m.turn(t)
+		m.pollOnce(t)
 		create(t, eng, "b", 1)
 		fill(t, eng, tp("b", 0), 0, 10)
-		m.turn(t)
+		m.pollOnce(t)
 		testkit.Check(t, m.Subscribe("a", "b"))
-		settle(t, eng, m)
+		pollUntilStable(t, eng, m)
 		fill(t, eng, tp("b", 0), 10, 12)
-		m.turn(t)
+		m.pollOnce(t)
 		testkit.Eq(t, "read", m.read(), numbers(10, 12))
 	})
 }
 
-// F1: Close ends, wherever it is called: from the listener, from the body of a loop, twice, from many goroutines,
-// during a rebalance. Afterwards everybody else has the partitions.
+// Close ends, wherever it is called: from the listener, from the body of a loop, twice, from many goroutines, during a
+// rebalance. Afterwards the other members have the partitions (F1).
 func TestCloseFromAnywhere(t *testing.T) {
 	loop := func(t *testing.T, m *member) {
 		var errs []error
@@ -379,7 +380,7 @@ func TestCloseFromAnywhere(t *testing.T) {
 		}
 	}
 	many := func(t *testing.T, m *member) {
-		m.turn(t)
+		m.pollOnce(t)
 		var wg sync.WaitGroup
 		for range 5 {
 			wg.Go(func() { report(t, m.Close(t.Context())) })
@@ -399,7 +400,7 @@ func TestCloseFromAnywhere(t *testing.T) {
 					stop := make(chan struct{})
 					var wg sync.WaitGroup
 					wg.Go(func() { other.pollAll(t) })
-					wg.Go(func() { // a record for everybody and, if asked for, a rebalance all the time
+					wg.Go(func() { // a record for each member and, if asked for, a rebalance all the time
 						for {
 							select {
 							case <-stop:
@@ -464,8 +465,8 @@ func TestEngineCloseEndsMembers(t *testing.T) {
 	})
 }
 
-// Members whose group cannot be written down try again, not all the time; when the store works again the group comes to
-// rest by itself, and each partition has one owner.
+// Members retry with a backoff while their group cannot be saved. After the store recovers, the group becomes stable
+// and each partition has one owner.
 func TestMembersWaitForAStoreThatIsDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sim := vfs.NewSim(1)
@@ -555,8 +556,8 @@ func (f slowStoreFile) SyncData() error {
 	return f.File.SyncData()
 }
 
-// While the metadata store syncs what a group has come to, nothing waits but the members whose assignment it is: in a
-// bubble of virtual time a lock that is held meanwhile would stop everything for ever.
+// While the metadata store syncs a group's state, only the members that need that assignment wait. In virtual time, a
+// lock held during the sync would block everything forever.
 func TestGroupsOnASlowStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disk := slowStore{vfs.NewSim(1), new(atomic.Int64)}
@@ -570,9 +571,9 @@ func TestGroupsOnASlowStore(t *testing.T) {
 		over := make(chan struct{})
 		go func() {
 			defer close(over)
-			settle(t, eng, a, b)
+			pollUntilStable(t, eng, a, b)
 			report(t, a.Close(t.Context()))
-			settle(t, eng, b)
+			pollUntilStable(t, eng, b)
 			report(t, b.Close(t.Context()))
 			_, err := eng.Admin().Groups(t.Context(), "g")
 			report(t, err)
@@ -597,7 +598,7 @@ func TestGroupsOnASlowStore(t *testing.T) {
 }
 
 func TestGroupOfOne(t *testing.T) {
-	onGrounds(t, func(t *testing.T, g *ground) {
+	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
 		ctx := t.Context()
 		create(t, eng, "a", 2)
@@ -629,8 +630,8 @@ func TestGroupOfOne(t *testing.T) {
 	})
 }
 
-// E1, E6: each partition has exactly one owner, and everybody an equal share, whatever the number of members and
-// through joins, leaves, pauses and evictions; all of it without any time passing.
+// Each partition has exactly one owner, and each member an equal share, whatever the number of members and through
+// joins, leaves, pauses and evictions; all of it without any time passing (E1, E6).
 func TestMembersSharePartitions(t *testing.T) {
 	for name, assignor := range assignors {
 		for _, n := range []int{2, 5, 10, 100} {
@@ -642,7 +643,7 @@ func TestMembersSharePartitions(t *testing.T) {
 					var ms []*member
 					shared := func() {
 						t.Helper()
-						settle(t, eng, ms...)
+						pollUntilStable(t, eng, ms...)
 						testkit.Eq(t, "owned", len(owners(t, ms, 100/len(ms), (99+len(ms))/len(ms))), 100)
 						testkit.Eq(t, "members", len(groupOf(t, eng).Members), len(ms))
 					}
@@ -661,7 +662,7 @@ func TestMembersSharePartitions(t *testing.T) {
 						fill(t, eng, p, 0, 1)
 					}
 					ms[0].Resume(ms[0].Paused()...)
-					settle(t, eng, ms...)
+					pollUntilStable(t, eng, ms...)
 					read := []string{}
 					for _, m := range ms {
 						read = append(read, m.read()...)
@@ -674,7 +675,7 @@ func TestMembersSharePartitions(t *testing.T) {
 	}
 }
 
-// E6: members that wait in polls take part in a rebalance at once, and get records the moment they are there.
+// Members that wait in polls take part in a rebalance at once, and get records the moment they are there (E6).
 func TestWaitingMembersRebalanceAtOnce(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 100)

@@ -17,8 +17,8 @@ type slowInterceptor struct{ takes time.Duration }
 func (i *slowInterceptor) OnConsume([]stream.Record) { time.Sleep(i.takes) }
 func (i *slowInterceptor) OnCommit(stream.Offsets)   {}
 
-// E2: a member whose OnConsume takes longer than MaxPollInterval is out of its group at that moment, and no sooner:
-// others have its partitions, and nothing that it commits counts. One that takes less time stays.
+// A member whose OnConsume takes longer than MaxPollInterval is evicted from its group at that moment, and no sooner:
+// others have its partitions, and nothing that it commits counts. One that takes less time stays (E2).
 func TestMemberWhoseInterceptorHangsIsOut(t *testing.T) {
 	for _, how := range []string{"Poll", "Records", "Batches"} {
 		t.Run(how, func(t *testing.T) {
@@ -29,16 +29,16 @@ func TestMemberWhoseInterceptorHangsIsOut(t *testing.T) {
 					MaxPollInterval: limit, CommitInterval: forever, Interceptors: []stream.ConsumerInterceptor{slow},
 				})
 				other := newMember(t, eng, stream.ConsumerConfig{MaxPollInterval: forever})
-				settle(t, eng, m, other)
+				pollUntilStable(t, eng, m, other)
 				mine := m.Assignment()[0]
-				m.news()
+				m.listenerEvents()
 				fill(t, eng, mine, 0, 1)
 				begin := time.Now()
-				m.turn(t)
+				m.pollOnce(t)
 				testkit.Eq(t, "it takes", time.Since(begin), limit-time.Millisecond)
 				testkit.Eq(t, "read within the interval", m.read(), numbers(0, 1))
 				testkit.Check(t, m.Commit(t.Context()))
-				testkit.Eq(t, "heard", m.news(), nil)
+				testkit.Eq(t, "heard", m.listenerEvents(), nil)
 
 				slow.takes = 3 * limit
 				fill(t, eng, mine, 1, 2)
@@ -62,19 +62,19 @@ func TestMemberWhoseInterceptorHangsIsOut(t *testing.T) {
 					}()
 				}()
 				time.Sleep(limit - time.Millisecond)
-				settle(t, eng, other)
+				pollUntilStable(t, eng, other)
 				testkit.Eq(t, "the other one has before", len(other.Assignment()), 1)
 				time.Sleep(limit / 8) // of which Records may find out later
-				settle(t, eng, other)
+				pollUntilStable(t, eng, other)
 				testkit.Eq(t, "the other one has", other.Assignment(), partitionsOf("a", 0, 2))
 				testkit.Eq(t, "it reads", other.read(), numbers(1, 2))
 				wantErr(t, m.Commit(t.Context()), stream.ErrUnknownMember)
 				var late *stream.PollTimeoutError
-				if err := <-ended; !errors.As(err, &late) { // and not the record, which is the other one's
+				if err := <-ended; !errors.As(err, &late) { // and not the record, which belongs to the other member
 					t.Errorf("error %v", err)
 				}
 				slow.takes = 0
-				settle(t, eng, m, other)
+				pollUntilStable(t, eng, m, other)
 				owners(t, []*member{m, other}, 1, 1)
 			})
 		})
@@ -90,8 +90,8 @@ type hooks struct {
 func (h *hooks) OnConsume(rs []stream.Record) { h.consume(rs) }
 func (h *hooks) OnCommit(o stream.Offsets)    { h.commit(o) }
 
-// F1: an interceptor, and a callback of an asynchronous commit, do not wait for themselves: they may close the
-// consumer, and commit; what cannot be is an error.
+// An interceptor, and a callback of an asynchronous commit, do not wait for themselves: they may close the consumer,
+// and commit; what cannot be is an error (F1).
 func TestInterceptorsMayUseTheirConsumer(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 1)
@@ -100,7 +100,7 @@ func TestInterceptorsMayUseTheirConsumer(t *testing.T) {
 		m := newMember(t, eng, stream.ConsumerConfig{
 			Interceptors: []stream.ConsumerInterceptor{h}, CommitInterval: time.Second,
 		})
-		m.turn(t)
+		m.pollOnce(t)
 		var seen []stream.Offsets
 		h.commit = func(o stream.Offsets) {
 			if seen = append(seen, o); len(seen) == 1 {
@@ -108,7 +108,7 @@ func TestInterceptorsMayUseTheirConsumer(t *testing.T) {
 			}
 		}
 		time.Sleep(2 * time.Second)
-		m.turn(t) // the automatic commit
+		m.pollOnce(t) // the automatic commit
 		testkit.Eq(t, "commits", []int64{seen[0][tp("a", 0)].Offset, seen[1][tp("a", 0)].Offset}, []int64{5, 4})
 		told := make(chan error, 3)
 		m.CommitAsync(nil, func(stream.Offsets, error) {
@@ -137,15 +137,15 @@ func TestInterceptorsMayUseTheirConsumer(t *testing.T) {
 			Interceptors: []stream.ConsumerInterceptor{h}, CommitInterval: time.Second,
 		})
 		h.commit = func(stream.Offsets) { report(t, other.Close(t.Context())) }
-		other.turn(t)
+		other.pollOnce(t)
 		time.Sleep(2 * time.Second)
 		_, err = other.Poll(t.Context(), 0) // commits first
 		wantErr(t, err, stream.ErrClosed)
 	})
 }
 
-// Interceptors change what the caller gets, one after the other, and not where reading and automatic commits go on. A
-// panic in one is contained.
+// Interceptors change what the caller gets, one after the other, and not where reading and automatic commits continue.
+// A panic in one is contained.
 func TestInterceptorsChangeRecordsAndNothingElse(t *testing.T) {
 	for name, read := range map[string]func(t *testing.T, m *member) []stream.Record{
 		"Poll": func(t *testing.T, m *member) []stream.Record { return testkit.Must(m.Poll(t.Context(), 0))(t) },
@@ -174,13 +174,13 @@ func TestInterceptorsChangeRecordsAndNothingElse(t *testing.T) {
 				fill(t, eng, tp("a", 0), 0, 3)
 				seen := 0
 				m := newMember(t, eng, stream.ConsumerConfig{Interceptors: []stream.ConsumerInterceptor{
-					meddler{consume: func(rs []stream.Record) {
+					scriptedInterceptor{consume: func(rs []stream.Record) {
 						seen += len(rs)
 						for i := range rs {
 							rs[i].Value, rs[i].Offset, rs[i].Partition, rs[i].LeaderEpoch = []byte("x"), 0, 7, 9
 						}
 					}},
-					meddler{consume: func(rs []stream.Record) {
+					scriptedInterceptor{consume: func(rs []stream.Record) {
 						for i := range rs {
 							rs[i].Value = append([]byte("y"), rs[i].Value...)
 						}
@@ -198,14 +198,14 @@ func TestInterceptorsChangeRecordsAndNothingElse(t *testing.T) {
 	}
 }
 
-// OnCommit hears of every commit that was made, of no other, with what was committed.
+// OnCommit learns of every commit that was made, of no other, with what was committed.
 func TestInterceptorsHearOfCommits(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 1)
 		fill(t, eng, tp("a", 0), 0, 9)
 		var heard []string
 		m := newMember(t, eng, stream.ConsumerConfig{CommitInterval: time.Second, Interceptors: []stream.ConsumerInterceptor{
-			meddler{commit: func(o stream.Offsets) {
+			scriptedInterceptor{commit: func(o stream.Offsets) {
 				heard = append(heard, fmt.Sprint(o[tp("a", 0)].Offset, o[tp("a", 0)].Metadata))
 			}},
 		}})

@@ -15,7 +15,7 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// The listener hears exactly what comes and goes, within the poll or the call that it is due to, and never what did not
+// The listener is told exactly which partitions are assigned and removed, within the poll or call that causes the
 // change.
 func TestListenerHearsWhatComesAndGoes(t *testing.T) {
 	for name, tc := range map[string]struct {
@@ -41,25 +41,25 @@ func TestListenerHearsWhatComesAndGoes(t *testing.T) {
 				// Range goes by the ids of members, which static ones can choose.
 				c := stream.ConsumerConfig{Assignors: []stream.Assignor{tc.assignor}}
 				a := newListener(t, eng, c)
-				testkit.Eq(t, "before the first poll", a.news(), nil)
-				settle(t, eng, a)
-				testkit.Eq(t, "alone", a.news(), tc.first[0])
+				testkit.Eq(t, "before the first poll", a.listenerEvents(), nil)
+				pollUntilStable(t, eng, a)
+				testkit.Eq(t, "alone", a.listenerEvents(), tc.first[0])
 				b := newListener(t, eng, c)
-				settle(t, eng, a, b)
+				pollUntilStable(t, eng, a, b)
 				if name == "eager" && a.Group().MemberID > b.Group().MemberID {
 					return // the ids, which are random, fell the other way round
 				}
-				testkit.Eq(t, "first, with two", a.news(), tc.first[1])
-				testkit.Eq(t, "second, with two", b.news(), tc.second[0])
+				testkit.Eq(t, "first, with two", a.listenerEvents(), tc.first[1])
+				testkit.Eq(t, "second, with two", b.listenerEvents(), tc.second[0])
 				testkit.Check(t, b.Close(t.Context()))
-				testkit.Eq(t, "second, closed", b.news(), tc.second[1])
-				testkit.Eq(t, "first hears of it in its own poll", a.news(), nil)
-				settle(t, eng, a)
-				testkit.Eq(t, "first, alone again", a.news(), tc.first[2])
+				testkit.Eq(t, "second, closed", b.listenerEvents(), tc.second[1])
+				testkit.Eq(t, "first hears of it in its own poll", a.listenerEvents(), nil)
+				pollUntilStable(t, eng, a)
+				testkit.Eq(t, "first, alone again", a.listenerEvents(), tc.first[2])
 				testkit.Check(t, a.Unsubscribe())
-				testkit.Eq(t, "first, unsubscribed", a.news(), tc.first[3])
+				testkit.Eq(t, "first, unsubscribed", a.listenerEvents(), tc.first[3])
 				testkit.Check(t, a.Close(t.Context()))
-				testkit.Eq(t, "closed without an assignment", a.news(), nil)
+				testkit.Eq(t, "closed without an assignment", a.listenerEvents(), nil)
 			})
 		})
 	}
@@ -78,7 +78,7 @@ func TestListenerIsCalledByTheGoroutineThatPolls(t *testing.T) {
 		}
 		turn := func() {
 			polls = true
-			a.turn(t)
+			a.pollOnce(t)
 			polls = false
 		}
 		turn()
@@ -86,27 +86,27 @@ func TestListenerIsCalledByTheGoroutineThatPolls(t *testing.T) {
 		done := make(chan struct{})
 		go func() {
 			defer close(done)
-			b.turn(t)
+			b.pollOnce(t)
 		}()
 		<-done
 		for range 3 {
 			turn()
-			b.turn(t)
+			b.pollOnce(t)
 		}
 		owners(t, []*member{a, b}, 1, 1)
 		testkit.Check(t, b.Close(t.Context()))
 		synctest.Wait()
 		turn()
-		testkit.Eq(t, "heard", a.news(), []string{"assigned [a-0 a-1]", "revoked [a-1]", "assigned [a-1]"})
+		testkit.Eq(t, "heard", a.listenerEvents(), []string{"assigned [a-0 a-1]", "revoked [a-1]", "assigned [a-1]"})
 	})
 }
 
-// E2, E5: a commit inside Revoked works, and who gets the partition goes on exactly there.
+// A commit inside Revoked works, and the next owner continues exactly there (E2, E5).
 func TestCommitInRevokedCoversWhatIsHandedOver(t *testing.T) {
 	for name, assignor := range assignors {
 		for how, commit := range map[string]func(t *testing.T, m *member) error{
 			"Commit":        func(t *testing.T, m *member) error { return m.Commit(t.Context()) },
-			"CommitRecords": func(t *testing.T, m *member) error { return m.CommitRecords(t.Context(), mine(m)...) },
+			"CommitRecords": func(t *testing.T, m *member) error { return m.CommitRecords(t.Context(), ownedRecords(m)...) },
 			"CommitAsync": func(t *testing.T, m *member) error {
 				done := make(chan error, 1)
 				m.CommitAsync(nil, func(_ stream.Offsets, err error) { done <- err })
@@ -139,15 +139,15 @@ func TestCommitInRevokedCoversWhatIsHandedOver(t *testing.T) {
 							}
 						}
 					}
-					settle(t, eng, a)
+					pollUntilStable(t, eng, a)
 					testkit.Eq(t, "read", len(a.got), 20)
-					settle(t, eng, a, b)
+					pollUntilStable(t, eng, a, b)
 					for _, p := range partitionsOf("a", 0, 4) {
 						fill(t, eng, p, 5, 8)
 					}
-					settle(t, eng, a, b)
+					pollUntilStable(t, eng, a, b)
 					testkit.Check(t, a.Close(t.Context()))
-					settle(t, eng, b)
+					pollUntilStable(t, eng, b)
 					if revoked == 0 {
 						t.Error("nothing was revoked")
 					}
@@ -160,8 +160,8 @@ func TestCommitInRevokedCoversWhatIsHandedOver(t *testing.T) {
 	}
 }
 
-// mine are the records that a member has read of what it has.
-func mine(m *member) (rs []stream.Record) {
+// ownedRecords are the records that a member has read of what it has.
+func ownedRecords(m *member) (rs []stream.Record) {
 	for _, r := range m.got {
 		if slices.Contains(m.Assignment(), tp(r.Topic, r.Partition)) {
 			rs = append(rs, r)
@@ -176,44 +176,44 @@ func TestCooperativeMembersReadOnDuringARebalance(t *testing.T) {
 		create(t, eng, "a", 9)
 		slow, a, late := newListener(t, eng, stream.ConsumerConfig{}), newListener(t, eng,
 			stream.ConsumerConfig{}), newListener(t, eng, stream.ConsumerConfig{})
-		settle(t, eng, slow, a)
+		pollUntilStable(t, eng, slow, a)
 		mine := a.Assignment()[0]
 		n := 0
 		goesOn := func(state string) {
 			t.Helper()
-			a.news()
+			a.listenerEvents()
 			for range 3 {
 				fill(t, eng, mine, n, n+2)
-				a.turn(t)
+				a.pollOnce(t)
 				testkit.Eq(t, "read while "+state, a.read(), numbers(n, n+2))
 				n += 2
 				testkit.Check(t, a.Commit(t.Context()))
 				testkit.Eq(t, "committed", committed(t, a, mine), int64(n))
-				testkit.Eq(t, "heard", a.news(), nil)
+				testkit.Eq(t, "heard", a.listenerEvents(), nil)
 			}
 			testkit.Eq(t, "state", groupOf(t, eng).State, state)
 		}
-		late.turn(t)
+		late.pollOnce(t)
 		goesOn("PreparingRebalance") // waits for the slow one
 		gone := newListener(t, eng, stream.ConsumerConfig{})
-		settle(t, eng, slow, a, late, gone)
+		pollUntilStable(t, eng, slow, a, late, gone)
 		mine = a.Assignment()[0]
 		n = int(endOf(t, eng, mine))
 		later := newListener(t, eng, stream.ConsumerConfig{})
-		later.turn(t)
-		late.turn(t)
-		a.turn(t)
-		slow.turn(t) // the last one that can join: it leads
+		later.pollOnce(t)
+		late.pollOnce(t)
+		a.pollOnce(t)
+		slow.pollOnce(t) // the last one that can join: it leads
 		testkit.Check(t, gone.Close(t.Context()))
 		goesOn("CompletingRebalance") // waits for its assignment
 		last := newListener(t, eng, stream.ConsumerConfig{})
-		last.turn(t)
-		goesOn("PreparingRebalance") // of another generation, before anybody has an assignment of the one that had begun
+		last.pollOnce(t)
+		goesOn("PreparingRebalance") // in another generation, before any member has an assignment from the interrupted one
 		ms := []*member{slow, a, late, later, last}
-		settle(t, eng, ms...)
+		pollUntilStable(t, eng, ms...)
 		owners(t, ms, 1, 2)
 		for _, m := range ms {
-			for _, s := range m.news() {
+			for _, s := range m.listenerEvents() {
 				if strings.HasPrefix(s, "lost") {
 					t.Errorf("%s", s)
 				}
@@ -222,7 +222,7 @@ func TestCooperativeMembersReadOnDuringARebalance(t *testing.T) {
 	})
 }
 
-// A panic in a listener is contained: the poll goes on, and so does the group.
+// A panic in a listener is contained: the poll continues, and so does the group.
 func TestListenerThatPanics(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 2)
@@ -231,13 +231,13 @@ func TestListenerThatPanics(t *testing.T) {
 			m.on = func(what string, _ []stream.TopicPartition) { panic(what) }
 		}
 		fill(t, eng, tp("a", 0), 0, 3)
-		settle(t, eng, a)
-		settle(t, eng, a, b)
+		pollUntilStable(t, eng, a)
+		pollUntilStable(t, eng, a, b)
 		owners(t, []*member{a, b}, 1, 1)
 		testkit.Eq(t, "read", a.read(), numbers(0, 3))
 		testkit.Check(t, a.Unsubscribe())
 		testkit.Check(t, a.Close(t.Context()))
-		settle(t, eng, b)
+		pollUntilStable(t, eng, b)
 		testkit.Eq(t, "owned", len(b.Assignment()), 2)
 	})
 }
@@ -281,10 +281,10 @@ func TestListenerDoesNotPoll(t *testing.T) {
 						testkit.Eq(t, "lag", testkit.Must(m.Lag(t.Context(), tp("a", 0)))(t)[tp("a", 0)].Records, 2)
 					}
 				}
-				lasts(t, "first poll", 0, func() { m.turn(t) })
+				wantDuration(t, "first poll", 0, func() { m.pollOnce(t) })
 				testkit.Eq(t, "read", m.read(), numbers(1, 3))
 				testkit.Eq(t, "paused", m.Paused(), []stream.TopicPartition{tp("a", 1)})
-				lasts(t, name, 0, func() { testkit.Check(t, call(t, m)) })
+				wantDuration(t, name, 0, func() { testkit.Check(t, call(t, m)) })
 				if name == "Subscribe" {
 					_, _ = m.Poll(t.Context(), 1)
 				}
@@ -316,7 +316,7 @@ func TestListenerChangesTheSubscription(t *testing.T) {
 						}
 					}
 				}
-				m.turn(t)
+				m.pollOnce(t)
 				testkit.Check(t, m.Unsubscribe())
 				testkit.Eq(t, "calls", calls, 1)
 			})
@@ -324,7 +324,7 @@ func TestListenerChangesTheSubscription(t *testing.T) {
 	}
 }
 
-// A listener hears of what its consumer has lost also if that does not poll any more, but closes.
+// A listener learns of what its consumer has lost even if that does not poll any more, but closes.
 func TestClosingConsumerHearsWhatItHasLost(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 1)
@@ -333,24 +333,24 @@ func TestClosingConsumerHearsWhatItHasLost(t *testing.T) {
 			func(m *member) error { return errors.Join(m.Unsubscribe(), m.Close(t.Context())) },
 		} {
 			m := newListener(t, eng, stream.ConsumerConfig{MaxPollInterval: limit})
-			m.turn(t)
+			m.pollOnce(t)
 			time.Sleep(2 * limit)
 			testkit.Check(t, end(m))
-			testkit.Eq(t, "heard", m.news(), []string{"assigned [a-0]", "lost [a-0]"})
+			testkit.Eq(t, "heard", m.listenerEvents(), []string{"assigned [a-0]", "lost [a-0]"})
 		}
 	})
 }
 
-// A busy is a member whose listener takes its time over one kind of news, after which it commits if partitions go. It
-// keeps what each partition was told of.
-type busy struct {
+// A busyMember is a member whose listener is slow for one kind of event, and then commits if partitions are removed. It
+// records the events of each partition.
+type busyMember struct {
 	*member
 	event   string // that takes its time
 	entered chan struct{}
 	life    map[stream.TopicPartition][]string
 }
 
-func nothing(*testing.T, *busy) {}
+func nothing(*testing.T, *busyMember) {}
 
 const atIt = 10 * time.Second // is how long the listener of a busy member takes
 
@@ -358,9 +358,9 @@ const atIt = 10 * time.Second // is how long the listener of a busy member takes
 // is called in it, in the end.
 func newBusy(
 	t *testing.T, eng *stream.Engine, event string, assignor stream.Assignor, other *member,
-	within func(t *testing.T, b *busy),
-) *busy {
-	b := &busy{event: event, entered: make(chan struct{}), life: map[stream.TopicPartition][]string{}}
+	within func(t *testing.T, b *busyMember),
+) *busyMember {
+	b := &busyMember{event: event, entered: make(chan struct{}), life: map[stream.TopicPartition][]string{}}
 	first := true
 	b.member = newListener(t, eng, stream.ConsumerConfig{
 		Assignors: []stream.Assignor{assignor}, ManualCommit: true, MaxPollInterval: limit,
@@ -395,7 +395,7 @@ func newBusy(
 }
 
 // poll polls once, on any goroutine.
-func (b *busy) poll(t *testing.T) error {
+func (b *busyMember) poll(t *testing.T) error {
 	rs, err := b.Poll(t.Context(), 0)
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -405,7 +405,7 @@ func (b *busy) poll(t *testing.T) error {
 
 // begin brings b's poll to the moment when the listener takes its time, beside another member whose loop reads all the
 // time, and which begins with start.
-func (b *busy) begin(t *testing.T, start func()) (polled chan error) {
+func (b *busyMember) begin(t *testing.T, start func()) (polled chan error) {
 	if b.event == "assigned" {
 		start()
 	}
@@ -439,18 +439,20 @@ func (b *busy) begin(t *testing.T, start func()) (polled chan error) {
 }
 
 var changes = map[string]struct {
-	call  func(t *testing.T, b *busy) error
+	call  func(t *testing.T, b *busyMember) error
 	waits bool // for a listener that runs
 	stays bool // in the group
 	ends  error
 }{
-	"Unsubscribe": {func(_ *testing.T, b *busy) error { return b.Unsubscribe() }, true, false, stream.ErrNoSubscription},
-	"Assign":      {func(_ *testing.T, b *busy) error { return b.Assign(tp("b", 0)) }, true, false, nil},
-	"Close":       {func(t *testing.T, b *busy) error { return b.Close(t.Context()) }, true, false, stream.ErrClosed},
-	"Subscribe":   {func(_ *testing.T, b *busy) error { return b.Subscribe("a") }, false, true, nil},
+	"Unsubscribe": {
+		func(_ *testing.T, b *busyMember) error { return b.Unsubscribe() }, true, false, stream.ErrNoSubscription,
+	},
+	"Assign":    {func(_ *testing.T, b *busyMember) error { return b.Assign(tp("b", 0)) }, true, false, nil},
+	"Close":     {func(t *testing.T, b *busyMember) error { return b.Close(t.Context()) }, true, false, stream.ErrClosed},
+	"Subscribe": {func(_ *testing.T, b *busyMember) error { return b.Subscribe("a") }, false, true, nil},
 }
 
-// onEvents runs fn for each kind of news, with an assignor that gives everything up in a rebalance, and with one that
+// onEvents runs fn for each kind of event, with an assignor that gives everything up in a rebalance, and with one that
 // does not.
 func onEvents(t *testing.T, fn func(t *testing.T, event string, assignor stream.Assignor)) {
 	for _, event := range []string{"assigned", "revoked", "lost"} {
@@ -461,10 +463,10 @@ func onEvents(t *testing.T, fn func(t *testing.T, event string, assignor stream.
 }
 
 // onBusy runs fn with a member whose listener takes its time, and with another one that reads all the time. In the end
-// each partition has had its news in turn, and each record one reader.
+// each partition has had its events in turn, and each record one reader.
 func onBusy(
-	t *testing.T, event string, assignor stream.Assignor, within func(t *testing.T, b *busy),
-	fn func(t *testing.T, b *busy, polled chan error, settled func(stays bool)),
+	t *testing.T, event string, assignor stream.Assignor, within func(t *testing.T, b *busyMember),
+	fn func(t *testing.T, b *busyMember, polled chan error, settled func(stays bool)),
 ) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 4)
@@ -525,19 +527,19 @@ func onBusy(
 	})
 }
 
-// E1, E2, F1: while a listener runs, calls of other goroutines that take the member out of its group wait for it:
-// nobody else has its partitions so long, a commit within Revoked counts, and each partition is told of once.
+// Calls from other goroutines that leave the group wait for a running listener. Until it returns no other member has
+// the partitions. A commit in Revoked counts, and each partition is reported once (E1, E2, F1).
 func TestCallsWaitForTheListener(t *testing.T) {
 	onEvents(t, func(t *testing.T, event string, assignor stream.Assignor) {
 		for name, change := range changes {
 			t.Run(name, func(t *testing.T) {
-				onBusy(t, event, assignor, nothing, func(t *testing.T, b *busy, polled chan error, settled func(bool)) {
+				onBusy(t, event, assignor, nothing, func(t *testing.T, b *busyMember, polled chan error, settled func(bool)) {
 					time.Sleep(time.Second)
 					var took time.Duration
 					if change.waits {
 						took = atIt - time.Second
 					}
-					lasts(t, name, took, func() { testkit.Check(t, change.call(t, b)) })
+					wantDuration(t, name, took, func() { testkit.Check(t, change.call(t, b)) })
 					<-polled
 					settled(change.stays)
 				})
@@ -546,17 +548,17 @@ func TestCallsWaitForTheListener(t *testing.T) {
 	})
 }
 
-// B4: a poll of another goroutine waits until the listener has returned, and no longer than its context.
+// A poll of another goroutine waits until the listener has returned, and no longer than its context (B4).
 func TestPollWaitsForTheListenerOfAnother(t *testing.T) {
 	onEvents(t, func(t *testing.T, event string, assignor stream.Assignor) {
-		onBusy(t, event, assignor, nothing, func(t *testing.T, b *busy, polled chan error, settled func(bool)) {
+		onBusy(t, event, assignor, nothing, func(t *testing.T, b *busyMember, polled chan error, settled func(bool)) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
-			lasts(t, "a poll that has less time", time.Second, func() {
+			wantDuration(t, "a poll that has less time", time.Second, func() {
 				_, err := b.Poll(ctx, 1)
 				wantErr(t, err, context.DeadlineExceeded)
 			})
-			lasts(t, "the poll", atIt-time.Second, func() {
+			wantDuration(t, "the poll", atIt-time.Second, func() {
 				testkit.Check(t, b.poll(t))
 			})
 			if err := <-polled; event != "lost" {
@@ -567,20 +569,20 @@ func TestPollWaitsForTheListenerOfAnother(t *testing.T) {
 	})
 }
 
-// F1: the same calls from within the listener wait for nobody, and are carried out; Poll is an error.
+// Calls that leave the group from within the listener take effect without waiting. Poll returns an error there (F1).
 func TestCallsFromWithinTheListener(t *testing.T) {
 	onEvents(t, func(t *testing.T, event string, assignor stream.Assignor) {
 		for name, change := range changes {
 			t.Run(name, func(t *testing.T) {
-				within := func(t *testing.T, b *busy) {
+				within := func(t *testing.T, b *busyMember) {
 					_, err := b.Poll(t.Context(), 1)
 					wantErr(t, err, stream.ErrRebalance)
-					lasts(t, name, 0, func() { testkit.Check(t, change.call(t, b)) })
+					wantDuration(t, name, 0, func() { testkit.Check(t, change.call(t, b)) })
 					if name == "Close" {
-						lasts(t, "Close again", 0, func() { testkit.Check(t, b.Close(t.Context())) })
+						wantDuration(t, "Close again", 0, func() { testkit.Check(t, b.Close(t.Context())) })
 					}
 				}
-				onBusy(t, event, assignor, within, func(t *testing.T, b *busy, polled chan error, settled func(bool)) {
+				onBusy(t, event, assignor, within, func(t *testing.T, b *busyMember, polled chan error, settled func(bool)) {
 					var late *stream.PollTimeoutError
 					if err := <-polled; err != nil && !errors.Is(err, change.ends) && !errors.As(err, &late) {
 						t.Errorf("the poll ends with %v", err)

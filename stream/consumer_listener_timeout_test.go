@@ -32,7 +32,7 @@ var handlers = map[string]handler{
 	"Records": func(t *testing.T, m *member, work func([]stream.Record)) time.Duration {
 		for r, err := range m.Records(t.Context()) {
 			testkit.Check(t, err)
-			if r.Offset == 1 { // the first one has been dealt with in no time
+			if r.Offset == 1 { // the first one has been processed in no time
 				work([]stream.Record{r})
 				break
 			}
@@ -49,10 +49,9 @@ var handlers = map[string]handler{
 	},
 }
 
-// A member that takes longer than MaxPollInterval over what it has in hand is out at that moment, no sooner: others
-// have its partitions at once and read from the committed offset, and nothing that it commits counts (E2). It hears of
-// it exactly: from Lost, and as an error that says what it had in hand. Then it joins again, and goes on at the
-// committed offset.
+// A member that exceeds MaxPollInterval is evicted at that moment, no sooner. Other members get its partitions
+// immediately and read from the committed offset, and its commits are refused (E2). It learns of this from Lost and
+// from an error that names the records in progress. Then it rejoins at the committed offset.
 func TestMemberThatDoesNotPollIsOut(t *testing.T) {
 	for name, handle := range handlers {
 		for _, borrow := range []bool{false, true} {
@@ -64,7 +63,7 @@ func TestMemberThatDoesNotPollIsOut(t *testing.T) {
 					slow := newListener(t, eng, c)
 					_ = testkit.Must(slow.Poll(t.Context(), 1))(t)
 					testkit.Check(t, slow.Seek(tp("a", 0), 0))
-					slow.news()
+					slow.listenerEvents()
 					id := slow.Group().MemberID
 					c.MaxWait = forever
 					var other *member
@@ -89,7 +88,7 @@ func TestMemberThatDoesNotPollIsOut(t *testing.T) {
 							wantErr(t, err, stream.ErrUnknownMember)
 						}
 						testkit.Eq(t, "committed", committed(t, other, tp("a", 0)), -1)
-						testkit.Eq(t, "heard while it does not poll", slow.news(), nil)
+						testkit.Eq(t, "heard while it does not poll", slow.listenerEvents(), nil)
 					})
 					if out < limit || out > limit+late {
 						t.Fatalf("out after %v, want %v and up to %v more", out, limit, late)
@@ -105,11 +104,11 @@ func TestMemberThatDoesNotPollIsOut(t *testing.T) {
 					if e.Elapsed < limit || e.Elapsed > limit+late {
 						t.Errorf("elapsed %v", e.Elapsed)
 					}
-					testkit.Eq(t, "heard", slow.news(), []string{"lost [a-0 a-1]"})
+					testkit.Eq(t, "heard", slow.listenerEvents(), []string{"lost [a-0 a-1]"})
 					testkit.Eq(t, "group", slow.Group().Generation, -1)
 
 					for range 5 { // the other one gives up one of the two
-						slow.turn(t)
+						slow.pollOnce(t)
 						time.Sleep(time.Nanosecond)
 					}
 					testkit.Eq(t, "joined again", len(slow.Assignment()), 1)
@@ -119,7 +118,7 @@ func TestMemberThatDoesNotPollIsOut(t *testing.T) {
 					fill(t, eng, tp("a", 0), 6, 7)
 					fill(t, eng, tp("a", 1), 6, 7)
 					time.Sleep(time.Nanosecond)
-					slow.turn(t)
+					slow.pollOnce(t)
 					testkit.Eq(t, "read", sortedValues(slow.read(), other.read()), []string{"6", "6"})
 				})
 			})
@@ -141,7 +140,7 @@ func (m *member) pollAll(t *testing.T) {
 	}
 }
 
-// A loop that is out of its group yields nothing more of what it has fetched.
+// A loop that is evicted from its group yields nothing more of what it has fetched.
 func TestLoopThatIsOutStopsDelivering(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 1)
@@ -163,12 +162,12 @@ func TestLoopThatIsOutStopsDelivering(t *testing.T) {
 			}
 		}
 		testkit.Eq(t, "yielded", got, []string{"0", "1", "2", "error", "0", "1", "2", "3"})
-		testkit.Eq(t, "heard", m.news(), []string{"assigned [a-0]", "lost [a-0]", "assigned [a-0]"})
+		testkit.Eq(t, "heard", m.listenerEvents(), []string{"assigned [a-0]", "lost [a-0]", "assigned [a-0]"})
 	})
 }
 
-// A loop that is slow on the whole, but with every record within the interval, is never out; neither is a poll that
-// waits longer than the interval. A listener has the interval too, and who hangs in it is out.
+// A slow loop is not evicted if each record takes less than the interval. Neither is a poll that waits longer than the
+// interval. A member that hangs in its listener is evicted.
 func TestSlowLoopWithFastRecordsStaysIn(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 1)
@@ -190,16 +189,16 @@ func TestSlowLoopWithFastRecordsStaysIn(t *testing.T) {
 				break
 			}
 		}
-		for len(m.turn(t)) > 0 {
+		for len(m.pollOnce(t)) > 0 {
 		}
-		lasts(t, "poll", 10*limit, func() { m.turn(t) })
+		wantDuration(t, "poll", 10*limit, func() { m.pollOnce(t) })
 		testkit.Eq(t, "generation", m.Group().Generation, 1)
 		l := newListener(t, eng, stream.ConsumerConfig{MaxPollInterval: limit})
 		testkit.Check(t, m.Close(t.Context()))
 		l.on = func(string, []stream.TopicPartition) { time.Sleep(limit - time.Millisecond) }
-		l.turn(t)
+		l.pollOnce(t)
 		time.Sleep(limit - time.Millisecond)
-		l.turn(t)
+		l.pollOnce(t)
 		testkit.Eq(t, "has", len(l.Assignment()), 1)
 		l.on = func(what string, _ []stream.TopicPartition) {
 			if what == "assigned" {
@@ -218,26 +217,26 @@ func TestSlowLoopWithFastRecordsStaysIn(t *testing.T) {
 	})
 }
 
-// What the error says was in hand is the record that was handed over last: not one of a partition that had none, nor
-// where somebody has sought since.
+// The poll timeout error names the last delivered record, not a partition without records or the target of a later
+// seek.
 func TestPollTimeoutNamesTheLastRecord(t *testing.T) {
 	for name, tc := range map[string]struct {
 		prepare func(t *testing.T, eng *stream.Engine, m *member)
 		want    stream.PollTimeoutError
 	}{
-		"nothing": {func(t *testing.T, eng *stream.Engine, m *member) { m.turn(t) }, stream.PollTimeoutError{Offset: -1}},
+		"nothing": {func(t *testing.T, eng *stream.Engine, m *member) { m.pollOnce(t) }, stream.PollTimeoutError{Offset: -1}},
 		"an empty partition": {func(t *testing.T, eng *stream.Engine, m *member) {
 			fill(t, eng, tp("a", 1), 0, 3)
-			m.turn(t)
+			m.pollOnce(t)
 		}, stream.PollTimeoutError{TopicPartition: tp("a", 1), Offset: 2}},
 		"an empty poll later": {func(t *testing.T, eng *stream.Engine, m *member) {
 			fill(t, eng, tp("a", 2), 0, 3)
-			m.turn(t)
-			m.turn(t)
+			m.pollOnce(t)
+			m.pollOnce(t)
 		}, stream.PollTimeoutError{TopicPartition: tp("a", 2), Offset: 2}},
 		"Seek": {func(t *testing.T, eng *stream.Engine, m *member) {
 			fill(t, eng, tp("a", 2), 0, 3)
-			m.turn(t)
+			m.pollOnce(t)
 			testkit.Check(t, m.Seek(tp("a", 2), 0))
 		}, stream.PollTimeoutError{TopicPartition: tp("a", 2), Offset: 2}},
 	} {
@@ -255,14 +254,14 @@ func TestPollTimeoutNamesTheLastRecord(t *testing.T) {
 				}
 				testkit.Eq(t, "error", *e, tc.want)
 				containsAll(t, err, e.Member, "16s")
-				m.turn(t)
+				m.pollOnce(t)
 				testkit.Eq(t, "is in again", len(m.Assignment()), 3)
 			})
 		})
 	}
 }
 
-// E6: who joins while another one is at work waits for it, but no longer than that one's interval.
+// A joining member waits for a busy one, at most for the busy member's poll interval (E6).
 func TestJoinWaitsForAMemberAtWorkAtMostItsInterval(t *testing.T) {
 	testkit.LongOnly(t, "takes over a second of CPU time")
 	for name, assignor := range assignors {
@@ -272,7 +271,7 @@ func TestJoinWaitsForAMemberAtWorkAtMostItsInterval(t *testing.T) {
 					create(t, eng, "a", 2)
 					c := stream.ConsumerConfig{MaxPollInterval: limit, Assignors: []stream.Assignor{assignor()}}
 					a := newMember(t, eng, c)
-					settle(t, eng, a)
+					pollUntilStable(t, eng, a)
 					begin := time.Now()
 					done := make(chan struct{})
 					go func() {
@@ -288,7 +287,7 @@ func TestJoinWaitsForAMemberAtWorkAtMostItsInterval(t *testing.T) {
 					c.MaxPollInterval = forever // its own does not matter
 					b := newMember(t, eng, c)
 					for len(b.Assignment()) == 0 && time.Since(begin) < 3*limit {
-						b.turn(t)
+						b.pollOnce(t)
 					}
 					if waited := time.Since(begin).Truncate(time.Millisecond); waited > min(work, limit)+2*time.Millisecond {
 						// one tick of the timer, one of the poll
@@ -296,7 +295,7 @@ func TestJoinWaitsForAMemberAtWorkAtMostItsInterval(t *testing.T) {
 						t.Errorf("waited %v", waited)
 					}
 					<-done
-					settle(t, eng, a, b)
+					pollUntilStable(t, eng, a, b)
 					owners(t, []*member{a, b}, 1, 1)
 				})
 			})
@@ -304,38 +303,38 @@ func TestJoinWaitsForAMemberAtWorkAtMostItsInterval(t *testing.T) {
 	}
 }
 
-// E6: a member that neither polls nor is watched by anybody else's poll is found out by the group too: a leader that
-// leaves its group without an assignment holds it up for its interval and no longer.
+// The group evicts a member that does not poll, even if no other poll watches it. A leader that sends no assignment
+// blocks the group only for its poll interval (E6).
 func TestLeaderThatStopsHoldsTheGroupUpForItsInterval(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 4)
 		c := stream.ConsumerConfig{MaxPollInterval: limit}
 		leader, a, gone := newMember(t, eng, c), newMember(t, eng, c), newMember(t, eng, c)
-		settle(t, eng, leader, a, gone)
+		pollUntilStable(t, eng, leader, a, gone)
 		late := newMember(t, eng, c)
-		late.turn(t)
-		a.turn(t)
-		leader.turn(t)
+		late.pollOnce(t)
+		a.pollOnce(t)
+		leader.pollOnce(t)
 		// now all have joined: the leader would make the assignment with its next poll
 		testkit.Check(t, gone.Close(t.Context()))
 		testkit.Eq(t, "state", groupOf(t, eng).State, "CompletingRebalance")
 		begin := time.Now()
 		for len(late.Assignment()) == 0 && time.Since(begin) < 3*limit {
 			time.Sleep(time.Millisecond)
-			a.turn(t)
-			late.turn(t)
+			a.pollOnce(t)
+			late.pollOnce(t)
 		}
 		testkit.Eq(t, "waited", time.Since(begin).Truncate(10*time.Millisecond), limit)
-		settle(t, eng, a, late)
+		pollUntilStable(t, eng, a, late)
 		owners(t, []*member{a, late}, 2, 2)
 		_, err := leader.Poll(t.Context(), 1)
 		wantErr(t, err, stream.ErrTimeout)
-		settle(t, eng, leader, a, late)
+		pollUntilStable(t, eng, leader, a, late)
 		owners(t, []*member{leader, a, late}, 1, 2)
 	})
 }
 
-// E6: when everybody has joined there is an assignment at once, also if who has led before is at work by then.
+// The assignment follows as soon as all members have joined, even if the former leader is busy (E6).
 func TestRebalanceDoesNotWaitForAFormerLeaderAtWork(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 6)
@@ -343,21 +342,21 @@ func TestRebalanceDoesNotWaitForAFormerLeaderAtWork(t *testing.T) {
 			newMember(t, eng, stream.ConsumerConfig{}), newMember(t, eng, stream.ConsumerConfig{}),
 			newMember(t, eng, stream.ConsumerConfig{}),
 		}
-		settle(t, eng, ms...)
+		pollUntilStable(t, eng, ms...)
 		for i, m := range ms {
 			if m.Group().MemberID == groupOf(t, eng).Leader {
 				ms[0], ms[i] = m, ms[0]
 			}
 		}
 		testkit.Check(t, ms[2].Close(t.Context()))
-		ms[0].turn(t) // has joined, and is at work
-		ms[1].turn(t)
+		ms[0].pollOnce(t) // has joined, and is at work
+		ms[1].pollOnce(t)
 		testkit.Eq(t, "state", groupOf(t, eng).State, "Stable")
-		testkit.Eq(t, "owned by who polls", len(ms[1].Assignment()), 3)
+		testkit.Eq(t, "owned by the polling member", len(ms[1].Assignment()), 3)
 	})
 }
 
-// What was borrowed is the caller's until its next poll, also when the member is out meanwhile, and when others have
+// What was borrowed is the caller's until its next poll, even when the member is out meanwhile, and when others have
 // its partitions.
 func TestBorrowedRecordsOutliveAnEviction(t *testing.T) {
 	for name, open := range map[string]func(t *testing.T) *stream.Engine{
@@ -376,22 +375,22 @@ func TestBorrowedRecordsOutliveAnEviction(t *testing.T) {
 				rs := testkit.Must(m.Poll(t.Context(), 0))(t)
 				other := newMember(t, eng, stream.ConsumerConfig{})
 				time.Sleep(2 * limit)
-				settle(t, eng, other)
+				pollUntilStable(t, eng, other)
 				testkit.Eq(t, "read by the other", other.read(), numbers(0, 3))
 				testkit.Check(t, other.Commit(t.Context()))
 				testkit.Check(t, eng.Admin().DeleteTopic(t.Context(), "a")) // and its files
-				settle(t, eng, other)
+				pollUntilStable(t, eng, other)
 				testkit.Eq(t, "borrowed", values(rs), numbers(0, 3))
 				_, err := m.Poll(t.Context(), 0)
 				wantErr(t, err, stream.ErrTimeout)
-				testkit.Eq(t, "heard", m.news(), []string{"assigned [a-0]", "lost [a-0]"})
+				testkit.Eq(t, "heard", m.listenerEvents(), []string{"assigned [a-0]", "lost [a-0]"})
 			})
 		})
 	}
 }
 
-// Of a loop the group may find out first that a record takes too long: when somebody waits for the member. It hears of
-// it no less.
+// If another member is waiting, the group may notice a slow record before the loop does. The loop still reports the
+// eviction.
 func TestLoopThatTheGroupFindsOutFirst(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 2)
@@ -416,10 +415,10 @@ func TestLoopThatTheGroupFindsOutFirst(t *testing.T) {
 			other.open(t, eng, stream.ConsumerConfig{MaxWait: time.Millisecond, MaxPollInterval: limit})
 			begin := time.Now()
 			for len(other.Assignment()) < 2 && time.Since(begin) < 2*limit {
-				other.turn(t)
+				other.pollOnce(t)
 			}
 			testkit.Eq(t, "the other one has them after", time.Since(begin).Truncate(10*time.Millisecond), limit)
 		}
-		testkit.Eq(t, "heard", m.news(), []string{"assigned [a-0 a-1]", "lost [a-0 a-1]"})
+		testkit.Eq(t, "heard", m.listenerEvents(), []string{"assigned [a-0 a-1]", "lost [a-0 a-1]"})
 	})
 }

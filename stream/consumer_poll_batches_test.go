@@ -62,7 +62,7 @@ func TestBatchesGather(t *testing.T) {
 }
 
 // A slice counts as unfinished while its body runs: Commit covers it, automatic commits do not. Left by break, it is
-// not covered by Close, and read again by the next member; the next loop goes on behind it.
+// not covered by Close, and read again by the next member; the next loop continues after it.
 func TestCommitsAroundABatch(t *testing.T) {
 	for name, tc := range map[string]struct {
 		inside bool // commit in the body of the second batch
@@ -115,8 +115,8 @@ func TestCommitsAroundABatch(t *testing.T) {
 	})
 }
 
-// Whatever goes wrong in one partition is yielded, also while records of another are being gathered, and the loop goes
-// on.
+// Whatever goes wrong in one partition is yielded, also while records of another are being gathered, and the loop
+// continues.
 func TestBatchesYieldErrorsThatComeWhileTheyGather(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 2)
@@ -183,8 +183,8 @@ func TestBatchesThatEndWhileTheyGather(t *testing.T) {
 	}
 }
 
-// A batch that is being gathered when its partition is given up is not yielded by who has lost it: it is read by who
-// has it now. The others are.
+// Records gathered from a partition that is then revoked go to the new owner and are not yielded. Those of other
+// partitions are yielded.
 func TestBatchOfAPartitionThatIsGivenUp(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 2)
@@ -201,30 +201,30 @@ func TestBatchOfAPartitionThatIsGivenUp(t *testing.T) {
 			break
 		}
 		b := <-late
-		settle(t, eng, b, a)
+		pollUntilStable(t, eng, b, a)
 		testkit.Eq(t, "read by the other", b.read(), numbers(0, 3))
 	})
 }
 
 // write2 appends one record with a key.
-func (g *timed) write2(to stream.TopicPartition) {
+func (g *timedDir) write2(to stream.TopicPartition) {
 	g.t.Helper()
 	g.writeWith(stream.ProducerConfig{}, to, 1, 0, func(_ int, r *stream.Record) { r.Key = []byte("k") })
 }
 
-// meddler is an interceptor that does what it is told.
-type meddler struct {
+// scriptedInterceptor is an interceptor that does what it is told.
+type scriptedInterceptor struct {
 	consume func(rs []stream.Record)
 	commit  func(o stream.Offsets)
 }
 
-func (m meddler) OnConsume(rs []stream.Record) {
+func (m scriptedInterceptor) OnConsume(rs []stream.Record) {
 	if m.consume != nil {
 		m.consume(rs)
 	}
 }
 
-func (m meddler) OnCommit(o stream.Offsets) {
+func (m scriptedInterceptor) OnCommit(o stream.Offsets) {
 	if m.commit != nil {
 		m.commit(o)
 	}

@@ -14,8 +14,8 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// looped has a topic "a" with ten records and a consumer of group g for the loops of these tests.
-func looped(t *testing.T, eng *stream.Engine, c stream.ConsumerConfig) stream.Consumer {
+// loopConsumer has a topic "a" with ten records and a consumer of group g for the loops of these tests.
+func loopConsumer(t *testing.T, eng *stream.Engine, c stream.ConsumerConfig) stream.Consumer {
 	t.Helper()
 	create(t, eng, "a", 1)
 	fill(t, eng, tp("a", 0), 0, 10)
@@ -23,8 +23,8 @@ func looped(t *testing.T, eng *stream.Engine, c stream.ConsumerConfig) stream.Co
 	return newConsumer(t, eng, c)
 }
 
-// take collects n values from a loop that it leaves by break.
-func take(t *testing.T, c stream.Consumer, n int) (got []string) {
+// takeValues collects n values from a loop that it leaves by break.
+func takeValues(t *testing.T, c stream.Consumer, n int) (got []string) {
 	t.Helper()
 	for r, err := range c.Records(t.Context()) {
 		testkit.Check(t, err)
@@ -36,11 +36,11 @@ func take(t *testing.T, c stream.Consumer, n int) (got []string) {
 }
 
 func TestLoopThatIsLeftGoesOnWithTheNextRecord(t *testing.T) {
-	onGrounds(t, func(t *testing.T, g *ground) {
-		c := looped(t, g.open(), stream.ConsumerConfig{})
-		testkit.Eq(t, "first loop", take(t, c, 3), numbers(0, 3))
+	onFileSystems(t, func(t *testing.T, g *testDir) {
+		c := loopConsumer(t, g.open(), stream.ConsumerConfig{})
+		testkit.Eq(t, "first loop", takeValues(t, c, 3), numbers(0, 3))
 		testkit.Eq(t, "position", testkit.Must(c.Position(tp("a", 0)))(t), 3)
-		testkit.Eq(t, "second loop", take(t, c, 2), numbers(3, 5))
+		testkit.Eq(t, "second loop", takeValues(t, c, 2), numbers(3, 5))
 		testkit.Eq(t, "poll", poll(t, c, 2), numbers(5, 7))
 		records := c.Records(t.Context())
 		for range 2 { // an iterator can be used again
@@ -50,13 +50,13 @@ func TestLoopThatIsLeftGoesOnWithTheNextRecord(t *testing.T) {
 				break
 			}
 		}
-		testkit.Eq(t, "rest", take(t, c, 1), numbers(9, 10))
+		testkit.Eq(t, "rest", takeValues(t, c, 1), numbers(9, 10))
 	})
 }
 
 func TestCommitInTheBodyCoversThisRecordAndNoneBehind(t *testing.T) {
-	onGrounds(t, func(t *testing.T, g *ground) {
-		c := looped(t, g.open(), stream.ConsumerConfig{ManualCommit: true})
+	onFileSystems(t, func(t *testing.T, g *testDir) {
+		c := loopConsumer(t, g.open(), stream.ConsumerConfig{ManualCommit: true})
 		for r, err := range c.Records(t.Context()) {
 			testkit.Check(t, err)
 			if r.Offset%2 == 0 {
@@ -71,8 +71,8 @@ func TestCommitInTheBodyCoversThisRecordAndNoneBehind(t *testing.T) {
 }
 
 func TestSeekInTheBodyIsObeyedAtOnce(t *testing.T) {
-	onGrounds(t, func(t *testing.T, g *ground) {
-		c := looped(t, g.open(), stream.ConsumerConfig{})
+	onFileSystems(t, func(t *testing.T, g *testDir) {
+		c := loopConsumer(t, g.open(), stream.ConsumerConfig{})
 		var got []string
 		for r, err := range c.Records(t.Context()) {
 			testkit.Check(t, err)
@@ -99,7 +99,7 @@ func TestPauseAndAssignInTheBodyAreObeyedAtOnce(t *testing.T) {
 	for _, how := range []string{"Pause", "Assign"} {
 		t.Run(how, func(t *testing.T) {
 			eng := streamtest.New(t)
-			c := looped(t, eng, stream.ConsumerConfig{})
+			c := loopConsumer(t, eng, stream.ConsumerConfig{})
 			create(t, eng, "b", 1)
 			var got []string
 			for r, err := range c.Records(t.Context()) {
@@ -129,7 +129,7 @@ func TestPauseAndAssignInTheBodyAreObeyedAtOnce(t *testing.T) {
 
 func TestLoopEndsWithItsContext(t *testing.T) {
 	eng := streamtest.New(t)
-	c := looped(t, eng, stream.ConsumerConfig{})
+	c := loopConsumer(t, eng, stream.ConsumerConfig{})
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	var got []string
@@ -148,8 +148,8 @@ func TestLoopEndsWithItsContext(t *testing.T) {
 }
 
 func TestLoopEndsWhenTheConsumerCloses(t *testing.T) {
-	onGrounds(t, func(t *testing.T, g *ground) {
-		c := looped(t, g.open(), stream.ConsumerConfig{})
+	onFileSystems(t, func(t *testing.T, g *testDir) {
+		c := loopConsumer(t, g.open(), stream.ConsumerConfig{})
 		var n int
 		var last error
 		closed := make(chan error, 1)
@@ -195,7 +195,7 @@ func TestLoopYieldsPartitionErrorsAndGoesOn(t *testing.T) {
 	testkit.Eq(t, "values", got, numbers(0, 3))
 }
 
-// Close commits what was handed over and dealt with: not records that were fetched and not yielded, and not the one
+// Close commits what was handed over and processed: not records that were fetched and not yielded, and not the one
 // whose body has not reached its end, however the loop is left. An explicit Commit covers the latter.
 func TestCloseDoesNotCommitAnUnfinishedBody(t *testing.T) {
 	for name, leave := range map[string]func(t *testing.T, c stream.Consumer){
@@ -244,7 +244,7 @@ func TestCloseDoesNotCommitAnUnfinishedBody(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			eng := streamtest.New(t)
-			c := looped(t, eng, stream.ConsumerConfig{})
+			c := loopConsumer(t, eng, stream.ConsumerConfig{})
 			leave(t, c)
 			testkit.Check(t, c.Close(t.Context()))
 			next := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest})
@@ -257,7 +257,7 @@ func TestCloseDoesNotCommitAnUnfinishedBody(t *testing.T) {
 // With a commit in the body the record counts, and Close does not take it back.
 func TestCommitInTheBodyThenCloseKeepsIt(t *testing.T) {
 	eng := streamtest.New(t)
-	c := looped(t, eng, stream.ConsumerConfig{})
+	c := loopConsumer(t, eng, stream.ConsumerConfig{})
 	for r, err := range c.Records(t.Context()) {
 		testkit.Check(t, err)
 		if r.Offset == 4 {
@@ -270,7 +270,7 @@ func TestCommitInTheBodyThenCloseKeepsIt(t *testing.T) {
 }
 
 func TestLoopReadsManyPartitionsInOrderOfEach(t *testing.T) {
-	onGrounds(t, func(t *testing.T, g *ground) {
+	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
 		create(t, eng, "a", 4)
 		for n := range int32(4) {
@@ -326,7 +326,7 @@ func TestLoopSurvivesAnAssignmentThatChangesBesideIt(t *testing.T) {
 	<-ended
 }
 
-// A Seek beside a loop is obeyed, also if it comes while the loop fetches: what was fetched from the old place is
+// A Seek beside a loop is obeyed, even if it comes while the loop fetches: what was fetched from the old place is
 // dropped.
 func TestSeekBesideALoopIsNotLost(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
@@ -374,8 +374,8 @@ func TestSeekBesideALoopIsNotLost(t *testing.T) {
 	})
 }
 
-// A Records loop drops the records that it has fetched ahead once the consumer learns that the partition has lost
-// them. It goes on with the records that have those offsets now.
+// A Records loop drops the records that it has fetched ahead once the consumer learns that the partition has lost them.
+// It continues with the records that have those offsets now.
 func TestRecordsLoopDropsLostRecords(t *testing.T) {
 	const durable = 2
 	for name, yielded := range map[string]int{
@@ -400,7 +400,7 @@ func TestRecordsLoopDropsLostRecords(t *testing.T) {
 						break
 					}
 					if got = append(got, string(r.Value)); len(got) == yielded {
-						lose(t, d.Sim, eng)
+						loseUnsynced(t, d.Sim, eng)
 						testkit.Eq(t, "log end after the failure", endOf(t, eng, tp("a", 0)), durable)
 						fill(t, eng, tp("a", 0), 100, 105)
 						testkit.Check(t, m.Commit(ctx)) // the consumer learns of the loss
@@ -413,9 +413,9 @@ func TestRecordsLoopDropsLostRecords(t *testing.T) {
 	}
 }
 
-// B1: what a loop has yielded with Borrow is the caller's until the next poll, also when the loop is left in the middle
-// of what it has fetched and the segment is deleted then. The next poll goes on with the record behind, or where the
-// log begins by now.
+// What a loop has yielded with Borrow is the caller's until the next poll, even when the loop is left in the middle of
+// what it has fetched and the segment is deleted then. The next poll continues with the following record, or where the
+// log begins by now (B1).
 func TestBorrowedRecordsOutliveTheLoop(t *testing.T) {
 	for _, deleted := range []bool{false, true} {
 		t.Run(map[bool]string{true: "segment deleted", false: "segment there"}[deleted], func(t *testing.T) {
@@ -446,7 +446,7 @@ func TestBorrowedRecordsOutliveTheLoop(t *testing.T) {
 	}
 }
 
-// A poll, or another loop, in a loop's body goes on behind the record in the body; nothing is passed over and nothing
+// A poll, or another loop, in a loop's body continues after the record in the body; nothing is skipped and nothing
 // comes twice.
 func TestPollInTheBodyOfALoop(t *testing.T) {
 	eng := streamtest.New(t)

@@ -15,8 +15,8 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// lasts fails the test unless f takes exactly d of virtual time.
-func lasts(t *testing.T, what string, d time.Duration, f func()) {
+// wantDuration fails the test unless f takes exactly d of virtual time.
+func wantDuration(t *testing.T, what string, d time.Duration, f func()) {
 	t.Helper()
 	begin := time.Now()
 	f()
@@ -25,7 +25,7 @@ func lasts(t *testing.T, what string, d time.Duration, f func()) {
 	}
 }
 
-// B4: a poll that finds nothing lasts MaxWait, to the millisecond, whatever it waits for.
+// A poll that finds nothing lasts MaxWait, to the millisecond, whatever it waits for (B4).
 func TestPollWaitsMaxWait(t *testing.T) {
 	for name, prepare := range map[string]func(t *testing.T, eng *stream.Engine, c stream.Consumer){
 		"at the end": func(t *testing.T, _ *stream.Engine, c stream.Consumer) { testkit.Check(t, c.Subscribe("a")) },
@@ -49,7 +49,7 @@ func TestPollWaitsMaxWait(t *testing.T) {
 					c := testkit.Must(eng.NewConsumer(t.Context(), stream.ConsumerConfig{MaxWait: set}))(t)
 					prepare(t, eng, c)
 					for range 3 {
-						lasts(t, "poll", want, func() { testkit.Eq(t, "records", len(poll(t, c, 9)), 0) })
+						wantDuration(t, "poll", want, func() { testkit.Eq(t, "records", len(poll(t, c, 9)), 0) })
 					}
 				}
 			})
@@ -57,7 +57,7 @@ func TestPollWaitsMaxWait(t *testing.T) {
 	}
 }
 
-// B4: data ends the wait at once.
+// Data ends the wait at once (B4).
 func TestPollReturnsWhenTheRecordComes(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 2)
@@ -80,14 +80,14 @@ func TestPollReturnsWhenTheRecordComes(t *testing.T) {
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 		defer cancel()
-		lasts(t, "poll with a deadline", 3*time.Second, func() {
+		wantDuration(t, "poll with a deadline", 3*time.Second, func() {
 			_, err := c.Poll(ctx, 1)
 			wantErr(t, err, context.DeadlineExceeded)
 		})
 	})
 }
 
-// A poll that waits takes in topics and partitions that are made meanwhile: "blocks until there is a record".
+// A waiting poll takes in topics and partitions that are created meanwhile: "blocks until there is a record".
 func TestPollThatWaitsTakesInWhatIsMade(t *testing.T) {
 	for name, add := range map[string]func(t *testing.T, eng *stream.Engine) stream.TopicPartition{
 		"topic": func(t *testing.T, eng *stream.Engine) stream.TopicPartition {
@@ -149,8 +149,7 @@ func TestTimeoutOfOnePollDoesNotEndTheNext(t *testing.T) {
 	})
 }
 
-// Records that are only written become durable SyncInterval after the first of them, and then those see them who read
-// what is durable.
+// Written records become durable, and visible to readers of durable records, SyncInterval after the first of them.
 func TestDurableReaderSeesWrittenRecordsAfterSyncInterval(t *testing.T) {
 	for _, interval := range []time.Duration{0, 50 * time.Millisecond, time.Minute} {
 		t.Run(interval.String(), func(t *testing.T) {
@@ -168,15 +167,15 @@ func TestDurableReaderSeesWrittenRecordsAfterSyncInterval(t *testing.T) {
 					time.Sleep(want / 2)
 					fill(t, eng, tp("a", 0), round, round+1)
 					var got []string
-					lasts(t, "poll", want-want/2, func() { got = poll(t, c, 9) })
+					wantDuration(t, "poll", want-want/2, func() { got = poll(t, c, 9) })
 					testkit.Eq(t, "records", len(got), 2)
 					time.Sleep(want * 3 / 2)
 				}
-				// A sync that somebody waits for covers what was written before.
+				// An explicit sync covers earlier writes.
 				fill(t, eng, tp("a", 0), 0, 5)
 				p := newProducer(t, eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()})
 				testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
-				lasts(t, "poll", 0, func() { testkit.Eq(t, "records", len(poll(t, c, 9)), 6) })
+				wantDuration(t, "poll", 0, func() { testkit.Eq(t, "records", len(poll(t, c, 9)), 6) })
 			}, streamtest.WithOptions(stream.Options{SyncInterval: interval}))
 		})
 	}
@@ -195,16 +194,16 @@ func TestManyUnsyncedBytesAreSyncedEarlier(t *testing.T) {
 		for range 3 {
 			send(9000)
 			send(9000)
-			lasts(t, "poll", 0, func() { testkit.Eq(t, "records", len(poll(t, c, 9)), 2) })
+			wantDuration(t, "poll", 0, func() { testkit.Eq(t, "records", len(poll(t, c, 9)), 2) })
 			synctest.Wait()
 		}
 		send(9000)
-		lasts(t, "poll", time.Minute, func() { testkit.Eq(t, "records", len(poll(t, c, 9)), 1) })
+		wantDuration(t, "poll", time.Minute, func() { testkit.Eq(t, "records", len(poll(t, c, 9)), 1) })
 	}, streamtest.WithOptions(stream.Options{SyncInterval: time.Minute, SyncBytes: 10_000}))
 }
 
-// A consumer passes over control records without a word, also where nothing follows: its position, and what it commits,
-// is the log end.
+// A consumer skips control records silently, also where nothing follows: its position, and what it commits, is the log
+// end.
 func TestControlRecordsAtTheEnd(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 1)
@@ -232,7 +231,7 @@ func TestControlRecordsAtTheEnd(t *testing.T) {
 
 // Borrowed records of one poll are all good until the next one, over batches, chunks and segments.
 func TestBorrowedRecordsOfOnePoll(t *testing.T) {
-	onGrounds(t, func(t *testing.T, g *ground) {
+	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
 		testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{SegmentBytes: 16 << 10}))
 		value := func(i int) []byte { return fmt.Appendf(nil, "%03d%0*d", i, 5000, i) }
@@ -253,7 +252,7 @@ func TestBorrowedRecordsOfOnePoll(t *testing.T) {
 	})
 }
 
-// A poll that has to wait for another one gives up when its context ends, and virtual time goes on meanwhile.
+// A poll that has to wait for another one gives up when its context ends, and virtual time continues meanwhile.
 func TestPollWaitsForAnotherNoLongerThanItsContext(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 1)
@@ -284,7 +283,7 @@ func TestPollOfAsManyAsThereAre(t *testing.T) {
 }
 
 func TestPollTakesUpToItsLimit(t *testing.T) {
-	onGrounds(t, func(t *testing.T, g *ground) {
+	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
 		create(t, eng, "a", 1)
 		fill(t, eng, tp("a", 0), 0, 1200)
@@ -365,7 +364,7 @@ func TestPollBoundsBytesButReturnsARecordOfAnySize(t *testing.T) {
 }
 
 func TestPollEndsWithItsContext(t *testing.T) {
-	onGrounds(t, func(t *testing.T, g *ground) {
+	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
 		create(t, eng, "a", 1)
 		c := newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}, Reset: stream.ResetEarliest, MaxWait: forever})
@@ -383,7 +382,7 @@ func TestPollEndsWithItsContext(t *testing.T) {
 }
 
 func TestPollIsWokenByARecord(t *testing.T) {
-	onGrounds(t, func(t *testing.T, g *ground) {
+	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
 		create(t, eng, "a", 2)
 		c := newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}, Reset: stream.ResetEarliest, MaxWait: forever})
@@ -397,8 +396,8 @@ func TestPollIsWokenByARecord(t *testing.T) {
 	})
 }
 
-// B4: with MinBytes a poll waits until so many bytes of the log are there, in all partitions together, and is woken at
-// once by the record that fills them; else it returns what there is when MaxWait has passed, exactly.
+// With MinBytes a poll waits until so many bytes of the log are there, in all partitions together, and is woken at once
+// by the record that fills them; else it returns what there is when MaxWait has passed, exactly (B4).
 func TestMinBytesWaitForSoMuch(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 3)
@@ -408,11 +407,11 @@ func TestMinBytesWaitForSoMuch(t *testing.T) {
 			report(t, err)
 		}
 		m := newMember(t, eng, stream.ConsumerConfig{MinBytes: 3000, MaxWait: 10 * time.Second})
-		lasts(t, "nothing", 10*time.Second, func() { testkit.Eq(t, "records", len(m.turn(t)), 0) })
+		wantDuration(t, "nothing", 10*time.Second, func() { testkit.Eq(t, "records", len(m.pollOnce(t)), 0) })
 		write(0, 1000)
-		lasts(t, "too little", 10*time.Second, func() { testkit.Eq(t, "records", len(m.turn(t)), 1) })
+		wantDuration(t, "too little", 10*time.Second, func() { testkit.Eq(t, "records", len(m.pollOnce(t)), 1) })
 		write(0, 4000)
-		lasts(t, "enough", 0, func() { testkit.Eq(t, "records", len(m.turn(t)), 1) })
+		wantDuration(t, "enough", 0, func() { testkit.Eq(t, "records", len(m.pollOnce(t)), 1) })
 		done := make(chan struct{})
 		go func() {
 			defer close(done)
@@ -421,7 +420,7 @@ func TestMinBytesWaitForSoMuch(t *testing.T) {
 				write(int32(i), 1000)
 			}
 		}()
-		lasts(t, "together", 6*time.Second, func() { testkit.Eq(t, "records", len(m.turn(t)), 3) })
+		wantDuration(t, "together", 6*time.Second, func() { testkit.Eq(t, "records", len(m.pollOnce(t)), 3) })
 		<-done
 		// What is paused does not count, and Resume wakes.
 		m.Pause(tp("a", 1))
@@ -430,16 +429,16 @@ func TestMinBytesWaitForSoMuch(t *testing.T) {
 			time.Sleep(3 * time.Second)
 			m.Resume(tp("a", 1))
 		}()
-		lasts(t, "resumed", 3*time.Second, func() { testkit.Eq(t, "records", len(m.turn(t)), 1) })
+		wantDuration(t, "resumed", 3*time.Second, func() { testkit.Eq(t, "records", len(m.pollOnce(t)), 1) })
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		lasts(t, "a deadline", time.Second, func() {
+		wantDuration(t, "a deadline", time.Second, func() {
 			_, err := m.Poll(ctx, 1)
 			wantErr(t, err, context.DeadlineExceeded)
 		})
 		testkit.Check(t, m.Close(t.Context()))
 		none := newMember(t, eng, stream.ConsumerConfig{MinBytes: 3000})
 		write(0, 10)
-		lasts(t, "no wait", 0, func() { testkit.Eq(t, "records", len(none.turn(t)), 1) })
+		wantDuration(t, "no wait", 0, func() { testkit.Eq(t, "records", len(none.pollOnce(t)), 1) })
 	})
 }

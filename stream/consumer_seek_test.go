@@ -10,7 +10,7 @@ import (
 )
 
 func TestSeekMovesThePosition(t *testing.T) {
-	onGrounds(t, func(t *testing.T, g *ground) {
+	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
 		create(t, eng, "a", 2)
 		p := newProducer(t, eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()})
@@ -63,7 +63,7 @@ func TestSeekMovesThePosition(t *testing.T) {
 }
 
 func TestSeekEndsAtTheDurableEndForWhoReadsDurable(t *testing.T) {
-	onGrounds(t, func(t *testing.T, g *ground) {
+	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open(func(o *stream.Options) { o.SyncInterval = forever })
 		create(t, eng, "a", 1)
 		p := newProducer(t, eng, stream.ProducerConfig{})
@@ -94,7 +94,7 @@ func TestSeekEndsAtTheDurableEndForWhoReadsDurable(t *testing.T) {
 	})
 }
 
-// Where a poll goes on, by reset policy and position. The log holds offsets 0 to 4. No log loses its start in this
+// Where a poll continues, by reset policy and position. The log holds offsets 0 to 4. No log loses its start in this
 // version, so no position can lie before it.
 func TestResetPolicyAppliesWhereTheLogHasNoSuchOffset(t *testing.T) {
 	const none = -1
@@ -122,7 +122,7 @@ func TestResetPolicyAppliesWhereTheLogHasNoSuchOffset(t *testing.T) {
 		{stream.ResetNone, 6, none, stream.ErrOffsetOutOfRange, false},
 	} {
 		t.Run(fmt.Sprintf("policy %d at %d", tc.reset, tc.seek), func(t *testing.T) {
-			onGrounds(t, func(t *testing.T, g *ground) {
+			onFileSystems(t, func(t *testing.T, g *testDir) {
 				eng := g.open()
 				create(t, eng, "a", 1)
 				fill(t, eng, tp("a", 0), 0, 5)
@@ -162,7 +162,7 @@ func TestResetPolicyAppliesWhereTheLogHasNoSuchOffset(t *testing.T) {
 }
 
 func TestCommittedOffsetComesBeforeTheResetPolicy(t *testing.T) {
-	onGrounds(t, func(t *testing.T, g *ground) {
+	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
 		create(t, eng, "a", 1)
 		fill(t, eng, tp("a", 0), 0, 5)

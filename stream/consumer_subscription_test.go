@@ -15,7 +15,7 @@ import (
 )
 
 func TestAssignReadsThesePartitionsAndKeepsPositionsOfThoseThatStay(t *testing.T) {
-	onGrounds(t, func(t *testing.T, g *ground) {
+	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
 		create(t, eng, "a", 2)
 		create(t, eng, "b", 1)
@@ -50,10 +50,10 @@ func TestAssignReadsThesePartitionsAndKeepsPositionsOfThoseThatStay(t *testing.T
 	})
 }
 
-// Topics and partitions that are made after the subscription are read from their first record, whatever the reset
+// Topics and partitions that are created after the subscription are read from their first record, whatever the reset
 // policy: nothing falls between their making and the poll that finds them.
 func TestSubscriptionTakesInWhatIsMadeLater(t *testing.T) {
-	onGrounds(t, func(t *testing.T, g *ground) {
+	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
 		for _, reset := range []stream.Reset{stream.ResetLatest, stream.ResetEarliest, stream.ResetNone} {
 			suffix := strconv.Itoa(int(reset))
@@ -123,8 +123,8 @@ func TestSubscribeRegexpMatchesWholeNames(t *testing.T) {
 	}
 }
 
-// B4: a call that waits for records lets another goroutine change what is read at once, in a group or not: a poll ends
-// without records, a loop goes on with what there is then.
+// A call that waits for records lets another goroutine change what is read at once, in a group or not: a poll ends
+// without records, a loop continues with what there is then (B4).
 func TestWaitingPollLetsTheSubscriptionChange(t *testing.T) {
 	type read func(t *testing.T, c stream.Consumer, yield func(n int, err error) bool)
 	polls := map[string]read{
@@ -178,7 +178,7 @@ func TestWaitingPollLetsTheSubscriptionChange(t *testing.T) {
 						})
 						time.Sleep(time.Second)
 						synctest.Wait()
-						lasts(t, to, 0, func() {
+						wantDuration(t, to, 0, func() {
 							if to == "Assign" {
 								testkit.Check(t, c.Assign(tp("b", 0)))
 								testkit.Check(t, <-ended)
@@ -197,8 +197,8 @@ func TestWaitingPollLetsTheSubscriptionChange(t *testing.T) {
 	}
 }
 
-// A member that is out since it did not poll hears of it from its next poll, once, though it subscribes in between, as
-// often as it likes: what it has in hand is somebody else's.
+// A member evicted for not polling gets the error once, from its next poll, however often it subscribes in between. Its
+// records in progress belong to another member.
 func TestSubscribeKeepsAnEvictionForThePoll(t *testing.T) {
 	for name, open := range map[string]func(testing.TB, *stream.Engine, stream.ConsumerConfig) *member{
 		"without a listener": newMember, "with a listener": newListener,
@@ -223,7 +223,7 @@ func TestSubscribeKeepsAnEvictionForThePoll(t *testing.T) {
 				testkit.Eq(t, "error", *late, stream.PollTimeoutError{
 					Member: id, TopicPartition: tp("a", 0), Offset: 1, Elapsed: late.Elapsed, Limit: limit,
 				})
-				settle(t, eng, m)
+				pollUntilStable(t, eng, m)
 				testkit.Eq(t, "assignment", m.Assignment(), []stream.TopicPartition{tp("a", 0)})
 				testkit.Eq(t, "read", m.read(), numbers(0, 3)) // nothing was committed
 			})
@@ -231,12 +231,12 @@ func TestSubscribeKeepsAnEvictionForThePoll(t *testing.T) {
 	}
 }
 
-// A subscription that fails does not leave the group with a member that nobody has.
+// A failed subscription leaves no orphaned member in the group.
 func TestFailedSubscriptionLeavesTheGroup(t *testing.T) {
-	onGrounds(t, func(t *testing.T, g *ground) {
+	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open(func(o *stream.Options) { o.AutoCreate = &stream.TopicConfig{} })
 		create(t, eng, "orders", 1)
-		// The name differs in case from one that is there: it can neither be found nor made.
+		// The name differs in case from one that is there: it can neither be found nor created.
 		if _, err := eng.NewConsumer(t.Context(), stream.ConsumerConfig{Group: "g", Topics: []string{"ORDERS"}}); err == nil {
 			t.Fatal("subscribed to ORDERS")
 		}
@@ -244,17 +244,16 @@ func TestFailedSubscriptionLeavesTheGroup(t *testing.T) {
 	})
 }
 
-// What is not subscribed to any more is not read any more, also while the group has something else to do and the member
-// still has it.
+// An unsubscribed topic is no longer read, even while a pending rebalance leaves it assigned.
 func TestNothingOfWhatIsNotSubscribedToAnyMore(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 2)
 		create(t, eng, "b", 2)
 		both := stream.ConsumerConfig{Topics: []string{"a", "b"}}
 		m, other := newMember(t, eng, both), newMember(t, eng, both)
-		settle(t, eng, m, other)
+		pollUntilStable(t, eng, m, other)
 		late := newMember(t, eng, both)
-		m.turn(t) // has joined, and the other one is at work
+		m.pollOnce(t) // has joined, and the other one is at work
 		for _, p := range append(partitionsOf("a", 0, 2), partitionsOf("b", 0, 2)...) {
 			fill(t, eng, p, 0, 1)
 		}
@@ -264,13 +263,13 @@ func TestNothingOfWhatIsNotSubscribedToAnyMore(t *testing.T) {
 		}
 		testkit.Check(t, m.Subscribe(keep))
 		for range 3 {
-			for _, r := range m.turn(t) {
+			for _, r := range m.pollOnce(t) {
 				testkit.Eq(t, "topic", r.Topic, keep)
 			}
 		}
 		testkit.Eq(t, "state", groupOf(t, eng).State, "PreparingRebalance")
 		testkit.Check(t, m.Subscribe("a", "b"))
-		settle(t, eng, m, other, late)
+		pollUntilStable(t, eng, m, other, late)
 		testkit.Eq(t, "read in the end", len(m.read())+len(other.read())+len(late.read()), 4)
 	})
 }

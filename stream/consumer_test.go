@@ -45,7 +45,7 @@ func TestLagBeforeTheLogStart(t *testing.T) {
 // Lag says how many records a reader has before it, exactly, over the holes that compaction leaves, and how old the
 // first of them is; pausing changes nothing.
 func TestLagIsExactOverHoles(t *testing.T) {
-	inTime(t, func(t *testing.T, g *timed) {
+	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		g.topic("a", stream.TopicConfig{
 			Partitions: 2, Cleanup: stream.CleanupCompact, Config: map[string]string{"min.cleanable.dirty.ratio": "0"},
 		})
@@ -111,7 +111,7 @@ func TestPauseKeepsRecordsBackAndResumeGivesThem(t *testing.T) {
 	testkit.Eq(t, "paused", c.Paused(), []stream.TopicPartition{tp("a", 0)})
 	testkit.Eq(t, "polled", poll(t, c, 10), []string{"2"})
 
-	// A poll that waits is woken by Resume.
+	// A waiting poll is woken by Resume.
 	blocked := newConsumer(t, eng, stream.ConsumerConfig{
 		Topics: []string{"a"}, Reset: stream.ResetEarliest, MaxWait: forever,
 	})
@@ -122,9 +122,9 @@ func TestPauseKeepsRecordsBackAndResumeGivesThem(t *testing.T) {
 	testkit.Eq(t, "resumed", values(<-got), []string{"1"})
 }
 
-// One partition that cannot be read does not stop the others; it is passed over until Seek or Resume.
+// One partition that cannot be read does not stop the others; it is skipped until Seek or Resume.
 func TestPartitionErrorStopsOnePartition(t *testing.T) {
-	onGrounds(t, func(t *testing.T, g *ground) {
+	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
 		create(t, eng, "a", 2)
 		fill(t, eng, tp("a", 0), 0, 1)

@@ -19,28 +19,28 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A place is where a batch lies.
-type place struct {
+// A batchLocation is where a batch lies.
+type batchLocation struct {
 	file       string
 	pos, size  int64
 	base, next int64
 }
 
-// A wreck is a directory on the disk that is damaged while no engine is open.
-type wreck struct {
+// A damagedDir is a directory on the disk that is damaged while no engine is open.
+type damagedDir struct {
 	t    *testing.T
 	dir  string
 	eng  *stream.Engine
-	seen *cleanings
+	seen *cleanerEvents
 }
 
-func newWreck(t *testing.T) *wreck {
-	w := &wreck{t: t, dir: t.TempDir(), seen: &cleanings{}}
+func newDamagedDir(t *testing.T) *damagedDir {
+	w := &damagedDir{t: t, dir: t.TempDir(), seen: &cleanerEvents{}}
 	t.Cleanup(func() { w.close() })
 	return w
 }
 
-func (w *wreck) open(change ...func(*stream.Options)) *stream.Engine {
+func (w *damagedDir) open(change ...func(*stream.Options)) *stream.Engine {
 	w.t.Helper()
 	o := stream.Options{MinFree: -1, Events: w.seen.events()}
 	for _, f := range change {
@@ -50,7 +50,7 @@ func (w *wreck) open(change ...func(*stream.Options)) *stream.Engine {
 	return w.eng
 }
 
-func (w *wreck) close() {
+func (w *damagedDir) close() {
 	w.t.Helper()
 	if w.eng != nil {
 		testkit.Check(w.t, w.eng.Close())
@@ -58,14 +58,14 @@ func (w *wreck) close() {
 	}
 }
 
-func (w *wreck) reopen(change ...func(*stream.Options)) *stream.Engine {
+func (w *damagedDir) reopen(change ...func(*stream.Options)) *stream.Engine {
 	w.t.Helper()
 	w.close()
 	return w.open(change...)
 }
 
 // write appends the records [first, end), each a batch of its own, whose values are their numbers.
-func (w *wreck) write(p stream.TopicPartition, first, end int) {
+func (w *damagedDir) write(p stream.TopicPartition, first, end int) {
 	w.t.Helper()
 	pr := newProducer(w.t, w.eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner(), Acks: stream.AcksWritten})
 	for i := first; i < end; i++ {
@@ -77,12 +77,12 @@ func (w *wreck) write(p stream.TopicPartition, first, end int) {
 }
 
 // path is that of a file of a partition.
-func (w *wreck) path(p stream.TopicPartition, name string) string {
+func (w *damagedDir) path(p stream.TopicPartition, name string) string {
 	return filepath.Join(w.dir, "topics", p.String(), name)
 }
 
 // files returns the paths of a partition's files with a suffix, in order.
-func (w *wreck) files(p stream.TopicPartition, suffix string) []string {
+func (w *damagedDir) files(p stream.TopicPartition, suffix string) []string {
 	w.t.Helper()
 	names := testkit.Must(filepath.Glob(w.path(p, "*"+suffix)))(w.t)
 	slices.Sort(names)
@@ -90,7 +90,7 @@ func (w *wreck) files(p stream.TopicPartition, suffix string) []string {
 }
 
 // batches walks a partition's segments.
-func (w *wreck) batches(p stream.TopicPartition) (ps []place) {
+func (w *damagedDir) batches(p stream.TopicPartition) (ps []batchLocation) {
 	w.t.Helper()
 	for _, file := range w.files(p, ".log") {
 		b := testkit.Must(os.ReadFile(file))(w.t)
@@ -100,7 +100,7 @@ func (w *wreck) batches(p stream.TopicPartition) (ps []place) {
 				break // reserved space
 			}
 			at := batch.Batch(b[pos : pos+n])
-			ps = append(ps, place{file, int64(pos), int64(n), at.BaseOffset(), at.LastOffset() + 1})
+			ps = append(ps, batchLocation{file, int64(pos), int64(n), at.BaseOffset(), at.LastOffset() + 1})
 			pos += n
 		}
 	}
@@ -108,10 +108,10 @@ func (w *wreck) batches(p stream.TopicPartition) (ps []place) {
 }
 
 // batch returns where the batch with an offset lies.
-func (w *wreck) batch(p stream.TopicPartition, offset int64) place {
+func (w *damagedDir) batch(p stream.TopicPartition, offset int64) batchLocation {
 	w.t.Helper()
 	bs := w.batches(p)
-	i := slices.IndexFunc(bs, func(b place) bool { return b.base <= offset && offset < b.next })
+	i := slices.IndexFunc(bs, func(b batchLocation) bool { return b.base <= offset && offset < b.next })
 	if i < 0 {
 		w.t.Fatalf("offset %d is in no file", offset)
 	}
@@ -119,30 +119,30 @@ func (w *wreck) batch(p stream.TopicPartition, offset int64) place {
 }
 
 // flip inverts a byte of a file, zero clears some.
-func (w *wreck) flip(file string, pos int64) {
+func (w *damagedDir) flip(file string, pos int64) {
 	w.t.Helper()
 	w.change(file, func(b []byte) []byte { b[pos] ^= 0xff; return b })
 }
 
-func (w *wreck) zero(file string, pos, n int64) {
+func (w *damagedDir) zero(file string, pos, n int64) {
 	w.t.Helper()
 	w.change(file, func(b []byte) []byte { clear(b[pos : pos+n]); return b })
 }
 
-func (w *wreck) change(file string, f func(b []byte) []byte) {
+func (w *damagedDir) change(file string, f func(b []byte) []byte) {
 	w.t.Helper()
 	b := testkit.Must(os.ReadFile(file))(w.t)
 	testkit.Check(w.t, os.WriteFile(file, f(b), 0o600))
 }
 
-// A reading is what a consumer gets of a partition from its start.
-type reading struct {
+// A readResult is what a consumer gets of a partition from its start.
+type readResult struct {
 	values []string
 	errs   []*stream.CorruptError
 }
 
 // read reads a partition to its end, over all damage that it is told of.
-func (w *wreck) read(p stream.TopicPartition) (got reading) {
+func (w *damagedDir) read(p stream.TopicPartition) (got readResult) {
 	w.t.Helper()
 	c := newConsumer(w.t, w.eng, stream.ConsumerConfig{Reset: stream.ResetEarliest})
 	defer func() { testkit.Check(w.t, c.Close(w.t.Context())) }()
@@ -164,7 +164,7 @@ func (w *wreck) read(p stream.TopicPartition) (got reading) {
 }
 
 // corrupt returns the facts of an error, which has to be one of damage.
-func (w *wreck) corrupt(err error) *stream.CorruptError {
+func (w *damagedDir) corrupt(err error) *stream.CorruptError {
 	w.t.Helper()
 	var ce *stream.CorruptError
 	if !errors.Is(err, stream.ErrCorrupt) || !errors.As(err, &ce) {
@@ -173,19 +173,19 @@ func (w *wreck) corrupt(err error) *stream.CorruptError {
 	return ce
 }
 
-// facts is a CorruptError without its reason.
-func facts(e *stream.CorruptError) string {
+// withoutReason is a CorruptError without its reason.
+func withoutReason(e *stream.CorruptError) string {
 	return fmt.Sprintf("%v [%d,%d) %s %d", e.TopicPartition, e.From, e.To, e.File, e.Pos)
 }
 
 // verify returns what Verify reports, in order.
-func (w *wreck) verify() (found []string) {
+func (w *damagedDir) verify() (found []string) {
 	w.t.Helper()
 	testkit.Check(w.t, w.eng.Verify(w.t.Context(), func(e *stream.CorruptError) {
 		if !errors.Is(e, stream.ErrCorrupt) || e.Reason == nil {
 			w.t.Errorf("%v has no reason", e)
 		}
-		found = append(found, strings.TrimSpace(facts(e)))
+		found = append(found, strings.TrimSpace(withoutReason(e)))
 	}))
 	return found
 }
@@ -195,22 +195,22 @@ func without(end, from, to int) []string {
 	return append(numbers(0, from), numbers(to, end)...)
 }
 
-// F7, A8: whatever is done to the bytes of some records, readers get a CorruptError with the partition, the offsets,
-// the file and the position, once each, and all other records; the other partition and appends do not notice.
-// SkipCorrupt ends it, durably.
+// Whatever is done to the bytes of some records, readers get a CorruptError with the partition, the offsets, the file
+// and the position, once each, and all other records; the other partition and appends do not notice. SkipCorrupt ends
+// it, durably (F7, A8).
 func TestDamagedRecords(t *testing.T) {
 	forms := map[string]struct {
 		from, to int64 // offsets
-		damage   func(w *wreck, a stream.TopicPartition)
+		damage   func(w *damagedDir, a stream.TopicPartition)
 	}{
-		"a flipped byte": {37, 38, func(w *wreck, a stream.TopicPartition) {
+		"a flipped byte": {37, 38, func(w *damagedDir, a stream.TopicPartition) {
 			b := w.batch(a, 37)
 			w.flip(b.file, b.pos+b.size-2)
 		}},
-		"a header":  {37, 38, func(w *wreck, a stream.TopicPartition) { b := w.batch(a, 37); w.flip(b.file, b.pos+20) }},
-		"a length":  {37, 38, func(w *wreck, a stream.TopicPartition) { b := w.batch(a, 37); w.flip(b.file, b.pos+11) }},
-		"an offset": {37, 38, func(w *wreck, a stream.TopicPartition) { b := w.batch(a, 37); w.flip(b.file, b.pos+7) }},
-		"the first of a segment": {-1, -1, func(w *wreck, a stream.TopicPartition) {
+		"a header":  {37, 38, func(w *damagedDir, a stream.TopicPartition) { b := w.batch(a, 37); w.flip(b.file, b.pos+20) }},
+		"a length":  {37, 38, func(w *damagedDir, a stream.TopicPartition) { b := w.batch(a, 37); w.flip(b.file, b.pos+11) }},
+		"an offset": {37, 38, func(w *damagedDir, a stream.TopicPartition) { b := w.batch(a, 37); w.flip(b.file, b.pos+7) }},
+		"the first of a segment": {-1, -1, func(w *damagedDir, a stream.TopicPartition) {
 			for _, b := range w.batches(a) {
 				if b.pos == 0 && b.base > 20 {
 					w.flip(b.file, 30)
@@ -218,29 +218,29 @@ func TestDamagedRecords(t *testing.T) {
 				}
 			}
 		}},
-		"zeros over three": {30, 33, func(w *wreck, a stream.TopicPartition) {
+		"zeros over three": {30, 33, func(w *damagedDir, a stream.TopicPartition) {
 			x, y := w.batch(a, 30), w.batch(a, 32)
 			w.zero(x.file, x.pos+1, y.pos+20-x.pos)
 		}},
-		"a segment of zeros": {-1, -1, func(w *wreck, a stream.TopicPartition) {
+		"a segment of zeros": {-1, -1, func(w *damagedDir, a stream.TopicPartition) {
 			f := w.files(a, ".log")[2]
 			w.change(f, func(b []byte) []byte { clear(b); return b })
 		}},
-		"a segment cut short": {-1, -1, func(w *wreck, a stream.TopicPartition) {
+		"a segment cut short": {-1, -1, func(w *damagedDir, a stream.TopicPartition) {
 			w.change(w.files(a, ".log")[2], func(b []byte) []byte { return b[:len(b)/2] })
 		}},
-		"an empty segment": {-1, -1, func(w *wreck, a stream.TopicPartition) {
+		"an empty segment": {-1, -1, func(w *damagedDir, a stream.TopicPartition) {
 			testkit.Check(w.t, os.Truncate(w.files(a, ".log")[2], 0))
 		}},
-		"a segment that is gone": {-1, -1, func(w *wreck, a stream.TopicPartition) {
+		"a segment that is gone": {-1, -1, func(w *damagedDir, a stream.TopicPartition) {
 			testkit.Check(w.t, os.Remove(w.files(a, ".log")[2]))
 		}},
 	}
 	for name, form := range forms {
 		t.Run(name, func(t *testing.T) {
-			w := newWreck(t)
+			w := newDamagedDir(t)
 			eng := w.open()
-			small(t, eng, "a", 2)
+			createWithSmallSegments(t, eng, "a", 2)
 			a, b := tp("a", 0), tp("a", 1)
 			w.write(a, 0, 100)
 			w.write(b, 0, 30)
@@ -251,7 +251,7 @@ func TestDamagedRecords(t *testing.T) {
 			// What is gone of the files is what may be missing.
 			got := w.read(a)
 			if len(got.errs) == 0 {
-				t.Fatal("nobody tells")
+				t.Fatal("the damage is not reported")
 			}
 			from, to := got.errs[0].From, got.errs[len(got.errs)-1].To
 			if form.from >= 0 {
@@ -268,8 +268,10 @@ func TestDamagedRecords(t *testing.T) {
 			}
 			for _, p := range was {
 				if p.base == from && name != "a segment that is gone" {
-					testkit.Eq(t, "place", facts(got.errs[0]),
-						facts(&stream.CorruptError{TopicPartition: a, From: from, To: got.errs[0].To, File: p.file, Pos: p.pos}))
+					testkit.Eq(t, "place", withoutReason(got.errs[0]),
+						withoutReason(&stream.CorruptError{
+							TopicPartition: a, From: from, To: got.errs[0].To, File: p.file, Pos: p.pos,
+						}))
 				}
 			}
 			again := w.read(a)
@@ -291,7 +293,7 @@ func TestDamagedRecords(t *testing.T) {
 			if to-from > 1 && len(got.errs) == 1 {
 				testkit.Check(t, eng.SkipCorrupt(t.Context(), a, from, from+1))
 				if len(w.read(a).errs) == 0 {
-					t.Error("half of the damage was given up, and nobody tells of the rest")
+					t.Error("half of the damage was given up, and the rest is not reported")
 				}
 			}
 			testkit.Check(t, eng.SkipCorrupt(t.Context(), a, from, to))
@@ -308,14 +310,14 @@ func TestDamagedRecords(t *testing.T) {
 	}
 }
 
-// A consumer that has paused a partition for its damage goes on by itself when that is given up: one that polls, one
-// that ranges over Records, and one with a group; the position has not moved meanwhile, and other partitions go on.
+// A consumer resumes a damaged partition by itself after SkipCorrupt: with Poll, with Records and in a group. Its
+// position has not moved, and other partitions continue meanwhile.
 func TestSkipCorruptResumesConsumers(t *testing.T) {
 	for _, borrow := range []bool{false, true} {
 		t.Run(fmt.Sprint("borrow ", borrow), func(t *testing.T) {
-			w := newWreck(t)
+			w := newDamagedDir(t)
 			eng := w.open()
-			small(t, eng, "a", 2)
+			createWithSmallSegments(t, eng, "a", 2)
 			a, b := tp("a", 0), tp("a", 1)
 			w.write(a, 0, 60)
 			w.write(b, 0, 5)
@@ -349,8 +351,8 @@ func TestSkipCorruptResumesConsumers(t *testing.T) {
 			if !errors.As(failed, &pe) {
 				t.Fatalf("error %v", failed)
 			}
-			testkit.Eq(t, "error", facts(w.corrupt(failed)),
-				facts(&stream.CorruptError{TopicPartition: a, From: 33, To: 34, File: at.file, Pos: at.pos}))
+			testkit.Eq(t, "error", withoutReason(w.corrupt(failed)),
+				withoutReason(&stream.CorruptError{TopicPartition: a, From: 33, To: 34, File: at.file, Pos: at.pos}))
 			testkit.Eq(t, "where", []any{pe.TopicPartition, pe.Offset}, []any{a, int64(33)})
 			testkit.Eq(t, "position", testkit.Must(polls.Position(a))(t), 33)
 			testkit.Eq(t, "paused", polls.Paused(), []stream.TopicPartition{a})
@@ -358,7 +360,7 @@ func TestSkipCorruptResumesConsumers(t *testing.T) {
 			testkit.Check(t, polls.Commit(ctx))
 			testkit.Eq(t, "committed", committed(t, polls, a), 33)
 
-			// The range goes on with the other partition, and with this one when it may.
+			// The range continues with the other partition, and with this one when it may.
 			ranges := newConsumer(t, eng, stream.ConsumerConfig{Reset: stream.ResetEarliest, Borrow: borrow, MaxWait: forever})
 			testkit.Check(t, ranges.Assign(a, b))
 			type step struct {
@@ -415,34 +417,34 @@ func TestSkipCorruptResumesConsumers(t *testing.T) {
 	}
 }
 
-// A8, A5: a log whose end is lost is not used: neither read nor written, and says which offsets are missing; given up,
-// it is, from behind them, and no offset is given twice.
+// A log with a lost tail refuses reads and writes and reports the missing offsets. After SkipCorrupt it continues after
+// them, so no offset is assigned twice (A8, A5).
 func TestLostEnd(t *testing.T) {
-	forms := map[string]func(w *wreck, a stream.TopicPartition){
-		"cut": func(w *wreck, a stream.TopicPartition) {
+	forms := map[string]func(w *damagedDir, a stream.TopicPartition){
+		"cut": func(w *damagedDir, a stream.TopicPartition) {
 			b := w.batch(a, 101)
 			testkit.Check(w.t, os.Truncate(b.file, b.pos+3))
 		},
-		"gone": func(w *wreck, a stream.TopicPartition) {
+		"gone": func(w *damagedDir, a stream.TopicPartition) {
 			f := w.files(a, ".log")
 			testkit.Check(w.t, os.Remove(f[len(f)-1]))
 		},
-		"two gone": func(w *wreck, a stream.TopicPartition) {
+		"two gone": func(w *damagedDir, a stream.TopicPartition) {
 			f := w.files(a, ".log")
 			testkit.Check(w.t, os.Remove(f[len(f)-1]))
 			testkit.Check(w.t, os.Remove(f[len(f)-2]))
 		},
-		"all gone": func(w *wreck, a stream.TopicPartition) { testkit.Check(w.t, os.RemoveAll(w.path(a, ""))) },
-		"zeroed": func(w *wreck, a stream.TopicPartition) {
+		"all gone": func(w *damagedDir, a stream.TopicPartition) { testkit.Check(w.t, os.RemoveAll(w.path(a, ""))) },
+		"zeroed": func(w *damagedDir, a stream.TopicPartition) {
 			b := w.batch(a, 101)
 			s, _ := os.Stat(b.file)
 			w.zero(b.file, b.pos, s.Size()-b.pos)
 		},
-		"empty": func(w *wreck, a stream.TopicPartition) {
+		"empty": func(w *damagedDir, a stream.TopicPartition) {
 			f := w.files(a, ".log")
 			testkit.Check(w.t, os.Truncate(f[len(f)-1], 0))
 		},
-		"half a byte": func(w *wreck, a stream.TopicPartition) {
+		"half a byte": func(w *damagedDir, a stream.TopicPartition) {
 			b := w.batch(a, 104)
 			testkit.Check(w.t, os.Truncate(b.file, b.pos+b.size-1))
 		},
@@ -450,9 +452,9 @@ func TestLostEnd(t *testing.T) {
 	for name, damage := range forms {
 		t.Run(name, func(t *testing.T) {
 			ctx := t.Context()
-			w := newWreck(t)
+			w := newDamagedDir(t)
 			eng := w.open()
-			small(t, eng, "a", 2)
+			createWithSmallSegments(t, eng, "a", 2)
 			a, b := tp("a", 0), tp("a", 1)
 			w.write(a, 0, 105)
 			w.write(b, 0, 10)
@@ -531,7 +533,7 @@ func TestLostEnd(t *testing.T) {
 }
 
 // damage inverts the last byte of the batch with an offset, while no engine is open, and returns the segment's path.
-func (g *timed) damage(p stream.TopicPartition, offset int64) string {
+func (g *timedDir) damage(p stream.TopicPartition, offset int64) string {
 	g.t.Helper()
 	dir := path.Join("/data/topics", p.String())
 	for _, i := range testkit.Must(g.fs.List(dir))(g.t) {
@@ -563,15 +565,15 @@ func (g *timed) damage(p stream.TopicPartition, offset int64) string {
 }
 
 // keepTime gives a file the modification time that it had: damage of a disk does not change it.
-func (g *timed) keepTime(name string, i vfs.Info) {
+func (g *timedDir) keepTime(name string, i vfs.Info) {
 	g.t.Helper()
 	testkit.Check(g.t, g.fs.SetModTime(name, i.ModTime))
 }
 
-// F7, A12: a damaged segment of a compacted topic is passed over and told once; the others are compacted as ever, in
-// this life of the engine and in later ones, and its bytes stay.
+// Compaction skips a damaged segment, leaves its bytes and reports it once. Other segments are compacted as usual, also
+// after restarts (F7, A12).
 func TestCompactionPassesOverDamage(t *testing.T) {
-	inTime(t, func(t *testing.T, g *timed) {
+	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		a, b := tp("a", 0), tp("b", 0)
 		config := stream.TopicConfig{
 			Cleanup: stream.CleanupCompact,
@@ -586,7 +588,7 @@ func TestCompactionPassesOverDamage(t *testing.T) {
 		size := testkit.Must(g.fs.Stat(file))(t).Size
 		g.open()
 		g.wait(30 * time.Minute)
-		testkit.Eq(t, "events before anybody has looked", len(g.seen.damages()), 0)
+		testkit.Eq(t, "events before the first read", len(g.seen.damages()), 0)
 		g.wait(45 * time.Minute)
 		testkit.Eq(t, "events", len(g.seen.damages()), 1)
 		d := g.seen.damages()[0]
@@ -641,7 +643,7 @@ func TestCompactionPassesOverDamage(t *testing.T) {
 		if n := count(); n > 35 {
 			t.Errorf("%d records are left", n)
 		}
-		// Given up, it is still nobody's to rewrite, and nobody is told again.
+		// After SkipCorrupt the segment is still not rewritten, and it is not reported again.
 		testkit.Check(t, g.eng.SkipCorrupt(t.Context(), a, 67, 68))
 		n := len(g.seen.damages())
 		g.keyed(a, 100, 5)
@@ -651,15 +653,15 @@ func TestCompactionPassesOverDamage(t *testing.T) {
 	})
 }
 
-// F7: damage does not keep retention from its work: a damaged segment goes when those around it do, by time and by
-// size, and by DeleteRecords.
+// Damage does not keep retention from its work: a damaged segment goes when those around it do, by time and by size,
+// and by DeleteRecords (F7).
 func TestRetentionPassesOverDamage(t *testing.T) {
 	for name, c := range map[string]stream.TopicConfig{
 		"time": {Retention: 4 * time.Hour}, "bytes": {RetentionBytes: 3000}, "deletion": {},
 		"both": {Retention: 4 * time.Hour, Cleanup: stream.CleanupCompactDelete},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inTime(t, func(t *testing.T, g *timed) {
+			inVirtualTime(t, func(t *testing.T, g *timedDir) {
 				a := tp("a", 0)
 				g.topic("a", stream.TopicConfig{})
 				g.writeWith(stream.ProducerConfig{}, a, 100, time.Minute, func(i int, r *stream.Record) {
@@ -682,7 +684,7 @@ func TestRetentionPassesOverDamage(t *testing.T) {
 					testkit.Eq(t, "log start", startOf(t, g.eng, a), 50)
 					testkit.Check(t, trim(g.eng, a, -1))
 				}
-				if start := startOf(t, g.eng, a); start < 72 { // behind the damage
+				if start := startOf(t, g.eng, a); start < 72 { // after the damage
 					t.Errorf("the log starts at %d", start)
 				}
 				testkit.Eq(t, "end", endOf(t, g.eng, a), 100)
@@ -699,8 +701,8 @@ func boolTo(b bool) int {
 	return 0
 }
 
-// B1: of a file that somebody else has cut short nothing is handed over that was not written, also if it was read whole
-// before.
+// A file truncated by another process never yields bytes that were not written, even if it was read in full before
+// (B1).
 func TestFileCutShortByAnother(t *testing.T) {
 	for _, size := range []int64{1000, 3000, 4500, 8000} {
 		dir := t.TempDir()
@@ -722,14 +724,14 @@ func TestFileCutShortByAnother(t *testing.T) {
 		if len(got) > 0 || err == nil {
 			t.Fatalf("cut to %d: %d records, error %v", size, len(got), err)
 		}
-		_ = eng.Close() // it cannot be closed in order
+		_ = eng.Close() // it cannot be closed cleanly
 	}
 }
 
-// A8, F7: damage that has been given up stays so: Verify reports it, and nobody calls the partition damaged again, nor
-// tells of it once more.
+// Skipped damage stays skipped. Verify lists it, but the partition is not marked damaged again and no new event is sent
+// (A8, F7).
 func TestSkippedDamageLeavesThePartitionHealthy(t *testing.T) {
-	inTime(t, func(t *testing.T, g *timed) {
+	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		a := tp("a", 0)
 		g.topic("a", stream.TopicConfig{})
 		g.write(a, 30, 0)
@@ -755,10 +757,9 @@ func TestSkippedDamageLeavesThePartitionHealthy(t *testing.T) {
 	})
 }
 
-// A8: a range that is given up stays given up when a smaller one with the same beginning is, at once and in later
-// lives.
+// Skipping a smaller range with the same start does not shrink a skipped range, before or after a restart (A8).
 func TestSkipDoesNotShrink(t *testing.T) {
-	inTime(t, func(t *testing.T, g *timed) {
+	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		a := tp("a", 0)
 		g.topic("a", stream.TopicConfig{})
 		g.write(a, 7, 0)
@@ -781,19 +782,19 @@ func TestSkipDoesNotShrink(t *testing.T) {
 	})
 }
 
-// A11, F7: damage between where a named producer is known to stand and its last record keeps neither retention nor
-// DeleteRecords from their work, and is told.
+// Damage between a named producer's saved state and its last record is reported, and blocks neither retention nor
+// DeleteRecords (A11, F7).
 func TestDamageOfANamedProducersRecordsStopsNothing(t *testing.T) {
-	for name, remove := range map[string]func(g *timed, a stream.TopicPartition) error{
-		"retention": func(g *timed, a stream.TopicPartition) error {
+	for name, remove := range map[string]func(g *timedDir, a stream.TopicPartition) error{
+		"retention": func(g *timedDir, a stream.TopicPartition) error {
 			g.alter("a", map[string]string{"retention.ms": "3600000"})
 			g.wait(24 * time.Hour)
 			return nil
 		},
-		"deletion": func(g *timed, a stream.TopicPartition) error { return trim(g.eng, a, -1) },
+		"deletion": func(g *timedDir, a stream.TopicPartition) error { return trim(g.eng, a, -1) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			inTime(t, func(t *testing.T, g *timed) {
+			inVirtualTime(t, func(t *testing.T, g *timedDir) {
 				a := tp("a", 0)
 				g.topic("a", stream.TopicConfig{})
 				// All at once: a roll makes records durable, and where the producer stands is recorded later.

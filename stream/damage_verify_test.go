@@ -19,10 +19,10 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// Verify finds nothing in a directory that is whole: with moved log starts, compacted topics, several lives, named
+// Verify finds nothing in a directory that is whole: with moved log starts, compacted topics, several restarts, named
 // producers; also beside producers, retention and compaction; and whether the engine was closed or killed.
 func TestVerifyOfAHealthyDirectory(t *testing.T) {
-	onGrounds(t, func(t *testing.T, g *ground) {
+	onFileSystems(t, func(t *testing.T, g *testDir) {
 		ctx := t.Context()
 		options := func(o *stream.Options) { o.CleanInterval = time.Millisecond }
 		eng := g.open(options)
@@ -31,8 +31,8 @@ func TestVerifyOfAHealthyDirectory(t *testing.T) {
 			testkit.Check(t, eng.Verify(context.Background(), func(e *stream.CorruptError) { t.Error(e) }))
 		}
 		verify()
-		small(t, eng, "plain", 2)
-		small(t, eng, "empty", 2)
+		createWithSmallSegments(t, eng, "plain", 2)
+		createWithSmallSegments(t, eng, "empty", 2)
 		testkit.Check(t, eng.Admin().CreateTopic(ctx, "old", stream.TopicConfig{SegmentBytes: 1 << 10, RetentionBytes: 4000}))
 		testkit.Check(t, eng.Admin().CreateTopic(ctx, "keys", stream.TopicConfig{
 			SegmentBytes: 1 << 10, Cleanup: stream.CleanupCompact, Config: map[string]string{"min.cleanable.dirty.ratio": "0"},
@@ -90,13 +90,14 @@ func TestVerifyOfAHealthyDirectory(t *testing.T) {
 	})
 }
 
-// F7: Verify reports every damage that was done, each once, with file, position and offsets, and nothing else: records,
-// indexes, time indexes, producer snapshots; also what was given up. Damage that it finds is the partition's state.
+// Verify reports every damage that was done, each once, with file, position and offsets, and nothing else: records,
+// indexes, time indexes, producer snapshots; also what was given up. Damage that it finds is the partition's state
+// (F7).
 func TestVerifyReportsAllDamage(t *testing.T) {
-	w := newWreck(t)
+	w := newDamagedDir(t)
 	eng := w.open()
 	for _, topic := range []string{"a", "b", "c", "whole"} {
-		small(t, eng, topic, 2)
+		createWithSmallSegments(t, eng, topic, 2)
 		for i := range int32(2) {
 			w.write(tp(topic, i), 0, 100)
 		}
@@ -107,7 +108,7 @@ func TestVerifyReportsAllDamage(t *testing.T) {
 	harm := func(p stream.TopicPartition, offset int64) {
 		at := w.batch(p, offset)
 		w.flip(at.file, at.pos+at.size-1)
-		want = append(want, facts(&stream.CorruptError{
+		want = append(want, withoutReason(&stream.CorruptError{
 			TopicPartition: p, From: at.base, To: at.next, File: at.file, Pos: at.pos,
 		}))
 	}
@@ -158,12 +159,12 @@ func TestVerifyReportsAllDamage(t *testing.T) {
 	}
 }
 
-// F7, A14: of files that only help, Verify says the file, and no offsets; readers do not notice.
+// For a damaged hint file, Verify reports the file and no offsets. Readers are unaffected (F7, A14).
 func TestVerifyReportsDamagedHints(t *testing.T) {
 	for _, suffix := range []string{".index", ".timeindex", ".snapshot"} {
 		for _, how := range []string{"flipped", "cut"} {
 			t.Run(suffix+" "+how, func(t *testing.T) {
-				w := newWreck(t)
+				w := newDamagedDir(t)
 				eng := w.open()
 				testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{
 					SegmentBytes: 4 << 10, Config: map[string]string{"index.interval.bytes": "256"},
@@ -188,7 +189,7 @@ func TestVerifyReportsDamagedHints(t *testing.T) {
 				if len(found) == 0 || !strings.Contains(strings.Join(found, "\n"), filepath.ToSlash(file)) {
 					// The engine may have made it anew when it was opened: then it is whole.
 					b := testkit.Must(os.ReadFile(file))(t)
-					t.Errorf("nobody tells; the file has %d bytes; reports %v", len(b), found)
+					t.Errorf("the damage is not reported; the file has %d bytes; reports %v", len(b), found)
 				}
 				for _, f := range found {
 					var from, to int64
@@ -225,15 +226,15 @@ func flipBit(t *testing.T, name string, at func(size int64) int64) {
 	testkit.Must(f.WriteAt(b[:], pos))(t)
 }
 
-// F7: damage of the metadata is reported too, without a partition and offsets: by Open, or, of what is damaged under a
-// running engine, by Verify.
+// Damage of the metadata is reported too, without a partition and offsets: by Open, or, of what is damaged under a
+// running engine, by Verify (F7).
 func TestVerifyReportsDamagedMetadata(t *testing.T) {
 	for _, running := range []bool{false, true} {
 		told := 0
 		for try := range 6 {
-			w := newWreck(t)
+			w := newDamagedDir(t)
 			eng := w.open()
-			small(t, eng, "a", 2)
+			createWithSmallSegments(t, eng, "a", 2)
 			w.write(tp("a", 0), 0, 100)
 			w.close()
 			w.open()
@@ -280,8 +281,8 @@ func TestVerifyReportsDamagedMetadata(t *testing.T) {
 	}
 }
 
-// F1, F7: a directory that somebody removes under a running engine is an error to its users, not their end: producers,
-// consumers, the cleaner and Verify return, and so does Close; the next engine begins anew or says what is missing.
+// Removing the directory of a running engine causes errors, not a crash. Producers, consumers, the cleaner, Verify and
+// Close return. The next engine starts empty or reports what is missing (F1, F7).
 func TestDirectoryRemovedUnderTheEngine(t *testing.T) {
 	if runtime.GOOS == "windows" {
 		t.Skip("files that are open cannot be removed")
@@ -344,7 +345,7 @@ func TestDirectoryRemovedUnderTheEngine(t *testing.T) {
 			failed := write(200)
 			wg.Wait()
 			if failed == 0 && what != "segments" {
-				t.Error("nobody tells")
+				t.Error("the damage is not reported")
 			}
 			_ = eng.Verify(ctx, func(*stream.CorruptError) {})
 			_, _ = eng.Admin().StartOffsets(ctx, tp("a", 0))

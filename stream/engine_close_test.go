@@ -129,9 +129,9 @@ func engineCalls(eng *stream.Engine) []call {
 	}
 }
 
-// F1: what is closed says so.
+// Every call returns ErrClosed after Close (F1).
 func TestEverythingIsErrClosedAfterClose(t *testing.T) {
-	onGrounds(t, func(t *testing.T, g *ground) {
+	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
 		create(t, eng, "a", 1)
 		fill(t, eng, tp("a", 0), 0, 5)
@@ -173,11 +173,11 @@ func TestEverythingIsErrClosedAfterClose(t *testing.T) {
 	})
 }
 
-// F1: a poll that waits gets ErrClosed, whether its consumer or its engine is closed, and how often.
+// A waiting poll gets ErrClosed, whether its consumer or its engine is closed, and how often (F1).
 func TestCloseEndsAPollThatWaits(t *testing.T) {
 	for _, how := range []string{"consumer", "engine", "both"} {
 		t.Run(how, func(t *testing.T) {
-			onGrounds(t, func(t *testing.T, g *ground) {
+			onFileSystems(t, func(t *testing.T, g *testDir) {
 				for _, visibility := range []stream.Visibility{stream.Published, stream.Durable} {
 					eng := g.reopen()
 					if visibility == stream.Published {
@@ -205,7 +205,7 @@ func TestCloseEndsAPollThatWaits(t *testing.T) {
 	}
 }
 
-// F1: a Close that finds another one running waits for it: when it returns, everything has ended.
+// A Close that finds another one running waits for it: when it returns, everything has ended (F1).
 func TestSecondCloseWaitsForTheFirst(t *testing.T) {
 	for name, closer := range map[string]func(eng *stream.Engine, p stream.Producer) error{
 		"producer": func(_ *stream.Engine, p stream.Producer) error { return p.Close(context.Background()) },
@@ -242,7 +242,7 @@ func TestSecondCloseWaitsForTheFirst(t *testing.T) {
 	}
 }
 
-// releaseSoon closes a channel when everybody who can run has had many turns. A test that is right never depends on how
+// releaseSoon closes a channel after every runnable goroutine has had many turns. A correct test never depends on how
 // many.
 func releaseSoon(release chan struct{}) {
 	for range 10_000 {
@@ -251,9 +251,9 @@ func releaseSoon(release chan struct{}) {
 	close(release)
 }
 
-// F1: the engine's Close waits for a consumer's Close that is committing, which then succeeds.
+// The engine's Close waits for a consumer's Close that is committing, which then succeeds (F1).
 func TestEngineCloseWaitsForAConsumersClose(t *testing.T) {
-	onSim(t, func(t *testing.T, g *ground) {
+	onSim(t, func(t *testing.T, g *testDir) {
 		eng := g.open(func(o *stream.Options) { o.SyncInterval = forever })
 		create(t, eng, "a", 1)
 		fill(t, eng, tp("a", 0), 0, 5)
@@ -284,8 +284,8 @@ func TestEngineCloseWaitsForAConsumersClose(t *testing.T) {
 	})
 }
 
-// F1: Close, a hundred times over, races with every call: nothing panics, hangs, leaks or fails otherwise than with
-// ErrClosed.
+// Close, a hundred times over, races with every call: nothing panics, hangs, leaks or fails otherwise than with
+// ErrClosed (F1).
 func TestCloseRacesWithAllCalls(t *testing.T) {
 	rounds := testkit.Size(4, 100)
 	for range rounds {
@@ -342,7 +342,7 @@ func TestCloseRacesWithAllCalls(t *testing.T) {
 
 // A record whose error does not match ErrOutcomeUnknown is not in the log; one that is acknowledged is.
 func TestErrorsDuringCloseTellWhatBecameOfTheRecord(t *testing.T) {
-	onSim(t, func(t *testing.T, g *ground) {
+	onSim(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
 		create(t, eng, "a", 1)
 		for round := range 60 {

@@ -88,9 +88,9 @@ func failing(sim *vfs.Sim, part string, kinds ...vfs.OpKind) {
 	})
 }
 
-// F4: a failed sync takes its partition offline, visibly, and nothing else. When the disk works again the partition
-// comes back by itself, with what was acknowledged as synced; of the rest the end may be gone, the leader epoch tells,
-// and producers and consumers go on.
+// A failed sync takes its partition offline, visibly, and nothing else. When the disk works again the partition comes
+// back by itself, with what was acknowledged as synced; of the rest the end may be gone, the leader epoch tells, and
+// producers and consumers continue (F4).
 func TestFailedPartitionComesBack(t *testing.T) {
 	inBubble(t, nil, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, seen *states) {
 		create(t, eng, "a", 2)
@@ -168,8 +168,8 @@ func TestFailedPartitionComesBack(t *testing.T) {
 	})
 }
 
-// F4: the metadata store fails and comes back in the same process: appends and reads go on meanwhile, what needs it
-// says so, and nothing that it had acknowledged is lost.
+// The metadata store fails and comes back in the same process: appends and reads continue meanwhile, what needs it says
+// so, and nothing that it had acknowledged is lost (F4).
 func TestMetadataStoreComesBack(t *testing.T) {
 	inBubble(t, nil, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, seen *states) {
 		create(t, eng, "a", 1)
@@ -207,8 +207,8 @@ func TestMetadataStoreComesBack(t *testing.T) {
 	})
 }
 
-// F4, A10: a topic whose creation or deletion failed with the store, its outcome unknown, is in the end what the store
-// says.
+// A topic whose creation or deletion failed with the store, its outcome unknown, is in the end what the store says (F4,
+// A10).
 func TestTopicsAfterTheMetadataStoreFailed(t *testing.T) {
 	for _, kind := range []vfs.OpKind{vfs.OpSync, vfs.OpWrite} {
 		inBubble(t, nil, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, seen *states) {
@@ -239,8 +239,8 @@ func TestTopicsAfterTheMetadataStoreFailed(t *testing.T) {
 	}
 }
 
-// F2: a full disk stops appends, visibly, and nothing else; the next append after space has returned succeeds by
-// itself.
+// A full disk stops appends, visibly, and nothing else; the next append after space has returned succeeds by itself
+// (F2).
 func TestFullDiskPasses(t *testing.T) {
 	const free = 8 << 20
 	inBubble(t, func(o *stream.Options) {
@@ -278,8 +278,8 @@ func TestFullDiskPasses(t *testing.T) {
 	})
 }
 
-// F2: with nothing kept free the disk is full to the last byte; the metadata store lives on what was held back for it,
-// and when that is used up it comes back with the space.
+// With nothing kept free the disk is full to the last byte; the metadata store lives on what was held back for it, and
+// when that is used up it comes back with the space (F2).
 func TestMetadataStoreOnAFullDisk(t *testing.T) {
 	const free = 4 << 20
 	inBubble(t, func(o *stream.Options) {
@@ -327,8 +327,8 @@ func TestMetadataStoreOnAFullDisk(t *testing.T) {
 	})
 }
 
-// lose makes partition a-0 fail and come back without what was not durable.
-func lose(t *testing.T, sim *vfs.Sim, eng *stream.Engine) {
+// loseUnsynced makes partition a-0 fail and come back without what was not durable.
+func loseUnsynced(t *testing.T, sim *vfs.Sim, eng *stream.Engine) {
 	t.Helper()
 	p := newProducer(t, eng, stream.ProducerConfig{})
 	failing(sim, "topics/a-0", vfs.OpSync)
@@ -339,8 +339,8 @@ func lose(t *testing.T, sim *vfs.Sim, eng *stream.Engine) {
 	testkit.Eq(t, "health", health(t, eng, tp("a", 0)).State, stream.PartitionOK)
 }
 
-// E3: a consumer that has read what a failed partition has lost commits no more than what was kept, by any verb, also
-// before it polls again: the group gets the records that take their place.
+// A consumer that has read records which a failed partition then lost commits only up to the surviving ones, by any
+// call, even before its next poll. The group gets the records that replace them (E3).
 func TestCommitAfterAPartitionFailed(t *testing.T) {
 	for _, verb := range []string{"Commit", "CommitRecords", "Close"} {
 		inBubble(t, nil, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, seen *states) {
@@ -357,7 +357,7 @@ func TestCommitAfterAPartitionFailed(t *testing.T) {
 			}
 			read := testkit.Must(c.Poll(ctx, 100))(t)
 			testkit.Eq(t, "read", len(read), 4)
-			lose(t, sim, eng)
+			loseUnsynced(t, sim, eng)
 			testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 2)
 			for range 4 {
 				testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("new")}))(t)
@@ -378,8 +378,8 @@ func TestCommitAfterAPartitionFailed(t *testing.T) {
 	}
 }
 
-// E3: offsets without a leader epoch are taken as they are, also after a partition has failed; a record that was lost
-// is not committed, however often it has failed since.
+// Offsets without a leader epoch are taken as they are, also after a partition has failed; a record that was lost is
+// not committed, however often it has failed since (E3).
 func TestCommitOfOffsetsAfterAPartitionFailed(t *testing.T) {
 	inBubble(t, nil, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, seen *states) {
 		ctx := t.Context()
@@ -394,7 +394,7 @@ func TestCommitOfOffsetsAfterAPartitionFailed(t *testing.T) {
 		}
 		read := testkit.Must(c.Poll(ctx, 10))(t)
 		for range 2 {
-			lose(t, sim, eng)
+			loseUnsynced(t, sim, eng)
 			for range 5 {
 				testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a"}))(t)
 			}
@@ -407,7 +407,7 @@ func TestCommitOfOffsetsAfterAPartitionFailed(t *testing.T) {
 	})
 }
 
-// A position that the caller sets after a partition has come back is where reading goes on.
+// A position that the caller sets after a partition has come back is where reading continues.
 func TestSeekAfterAPartitionFailed(t *testing.T) {
 	inBubble(t, nil, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, seen *states) {
 		ctx := t.Context()
@@ -418,7 +418,7 @@ func TestSeekAfterAPartitionFailed(t *testing.T) {
 		testkit.Check(t, c.SeekToStart())
 		testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a"}))(t)
 		testkit.Eq(t, "read", len(testkit.Must(c.Poll(ctx, 10))(t)), 1)
-		lose(t, sim, eng)
+		loseUnsynced(t, sim, eng)
 		for range 5 {
 			testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a"}))(t)
 		}
@@ -427,8 +427,8 @@ func TestSeekAfterAPartitionFailed(t *testing.T) {
 	})
 }
 
-// F4: while the metadata store is down, a partition that has to be opened first keeps nobody from reading the others,
-// and polls do not spin.
+// While the metadata store is down, a partition that has to be opened first does not block reads of the others, and
+// polls do not spin (F4).
 func TestPollWhileTheMetadataStoreIsDown(t *testing.T) {
 	inBubble(t, nil, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, seen *states) {
 		ctx := t.Context()
@@ -453,8 +453,8 @@ func TestPollWhileTheMetadataStoreIsDown(t *testing.T) {
 	})
 }
 
-// A2, F4: what was acknowledged as synced before a loss of power is there after a sync has failed in the next life too,
-// whatever the two share a sector with.
+// Records acknowledged as synced before a power cut survive a failed sync after the restart, even if they share a
+// sector with later ones (A2, F4).
 func TestSyncFailsInTheLifeAfterALossOfPower(t *testing.T) {
 	for _, appended := range []int{0, 1, 3} { // written, not synced, before the power goes
 		for cut := range testkit.Size[uint64](10, 30) {

@@ -15,8 +15,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// everything describes every file below dir: name, size, time of last change and content.
-func everything(t testing.TB, dir string) string {
+// snapshotDir describes every file below dir: name, size, time of last change and content.
+func snapshotDir(t testing.TB, dir string) string {
 	t.Helper()
 	var b strings.Builder
 	testkit.Check(t, filepath.WalkDir(dir, func(name string, d fs.DirEntry, err error) error {
@@ -46,8 +46,8 @@ func openReadOnly(t testing.TB, dir string) *stream.Engine {
 	return eng
 }
 
-// F5: a directory that is opened read only, closed in order before or not, shows its records and committed offsets, and
-// not a byte of it changes.
+// A directory that is opened read only, closed cleanly before or not, shows its records and committed offsets, and not
+// a byte of it changes (F5).
 func TestReadOnlyWritesNothing(t *testing.T) {
 	dir := t.TempDir()
 	eng := testkit.Must(stream.Open(dir, nil))(t)
@@ -61,7 +61,7 @@ func TestReadOnlyWritesNothing(t *testing.T) {
 	killed := copyTree(t, dir)
 	testkit.Check(t, eng.Close())
 	for what, dir := range map[string]string{"closed": dir, "killed": killed} {
-		before := everything(t, dir)
+		before := snapshotDir(t, dir)
 		eng := openReadOnly(t, dir)
 		testkit.Eq(t, what, values(readAll(t, eng, tp("a", 0))), numbers(0, 100))
 		c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}})
@@ -84,7 +84,7 @@ func TestReadOnlyWritesNothing(t *testing.T) {
 		testkit.Check(t, eng.Verify(t.Context(), func(d *stream.CorruptError) { t.Errorf("%s: %v", what, d) }))
 		testkit.Check(t, c.Close(t.Context()))
 		testkit.Check(t, eng.Close())
-		testkit.Eq(t, what+": directory", everything(t, dir), before)
+		testkit.Eq(t, what+": directory", snapshotDir(t, dir), before)
 	}
 }
 
@@ -121,7 +121,7 @@ func TestReadOnlyBesideAWriter(t *testing.T) {
 	testkit.Check(t, c.Close(t.Context()))
 }
 
-// A directory that is not there, or has no engine in it, is not made.
+// A directory that is not there, or has no engine in it, is not created.
 func TestReadOnlyMakesNothing(t *testing.T) {
 	dir := t.TempDir()
 	for _, d := range []string{dir, filepath.Join(dir, "missing")} {
@@ -132,9 +132,9 @@ func TestReadOnlyMakesNothing(t *testing.T) {
 	testkit.Eq(t, "files", len(testkit.Must(os.ReadDir(dir))(t)), 0)
 }
 
-// An engine that is read only lists the transactions and producers that the engine which wrote the directory did, also
-// after kill -9, and not a byte changes. Beside that engine it lists the producers, which the logs know; the
-// transactional ids are ErrLocked.
+// A read-only engine lists the transactions and producers that the engine which wrote the directory did, also after
+// kill -9, and not a byte changes. Beside that engine it lists the producers, which the logs know; the transactional
+// ids are ErrLocked.
 func TestReadOnlyListsTransactionsAndProducers(t *testing.T) {
 	dir := t.TempDir()
 	eng := testkit.Must(stream.Open(dir, nil))(t)
@@ -173,18 +173,18 @@ func TestReadOnlyListsTransactionsAndProducers(t *testing.T) {
 	wantErr(t, err, stream.ErrLocked)
 
 	killed := copyTree(t, dir)
-	before := everything(t, killed)
+	before := snapshotDir(t, killed)
 	after := openReadOnly(t, killed)
 	testkit.Eq(t, "transactions", transactions(after), ids)
 	testkit.Eq(t, "producers", producers(after), writers)
 	testkit.Eq(t, "producers of one partition", testkit.Must(after.Admin().Producers(t.Context(), tp("a", 0)))(t),
 		writers[:1])
-	testkit.Eq(t, "directory", everything(t, killed), before)
+	testkit.Eq(t, "directory", snapshotDir(t, killed), before)
 }
 
-// F5: a long poll of an engine that is read only sees soon what another engine appends.
+// A long poll of a read-only engine sees soon what another engine appends (F5).
 func TestReadOnlyPollSeesWhatAnotherEngineAppends(t *testing.T) {
-	inTime(t, func(t *testing.T, g *timed) {
+	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		a := tp("a", 0)
 		g.topic("a", stream.TopicConfig{})
 		g.write(a, 1, 0)
@@ -209,10 +209,10 @@ func TestReadOnlyPollSeesWhatAnotherEngineAppends(t *testing.T) {
 	})
 }
 
-// F5: the cleaner of an engine that is read only does nothing: no byte, no warning and no event of the clock, whatever
-// is too old or deleted.
+// The cleaner of a read-only engine does nothing: no byte, no warning and no event of the clock, whatever is too old or
+// deleted (F5).
 func TestReadOnlyEngineCleansNothing(t *testing.T) {
-	inTime(t, func(t *testing.T, g *timed) {
+	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		a := tp("a", 0)
 		g.topic("a", stream.TopicConfig{Retention: time.Hour})
 		g.write(a, 30, 0)

@@ -25,7 +25,7 @@ const firstSegment = "/data/topics/t-0/00000000000000000000.log"
 // background sync. Record 239 has a flipped bit.
 func killedWithFlippedBit(t *testing.T) *vfs.Sim {
 	sim := vfs.NewSim(1)
-	w := &wreck{t: t, dir: "/data", seen: &cleanings{}}
+	w := &damagedDir{t: t, dir: "/data", seen: &cleanerEvents{}}
 	defer w.close()
 	create(t, w.open(func(o *stream.Options) { o.FS, o.SyncInterval = sim, time.Hour }), "t", 1)
 	p := newProducer(t, w.eng, stream.ProducerConfig{})
@@ -42,14 +42,14 @@ func killedWithFlippedBit(t *testing.T) *vfs.Sim {
 	return killed
 }
 
-// After a kill, a flipped bit costs its batch and not the records behind it, nor those that are appended later.
+// After a kill, a flipped bit costs its batch and not the records after it, nor those that are appended later.
 func TestFlippedBitAfterAKillIsDamage(t *testing.T) {
-	sim, w := killedWithFlippedBit(t), newWreck(t)
+	sim, w := killedWithFlippedBit(t), newDamagedDir(t)
 	w.dir = "/data"
 	onDisk := func(o *stream.Options) { o.FS, o.SyncInterval = sim, time.Hour }
 	w.open(onDisk)
 	testkit.Eq(t, "events at open", len(w.seen.corrupt), 1)
-	testkit.Eq(t, "Verify", w.verify(), []string{facts(w.seen.corrupt[0])})
+	testkit.Eq(t, "Verify", w.verify(), []string{withoutReason(w.seen.corrupt[0])})
 	got := w.read(tp("t", 0))
 	testkit.Eq(t, "records", got.values, without(300, 239, 240))
 	testkit.Eq(t, "errors", len(got.errs), 1)
@@ -61,7 +61,7 @@ func TestFlippedBitAfterAKillIsDamage(t *testing.T) {
 	testkit.Eq(t, "after a loss of power", values(readAll(t, w.eng, tp("t", 0))), without(301, 239, 240))
 }
 
-// Where pages may have been lost, a bad batch ends the log. Events, the log and Verify say what was whole behind it.
+// Where pages may have been lost, a bad batch ends the log. Events, the log and Verify say what was whole after it.
 func TestWholeBatchesBehindACutAreReported(t *testing.T) {
 	for name, losePages := range map[string]func(*testing.T, *vfs.Sim) *vfs.Sim{
 		"loss of power": func(_ *testing.T, sim *vfs.Sim) *vfs.Sim { return sim.Cut(vfs.Cut{}) },
@@ -73,7 +73,7 @@ func TestWholeBatchesBehindACutAreReported(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			sim, w := losePages(t, killedWithFlippedBit(t)), newWreck(t)
+			sim, w := losePages(t, killedWithFlippedBit(t)), newDamagedDir(t)
 			w.dir = "/data"
 			var logged strings.Builder
 			var file string
@@ -112,8 +112,8 @@ func brokerBatch(offset int64, epoch int32, s batch.Stamp) []byte {
 }
 
 // withBrokerFiles returns a closed directory whose partition t-0 has been given these files.
-func withBrokerFiles(t *testing.T, files map[string][]byte) *wreck {
-	w := newWreck(t)
+func withBrokerFiles(t *testing.T, files map[string][]byte) *damagedDir {
+	w := newDamagedDir(t)
 	create(t, w.open(), "t", 2)
 	w.close()
 	testkit.Check(t, os.Mkdir(w.path(tp("t", 0), ""), 0o700))
@@ -135,7 +135,7 @@ func TestBrokerFilesAreRefused(t *testing.T) {
 		_, err := w.open().Admin().EndOffsets(t.Context(), tp("t", 0))
 		wantErr(t, err, stream.ErrUnsupported)
 		containsAll(t, err, reason, name)
-		testkit.Eq(t, "Verify", w.verify(), []string{facts(w.corrupt(err))})
+		testkit.Eq(t, "Verify", w.verify(), []string{withoutReason(w.corrupt(err))})
 		w.write(tp("t", 1), 0, 1)
 		w.close()
 		testkit.Eq(t, "the file", testkit.Must(os.ReadFile(w.path(tp("t", 0), name)))(t), segment)
@@ -164,7 +164,7 @@ func TestBrokerSnapshotHidesNoAbort(t *testing.T) {
 
 // A partition that is moved away after a kill, before its first recovery point, does not pass for an empty one.
 func TestDirectoryMovedAfterAKillIsMissed(t *testing.T) {
-	sim, w := killedWithFlippedBit(t), newWreck(t)
+	sim, w := killedWithFlippedBit(t), newDamagedDir(t)
 	w.dir = "/data"
 	testkit.Check(t, sim.Rename("/data/topics/t-0", "/elsewhere"))
 	_, err := w.open(func(o *stream.Options) { o.FS = sim }).Admin().EndOffsets(t.Context(), tp("t", 0))

@@ -40,8 +40,8 @@ func holdEngine(dir string) {
 	os.Exit(0)
 }
 
-// F6: a second opener gets ErrLocked with the holder's pid at once, and the directory is free when the first has
-// closed.
+// A second opener gets ErrLocked with the holder's pid at once, and the directory is free when the first has closed
+// (F6).
 func TestSecondOpenerGetsErrLocked(t *testing.T) {
 	locked := func(t *testing.T, err error, pid int) {
 		t.Helper()
@@ -55,7 +55,7 @@ func TestSecondOpenerGetsErrLocked(t *testing.T) {
 		}
 	}
 	t.Run("in this process", func(t *testing.T) {
-		onGrounds(t, func(t *testing.T, g *ground) {
+		onFileSystems(t, func(t *testing.T, g *testDir) {
 			g.open()
 			o := stream.Options{FS: g.fs}
 			_, err := stream.Open(g.dir, &o)
@@ -83,7 +83,7 @@ func TestSecondOpenerGetsErrLocked(t *testing.T) {
 // Everything that was acknowledged is found again, by the same name, at the same offset, whatever opens and closes lie
 // between.
 func TestReopenFindsEverything(t *testing.T) {
-	onGrounds(t, func(t *testing.T, g *ground) {
+	onFileSystems(t, func(t *testing.T, g *testDir) {
 		g.open()
 		create(t, g.eng, "a", 2)
 		testkit.Check(t, g.eng.Admin().CreateTopic(t.Context(), "small", stream.TopicConfig{SegmentBytes: 1024}))
@@ -106,9 +106,9 @@ func TestReopenFindsEverything(t *testing.T) {
 	})
 }
 
-// A clean stop is not a new incarnation: nobody has to doubt an offset.
+// A clean shutdown keeps the leader epoch, because all offsets stay valid.
 func TestLeaderEpochStaysOverACleanCloseAndRisesAfterACrash(t *testing.T) {
-	onSim(t, func(t *testing.T, g *ground) {
+	onSim(t, func(t *testing.T, g *testDir) {
 		var epochs []int32
 		send := func(eng *stream.Engine) {
 			create := eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{})
@@ -123,7 +123,7 @@ func TestLeaderEpochStaysOverACleanCloseAndRisesAfterACrash(t *testing.T) {
 		send(g.reopen())
 		crashed := g.sim.Crash()
 		o := stream.Options{FS: crashed, MinFree: -1}
-		for range 2 { // the crash, and a clean stop after it
+		for range 2 { // the crash, and a clean shutdown after it
 			eng := testkit.Must(stream.Open(g.dir, &o))(t)
 			send(eng)
 			var read []int32
@@ -191,7 +191,7 @@ func TestMemoryEnginesAreStrangersToEachOther(t *testing.T) {
 // Engine Close gives producers CloseTimeout; what could not be finished fails with ErrClosed, its outcome unknown, and
 // Close says so.
 func TestEngineCloseFailsWhatCannotBeFinished(t *testing.T) {
-	onSim(t, func(t *testing.T, g *ground) {
+	onSim(t, func(t *testing.T, g *testDir) {
 		eng := g.open(func(o *stream.Options) { o.CloseTimeout = time.Nanosecond })
 		g.eng = nil
 		create(t, eng, "a", 1)
@@ -259,7 +259,7 @@ func TestEngineInTwoBubbles(t *testing.T) {
 				n += len(poll(t, c, 7))
 			}
 			testkit.Check(t, c.Commit(t.Context()))
-			lasts(t, "poll", time.Minute, func() { testkit.Eq(t, "records", len(poll(t, c, 7)), 0) })
+			wantDuration(t, "poll", time.Minute, func() { testkit.Eq(t, "records", len(poll(t, c, 7)), 0) })
 		})
 	}
 }

@@ -52,7 +52,7 @@ func TestWhatMayBeDoneAfterAnError(t *testing.T) {
 		{stream.ErrNoTxn, false, false},
 		{stream.ErrTxnDone, false, false},
 		{stream.ErrUnsupported, false, false},
-		// An outcome that is unknown is not to be tried again blindly.
+		// An outcome that is unknown is not to be retried blindly.
 		{unknown(stream.ErrTimeout), false, false},
 		{unknown(stream.ErrDiskFull), false, false},
 		{unknown(stream.ErrClosed), false, true},
@@ -112,7 +112,7 @@ func TestErrorStructsMatchTheirKindAndTheirReason(t *testing.T) {
 	}
 }
 
-// What a later version delivers says ErrUnsupported: it neither panics nor pretends.
+// Calls that are not implemented yet return ErrUnsupported. They neither panic nor pretend to succeed.
 func TestVerbsOfLaterVersionsAreErrUnsupported(t *testing.T) {
 	eng := streamtest.New(t)
 	ctx := t.Context()

@@ -135,7 +135,7 @@ func ExampleConsumer_records() {
 			log.Fatal(err)
 		}
 		fmt.Println(r.Offset, string(r.Value))
-		// Covers this record and none behind it.
+		// Covers this record and none after it.
 		if err := c.Commit(ctx); err != nil {
 			log.Fatal(err)
 		}
@@ -209,8 +209,8 @@ func ExampleConsumer_seekToTime() {
 	// Output: 2 2026-01-04 <nil>
 }
 
-// A named producer copies a source exactly once, also if the program dies and starts again: what is there already is
-// not appended, and LastSequence says where to go on.
+// A named producer copies a source exactly once, even if the program dies and starts again: what is there already is
+// not appended, and LastSequence says where to continue.
 func ExampleProducer_resume() {
 	ctx := context.Background()
 	eng := memory()
@@ -420,7 +420,7 @@ func ExampleMetrics_WritePrometheus() {
 	// runnel_producer_records_total{producer="shop"} 1
 }
 
-// Two members of a group share a topic. When one leaves, the other gets what it had, and goes on behind what it has
+// Two members of a group share a topic. When one leaves, the other gets what it had, and continues after what it has
 // committed. In a program each member polls on a goroutine of its own; here they take turns.
 func ExampleConsumer_group() {
 	ctx := context.Background()

@@ -15,14 +15,15 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// Explain has a sentence for each cause that keeps records from being delivered, with who and how much and how long.
+// Explain has a sentence for each cause that keeps records from being delivered, with the member, the amount and the
+// duration.
 func TestExplainSaysWhy(t *testing.T) {
 	for name, tc := range map[string]struct {
 		act  func(t *testing.T, eng *stream.Engine, m *member) map[string]stream.Consumer // names of members beside "m"
 		want string
 	}{
 		"caught up": {func(t *testing.T, eng *stream.Engine, m *member) map[string]stream.Consumer {
-			m.turn(t)
+			m.pollOnce(t)
 			time.Sleep(time.Second)
 			return nil
 		}, "member m is caught up at offset 5"},
@@ -36,12 +37,12 @@ func TestExplainSaysWhy(t *testing.T) {
 			return nil
 		}, "member m is at offset 0 and has not asked for more (last poll 2s ago, limit 16s); 5 records wait, the first for 2s"},
 		"given and not taken": {func(t *testing.T, eng *stream.Engine, m *member) map[string]stream.Consumer {
-			m.turn(t)
+			m.pollOnce(t)
 			testkit.Check(t, m.Close(t.Context()))
 			fill(t, eng, tp("a", 0), 5, 7)
 			x, y := newMember(t, eng, stream.ConsumerConfig{Topics: []string{"b"}}), newMember(t, eng,
 				stream.ConsumerConfig{MaxPollInterval: time.Minute})
-			x.turn(t) // leads
+			x.pollOnce(t) // leads
 			time.Sleep(3 * time.Second)
 			return map[string]stream.Consumer{"x": x, "y": y}
 		}, "member y has been given it and has not polled since (last poll 3s ago, limit 1m0s)"},
@@ -54,16 +55,16 @@ func TestExplainSaysWhy(t *testing.T) {
 			return nil
 		}, "paused by the application for 4s at offset 1; 4 records wait, the first for 4s"},
 		"rebalance": {func(t *testing.T, eng *stream.Engine, m *member) map[string]stream.Consumer {
-			m.turn(t)
+			m.pollOnce(t)
 			x := newMember(t, eng, stream.ConsumerConfig{})
 			time.Sleep(2 * time.Second)
 			return map[string]stream.Consumer{"x": x}
 		}, "a rebalance waits for m (last poll 2s ago, limit 16s) to give up what it has"},
 		"leader": {func(t *testing.T, eng *stream.Engine, m *member) map[string]stream.Consumer {
 			x := newMember(t, eng, stream.ConsumerConfig{})
-			settle(t, eng, m, x)
+			pollUntilStable(t, eng, m, x)
 			y := newMember(t, eng, stream.ConsumerConfig{})
-			m.turn(t) // was the last that could join, but for x
+			m.pollOnce(t) // was the last that could join, but for x
 			time.Sleep(time.Second)
 			testkit.Check(t, x.Close(t.Context()))
 			time.Sleep(time.Second)
@@ -75,11 +76,11 @@ func TestExplainSaysWhy(t *testing.T) {
 			time.Sleep(time.Minute)
 			return nil
 		}, "the group has no member; 3 records wait, the first for 1m0s"},
-		"nobody has it": {func(t *testing.T, eng *stream.Engine, m *member) map[string]stream.Consumer {
+		"unassigned": {func(t *testing.T, eng *stream.Engine, m *member) map[string]stream.Consumer {
 			_ = testkit.Must(m.Poll(t.Context(), 2))(t)
 			testkit.Check(t, m.Commit(t.Context()))
 			testkit.Check(t, m.Subscribe("b"))
-			m.turn(t)
+			m.pollOnce(t)
 			return nil
 		}, "no member has it; 3 records wait, the first for 0s"},
 		"static": {func(t *testing.T, eng *stream.Engine, m *member) map[string]stream.Consumer {
@@ -141,13 +142,13 @@ func TestExplainWhatIsNotDurableAndWhatHasFailed(t *testing.T) {
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		fill(t, eng, tp("a", 0), 0, 3)
 		m := newMember(t, eng, stream.ConsumerConfig{Visibility: stream.Durable, ManualCommit: true})
-		m.turn(t)
+		m.pollOnce(t)
 		names := map[string]stream.Consumer{"m": m}
 		testkit.Eq(t, "explained", explained(t, eng, tp("a", 0), names),
 			"member m has read everything that is durable, up to offset 0; 3 records are not synced yet")
 		testkit.Check(t, newConsumer(t, eng, stream.ConsumerConfig{Group: "other"}).CommitOffsets(t.Context(),
 			stream.Offsets{tp("a", 0): {Offset: 3}}))
-		m.turn(t)
+		m.pollOnce(t)
 		testkit.Eq(t, "explained", explained(t, eng, tp("a", 0), names), "member m is caught up at offset 3")
 		xs := testkit.Must(eng.Admin().Explain(t.Context(), "g"))(t)
 		testkit.Eq(t, "owner", []any{len(xs), xs[0].TopicPartition, xs[0].Member}, []any{1, tp("a", 0), m.Group().MemberID})
@@ -170,15 +171,15 @@ func TestExplainWhatIsNotDurableAndWhatHasFailed(t *testing.T) {
 	})
 }
 
-// Partitions that a group has offsets in are explained though nobody subscribes to them, those of a subscription though
-// they have no offset, in order.
+// Explain lists partitions in order, including those with offsets but no subscriber and those with a subscriber but no
+// offset.
 func TestExplainNamesEveryPartition(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 11)
 		create(t, eng, "b", 2)
 		testkit.Check(t, eng.Admin().SetOffsets(t.Context(), "g", stream.Offsets{tp("b", 1): {}}))
 		ms := []*member{newMember(t, eng, stream.ConsumerConfig{}), newMember(t, eng, stream.ConsumerConfig{})}
-		settle(t, eng, ms...)
+		pollUntilStable(t, eng, ms...)
 		var got []stream.TopicPartition
 		owner := owners(t, ms, 5, 6)
 		for _, x := range testkit.Must(eng.Admin().Explain(t.Context(), "g"))(t) {
@@ -193,8 +194,8 @@ func TestExplainNamesEveryPartition(t *testing.T) {
 	})
 }
 
-// Explain knows who reads for a group without being a member, tells apart what several owners of a partition do, and
-// names topics that are not there.
+// Explain knows the non-members that read for a group, tells apart what several owners of a partition do, and names
+// topics that are not there.
 func TestExplainOfSeveralReaders(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 1)
@@ -212,7 +213,7 @@ func TestExplainOfSeveralReaders(t *testing.T) {
 			"a-0: a consumer that has chosen it by Assign is reading at offset 2; 3 records wait, the first for 0s",
 		})
 		testkit.Check(t, alone.Close(t.Context()))
-		everybody := []stream.Assignor{ownAssignor{false,
+		toAll := []stream.Assignor{ownAssignor{false,
 			func(ms []stream.GroupMember, _ map[string]int32) map[string][]stream.TopicPartition {
 				out := map[string][]stream.TopicPartition{}
 				for _, m := range ms {
@@ -220,9 +221,9 @@ func TestExplainOfSeveralReaders(t *testing.T) {
 				}
 				return out
 			}}}
-		c := stream.ConsumerConfig{Topics: []string{"a", "mistyped"}, Assignors: everybody}
+		c := stream.ConsumerConfig{Topics: []string{"a", "mistyped"}, Assignors: toAll}
 		x, y := newMember(t, eng, c), newMember(t, eng, c)
-		settle(t, eng, x, y)
+		pollUntilStable(t, eng, x, y)
 		y.Pause(tp("a", 0))
 		all := texts()
 		slices.Sort(all)
@@ -234,8 +235,8 @@ func TestExplainOfSeveralReaders(t *testing.T) {
 	})
 }
 
-// B2: Explain names the transaction that holds a reader of committed records, its producer, its offset and its age;
-// others who read everything are not held.
+// Explain names the transaction that holds a reader of committed records, its producer, its offset and its age;
+// read-uncommitted consumers are not held (B2).
 func TestExplainHeldReaders(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 1)
@@ -253,25 +254,25 @@ func TestExplainHeldReaders(t *testing.T) {
 				}
 			}
 		}
-		nobody := &member{Consumer: newConsumer(t, eng, stream.ConsumerConfig{Group: "g"})}
-		say("without members", nobody, "no member", "at offset 2 by the open transaction payments of producer")
+		nonMember := &member{Consumer: newConsumer(t, eng, stream.ConsumerConfig{Group: "g"})}
+		say("without members", nonMember, "no member", "at offset 2 by the open transaction payments of producer")
 		m := newMember(t, eng, stream.ConsumerConfig{Isolation: stream.ReadCommitted, ManualCommit: true})
-		testkit.Eq(t, "polled", values(m.turn(t)), numbers(0, 2))
+		testkit.Eq(t, "polled", values(m.pollOnce(t)), numbers(0, 2))
 		time.Sleep(7 * time.Second)
 		info := testkit.Must(eng.Admin().Transactions(t.Context()))(t)[0]
 		say("held", m, "member m is held at offset 2 by the open transaction payments of producer "+
 			fmt.Sprintf("%d, epoch %d", info.ProducerID, info.ProducerEpoch), "7s old")
 		testkit.Check(t, m.Close(t.Context()))
 		m = newMember(t, eng, stream.ConsumerConfig{ManualCommit: true})
-		testkit.Eq(t, "polled", len(m.turn(t)), 5)
+		testkit.Eq(t, "polled", len(m.pollOnce(t)), 5)
 		if text := explained(t, eng, tp("a", 0), nil); strings.Contains(text, "transaction") {
-			t.Errorf("one who reads everything: %s", text)
+			t.Errorf("read-uncommitted consumer: %s", text)
 		}
 		testkit.Check(t, tx.Commit(t.Context()))
 		testkit.Check(t, m.Close(t.Context()))
 		m = newMember(t, eng, stream.ConsumerConfig{Isolation: stream.ReadCommitted, ManualCommit: true})
-		testkit.Eq(t, "polled", len(m.turn(t)), 5)
-		m.turn(t)
+		testkit.Eq(t, "polled", len(m.pollOnce(t)), 5)
+		m.pollOnce(t)
 		say("at the end, behind a marker", m, "caught up at offset 6")
 	})
 }

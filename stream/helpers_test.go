@@ -32,8 +32,8 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// ground is a place for one engine that is opened and closed again and again.
-type ground struct {
+// testDir is a directory on some file system, in which one engine is opened and closed repeatedly.
+type testDir struct {
 	t    *testing.T
 	fs   vfs.FS   // for looking; on a real disk the engine has its own
 	sim  *vfs.Sim // fs, if it is the simulation
@@ -42,22 +42,22 @@ type ground struct {
 	eng  *stream.Engine
 }
 
-// onGrounds runs fn on the heap, on a simulated disk and on a real one.
-func onGrounds(t *testing.T, fn func(t *testing.T, g *ground)) {
+// onFileSystems runs fn on the heap, on a simulated disk and on a real one.
+func onFileSystems(t *testing.T, fn func(t *testing.T, g *testDir)) {
 	t.Helper()
-	t.Run("memory", func(t *testing.T) { (&ground{t: t, fs: vfs.NewMemory(), dir: "/data"}).stand(fn) })
+	t.Run("memory", func(t *testing.T) { (&testDir{t: t, fs: vfs.NewMemory(), dir: "/data"}).stand(fn) })
 	t.Run("simulation", func(t *testing.T) { onSim(t, fn) })
-	t.Run("disk", func(t *testing.T) { (&ground{t: t, fs: vfs.NewDisk(), disk: true, dir: t.TempDir()}).stand(fn) })
+	t.Run("disk", func(t *testing.T) { (&testDir{t: t, fs: vfs.NewDisk(), disk: true, dir: t.TempDir()}).stand(fn) })
 }
 
 // onSim runs fn on a simulated disk, for tests that make it fail or wait.
-func onSim(t *testing.T, fn func(t *testing.T, g *ground)) {
+func onSim(t *testing.T, fn func(t *testing.T, g *testDir)) {
 	t.Helper()
 	sim := vfs.NewSim(1)
-	(&ground{t: t, fs: sim, sim: sim, dir: "/data"}).stand(fn)
+	(&testDir{t: t, fs: sim, sim: sim, dir: "/data"}).stand(fn)
 }
 
-func (g *ground) stand(fn func(t *testing.T, g *ground)) {
+func (g *testDir) stand(fn func(t *testing.T, g *testDir)) {
 	g.t.Helper()
 	g.t.Cleanup(func() {
 		g.close()
@@ -67,7 +67,7 @@ func (g *ground) stand(fn func(t *testing.T, g *ground)) {
 }
 
 // open opens the engine, with options that are changed by change.
-func (g *ground) open(change ...func(*stream.Options)) *stream.Engine {
+func (g *testDir) open(change ...func(*stream.Options)) *stream.Engine {
 	g.t.Helper()
 	o := stream.Options{FS: g.fs, MinFree: -1}
 	if g.disk {
@@ -81,7 +81,7 @@ func (g *ground) open(change ...func(*stream.Options)) *stream.Engine {
 }
 
 // close closes the engine, if it is open, and looks for goroutines that it left.
-func (g *ground) close() {
+func (g *testDir) close() {
 	g.t.Helper()
 	if g.eng == nil {
 		return
@@ -91,14 +91,14 @@ func (g *ground) close() {
 	goleak.VerifyNone(g.t)
 }
 
-func (g *ground) reopen(change ...func(*stream.Options)) *stream.Engine {
+func (g *testDir) reopen(change ...func(*stream.Options)) *stream.Engine {
 	g.t.Helper()
 	g.close()
 	return g.open(change...)
 }
 
 // segments returns the base offsets of a partition's segments.
-func (g *ground) segments(tp stream.TopicPartition) (bases []int64) {
+func (g *testDir) segments(tp stream.TopicPartition) (bases []int64) {
 	g.t.Helper()
 	for _, i := range testkit.Must(g.fs.List(path.Join(g.dir, "topics", tp.String())))(g.t) {
 		if base, ok := strings.CutSuffix(i.Name, ".log"); ok {
@@ -109,7 +109,7 @@ func (g *ground) segments(tp stream.TopicPartition) (bases []int64) {
 	return bases
 }
 
-// report is check for goroutines other than the test's own.
+// report is testkit.Check for goroutines other than the test's own.
 func report(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
@@ -292,7 +292,7 @@ func onSlowDisk(t *testing.T, partitions int, fn func(t *testing.T, d *slowDisk,
 	})
 }
 
-// An answer is what a promise said, and when.
+// An answer is the result that a callback got, and its time.
 type answer struct {
 	n   int // of the record
 	rec stream.Receipt

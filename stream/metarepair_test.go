@@ -41,7 +41,7 @@ func withMetaFixture(t *testing.T, fn func(f *metaFixture)) {
 		f.open()
 		defer f.close()
 		for _, p := range []stream.TopicPartition{f.a, f.b} {
-			small(t, f.eng, p.Topic, 1)
+			createWithSmallSegments(t, f.eng, p.Topic, 1)
 			for i := range 20 {
 				fill(t, f.eng, p, i, i+1)
 			}
@@ -234,7 +234,7 @@ func TestLostOffsets(t *testing.T) {
 	})
 }
 
-// Offset retention goes on beside lost offsets.
+// Offset retention continues beside lost offsets.
 func TestOffsetRetentionBesideLostOffsets(t *testing.T) {
 	withMetaFixture(t, func(f *metaFixture) {
 		f.lose(f.prefix[f.a]+"og10", f.prefix[f.a]+"og12")
@@ -338,7 +338,7 @@ func TestLostTransactionDecision(t *testing.T) {
 		testkit.Eq(f, "end", endOf(f, f.eng, f.a), 21)
 		testkit.Check(f, f.eng.Admin().AbortTransaction(f.Context(), f.a, f.newestProducer().ProducerID))
 		testkit.Eq(f, "transactions given up", f.skip().Transactions, true)
-		goesOn(f, f.eng, txnProducer(f, f.eng, "t"), f.a)
+		wantNextTxnCommits(f, f.eng, txnProducer(f, f.eng, "t"), f.a)
 	})
 }
 
@@ -347,7 +347,7 @@ func (f *metaFixture) newestProducer() stream.ProducerInfo {
 	return slices.MaxFunc(all, func(a, b stream.ProducerInfo) int { return int(a.ProducerID - b.ProducerID) })
 }
 
-// A named producer whose epoch may be lost goes on with its sequence, under a new producer id.
+// A named producer whose epoch may be lost continues with its sequence, under a new producer id.
 func TestLostProducerName(t *testing.T) {
 	withMetaFixture(t, func(f *metaFixture) {
 		config := stream.ProducerConfig{Name: "n"}

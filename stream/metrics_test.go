@@ -64,7 +64,7 @@ func TestMetricsCountWhatWasDone(t *testing.T) {
 		t.Errorf("%+v", all)
 	}
 
-	// What has been done stays, when who has done it is gone.
+	// Counters remain after their source has been closed.
 	testkit.Check(t, plain.Close(t.Context()))
 	testkit.Check(t, eng.Admin().DeleteTopic(t.Context(), "a"))
 	after := eng.Metrics()

@@ -28,8 +28,9 @@ func processConfig(id string) stream.ProcessConfig {
 	}
 }
 
-// primed sends each record on to the same partition of topic "out", and of half of them to partition 0 of "half" too.
-func primed(ctx context.Context, tx stream.Txn, rs []stream.Record) error {
+// forwardRecords sends each record on to the same partition of topic "out", and of half of them to partition 0 of
+// "half" too.
+func forwardRecords(ctx context.Context, tx stream.Txn, rs []stream.Record) error {
 	for i := range rs {
 		v := append(slices.Clone(rs[i].Value), '\'')
 		tx.Produce(ctx, &stream.Record{Topic: "out", Partition: rs[i].Partition, Value: v}, nil)
@@ -42,8 +43,8 @@ func primed(ctx context.Context, tx stream.Txn, rs []stream.Record) error {
 	return nil
 }
 
-// ins makes the topics, with n records in each partition of "in".
-func ins(t testing.TB, eng *stream.Engine, partitions, n int) {
+// createProcessTopics creates the topics, with n records in each partition of "in".
+func createProcessTopics(t testing.TB, eng *stream.Engine, partitions, n int) {
 	t.Helper()
 	create(t, eng, "in", partitions)
 	create(t, eng, "out", partitions)
@@ -54,7 +55,7 @@ func ins(t testing.TB, eng *stream.Engine, partitions, n int) {
 }
 
 // wantOnce fails the test unless the first n records of each partition of "in" have been sent on, each once and in
-// order, and the group stands behind them.
+// order, and the group stands after them.
 func wantOnce(t testing.TB, eng *stream.Engine, partitions, n int) {
 	t.Helper()
 	var half []string
@@ -77,8 +78,8 @@ func wantOnce(t testing.TB, eng *stream.Engine, partitions, n int) {
 	testkit.Eq(t, "half", got, half)
 }
 
-// A running is a Process that goes on in the background.
-type running struct {
+// A runningProcess is a Process that continues in the background.
+type runningProcess struct {
 	cancel context.CancelFunc
 	ended  chan error
 }
@@ -86,15 +87,15 @@ type running struct {
 func start(
 	t testing.TB, eng *stream.Engine, c stream.ProcessConfig,
 	fn func(ctx context.Context, tx stream.Txn, rs []stream.Record) error,
-) *running {
+) *runningProcess {
 	ctx, cancel := context.WithCancel(t.Context())
-	r := &running{cancel, make(chan error, 1)}
+	r := &runningProcess{cancel, make(chan error, 1)}
 	go func() { r.ended <- eng.Process(ctx, c, fn) }()
 	return r
 }
 
 // stop ends it, and fails the test unless it says that its context has ended.
-func (r *running) stop(t testing.TB) {
+func (r *runningProcess) stop(t testing.TB) {
 	t.Helper()
 	r.cancel()
 	select {
@@ -105,9 +106,9 @@ func (r *running) stop(t testing.TB) {
 	}
 }
 
-// E5: through whatever happens to one of its turns, Process sends each input on exactly once, for who reads committed
-// records. What can be tried again it tries again by itself; else it returns the reason, with the turn undone, and the
-// next Process takes the work up where the group stands.
+// Process forwards each input exactly once for read-committed consumers, whatever happens to an iteration. It retries
+// retriable errors. Otherwise it aborts the iteration and returns the error, and the next Process resumes at the
+// committed offsets (E5).
 func TestProcessThroughTrouble(t *testing.T) {
 	boom := errors.New("boom")
 	type turn struct {
@@ -120,7 +121,7 @@ func TestProcessThroughTrouble(t *testing.T) {
 	}
 	for name, c := range map[string]struct {
 		do   func(x turn) error
-		want error // that Process returns; nil: it goes on
+		want error // that Process returns; nil: it continues
 	}{
 		"an error": {func(turn) error { return boom }, boom},
 		"a retriable error": {func(turn) error {
@@ -130,7 +131,7 @@ func TestProcessThroughTrouble(t *testing.T) {
 			_, err := x.tx.ProduceSync(x.ctx, &stream.Record{Topic: "out", Value: make([]byte, 2<<20)})
 			return err
 		}, stream.ErrRecordTooLarge},
-		"a record too large that nobody looks at": {func(x turn) error {
+		"a record too large whose error is ignored": {func(x turn) error {
 			x.tx.Produce(x.ctx, &stream.Record{Topic: "out", Value: make([]byte, 2<<20)}, nil)
 			return nil
 		}, stream.ErrRecordTooLarge},
@@ -187,25 +188,25 @@ func TestProcessThroughTrouble(t *testing.T) {
 				}
 				streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 					const parts, n = 2, 30
-					ins(t, eng, parts, n)
+					createProcessTopics(t, eng, parts, n)
 					turns := 0
-					var r *running
+					var r *runningProcess
 					fn := func(ctx context.Context, tx stream.Txn, rs []stream.Record) error {
 						turns++
 						if len(rs) == 0 || len(rs) > 7 {
 							t.Errorf("%d records", len(rs))
 						}
 						if turns != 3 {
-							return primed(ctx, tx, rs)
+							return forwardRecords(ctx, tx, rs)
 						}
 						x := turn{t, eng, ctx, r.cancel, tx, rs}
 						if first {
 							if err := c.do(x); err != nil {
 								return err
 							}
-							return primed(ctx, tx, rs)
+							return forwardRecords(ctx, tx, rs)
 						}
-						if err := primed(ctx, tx, rs); err != nil {
+						if err := forwardRecords(ctx, tx, rs); err != nil {
 							return err
 						}
 						return c.do(x)
@@ -225,7 +226,7 @@ func TestProcessThroughTrouble(t *testing.T) {
 							t.Fatal("Process goes on")
 						}
 						testkit.Eq(t, "turns", turns, 3)
-						r = start(t, eng, processConfig("x"), primed)
+						r = start(t, eng, processConfig("x"), forwardRecords)
 						time.Sleep(time.Minute)
 					} else if turns < 4 {
 						t.Errorf("%d turns", turns)
@@ -243,39 +244,39 @@ func TestProcessThroughTrouble(t *testing.T) {
 	}
 }
 
-// E5: a panic in fn is the caller's, as in every function that it calls; the transaction is aborted and the member
-// leaves on its way, so that others go on at once.
+// A panic in fn is the caller's, as in every function that it calls; the transaction is aborted and the member leaves
+// on its way, so that others continue at once (E5).
 func TestProcessAndAPanic(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
-		ins(t, eng, 1, 10)
+		createProcessTopics(t, eng, 1, 10)
 		func() {
 			defer func() { testkit.Eq(t, "recovered", recover(), any("boom")) }()
 			_ = eng.Process(t.Context(), processConfig("x"), func(ctx context.Context, tx stream.Txn, rs []stream.Record) error {
-				report(t, primed(ctx, tx, rs))
+				report(t, forwardRecords(ctx, tx, rs))
 				panic("boom")
 			})
 		}()
 		testkit.Eq(t, "members", len(groupOf(t, eng).Members), 0)
 		testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("out", 0)), []string{})
-		r := start(t, eng, processConfig("y"), primed)
+		r := start(t, eng, processConfig("y"), forwardRecords)
 		synctest.Wait()
 		r.stop(t)
 		wantOnce(t, eng, 1, 10)
 	})
 }
 
-// E5: when the engine is closed in the middle of a turn, Process returns ErrClosed, and in the next life its work is
-// taken up.
+// When the engine is closed in the middle of a turn, Process returns ErrClosed, and after a restart its work is taken
+// up (E5).
 func TestProcessAndTheEnginesClose(t *testing.T) {
 	for _, inFn := range []bool{true, false} {
 		t.Run(fmt.Sprint("in fn ", inFn), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				sim := vfs.NewSim(1)
 				eng := testkit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1}))(t)
-				ins(t, eng, 2, 20)
+				createProcessTopics(t, eng, 2, 20)
 				turns := 0
 				r := start(t, eng, processConfig("x"), func(ctx context.Context, tx stream.Txn, rs []stream.Record) error {
-					if err := primed(ctx, tx, rs); err != nil {
+					if err := forwardRecords(ctx, tx, rs); err != nil {
 						return err
 					}
 					if turns++; inFn && turns == 2 {
@@ -289,7 +290,7 @@ func TestProcessAndTheEnginesClose(t *testing.T) {
 				}
 				wantErr(t, <-r.ended, stream.ErrClosed)
 				eng = testkit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1}))(t)
-				r = start(t, eng, processConfig("x"), primed)
+				r = start(t, eng, processConfig("x"), forwardRecords)
 				synctest.Wait()
 				r.stop(t)
 				wantOnce(t, eng, 2, 20)
@@ -299,8 +300,8 @@ func TestProcessAndTheEnginesClose(t *testing.T) {
 	}
 }
 
-// E5: through storage that fails and comes back, in the store of decisions, in a partition that is read or in one that
-// is written, Process goes on by itself, and sends each input on exactly once.
+// Through storage that fails and comes back, in the store of decisions, in a partition that is read or in one that is
+// written, Process continues by itself, and sends each input on exactly once (E5).
 func TestProcessThroughStorageErrors(t *testing.T) {
 	for _, where := range []string{"/meta/", "topics/in-", "topics/out-", "topics/"} {
 		for _, kind := range []vfs.OpKind{vfs.OpSync, vfs.OpWrite} {
@@ -309,7 +310,7 @@ func TestProcessThroughStorageErrors(t *testing.T) {
 					o.SyncInterval = time.Second
 				}, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, _ *states) {
 					const parts, n = 2, 60
-					ins(t, eng, parts, n)
+					createProcessTopics(t, eng, parts, n)
 					time.Sleep(5 * time.Second) // what there is is durable
 					turns := 0
 					r := start(t, eng, processConfig("x"), func(ctx context.Context, tx stream.Txn, rs []stream.Record) error {
@@ -321,13 +322,13 @@ func TestProcessThroughStorageErrors(t *testing.T) {
 								sim.Inject(nil)
 							}()
 						}
-						return primed(ctx, tx, rs)
+						return forwardRecords(ctx, tx, rs)
 					})
 					time.Sleep(time.Hour)
 					select {
 					case err := <-r.ended:
 						t.Errorf("Process ends: %v", err)
-						r = start(t, eng, processConfig("x"), primed)
+						r = start(t, eng, processConfig("x"), forwardRecords)
 						time.Sleep(time.Hour)
 					default:
 					}
@@ -344,13 +345,13 @@ func TestProcessThroughStorageErrors(t *testing.T) {
 	}
 }
 
-// E5: a context that ends while Process waits for the disk in a commit ends Process, soon, with nothing half done: what
-// was in hand is sent on by the next Process, once.
+// A context that ends while Process waits for the disk in a commit ends Process, soon, with nothing half done: what was
+// in hand is sent on by the next Process, once (E5).
 func TestProcessEndsInCommit(t *testing.T) {
 	for _, after := range []time.Duration{time.Millisecond, 2 * time.Second, 2 * time.Minute} {
 		t.Run(after.String(), func(t *testing.T) {
 			onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
-				ins(t, eng, 1, 20)
+				createProcessTopics(t, eng, 1, 20)
 				testkit.Must(newProducer(t, eng, stream.ProducerConfig{}).ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 				turns := 0
 				release := func() {}
@@ -359,7 +360,7 @@ func TestProcessEndsInCommit(t *testing.T) {
 					if turns++; turns == 2 {
 						release = d.hang()
 					}
-					return primed(ctx, tx, rs)
+					return forwardRecords(ctx, tx, rs)
 				})
 				time.Sleep(after)
 				synctest.Wait()
@@ -373,7 +374,7 @@ func TestProcessEndsInCommit(t *testing.T) {
 					t.Errorf("Process ends after %v", took)
 				}
 				release()
-				r = start(t, eng, processConfig("x"), primed)
+				r = start(t, eng, processConfig("x"), forwardRecords)
 				time.Sleep(10 * time.Minute)
 				r.stop(t)
 				wantOnce(t, eng, 1, 20)
@@ -385,13 +386,13 @@ func TestProcessEndsInCommit(t *testing.T) {
 // A transaction of Process that fn keeps is of no use when the turn has ended, however it has.
 func TestTxnOfProcessIsDoneAfterItsTurn(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
-		ins(t, eng, 1, 20)
+		createProcessTopics(t, eng, 1, 20)
 		var kept []stream.Txn
 		r := start(t, eng, processConfig("x"), func(ctx context.Context, tx stream.Txn, rs []stream.Record) error {
 			if kept = append(kept, tx); len(kept) == 2 {
 				return stream.ErrTimeout
 			}
-			return primed(ctx, tx, rs)
+			return forwardRecords(ctx, tx, rs)
 		})
 		time.Sleep(time.Minute)
 		synctest.Wait()
@@ -409,10 +410,10 @@ func TestTxnOfProcessIsDoneAfterItsTurn(t *testing.T) {
 var processHistories = flag.Int("processhistories", 40,
 	"random histories of TestProcessesShareAGroup, a tenth without -long; NIGHT: 5000")
 
-// E5: three Process loops that share a group, each with a transactional id of its own, beside members that come and go.
+// Three Process loops that share a group, each with a transactional id of its own, beside members that come and go.
 // Loops are ended and begun again, fenced, evicted since they do not poll, return errors, take too long, and have their
-// transactions aborted; records are written meanwhile. In the end each input has been sent on exactly once, for who
-// reads committed records, in order, and the group stands at the end.
+// transactions aborted; records are written meanwhile. In the end each input has been sent on exactly once, for
+// read-committed consumers, in order, and the group stands at the end (E5).
 func TestProcessesShareAGroup(t *testing.T) {
 	histories := *processHistories
 	if !testkit.Long() {
@@ -436,10 +437,10 @@ func TestProcessesShareAGroup(t *testing.T) {
 func shareAGroup(t *testing.T, eng *stream.Engine, r *rand.Rand) {
 	parts := 1 + r.IntN(4)
 	n := 20
-	ins(t, eng, parts, n)
+	createProcessTopics(t, eng, parts, n)
 	boom := errors.New("boom")
 	var turns atomic.Int64
-	loops := make([]*running, 3)
+	loops := make([]*runningProcess, 3)
 	begin := func(i int) {
 		c := processConfig(fmt.Sprint("x", i))
 		c.MaxRecords = 1 + r.IntN(9)
@@ -455,7 +456,7 @@ func shareAGroup(t *testing.T, eng *stream.Engine, r *rand.Rand) {
 			if trouble == 0 {
 				time.Sleep(time.Duration(own.IntN(100)) * time.Second)
 			}
-			if err := primed(ctx, tx, rs); err != nil {
+			if err := forwardRecords(ctx, tx, rs); err != nil {
 				return err
 			}
 			time.Sleep(time.Duration(own.IntN(300)) * time.Millisecond)
@@ -547,8 +548,8 @@ func shareAGroup(t *testing.T, eng *stream.Engine, r *rand.Rand) {
 	}
 }
 
-// D5: the records are the function's: whatever it makes of the slice, also before an error, the group commits all of
-// them, once, and an abort goes back to the first.
+// The function owns its slice of records. However it changes the slice, even before an error, the group commits all
+// records once, and an abort rewinds to the first (D5).
 func TestProcessWhoseFunctionChangesItsRecords(t *testing.T) {
 	for name, change := range map[string]func(rs []stream.Record){
 		"sorts":  slices.Reverse[[]stream.Record],
@@ -582,7 +583,7 @@ func TestProcessWhoseFunctionChangesItsRecords(t *testing.T) {
 					return err
 				}
 				if turns++; turns == 2 {
-					return fmt.Errorf("%w: on purpose", stream.ErrDiskFull) // it is tried again
+					return fmt.Errorf("%w: on purpose", stream.ErrDiskFull) // it is retried
 				}
 				if turns == 5 {
 					cancel()
@@ -620,11 +621,11 @@ func TestProcessResumesARecoveredPartition(t *testing.T) {
 		sim := vfs.NewSim(1)
 		eng := testkit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1}))(t)
 		defer func() { report(t, eng.Close()) }()
-		ins(t, eng, 2, 10)
+		createProcessTopics(t, eng, 2, 10)
 		testkit.Check(t, eng.Close())
 		eng = testkit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1}))(t)
 		failing(sim, "topics/in-0", vfs.OpRead) // its log cannot be opened
-		r := start(t, eng, processConfig("x"), primed)
+		r := start(t, eng, processConfig("x"), forwardRecords)
 		time.Sleep(5 * time.Second)
 		testkit.Eq(t, "state of the unreadable partition", health(t, eng, tp("in", 0)).State, stream.PartitionFailed)
 		sim.Inject(nil)
@@ -638,12 +639,12 @@ func TestProcessResumesARecoveredPartition(t *testing.T) {
 // The backoff of Process doubles up to a second, and a committed transaction resets it.
 func TestProcessBackoff(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
-		ins(t, eng, 1, 10) // two transactions
+		createProcessTopics(t, eng, 1, 10) // two transactions
 		var calls []time.Time
 		r := start(t, eng, processConfig("x"), func(ctx context.Context, tx stream.Txn, rs []stream.Record) error {
 			calls = append(calls, time.Now())
 			if n := len(calls); n == 7 || n == 10 {
-				return primed(ctx, tx, rs)
+				return forwardRecords(ctx, tx, rs)
 			}
 			return stream.ErrTimeout
 		})
@@ -665,13 +666,13 @@ func TestProcessResolvesAnUnknownCommit(t *testing.T) {
 	for name, kind := range map[string]vfs.OpKind{"lost": vfs.OpWrite, "stored": vfs.OpSync} {
 		t.Run(name, func(t *testing.T) {
 			onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
-				ins(t, eng, 1, 10) // two transactions
+				createProcessTopics(t, eng, 1, 10) // two transactions
 				calls := 0
 				fn := func(ctx context.Context, tx stream.Txn, rs []stream.Record) error {
 					if calls++; calls == 2 {
 						failing(d.Sim, "/meta/", kind)
 					}
-					return primed(ctx, tx, rs)
+					return forwardRecords(ctx, tx, rs)
 				}
 				r := start(t, eng, processConfig("x"), fn)
 				time.Sleep(3 * time.Second)
@@ -692,7 +693,7 @@ func TestProcessEndsWhenAnOutputTopicIsDeleted(t *testing.T) {
 	for name, topic := range map[string]string{"Produce": "out", "ProduceSync": "half"} {
 		t.Run(name, func(t *testing.T) {
 			streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
-				ins(t, eng, 1, 10)
+				createProcessTopics(t, eng, 1, 10)
 				calls := 0
 				fn := func(ctx context.Context, tx stream.Txn, rs []stream.Record) error {
 					switch calls++; calls {
@@ -701,7 +702,7 @@ func TestProcessEndsWhenAnOutputTopicIsDeleted(t *testing.T) {
 					case 3:
 						return errors.New("retried although the output topic is gone")
 					}
-					return primed(ctx, tx, rs)
+					return forwardRecords(ctx, tx, rs)
 				}
 				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 				defer cancel()
@@ -715,7 +716,7 @@ func TestProcessEndsWhenAnOutputTopicIsDeleted(t *testing.T) {
 // A topic that is not there ends Process at once, whichever way the function sends.
 func TestProcessIntoATopicThatIsNotThere(t *testing.T) {
 	inBubble(t, nil, func(t *testing.T, _ *vfs.Sim, eng *stream.Engine, _ *states) {
-		ins(t, eng, 1, 5)
+		createProcessTopics(t, eng, 1, 5)
 		for _, waits := range []bool{true, false} {
 			calls := 0
 			wantErr(t, eng.Process(t.Context(), processConfig("p"),

@@ -40,7 +40,7 @@ func everythingFits(t *testing.T, p stream.Producer) {
 	}
 }
 
-// F14: MaxBlock bounds the wait for memory to the tick, for every verb; what has waited in vain is not sent.
+// MaxBlock bounds the wait for memory to the tick, for every method; what has waited in vain is not sent (F14).
 func TestMaxBlockIsExact(t *testing.T) {
 	for name, produce := range verbs {
 		for _, block := range []time.Duration{-1, time.Millisecond, 250 * time.Millisecond, 5 * time.Second, 0} {
@@ -70,7 +70,7 @@ func TestMaxBlockIsExact(t *testing.T) {
 					}
 					testkit.Eq(t, "Produce waited", took, max(want, 0))
 					wantErr(t, a.next().err, stream.ErrBufferFull)
-					// In the other partition nothing is on its way, and yet there is no memory. A ProduceSync needs none there.
+					// In the other partition nothing is in flight, and yet there is no memory. A ProduceSync needs none there.
 					for n := range int32(2) {
 						if name == "ProduceSync" && n == 1 {
 							break
@@ -96,7 +96,7 @@ func TestMaxBlockIsExact(t *testing.T) {
 	}
 }
 
-// F14: a ctx that ends ends the wait for memory, at once, and the record is not sent.
+// A ctx that ends ends the wait for memory, at once, and the record is not sent (F14).
 func TestContextEndsTheWaitForMemory(t *testing.T) {
 	for name, produce := range verbs {
 		t.Run(name, func(t *testing.T) {
@@ -150,8 +150,8 @@ func TestContextEndsTheWaitForMemory(t *testing.T) {
 	}
 }
 
-// F14: memory is given in the order in which it was asked for: a record that needs much is not overtaken by those that
-// need little, by whatever verb.
+// Memory is given in the order in which it was asked for: a record that needs much is not overtaken by those that need
+// little, by whatever method (F14).
 func TestLargeRecordIsNotStarvedBySmallOnes(t *testing.T) {
 	for name, produce := range verbs {
 		t.Run(name, func(t *testing.T) {
@@ -196,7 +196,7 @@ func TestLargeRecordIsNotStarvedBySmallOnes(t *testing.T) {
 	}
 }
 
-// F14: batches that linger do not keep memory from those who wait for it: they go at once, also from other partitions.
+// Lingering batches of all partitions are sent as soon as a caller waits for memory (F14).
 func TestFullBufferEndsLingering(t *testing.T) {
 	onSlowDisk(t, 20, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		p := newProducer(t, eng, stream.ProducerConfig{
@@ -237,7 +237,7 @@ func TestPromiseThatProducesDoesNotWaitForMemory(t *testing.T) {
 		// Record 0 is refused as soon as its ctx ends, while the buffer is full.
 		ctx, cancel := context.WithCancel(t.Context())
 		background, stop := context.WithCancel(t.Context())
-		p.Produce(t.Context(), &stream.Record{Topic: "a", Value: make([]byte, 400)}, nil) // on its way
+		p.Produce(t.Context(), &stream.Record{Topic: "a", Value: make([]byte, 400)}, nil) // in flight
 		synctest.Wait()
 		p.Produce(ctx, &stream.Record{Topic: "a"}, func(rec stream.Receipt, err error) {
 			begin := time.Now()
@@ -314,7 +314,8 @@ func TestWaiterIsWokenWhenTheOneBeforeGivesUp(t *testing.T) {
 	}
 }
 
-// F14: 64 goroutines share a small buffer by all verbs, with records of all sizes: each gets its turn, nothing fails.
+// 64 goroutines share a small buffer by all methods, with records of all sizes: each gets its turn, nothing fails
+// (F14).
 func TestManyGoroutinesShareASmallBuffer(t *testing.T) {
 	r := testkit.Rand(t)
 	for _, c := range []stream.ProducerConfig{
@@ -371,8 +372,8 @@ func TestManyGoroutinesShareASmallBuffer(t *testing.T) {
 	}
 }
 
-// F14: whatever fails, all memory comes back: cancelled and refused records, a full disk, failing syncs, timeouts, a
-// topic that is deleted, calls that give up waiting.
+// Whatever fails, all memory comes back: cancelled and refused records, a full disk, failing syncs, timeouts, a topic
+// that is deleted, calls that give up waiting (F14).
 func TestBufferMemoryComesBackWhateverFails(t *testing.T) {
 	r := testkit.Rand(t)
 	for round := range 20 {
@@ -388,7 +389,7 @@ func TestBufferMemoryComesBackWhateverFails(t *testing.T) {
 				Compression: stream.Compression(r.IntN(5)), Partitioner: stream.RoundRobinPartitioner(),
 				MaxMessageBytes: smallBuffer,
 			})
-			slow := round%2 == 0 // a partition that is opened again holds a lock while it syncs: no bubble goes on then
+			slow := round%2 == 0 // a partition that is reopened holds a lock while it syncs: no bubble continues then
 			var mode atomic.Int32
 			d.Inject(func(op vfs.Op) error {
 				switch m := mode.Load(); {
@@ -452,7 +453,7 @@ func TestBufferMemoryComesBackWhateverFails(t *testing.T) {
 				mode.Store(0)
 			})
 			wg.Wait()
-			time.Sleep(15 * time.Second) // partitions that failed are opened again
+			time.Sleep(15 * time.Second) // partitions that failed are reopened
 			testkit.Check(t, p.Flush(t.Context()))
 			testkit.Eq(t, fmt.Sprintf("round %d, seed %d: answers", round, seed), answered.Load(), sent.Load())
 			d.onSync(nil)
@@ -461,8 +462,8 @@ func TestBufferMemoryComesBackWhateverFails(t *testing.T) {
 	}
 }
 
-// F9, F14: a record that the buffer can never hold is refused at once, whatever MaxBlock says, and takes nothing from
-// the others.
+// A record that the buffer can never hold is refused at once, whatever MaxBlock says, and takes nothing from the others
+// (F9, F14).
 func TestRecordLargerThanTheBuffer(t *testing.T) {
 	for name, produce := range verbs {
 		t.Run(name, func(t *testing.T) {
@@ -486,7 +487,7 @@ func TestRecordLargerThanTheBuffer(t *testing.T) {
 var flatBytes = flag.Uint64("flatbytes", 300<<20,
 	"how much TestProducingKeepsMemoryFlat produces; NIGHT: 20000000000, with GOMEMLIMIT=256MiB")
 
-// F14: however much is produced, and however slow promises are, the heap stays what BufferMemory allows.
+// However much is produced, and however slow promises are, the heap stays what BufferMemory allows (F14).
 func TestProducingKeepsMemoryFlat(t *testing.T) {
 	if !testkit.Long() {
 		*flatBytes /= 10
@@ -532,7 +533,7 @@ func TestProducingKeepsMemoryFlat(t *testing.T) {
 	}
 }
 
-// F14: a batch that was opened while somebody waited for memory goes too.
+// A batch opened while a caller waits for memory is sent too (F14).
 func TestBatchOpenedWhileMemoryIsShort(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := &hangCreate{Sim: vfs.NewSim(1)}
@@ -554,7 +555,7 @@ func TestBatchOpenedWhileMemoryIsShort(t *testing.T) {
 			p.Produce(t.Context(), &stream.Record{Topic: "a", Partition: int32(n)}, a.promise(n))
 		}
 		p.Produce(t.Context(), &stream.Record{Topic: "a", Partition: 4}, a.promise(4))
-		// waits, and presses: four senders hang
+		// waits and forces a flush: four senders hang
 		go p.Produce(t.Context(), &stream.Record{Topic: "a", Partition: 5}, a.promise(5))
 		synctest.Wait()
 		ctx, cancel := context.WithCancel(t.Context())
@@ -576,7 +577,7 @@ func TestBatchOpenedWhileMemoryIsShort(t *testing.T) {
 	})
 }
 
-// F14: a call that waits for memory has that of batches that a sender has left.
+// A call that waits for memory has that of batches that a sender has left (F14).
 func TestMemoryOfBatchesThatASenderLeaves(t *testing.T) {
 	onFullDisk(t, func(t *testing.T, eng *stream.Engine, space func()) {
 		p := newProducer(t, eng, stream.ProducerConfig{
@@ -600,7 +601,7 @@ func TestMemoryOfBatchesThatASenderLeaves(t *testing.T) {
 	})
 }
 
-// F14: memory that a call has waited for is given back if its record has become a duplicate.
+// Memory that a call has waited for is given back if its record has become a duplicate (F14).
 func TestMemoryOfACallThatBecameADuplicate(t *testing.T) {
 	onSlowDisk(t, 2, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		p := newProducer(t, eng, stream.ProducerConfig{

@@ -106,7 +106,7 @@ func TestPromisesThatPanicAndExit(t *testing.T) {
 	})
 }
 
-// A promise that ends its goroutine, as t.FailNow does, holds back none behind it.
+// A promise that ends its goroutine, as t.FailNow does, holds back none after it.
 func TestPromiseThatEndsItsGoroutine(t *testing.T) {
 	eng := streamtest.New(t)
 	create(t, eng, "a", 1)
@@ -127,7 +127,7 @@ func TestPromiseThatEndsItsGoroutine(t *testing.T) {
 	}
 }
 
-// One promise runs at a time, also when the producer has been closed.
+// One promise runs at a time, even when the producer has been closed.
 func TestPromisesOfAClosedProducerRunOneAtATime(t *testing.T) {
 	eng := streamtest.New(t)
 	create(t, eng, "a", 1)
@@ -155,7 +155,7 @@ func TestPromisesOfAClosedProducerRunOneAtATime(t *testing.T) {
 // Each promise runs once, one at a time, in the order of the offsets of its partition; Flush waits for all.
 func TestPromisesRunOnceInOffsetOrder(t *testing.T) {
 	const goroutines, each, partitions = 4, 250, 3
-	onGrounds(t, func(t *testing.T, g *ground) {
+	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
 		create(t, eng, "a", partitions)
 		p := newProducer(t, eng, stream.ProducerConfig{Partitioner: stream.RoundRobinPartitioner()})
@@ -198,7 +198,7 @@ func TestPromisesRunOnceInOffsetOrder(t *testing.T) {
 }
 
 func TestPromiseMayPanicAndMayProduce(t *testing.T) {
-	onGrounds(t, func(t *testing.T, g *ground) {
+	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
 		create(t, eng, "a", 1)
 		p := newProducer(t, eng, stream.ProducerConfig{})

@@ -19,7 +19,7 @@ var codecs = map[string]stream.Compression{
 	"lz4": stream.CompressionLZ4, "zstd": stream.CompressionZstd,
 }
 
-// A setting is refused when the producer is made, or it works: 0, 1 and the extremes of each.
+// A setting is refused when the producer is created, or it works: 0, 1 and the extremes of each.
 func TestProducerSettingsWorkOrAreRefused(t *testing.T) {
 	type setting struct {
 		name    string
@@ -137,8 +137,8 @@ func TestCompressionLevelsWorkOrAreRefused(t *testing.T) {
 	}
 }
 
-// F9: a record of exactly MaxMessageBytes passes, one byte more is too large, by every verb and with every codec; so
-// for the topic's own limit.
+// A record of exactly MaxMessageBytes passes, one byte more is too large, by every method and with every codec; so for
+// the topic's own limit (F9).
 func TestRecordOfExactlyTheGreatestSize(t *testing.T) {
 	const value = 1000
 	const greatest = 61 + 2 + 7 + value // the batch's header, the record's length, its fields, its value
@@ -172,7 +172,7 @@ func TestRecordOfExactlyTheGreatestSize(t *testing.T) {
 	}
 }
 
-// F9: records that are allowed one by one are not refused because of the batch that they are put into.
+// Records that are allowed one by one are not refused because of the batch that they are put into (F9).
 func TestSmallRecordsOfATopicWithASmallLimit(t *testing.T) {
 	eng := streamtest.New(t)
 	testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "a",
@@ -214,7 +214,7 @@ func TestRecordsRoundTripThroughEveryCodec(t *testing.T) {
 	}
 	for name, codec := range codecs {
 		t.Run(name, func(t *testing.T) {
-			onGrounds(t, func(t *testing.T, g *ground) {
+			onFileSystems(t, func(t *testing.T, g *testDir) {
 				eng := g.open()
 				create(t, eng, "a", 1)
 				p := newProducer(t, eng, stream.ProducerConfig{

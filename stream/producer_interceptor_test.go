@@ -62,10 +62,10 @@ func (s *spy) OnAcknowledgement(rec stream.Receipt, err error) {
 	}
 }
 
-// Interceptors see each record on its way and what became of it, one after the other, by every verb, before the caller
-// hears; what one changes the next sees, and the caller's record stays as it was.
+// Interceptors see each record on its way and what became of it, one after the other, by every method, before the
+// caller hears; what one changes the next sees, and the caller's record stays as it was.
 func TestInterceptorsSeeEveryRecordInTheirOrder(t *testing.T) {
-	onGrounds(t, func(t *testing.T, g *ground) {
+	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
 		create(t, eng, "a", 2)
 		ns := &notes{}
@@ -104,7 +104,7 @@ func TestInterceptorsSeeEveryRecordInTheirOrder(t *testing.T) {
 	})
 }
 
-// Interceptors hear of every outcome once: errors of all kinds, AcksNone, duplicates, records of a closed producer.
+// Interceptors learn of every outcome once: errors of all kinds, AcksNone, duplicates, records of a closed producer.
 func TestInterceptorsHearOfEveryOutcome(t *testing.T) {
 	ended, cancel := context.WithCancel(context.Background())
 	cancel()

@@ -66,8 +66,8 @@ type producerModel struct {
 	mu     sync.Mutex
 	chains map[string]*chain
 	byID   map[string]*item
-	// Of the current life.
-	dead    bool // what is answered now is answered by a process that is no more
+	// Of the current run.
+	dead    bool // what is answered now is answered by a dead process
 	faults  map[string]bool
 	tainted map[int32]bool // partitions with syncs that have failed
 	failure string
@@ -77,14 +77,14 @@ func newProducerModel(t *testing.T, seed uint64) *producerModel {
 	return &producerModel{t: t, seed: seed, chains: map[string]*chain{}, byID: map[string]*item{}}
 }
 
-// fail notes the first failure; goroutines go on, so that the bubble ends.
+// fail notes the first failure; goroutines continue, so that the bubble ends.
 func (m *producerModel) fail(format string, args ...any) {
 	if m.failure == "" {
 		m.failure = fmt.Sprintf(format, args...)
 	}
 }
 
-// add makes the next item of a chain.
+// add creates the next item of a chain.
 func (m *producerModel) add(name string, named bool, part int32, padding int) *item {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -101,7 +101,7 @@ func (m *producerModel) add(name string, named bool, part int32, padding int) *i
 	return it
 }
 
-// send notes that an attempt begins.
+// send records that an attempt begins.
 func (m *producerModel) send(verb string, ctx context.Context, its ...*item) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -154,7 +154,7 @@ func (m *producerModel) answer(it *item, acks stream.Acks, rec stream.Receipt, e
 	}
 }
 
-// explained checks that something in this life can be the reason of an error.
+// explained checks that something in this run can be the reason of an error.
 func (m *producerModel) explained(it *item, err error) {
 	held := m.chains[it.chain].named // a record with a sequence fails with the error of one before it
 	fault := len(m.faults) > 0
@@ -177,7 +177,7 @@ func (m *producerModel) explained(it *item, err error) {
 	m.fail("unexpected error %v: %v, faults %v", err, it, m.faults)
 }
 
-// lost notes that partitions may have lost what was written and not synced.
+// lost records that partitions may have lost what was written and not synced.
 func (m *producerModel) lost(part int32) {
 	for _, it := range m.byID {
 		if it.part == part && it.level == promisedWritten {
@@ -187,7 +187,7 @@ func (m *producerModel) lost(part int32) {
 	}
 }
 
-// die ends the life of a process: what it has not answered stays open. image is taken while nothing can be answered.
+// die ends the run of a process: what it has not answered stays open. image is taken while nothing can be answered.
 func (m *producerModel) die(power bool, image func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -204,7 +204,7 @@ func (m *producerModel) die(power bool, image func()) {
 	}
 }
 
-// closed notes that the engine was closed in order: what it holds is durable.
+// closed records that the engine was closed cleanly: what it holds is durable.
 func (m *producerModel) closed() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -221,8 +221,7 @@ func (m *producerModel) closed() {
 	}
 }
 
-// check compares the log with the model, and takes what it sees for what is there. It ends one life and begins the
-// next.
+// check compares the log with the model, and takes what it sees for what is there. It ends one run and begins the next.
 func (m *producerModel) check(eng *stream.Engine, partitions int) {
 	t := m.t
 	t.Helper()
@@ -312,7 +311,7 @@ type driver struct {
 	named  bool
 	next   []int
 	broken []int // the first that has failed, or -1; guarded by m.mu
-	again  []int // how often the failed one was sent again without asking
+	again  []int // how often the failed one was resent without asking
 }
 
 func (d *driver) one(n int) bool { return d.r.IntN(n) == 0 }
@@ -375,7 +374,7 @@ func (d *driver) record() (*item, stream.Record, stream.Acks) {
 	return it, r, acks
 }
 
-// answered notes an answer; a sequence that has failed has to be sent again before those behind it.
+// answered notes an answer; a sequence that has failed has to be resent before those after it.
 func (d *driver) answered(it *item, acks stream.Acks, rec stream.Receipt, err error) {
 	d.m.answer(it, acks, rec, err)
 	if d.named && err != nil && d.m.chainOf(it).named {
@@ -436,7 +435,7 @@ func (d *driver) start(t *testing.T) {
 	}
 }
 
-// run makes calls until there have been n, or until the life ends.
+// run makes calls until there have been n, or until the run ends.
 func (d *driver) run(n int) {
 	for range n {
 		if d.life.Err() != nil {
@@ -570,10 +569,10 @@ func (d *driver) finish(t *testing.T) {
 
 var producerHistories = testkit.SizeFlag("producerhistories", 20, 300, "random histories of TestProducersAsAModel")
 
-// A1, A2, C1, F2, F4: whatever producers are asked for, and whatever fails and ends meanwhile: nothing is lost that was
-// acknowledged, at the level asked; nothing is there that was refused; nothing is there twice; order is kept; receipts
-// say where records are; and a named client that sends again what it has no answer for, or what LastSequence says, has
-// each record once in the end.
+// Producers keep their guarantees through any calls, failures and shutdowns. Acknowledged records survive at the
+// requested level, refused ones are absent, none is duplicated, order is kept and receipts are correct. A named
+// producer that resends unanswered records, or resumes at LastSequence, has each record once in the end (A1, A2, C1,
+// F2, F4).
 func TestProducersAsAModel(t *testing.T) {
 	first := testkit.Rand(t).Uint64() >> 1
 	if testkit.SeedOr(0) != 0 {
@@ -591,7 +590,7 @@ func TestProducersAsAModel(t *testing.T) {
 	}
 }
 
-// A producerHistory is some lives of a directory.
+// A producerHistory is a series of engine runs on one directory.
 type producerHistory struct {
 	t     *testing.T
 	r     *rand.Rand
@@ -618,7 +617,7 @@ func (h *producerHistory) run() {
 	testkit.Check(h.t, h.eng.Admin().CreateTopic(context.Background(), "a", c))
 	lives := 1 + h.r.IntN(4)
 	for life := range lives {
-		h.life(life)
+		h.runProcess(life)
 		h.m.check(h.open(), h.parts)
 	}
 	for _, d := range h.drivers(lives) {
@@ -658,7 +657,7 @@ func (h *producerHistory) open() *stream.Engine {
 	return h.eng
 }
 
-// drivers makes the producers of a life: plain ones, and one for each name.
+// drivers creates the producers of a run: plain ones, and one for each name.
 func (h *producerHistory) drivers(life int) (ds []*driver) {
 	for i := range h.names + 1 + h.r.IntN(2) {
 		r := rand.New(rand.NewPCG(h.r.Uint64(), 0))
@@ -691,8 +690,8 @@ func (h *producerHistory) drivers(life int) (ds []*driver) {
 	return ds
 }
 
-// life is one process: producers at work, faults, and an end: in order, or by a crash, or by a loss of power.
-func (h *producerHistory) life(number int) {
+// runProcess is one process: producers, faults, and finally a clean shutdown, a crash or a power cut.
+func (h *producerHistory) runProcess(number int) {
 	ds := h.drivers(number)
 	ctx, end := context.WithCancel(context.Background())
 	defer end()
@@ -703,7 +702,7 @@ func (h *producerHistory) life(number int) {
 		working.Go(func() { d.run(calls) })
 	}
 	r := rand.New(rand.NewPCG(h.r.Uint64(), 0))
-	trouble.Go(func() { h.trouble(ctx, r) })
+	trouble.Go(func() { h.injectFaults(ctx, r) })
 
 	how := h.r.IntN(4)
 	if how < 2 { // the process, or the power, goes in the middle of it
@@ -718,7 +717,7 @@ func (h *producerHistory) life(number int) {
 		trouble.Wait()
 		working.Wait()
 		h.heal()
-		_ = h.eng.Close() // of a process that is no more: its goroutines have to end
+		_ = h.eng.Close() // of a dead process: its goroutines have to end
 		image.SetFree(-1)
 		h.d = &slowDisk{Sim: image}
 		return
@@ -728,7 +727,7 @@ func (h *producerHistory) life(number int) {
 		end()
 		trouble.Wait()
 		h.heal()
-		time.Sleep(15 * time.Second) // partitions that failed are opened again
+		time.Sleep(15 * time.Second) // partitions that failed are reopened
 	}
 	h.note("closing")
 	for _, d := range ds {
@@ -760,11 +759,12 @@ func (h *producerHistory) heal() {
 	h.d.Inject(nil)
 }
 
-// trouble is what the disk does meanwhile: nothing, or syncs that fail, no space, or slow syncs, which come and go.
-func (h *producerHistory) trouble(ctx context.Context, r *rand.Rand) {
+// injectFaults is what the disk does meanwhile: nothing, or syncs that fail, no space, or slow syncs, which come and
+// go.
+func (h *producerHistory) injectFaults(ctx context.Context, r *rand.Rand) {
 	kind := []string{"", "sync", "full", "slow"}[r.IntN(4)]
 	if h.rolls && kind == "slow" {
-		return // the sync of a segment that is full holds a lock: no bubble goes on then
+		return // the sync of a segment that is full holds a lock: no bubble continues then
 	}
 	d := h.d
 	for ctx.Err() == nil && kind != "" {

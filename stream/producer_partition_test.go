@@ -210,8 +210,8 @@ func TestDeadlineOfALingeringRecord(t *testing.T) {
 	})
 }
 
-// full makes every growth of a log file fail for want of space, until the returned function is called.
-func full(sim *vfs.Sim) (space func()) {
+// fillDisk makes every growth of a log file fail for want of space, until the returned function is called.
+func fillDisk(sim *vfs.Sim) (space func()) {
 	sim.Inject(func(op vfs.Op) error {
 		if op.Kind == vfs.OpReserve && strings.HasSuffix(op.Name, ".log") ||
 			op.Kind == vfs.OpCreate && strings.Contains(op.Name, "topics/") {
@@ -222,7 +222,7 @@ func full(sim *vfs.Sim) (space func()) {
 	return func() { sim.Inject(nil) }
 }
 
-// F14: behind a full window records gather in one batch.
+// Behind a full window records gather in one batch (F14).
 func TestRecordsGatherBehindTheWindow(t *testing.T) {
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		p := newProducer(t, eng, stream.ProducerConfig{MaxInFlight: 1, BufferMemory: 20 << 14, MaxBlock: -1})
@@ -243,7 +243,7 @@ func TestRecordsGatherBehindTheWindow(t *testing.T) {
 	})
 }
 
-// F1: what waits for the window goes when somebody else's sync has opened it.
+// Batches that wait for the in-flight window are sent when another caller's sync opens it (F1).
 func TestBatchesBehindAWindowThatOpensUnseen(t *testing.T) {
 	onSlowDisk(t, 5, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		p := newProducer(t, eng, stream.ProducerConfig{
@@ -285,7 +285,7 @@ func (d *hangCreate) Create(name string, limit int64) (vfs.File, error) {
 	return d.Sim.Create(name, limit)
 }
 
-// F1: full batches that a sender leaves for its next turn do not linger.
+// Full batches that a sender leaves for its next turn do not linger (F1).
 func TestFullBatchesThatASenderLeavesDoNotLinger(t *testing.T) {
 	onFullDisk(t, func(t *testing.T, eng *stream.Engine, space func()) {
 		p := newProducer(t, eng, stream.ProducerConfig{
@@ -306,7 +306,7 @@ func TestFullBatchesThatASenderLeavesDoNotLinger(t *testing.T) {
 	})
 }
 
-// F1: with BatchSize 1 every record is a batch, which is full and does not linger.
+// With BatchSize 1 every record is a batch, which is full and does not linger (F1).
 func TestBatchOfOneRecordIsFull(t *testing.T) {
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		p := newProducer(t, eng, stream.ProducerConfig{BatchSize: 1, Linger: time.Minute})
@@ -316,7 +316,7 @@ func TestBatchOfOneRecordIsFull(t *testing.T) {
 	})
 }
 
-// F1: a cancelled record behind a full window is answered at once.
+// A cancelled record behind a full window is answered at once (F1).
 func TestCancelledBehindTheWindow(t *testing.T) {
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		p := newProducer(t, eng, stream.ProducerConfig{MaxInFlight: 1})

@@ -24,7 +24,7 @@ import (
 func onFullDisk(t *testing.T, fn func(t *testing.T, eng *stream.Engine, space func())) {
 	t.Helper()
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
-		fn(t, eng, full(d.Sim))
+		fn(t, eng, fillDisk(d.Sim))
 	})
 }
 
@@ -127,8 +127,8 @@ func TestRetriesAreCounted(t *testing.T) {
 	}
 }
 
-// Records behind a batch that is tried again wait for it, also those of ProduceSync and ProduceAll, and cancelling one
-// of those behind leaves the others.
+// Records behind a batch that is retried wait for it, also those of ProduceSync and ProduceAll, and cancelling one of
+// those behind leaves the others.
 func TestRecordsBehindARetryWaitForIt(t *testing.T) {
 	onFullDisk(t, func(t *testing.T, eng *stream.Engine, space func()) {
 		p := newProducer(t, eng, stream.ProducerConfig{Retries: -1, BatchSize: 1})
@@ -182,7 +182,7 @@ func onHang(t *testing.T, partitions int, fn func(t *testing.T, d *hangCreate, e
 	})
 }
 
-// F1: DeliveryTimeout and contexts hold for records behind a hand-over that takes long.
+// DeliveryTimeout and contexts hold for records behind a slow append (F1).
 func TestTimesHoldBehindASlowHandOver(t *testing.T) {
 	onHang(t, 1, func(t *testing.T, d *hangCreate, eng *stream.Engine) {
 		free := make(chan struct{})
@@ -205,8 +205,8 @@ func TestTimesHoldBehindASlowHandOver(t *testing.T) {
 	})
 }
 
-// life returns the life that a partition is in.
-func life(t *testing.T, eng *stream.Engine, tp stream.TopicPartition) *broker.LogHandle {
+// logHandleOf returns the current log handle of a partition.
+func logHandleOf(t *testing.T, eng *stream.Engine, tp stream.TopicPartition) *broker.LogHandle {
 	t.Helper()
 	return testkit.Must(testkit.Must(eng.Broker().Partition(tp))(t).Log())(t)
 }
@@ -214,7 +214,7 @@ func life(t *testing.T, eng *stream.Engine, tp stream.TopicPartition) *broker.Lo
 // batches returns the batches of a partition.
 func batches(t *testing.T, eng *stream.Engine, tp stream.TopicPartition) (bs []batch.Batch) {
 	t.Helper()
-	f := life(t, eng, tp)
+	f := logHandleOf(t, eng, tp)
 	c := f.NewCursor(0)
 	defer c.Close()
 	for {
@@ -226,10 +226,10 @@ func batches(t *testing.T, eng *stream.Engine, tp stream.TopicPartition) (bs []b
 	}
 }
 
-// C1, C2: sequences go on behind 2^31-1 with 0, whether a batch ends there or goes over it, and a batch that is
-// repeated is found on both sides, also after the engine was opened again.
+// Sequences wrap from 2^31-1 to 0, at the end of a batch or within one. A repeated batch is detected on both sides,
+// also after a restart (C1, C2).
 func TestSequencesGoAroundTheirEnd(t *testing.T) {
-	onGrounds(t, func(t *testing.T, g *ground) {
+	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
 		create(t, eng, "a", 2)
 		p := newProducer(t, eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner(), BatchSize: 200})
@@ -240,7 +240,7 @@ func TestSequencesGoAroundTheirEnd(t *testing.T) {
 		b.Reset(nil)
 		b.Append(1, nil, []byte("first"), nil)
 		first := b.Seal(batch.Stamp{ProducerID: id, BaseSequence: math.MaxInt32 - 5})
-		testkit.Must(life(t, eng, tp("a", 1)).Append(first))(t)
+		testkit.Must(logHandleOf(t, eng, tp("a", 1)).Append(first))(t)
 		want := int32(math.MaxInt32 - 4)
 		for n := range 10 {
 			rs := make([]stream.Record, 1+n%3)
@@ -262,8 +262,8 @@ func TestSequencesGoAroundTheirEnd(t *testing.T) {
 				if i < 5 {
 					continue
 				}
-				// One of the last five batches, sent again.
-				a := testkit.Must(life(t, eng, tp("a", 1)).Append(append(batch.Batch(nil), b...)))(t)
+				// One of the last five batches, resent.
+				a := testkit.Must(logHandleOf(t, eng, tp("a", 1)).Append(append(batch.Batch(nil), b...)))(t)
 				if !a.Duplicate || a.Base != b.BaseOffset() {
 					t.Errorf("a batch at offset %d that is repeated: %+v", b.BaseOffset(), a)
 				}
@@ -276,8 +276,8 @@ func TestSequencesGoAroundTheirEnd(t *testing.T) {
 	})
 }
 
-// C1, C2: a topic that is deleted and made again under a producer never makes it begin its sequences twice in one life
-// of the topic: no record is acknowledged that is not there, none is refused.
+// A producer starts its sequences only once in each incarnation of a recreated topic. Every acknowledged record is in
+// the log, and none is refused (C1, C2).
 func TestTopicMadeAgainUnderAProducer(t *testing.T) {
 	eng := streamtest.New(t, streamtest.WithOptions(stream.Options{AutoCreate: &stream.TopicConfig{}}))
 	p := newProducer(t, eng, stream.ProducerConfig{Acks: stream.AcksWritten})
@@ -304,8 +304,8 @@ func TestTopicMadeAgainUnderAProducer(t *testing.T) {
 	wg.Wait()
 }
 
-// DeliveryTimeout bounds a sync that hangs, for every verb: the record is in the log, so the outcome is unknown, at the
-// exact time.
+// DeliveryTimeout bounds a sync that hangs, for every method: the record is in the log, so the outcome is unknown, at
+// the exact time.
 func TestDeliveryTimeoutBehindASyncThatHangs(t *testing.T) {
 	for name, produce := range verbs {
 		t.Run(name, func(t *testing.T) {
@@ -327,8 +327,8 @@ func TestDeliveryTimeoutBehindASyncThatHangs(t *testing.T) {
 	}
 }
 
-// DeliveryTimeout of what is in the log is unknown; of what waits behind it, because MaxInFlight batches are on their
-// way, it is not, and that is never sent.
+// DeliveryTimeout of what is in the log is unknown; of what waits behind it, because MaxInFlight batches are in flight,
+// it is not, and that is never sent.
 func TestDeliveryTimeoutKnowsWhatHasBeenHandedOver(t *testing.T) {
 	for inFlight := 1; inFlight <= 3; inFlight++ {
 		onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {

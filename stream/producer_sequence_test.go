@@ -23,10 +23,10 @@ func lastSequence(t testing.TB, p stream.Producer, part stream.TopicPartition) i
 	return testkit.Must(p.LastSequence(t.Context(), part))(t)
 }
 
-// C1: a record whose sequence is not above the last one of its name in its partition is not appended, by any verb, also
-// after reopening; gaps are allowed.
+// A record whose sequence is not above the last one of its name in its partition is not appended, by any method, also
+// after reopening; gaps are allowed (C1).
 func TestNamedProducerAppendsEachSequenceOnce(t *testing.T) {
-	onGrounds(t, func(t *testing.T, g *ground) {
+	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
 		create(t, eng, "a", 2)
 		name := stream.ProducerConfig{Name: "n", Partitioner: stream.ManualPartitioner()}
@@ -74,7 +74,7 @@ func TestNamedProducerAppendsEachSequenceOnce(t *testing.T) {
 }
 
 func TestNamedProducerFindsDuplicatesWithinOneCall(t *testing.T) {
-	onGrounds(t, func(t *testing.T, g *ground) {
+	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
 		create(t, eng, "a", 1)
 		p := newProducer(t, eng, stream.ProducerConfig{Name: "n", BatchSize: 200})
@@ -97,7 +97,7 @@ func TestNamedProducerFindsDuplicatesWithinOneCall(t *testing.T) {
 // "Duplicate" says that the record is in the partition. When the first of two equal ones could not be appended, the
 // second is not there either.
 func TestDuplicateOfARecordThatFailedIsNoDuplicate(t *testing.T) {
-	onSim(t, func(t *testing.T, g *ground) {
+	onSim(t, func(t *testing.T, g *testDir) {
 		eng := g.open(func(o *stream.Options) { o.MinFree = 64 << 20 })
 		create(t, eng, "a", 1)
 		p := newProducer(t, eng, stream.ProducerConfig{Name: "n"})
@@ -121,7 +121,7 @@ func TestDuplicateOfARecordThatFailedIsNoDuplicate(t *testing.T) {
 func TestDuplicateWaitsForTheDurabilityThatItAsksFor(t *testing.T) {
 	for _, together := range []bool{false, true} {
 		t.Run(strconv.FormatBool(together), func(t *testing.T) {
-			onSim(t, func(t *testing.T, g *ground) {
+			onSim(t, func(t *testing.T, g *testDir) {
 				eng := g.open(func(o *stream.Options) { o.SyncInterval = forever })
 				create(t, eng, "a", 1)
 				p := newProducer(t, eng, stream.ProducerConfig{Name: "n"})
@@ -144,10 +144,10 @@ func TestDuplicateWaitsForTheDurabilityThatItAsksFor(t *testing.T) {
 	}
 }
 
-// C2: the second live instance of a name fences the first, at once and for good; nothing that the first sends is
-// appended.
+// The second live instance of a name fences the first, at once and for good; nothing that the first sends is appended
+// (C2).
 func TestSecondInstanceFencesTheFirst(t *testing.T) {
-	onGrounds(t, func(t *testing.T, g *ground) {
+	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
 		create(t, eng, "a", 1)
 		conf := stream.ProducerConfig{Name: "n"}
@@ -197,7 +197,7 @@ func TestForwardedSequenceHeaderIsNotTheProducersOwn(t *testing.T) {
 	forwarded := []stream.Header{{Key: "runnel.seq", Value: binary.BigEndian.AppendUint64(nil, 1000)}}
 	for name, own := range map[string]int64{"with a sequence": 7, "without": 0} {
 		t.Run(name, func(t *testing.T) {
-			onGrounds(t, func(t *testing.T, g *ground) {
+			onFileSystems(t, func(t *testing.T, g *testDir) {
 				eng := g.open()
 				create(t, eng, "a", 1)
 				p := newProducer(t, eng, stream.ProducerConfig{Name: "n"})
@@ -211,9 +211,9 @@ func TestForwardedSequenceHeaderIsNotTheProducersOwn(t *testing.T) {
 	}
 }
 
-// C1: after a crash of the process the source sends again what it is not sure of, and every record is there once.
+// After a crash of the process the source sends again what it is not sure of, and every record is there once (C1).
 func TestNamedProducerAfterCrashOfTheProcess(t *testing.T) {
-	onSim(t, func(t *testing.T, g *ground) {
+	onSim(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
 		create(t, eng, "a", 1)
 		p := newProducer(t, eng, stream.ProducerConfig{Name: "n", Acks: stream.AcksWritten})
@@ -238,8 +238,8 @@ func TestNamedProducerAfterCrashOfTheProcess(t *testing.T) {
 	})
 }
 
-// C1: a record of a named producer that failed can be sent again: nothing behind it has been written, for which it
-// would be taken for a duplicate of something later, and be lost.
+// A named producer can resend a failed record. No later record has been written, so it is not mistaken for a duplicate
+// and lost (C1).
 func TestRecordBehindAFailedOneOfItsName(t *testing.T) {
 	big := make([]byte, 600<<10) // more than is reserved
 	sends := map[string]func(t *testing.T, p stream.Producer, rs []stream.Record) []error{
@@ -332,7 +332,7 @@ func failSyncs(d *slowDisk) (heal func()) {
 	return func() { d.Inject(nil) }
 }
 
-// C1: records that a failure of the partition has lost are no duplicates when they are sent again while a batch waits.
+// Records that a failure of the partition has lost are no duplicates when they are resent while a batch waits (C1).
 func TestDuplicateOfALostSequence(t *testing.T) {
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		p := newProducer(t, eng, stream.ProducerConfig{Name: "n", Retries: -1, MaxInFlight: 1})
@@ -364,10 +364,10 @@ func TestDuplicateOfALostSequence(t *testing.T) {
 	})
 }
 
-// C1, C2: a name that has used up its epochs goes on under another producer id: what it has written is known, and its
-// older instance is fenced.
+// A name that has used up its epochs continues under another producer id: what it has written is known, and its older
+// instance is fenced (C1, C2).
 func TestNameWhoseEpochsAreUsedUp(t *testing.T) {
-	g := &ground{t: t, fs: vfs.NewMemory(), dir: "/data"}
+	g := &testDir{t: t, fs: vfs.NewMemory(), dir: "/data"}
 	defer g.close()
 	eng := g.open()
 	create(t, eng, "a", 1)
@@ -431,7 +431,7 @@ func onFullBuffer(t *testing.T, name string, fn func(t *testing.T, eng *stream.E
 		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 		release := d.hang()
 		defer release()
-		for range 4 { // one batch is on its way, one is open
+		for range 4 { // one batch is in flight, one is open
 			p.Produce(t.Context(), &stream.Record{Topic: "a", Value: make([]byte, 500)}, nil)
 			time.Sleep(time.Millisecond)
 		}
@@ -439,8 +439,8 @@ func onFullBuffer(t *testing.T, name string, fn func(t *testing.T, eng *stream.E
 	})
 }
 
-// C1: a record with a Sequence that is refused by the call itself holds back those behind it as any other that fails:
-// what is sent again later is no duplicate.
+// A record with a Sequence that is refused by the call itself holds back those after it as any other that fails: what
+// is resent later is no duplicate (C1).
 func TestRefusedSequenceHoldsBackThoseBehindIt(t *testing.T) {
 	for _, how := range refusals() {
 		if how.want == stream.ErrRecordTooLarge {
@@ -472,7 +472,7 @@ func TestRefusedSequenceHoldsBackThoseBehindIt(t *testing.T) {
 	}
 }
 
-// C1: a sequence that is sent again lets through those behind it, but not behind another that has failed meanwhile.
+// A sequence that is resent lets through those after it, but not behind another that has failed meanwhile (C1).
 func TestSequenceThatFailsBehindOneThatIsSentAgain(t *testing.T) {
 	ended, cancel := context.WithCancel(context.Background())
 	cancel()
@@ -511,7 +511,7 @@ func TestSequenceThatFailsBehindOneThatIsSentAgain(t *testing.T) {
 	}
 }
 
-// C1: a record that was cancelled in its batch can be sent again, though the next one was sent.
+// A record that was cancelled in its batch can be resent, though the next one was sent (C1).
 func TestSequenceCancelledInItsBatch(t *testing.T) {
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		p := newProducer(t, eng, stream.ProducerConfig{Name: "n", Linger: time.Hour})
@@ -531,12 +531,12 @@ func TestSequenceCancelledInItsBatch(t *testing.T) {
 	})
 }
 
-// C1: what repeats a record that was not written is no duplicate.
+// What repeats a record that was not written is no duplicate (C1).
 func TestDuplicateOfASequenceThatFails(t *testing.T) {
 	onFullDisk(t, func(t *testing.T, eng *stream.Engine, space func()) {
 		p := newProducer(t, eng, stream.ProducerConfig{Name: "n", Retries: -1, DeliveryTimeout: 10 * time.Second})
 		a := newAnswers(t)
-		// Something that keeps the lane from being idle, with the sequence.
+		// Something that keeps the partitionProducer from being idle, with the sequence.
 		p.Produce(t.Context(), &stream.Record{Topic: "a", Sequence: 1, Value: []byte("1")}, a.promise(1))
 		time.Sleep(5 * time.Second)
 		p.Produce(t.Context(), &stream.Record{Topic: "a", Sequence: 1, Value: []byte("1")}, a.promise(2))
@@ -552,8 +552,8 @@ func TestDuplicateOfASequenceThatFails(t *testing.T) {
 	})
 }
 
-// C1: a record of a named producer that its partition has lost, heard of or not, holds back those behind it until it
-// has been sent again, and is no duplicate then.
+// A record of a named producer that its partition has lost, heard of or not, holds back those after it until it has
+// been resent, and is no duplicate then (C1).
 func TestLostRecordOfANamedProducer(t *testing.T) {
 	inBubble(t, nil, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, seen *states) {
 		ctx := t.Context()
@@ -592,8 +592,8 @@ func TestLostRecordOfANamedProducer(t *testing.T) {
 	})
 }
 
-// C1: what an instance of a named producer knows of an earlier one, and its partition loses, is a gap that it is told
-// of; while the partition has failed nothing is called a duplicate.
+// A named producer is told of the gap if the partition loses records of an earlier instance. No record counts as a
+// duplicate while the partition is failed (C1).
 func TestLostRecordOfAnEarlierInstance(t *testing.T) {
 	inBubble(t, nil, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, seen *states) {
 		ctx := t.Context()

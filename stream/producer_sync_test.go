@@ -17,7 +17,7 @@ import (
 
 func TestReceiptSaysWhereTheRecordWentAndWhatWasWaitedFor(t *testing.T) {
 	now := time.UnixMilli(1_700_000_000_123).Add(456 * time.Microsecond)
-	onGrounds(t, func(t *testing.T, g *ground) {
+	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open(func(o *stream.Options) { o.WallClock = func() time.Time { return now } })
 		create(t, eng, "a", 3)
 		next := int64(0)
@@ -56,7 +56,7 @@ func TestContextEndsDuringTheSync(t *testing.T) {
 			continue // its ctx does not bound the promise
 		}
 		t.Run(name, func(t *testing.T) {
-			onSim(t, func(t *testing.T, g *ground) {
+			onSim(t, func(t *testing.T, g *testDir) {
 				eng := g.open()
 				create(t, eng, "a", 1)
 				p := newProducer(t, eng, stream.ProducerConfig{})
@@ -91,7 +91,7 @@ func TestContextEndsDuringTheSync(t *testing.T) {
 }
 
 func TestProduceAllGivesOneResultPerRecord(t *testing.T) {
-	onGrounds(t, func(t *testing.T, g *ground) {
+	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
 		create(t, eng, "a", 3)
 		p := newProducer(t, eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner(), BatchSize: 300})
@@ -153,7 +153,7 @@ func TestProduceAllGivesOneResultPerRecord(t *testing.T) {
 	})
 }
 
-// C1: a promise runs though a ProduceSync that rode in its batch was given up.
+// A callback runs even if a ProduceSync in the same batch was abandoned (C1).
 func TestPromiseBesideACallThatWasGivenUp(t *testing.T) {
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		p := newProducer(t, eng, stream.ProducerConfig{MaxInFlight: 1})
@@ -180,7 +180,7 @@ func TestPromiseBesideACallThatWasGivenUp(t *testing.T) {
 	})
 }
 
-// F1: the results of a ProduceAll that was given up are not touched any more: the caller uses the slice again.
+// An abandoned ProduceAll no longer writes to its results, because the caller may reuse the slice (F1).
 func TestResultsOfACallThatWasGivenUpAreLeftAlone(t *testing.T) {
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		p := newProducer(t, eng, stream.ProducerConfig{})

@@ -18,7 +18,7 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// verbs are the ways to send one record.
+// methods are the ways to send one record.
 var verbs = map[string]func(p stream.Producer, ctx context.Context, r *stream.Record) (stream.Receipt, error){
 	"ProduceSync": func(p stream.Producer, ctx context.Context, r *stream.Record) (stream.Receipt, error) {
 		return p.ProduceSync(ctx, r)
@@ -93,7 +93,7 @@ func TestRefusedRecordTakesNoOffset(t *testing.T) {
 }
 
 func TestRecordIsTheCallersWhenTheCallReturns(t *testing.T) {
-	onGrounds(t, func(t *testing.T, g *ground) {
+	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
 		create(t, eng, "a", 1)
 		p := newProducer(t, eng, stream.ProducerConfig{Acks: stream.AcksWritten})
@@ -148,7 +148,7 @@ func TestRecordIsTheCallersWhenTheCallReturns(t *testing.T) {
 
 // Producers close once, flush what they have, and refuse everything afterwards.
 func TestProducerCloseFlushes(t *testing.T) {
-	onGrounds(t, func(t *testing.T, g *ground) {
+	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
 		create(t, eng, "a", 1)
 		p := newProducer(t, eng, stream.ProducerConfig{})
@@ -172,8 +172,8 @@ func TestProducerCloseFlushes(t *testing.T) {
 	})
 }
 
-// F1: Close while everybody produces, with and without time: every record has one answer, and none is told of a success
-// after Close has returned.
+// Close while many goroutines produce, with and without time: every record has one answer, and none is told of a
+// success after Close has returned (F1).
 func TestCloseWhileEverybodyProduces(t *testing.T) {
 	r := testkit.Rand(t)
 	for round := range testkit.Size(48, 200) {
@@ -241,13 +241,13 @@ func TestProducerCloseGivesUpAtOnceWhenItsTimeIsOver(t *testing.T) {
 			}
 			sim.Inject(func(op vfs.Op) error {
 				if op.Kind == vfs.OpSync && strings.HasSuffix(op.Name, ".log") && strings.Contains(op.Name, "/a-0/") {
-					time.Sleep(time.Minute) // a disk that hangs
+					time.Sleep(time.Minute) // a hung disk
 				}
 				return nil
 			})
 			var got error
 			p.Produce(t.Context(), &stream.Record{Topic: "a"}, func(_ stream.Receipt, err error) { got = err })
-			lasts(t, "close", 0, func() { wantErr(t, p.Close(ended), stream.ErrClosed) })
+			wantDuration(t, "close", 0, func() { wantErr(t, p.Close(ended), stream.ErrClosed) })
 			wantErr(t, got, stream.ErrClosed, stream.ErrOutcomeUnknown)
 			sim.Inject(nil)
 			time.Sleep(2 * time.Minute)
@@ -255,7 +255,7 @@ func TestProducerCloseGivesUpAtOnceWhenItsTimeIsOver(t *testing.T) {
 	})
 }
 
-// Flush waits for what was sent before it, also in the midst of others that go on sending, and ends though they do.
+// Flush waits for what was sent before it, also in the midst of others that continue sending, and ends though they do.
 func TestFlushAmongManyThatProduce(t *testing.T) {
 	onSlowDisk(t, 3, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		d.onSync(func(string) { time.Sleep(3 * time.Millisecond) })
@@ -362,10 +362,10 @@ func TestCloseWithoutTime(t *testing.T) {
 	}
 }
 
-// Close with time waits for what is on its way, also behind a linger of an hour and retries, and then nothing is left.
+// Close with time waits for what is in flight, also behind a linger of an hour and retries, and then nothing is left.
 func TestCloseWithTimeSendsEverything(t *testing.T) {
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
-		space := full(d.Sim)
+		space := fillDisk(d.Sim)
 		p := newProducer(t, eng, stream.ProducerConfig{
 			BatchSize: 100, Linger: time.Hour, DeliveryTimeout: 2 * time.Hour, Retries: -1,
 		})
@@ -386,7 +386,7 @@ func TestCloseWithTimeSendsEverything(t *testing.T) {
 	})
 }
 
-// F1: Flush and Close wait for records of an earlier life of a topic.
+// Flush and Close wait for records of an earlier incarnation of a topic (F1).
 func TestFlushKnowsAnEarlierLifeOfItsTopic(t *testing.T) {
 	for _, how := range []string{"flush", "close"} {
 		onFullDisk(t, func(t *testing.T, eng *stream.Engine, space func()) {

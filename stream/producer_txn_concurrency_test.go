@@ -18,7 +18,7 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// D1: what many goroutines send by one transaction is committed together, each one's records in its order.
+// What many goroutines send by one transaction is committed together, each one's records in its order (D1).
 func TestManyGoroutinesInOneTxn(t *testing.T) {
 	eng := streamtest.New(t)
 	create(t, eng, "a", 3)
@@ -61,8 +61,8 @@ func TestManyGoroutinesInOneTxn(t *testing.T) {
 	}
 }
 
-// D1: what is sent just when the transaction is committed is either part of it or refused, and each promise says which;
-// of two calls that end it, one does.
+// What is sent just when the transaction is committed is either part of it or refused, and each promise says which; of
+// two calls that end it, one does (D1).
 func TestProduceRacesCommit(t *testing.T) {
 	eng := streamtest.New(t)
 	create(t, eng, "a", 2)
@@ -135,9 +135,9 @@ func TestProduceRacesCommit(t *testing.T) {
 	testkit.Eq(t, "seen", got, want)
 }
 
-// B2, D1: several transactional producers and readers at once. Who reads committed records, waiting for them, sees the
-// transactions of each producer in their order, in every partition the same ones, whole ones only, and all that were
-// committed without anything else having to happen.
+// Several transactional producers and readers run concurrently. A waiting read-committed consumer sees only whole
+// transactions, in each producer's order and the same in every partition. It sees all committed ones without any
+// further event (B2, D1).
 func TestReadersWakeUpAtCommits(t *testing.T) {
 	eng := streamtest.New(t)
 	const parts, makers, turns = 3, 3, 60
@@ -246,17 +246,17 @@ func TestAbortWhileProduceWaitsForMemory(t *testing.T) {
 		}
 		began := time.Now()
 		testkit.Check(t, tx.Abort(t.Context()))
-		if took := time.Since(began); took > 2*time.Second { // for what is on its way
+		if took := time.Since(began); took > 2*time.Second { // for what is in flight
 			t.Errorf("Abort took %v", took)
 		}
 		<-sent
 		sim.Inject(nil)
 		time.Sleep(15 * time.Second)
-		goesOn(t, eng, p, tp("a", 0))
+		wantNextTxnCommits(t, eng, p, tp("a", 0))
 	})
 }
 
-// F1: Close whose context has ended, beside a Commit.
+// Close with an expired context is safe during a Commit (F1).
 func TestCloseBesideCommitOfATxn(t *testing.T) {
 	for range 30 {
 		eng := openMemory(t)
@@ -280,8 +280,8 @@ func TestCloseBesideCommitOfATxn(t *testing.T) {
 	}
 }
 
-// D1: a promise that sends while Commit waits for it is answered, and holds Commit up neither by that nor by waiting
-// for its turn; what it sends is not part of the transaction.
+// A promise that sends while Commit waits for it is answered, and holds Commit up neither by that nor by waiting for
+// its turn; what it sends is not part of the transaction (D1).
 func TestPromiseProducesDuringCommit(t *testing.T) {
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		p := txnProducer(t, eng, "x")

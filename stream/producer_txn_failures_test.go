@@ -13,16 +13,16 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// D1, F4: a partition that fails while a transaction has records in it takes them from under it: the transaction can
-// only be aborted, and nothing of it is seen, nor is an offset moved. When the disk works again the producer does the
-// same again, with success, and readers go on.
+// A partition that fails while a transaction has records in it takes them from under it: the transaction can only be
+// aborted, and nothing of it is seen, nor is an offset moved. When the disk works again the producer does the same
+// again, with success, and readers continue (D1, F4).
 func TestPartitionFailsDuringATxn(t *testing.T) {
 	for _, back := range []bool{false, true} { // before Commit
 		t.Run(fmt.Sprint("back before Commit ", back), func(t *testing.T) {
 			inBubble(t, nil, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, _ *states) {
 				create(t, eng, "a", 2)
 				p := txnProducer(t, eng, "x")
-				goesOn(t, eng, p, tp("a", 0), tp("a", 1))
+				wantNextTxnCommits(t, eng, p, tp("a", 0), tp("a", 1))
 				other := newProducer(t, eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()})
 				tx := begin(t, p)
 				put(t, tx, tp("a", 0), "never")
@@ -60,9 +60,9 @@ func TestPartitionFailsDuringATxn(t *testing.T) {
 	}
 }
 
-// D1: when the metadata store fails in Commit, its error says that the outcome is unknown, or that nothing has
-// happened; calling again when the store works tells, and the transaction is there once. Abort in its place takes
-// effect, or says that the transaction has been committed. Offsets go with the records.
+// When the metadata store fails in Commit, its error says that the outcome is unknown, or that nothing has happened;
+// calling again when the store works tells, and the transaction is there once. Abort in its place takes effect, or says
+// that the transaction has been committed. Offsets go with the records (D1).
 func TestStoreFailsInCommit(t *testing.T) {
 	for _, kind := range []vfs.OpKind{vfs.OpSync, vfs.OpWrite} {
 		for _, then := range []string{"Commit", "Abort", "Commit at once", "new instance", "Close"} {
@@ -92,7 +92,7 @@ func TestStoreFailsInCommit(t *testing.T) {
 					case "Commit", "Commit at once":
 						testkit.Check(t, tx.Commit(t.Context()))
 						count = 1
-						goesOn(t, eng, p, tp("a", 0), tp("a", 1))
+						wantNextTxnCommits(t, eng, p, tp("a", 0), tp("a", 1))
 					case "Abort":
 						if err := tx.Abort(t.Context()); err == nil {
 							count = 0
@@ -101,12 +101,12 @@ func TestStoreFailsInCommit(t *testing.T) {
 							count = 1
 							wantErr(t, tx.Commit(t.Context()), stream.ErrTxnDone)
 						}
-						goesOn(t, eng, p, tp("a", 0), tp("a", 1))
+						wantNextTxnCommits(t, eng, p, tp("a", 0), tp("a", 1))
 					case "new instance":
-						goesOn(t, eng, txnProducer(t, eng, "x"), tp("a", 0), tp("a", 1))
+						wantNextTxnCommits(t, eng, txnProducer(t, eng, "x"), tp("a", 0), tp("a", 1))
 					case "Close":
 						testkit.Check(t, p.Close(t.Context())) // it has ended one way or the other
-						goesOn(t, eng, txnProducer(t, eng, "x"), tp("a", 0), tp("a", 1))
+						wantNextTxnCommits(t, eng, txnProducer(t, eng, "x"), tp("a", 0), tp("a", 1))
 					}
 					vs := seen(t, eng, stream.ReadCommitted, tp("a", 0), tp("a", 1))
 					want := []string{"goes on", "goes on"}
@@ -124,8 +124,8 @@ func TestStoreFailsInCommit(t *testing.T) {
 	}
 }
 
-// D1, F2: a record that finds the disk full leaves its transaction to be aborted, which needs no space that appends may
-// use; when there is space again the producer goes on.
+// A record that finds the disk full leaves its transaction to be aborted, which needs no space that appends may use;
+// when there is space again the producer continues (D1, F2).
 func TestDiskFullDuringATxn(t *testing.T) {
 	const free = 8 << 20
 	inBubble(t, func(o *stream.Options) {
@@ -149,13 +149,13 @@ func TestDiskFullDuringATxn(t *testing.T) {
 		wantAbort(t, tx.Commit(t.Context()), stream.ErrDiskFull)
 		testkit.Check(t, tx.Abort(t.Context()))
 		sim.SetFree(3 * free)
-		goesOn(t, eng, p, tp("a", 0))
+		wantNextTxnCommits(t, eng, p, tp("a", 0))
 	})
 }
 
-// D1: a topic that is deleted during a transaction takes its records with it and keeps nothing else from being
-// committed; a record for it that comes later, or lingers, breaks the transaction. A new topic with the same name has
-// nothing to do with it.
+// A topic that is deleted during a transaction takes its records with it and keeps nothing else from being committed; a
+// record for it that comes later, or lingers, breaks the transaction. A new topic with the same name has nothing to do
+// with it (D1).
 func TestTopicDeletedDuringATxn(t *testing.T) {
 	for _, with := range []string{"nothing", "a record that lingers", "a record later", "a new topic of that name"} {
 		t.Run(with, func(t *testing.T) {
@@ -187,7 +187,7 @@ func TestTopicDeletedDuringATxn(t *testing.T) {
 					testkit.Check(t, tx.Abort(t.Context()))
 					testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), []string{})
 					testkit.Eq(t, "offset", offsetOf(t, eng, tp("a", 0)), -1)
-					goesOn(t, eng, p, tp("a", 0))
+					wantNextTxnCommits(t, eng, p, tp("a", 0))
 					return
 				}
 				testkit.Check(t, tx.Commit(t.Context()))
@@ -199,14 +199,14 @@ func TestTopicDeletedDuringATxn(t *testing.T) {
 					testkit.Eq(t, "seen in the new topic", seen(t, eng, stream.ReadCommitted, tp("b", 0)), []string{"new"})
 				}
 				testkit.Eq(t, "offset in the new topic", offsetOf(t, eng, tp("b", 0)), -1)
-				goesOn(t, eng, p, tp("a", 0), tp("b", 0))
+				wantNextTxnCommits(t, eng, p, tp("a", 0), tp("b", 0))
 			})
 		})
 	}
 }
 
-// D4, B2: a record of a transaction that has been aborted is refused also when the log has forgotten its producer: it
-// would hold readers of committed records for ever.
+// A record of a transaction that has been aborted is refused even when the log has forgotten its producer: it would
+// hold readers of committed records forever (D4, B2).
 func TestRecordOfATxnThatEndedDaysAgo(t *testing.T) {
 	for _, how := range []string{"time is up", "another instance"} {
 		t.Run(how, func(t *testing.T) {
@@ -232,15 +232,15 @@ func TestRecordOfATxnThatEndedDaysAgo(t *testing.T) {
 					wantAbort(t, err)
 					testkit.Check(t, tx.Abort(t.Context()))
 				}
-				goesOn(t, eng, p, tp("a", 0))
+				wantNextTxnCommits(t, eng, p, tp("a", 0))
 				testkit.Eq(t, "seen", len(seen(t, eng, stream.ReadCommitted, tp("a", 0))), 31)
 			})
 		})
 	}
 }
 
-// D1: when a partition has failed and is up again, a transaction that was committed is there, or not there at all: the
-// marker that the failure has taken is written before anybody reads.
+// When a partition has failed and is up again, a transaction that was committed is there, or not there at all: the
+// marker that the failure has taken is written before any read (D1).
 func TestCommittedTxnIsWholeWhenAPartitionComesBack(t *testing.T) {
 	for _, offline := range []time.Duration{0, time.Second, 7 * time.Second, 17 * time.Second, 37 * time.Second} {
 		inBubble(t, nil, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, _ *states) {

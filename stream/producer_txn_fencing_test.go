@@ -11,9 +11,9 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// D1, D4: when a newer producer has a transactional id, whatever the older one tries is ErrFenced, which is fatal,
-// whatever it had open; nothing that it does is seen, or moves an offset, or holds readers up, then or after the newer
-// one's transactions. Flush and Close end.
+// When a newer producer has a transactional id, whatever the older one tries is ErrFenced, which is fatal, whatever it
+// had open; nothing that it does is seen, or moves an offset, or holds readers up, then or after the newer one's
+// transactions. Flush and Close end (D1, D4).
 func TestZombieDoesNothing(t *testing.T) {
 	for name, had := range map[string]func(t *testing.T, p stream.Producer) stream.Txn{
 		"a transaction of nothing": func(t *testing.T, p stream.Producer) stream.Txn { return begin(t, p) },
@@ -95,16 +95,16 @@ func TestZombieDoesNothing(t *testing.T) {
 			testkit.Check(t, old.Close(t.Context()))
 			wantErr(t, old.Flush(t.Context()))
 			testkit.Eq(t, "seen in the end", seen(t, eng, stream.ReadCommitted, both...), after)
-			goesOn(t, eng, next, both...)
+			wantNextTxnCommits(t, eng, next, both...)
 			testkit.Check(t, next.Close(t.Context()))
 		})
 	}
 }
 
-// D4: of many instances of an id only the last one lives, also when each has closed before the next one comes, and in
-// the next life of the engine.
+// Of many instances of an id only the last one lives, even when each has closed before the next one comes, and after a
+// restart (D4).
 func TestOnlyTheLastInstanceLives(t *testing.T) {
-	onGrounds(t, func(t *testing.T, g *ground) {
+	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
 		create(t, eng, "a", 1)
 		var want []string
@@ -146,8 +146,8 @@ func TestOnlyTheLastInstanceLives(t *testing.T) {
 	})
 }
 
-// D1: producers that take an id from each other all the time, each with records and offsets in transactions: a
-// transaction is seen exactly if its Commit was nil, as a whole, and the offset is that of the last one.
+// Producers that take an id from each other all the time, each with records and offsets in transactions: a transaction
+// is seen exactly if its Commit was nil, as a whole, and the offset is that of the last one (D1).
 func TestInstancesThatFenceEachOther(t *testing.T) {
 	eng := streamtest.New(t)
 	create(t, eng, "a", 2)

@@ -17,11 +17,11 @@ import (
 
 var txnHistories = testkit.SizeFlag("txnhistories", 20, 300, "random histories of TestTxnsAsAModel")
 
-// B2, D1, D4, D5: whatever transactional producers, several of an id among them, and plain ones do in whatever order,
-// with whatever ends: readers of committed records see exactly what has been committed, in the order of the offsets, up
-// to the first record of a transaction that is open; others see all that is in the log. Positions, lags and ends are
-// right, also behind markers. Committed offsets move if and only if their transaction commits. Every record has one
-// answer, which is right.
+// Whatever transactional producers, several of an id among them, and plain ones do in whatever order, with whatever
+// ends: readers of committed records see exactly what has been committed, in the order of the offsets, up to the first
+// record of a transaction that is open; others see all that is in the log. Positions, lags and ends are right, also
+// after markers. Committed offsets move if and only if their transaction commits. Every record has one answer, which is
+// right (B2, D1, D4, D5).
 func TestTxnsAsAModel(t *testing.T) {
 	first := testkit.Rand(t).Uint64() >> 1
 	if testkit.SeedOr(0) != 0 {
@@ -58,7 +58,7 @@ type txnHistory struct {
 	logs      map[stream.TopicPartition]*txnLog
 	offsets   map[string]map[stream.TopicPartition]int64 // committed, by group
 	items     map[string]*txnItem
-	makers    []*txnMaker
+	makers    []*txnIDModel
 	plain     stream.Producer
 	groups    map[string]stream.Consumer // that say what is committed
 	spy       stream.Consumer            // which reads everything
@@ -104,7 +104,7 @@ func (h *txnHistory) run() {
 		}
 	}
 	for i := range 2 + h.r.IntN(3) {
-		h.makers = append(h.makers, &txnMaker{h: h, id: string(rune('x' + i))})
+		h.makers = append(h.makers, &txnIDModel{h: h, id: string(rune('x' + i))})
 	}
 	for range 4 {
 		h.readers = append(h.readers, &txnReader{h: h, pos: map[stream.TopicPartition]int64{},
@@ -116,10 +116,10 @@ func (h *txnHistory) run() {
 	h.live()
 	for range 30 + h.r.IntN(60) {
 		h.step()
-		h.settle()
+		h.checkAll()
 	}
 	h.restart()
-	h.settle()
+	h.checkAll()
 	for _, r := range h.readers {
 		r.pause(nil)
 		r.drain()
@@ -128,7 +128,7 @@ func (h *txnHistory) run() {
 		if it.answers != 1 {
 			h.fatal("%s has %d answers", it.value, it.answers)
 		}
-		unheard := it.acks == stream.AcksNone && it.tx != nil && !it.tx.commit // what nobody wants to hear of may be gone
+		unheard := it.acks == stream.AcksNone && it.tx != nil && !it.tx.commit // records whose result is ignored may be gone
 		if (it.err == nil) != (it.offset >= 0) && !unheard {
 			h.fatal("%s in %v: error %v, receipt %+v, found at %d", it.value, it.tp, it.err, it.rec, it.offset)
 		}
@@ -143,7 +143,7 @@ func (h *txnHistory) open() {
 	h.eng = testkit.Must(stream.Open("/data", &stream.Options{FS: h.sim, MinFree: -1, SyncInterval: every}))(h.t)
 }
 
-// live makes what a life of the engine has besides transactional producers.
+// live makes what a run of the engine has besides transactional producers.
 func (h *txnHistory) live() {
 	h.plain = newProducer(h.t, h.eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner(), Linger: h.linger()})
 	h.spy = newConsumer(h.t, h.eng, stream.ConsumerConfig{})
@@ -228,7 +228,7 @@ func (h *txnHistory) sleep() {
 	}
 }
 
-// produce sends records by one of the verbs; tx is nil for a plain producer.
+// produce sends records by one of the methods; tx is nil for a plain producer.
 func (h *txnHistory) produce(tx *txnState, s stream.Sender) {
 	send := func() (*txnItem, *stream.Record) {
 		it := &txnItem{
@@ -275,11 +275,11 @@ func (h *txnHistory) produce(tx *txnState, s stream.Sender) {
 	}
 }
 
-// A txnMaker is a transactional id with the producers that have it, or have had it.
-type txnMaker struct {
+// A txnIDModel is a transactional id with the producers that have it, or have had it.
+type txnIDModel struct {
 	h   *txnHistory
 	id  string
-	all []*txnInstance // of this life of the engine; the last one has the id
+	all []*txnInstance // of this run of the engine; the last one has the id
 	n   int            // transactions
 }
 
@@ -293,7 +293,7 @@ type txnInstance struct {
 }
 
 // running is the transaction that the engine has open for the id.
-func (m *txnMaker) running() *txnState {
+func (m *txnIDModel) running() *txnState {
 	if len(m.all) == 0 {
 		return nil
 	}
@@ -303,8 +303,8 @@ func (m *txnMaker) running() *txnState {
 	return nil
 }
 
-// gone takes note of the engine's end.
-func (m *txnMaker) gone() {
+// gone records the engine's end.
+func (m *txnIDModel) gone() {
 	for _, i := range m.all {
 		if i.st != nil {
 			m.h.end(i.st, false)
@@ -314,10 +314,10 @@ func (m *txnMaker) gone() {
 }
 
 // step does one thing with one of the id's producers.
-func (m *txnMaker) step() {
+func (m *txnIDModel) step() {
 	h := m.h
 	if len(m.all) == 0 || h.r.IntN(25) == 0 {
-		m.take()
+		m.newInstance()
 		return
 	}
 	i := m.all[len(m.all)-1]
@@ -371,8 +371,8 @@ func (m *txnMaker) step() {
 	}
 }
 
-// take makes a new producer, which fences those before.
-func (m *txnMaker) take() {
+// newInstance creates a new producer, which fences those before.
+func (m *txnIDModel) newInstance() {
 	h := m.h
 	h.tell("%s is taken over", m.id)
 	timeout := time.Duration(1+h.r.IntN(20)) * time.Second
@@ -390,8 +390,8 @@ func (m *txnMaker) take() {
 	m.all = append(m.all, &txnInstance{p: p, timeout: timeout})
 }
 
-// operator has the transaction aborted by somebody else, if it has a record somewhere.
-func (m *txnMaker) operator(i *txnInstance) {
+// operator has the transaction aborted by an operator, if it has a record somewhere.
+func (m *txnIDModel) operator(i *txnInstance) {
 	h := m.h
 	for _, info := range testkit.Must(h.eng.Admin().Transactions(h.t.Context()))(h.t) {
 		if info.TransactionalID != m.id || i.fenced || !i.st.open {
@@ -532,8 +532,8 @@ func (r *txnReader) pause(p *stream.TopicPartition) {
 	}
 }
 
-// take compares records with what has to come next.
-func (r *txnReader) take(rs []stream.Record) {
+// checkRecords compares records with what has to come next.
+func (r *txnReader) checkRecords(rs []stream.Record) {
 	for i := range rs {
 		p := tp(rs[i].Topic, rs[i].Partition)
 		view := r.h.logs[p].view(r.c.Isolation, r.pos[p])
@@ -567,12 +567,12 @@ func (r *txnReader) some() {
 	case way == 0:
 		dst := make([]stream.Record, n)
 		n = testkit.Must(r.PollInto(h.t.Context(), dst))(h.t)
-		r.take(dst[:n])
+		r.checkRecords(dst[:n])
 	case way == 1 && ready > 0:
 		n = min(n, ready)
 		for rec, err := range r.Records(ctx) {
 			h.check(err)
-			r.take([]stream.Record{rec})
+			r.checkRecords([]stream.Record{rec})
 			if n--; n == 0 {
 				break
 			}
@@ -583,12 +583,12 @@ func (r *txnReader) some() {
 			if len(rs) > n {
 				h.fatal("%d records of %d", len(rs), n)
 			}
-			r.take(rs)
+			r.checkRecords(rs)
 			break
 		}
 	default:
 		rs := testkit.Must(r.Poll(h.t.Context(), n))(h.t)
-		r.take(rs)
+		r.checkRecords(rs)
 	}
 	r.positions(false)
 }
@@ -597,7 +597,7 @@ func (r *txnReader) some() {
 func (r *txnReader) drain() {
 	for n := 1; n > 0; {
 		rs := testkit.Must(r.Poll(r.h.t.Context(), 1+r.h.r.IntN(20)))(r.h.t)
-		r.take(rs)
+		r.checkRecords(rs)
 		n = len(rs)
 	}
 	for _, p := range r.h.tps {
@@ -614,8 +614,7 @@ func (r *txnReader) drain() {
 	r.positions(true)
 }
 
-// positions compares positions: of one who has drained everything they lie where it has to stop, behind markers and
-// what is aborted.
+// positions compares positions. A drained reader is at its limit, after markers and aborted records.
 func (r *txnReader) positions(drained bool) {
 	for _, p := range r.h.tps {
 		l := r.h.logs[p]
@@ -671,7 +670,7 @@ func (it *txnItem) answer(rec stream.Receipt, err error) {
 
 // A txnState is a transaction.
 type txnState struct {
-	maker   *txnMaker
+	maker   *txnIDModel
 	n       int
 	open    bool
 	commit  bool // it has been committed
@@ -696,7 +695,7 @@ func (st *txnState) use() {
 	}
 }
 
-// touch takes note of a record that is about to be sent.
+// touch records a record that is about to be sent.
 func (st *txnState) touch(p stream.TopicPartition) {
 	if st.broken {
 		return
@@ -734,7 +733,7 @@ type txnLog struct {
 	may     int        // markers that may come
 }
 
-// end takes note of the end of a transaction that is open.
+// end records the end of a transaction that is open.
 func (h *txnHistory) end(st *txnState, commit bool) {
 	if !st.open {
 		return
@@ -767,7 +766,7 @@ func (h *txnHistory) end(st *txnState, commit bool) {
 	h.find()
 }
 
-// find takes note of what is new in the logs.
+// find records what is new in the logs.
 func (h *txnHistory) find() {
 	synctest.Wait()
 	if h.eng == nil {
@@ -806,8 +805,8 @@ func (h *txnHistory) fillUp(p stream.TopicPartition, offset int64) {
 	}
 }
 
-// settle compares everything that can be asked for with the model.
-func (h *txnHistory) settle() {
+// checkAll compares everything that can be asked for with the model.
+func (h *txnHistory) checkAll() {
 	h.t.Helper()
 	h.find()
 	ends := testkit.Must(h.eng.Admin().EndOffsets(h.t.Context(), h.tps...))(h.t)
@@ -815,7 +814,7 @@ func (h *txnHistory) settle() {
 		l := h.logs[p]
 		h.fillUp(p, ends[p].Offset)
 		if l.must > 0 || l.may < 0 {
-			h.fatal("%v: %d markers are missing, of %d more nobody knows", p, max(0, l.must), max(0, -l.may))
+			h.fatal("%v: %d markers are missing, %d more are unexpected", p, max(0, l.must), max(0, -l.may))
 		}
 		l.must, l.may = 0, 0
 		for offset, it := range l.entries {

@@ -12,9 +12,9 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// D5, E5: who gets a partition while a transaction is about to commit its offset does not begin to read there, and says
-// why; other partitions it reads. When the transaction is decided, by whomever, the poll that waits goes on by itself:
-// behind the offset if it was committed, at the one before if not.
+// The new owner of a partition does not read it while a transaction has a pending offset there, and reports why. It
+// reads other partitions. However the transaction ends, the waiting poll resumes: at the new offset after a commit,
+// otherwise at the previous one (D5, E5).
 func TestReaderWaitsForAPendingOffset(t *testing.T) {
 	for name, decide := range map[string]func(t *testing.T, eng *stream.Engine, p stream.Producer,
 		tx stream.Txn) (committed bool){
@@ -48,7 +48,7 @@ func TestReaderWaitsForAPendingOffset(t *testing.T) {
 						testkit.Check(t, eng.Admin().SetOffsets(t.Context(), "g", offsetAt(tp("a", 0), before)))
 					}
 					first := newMember(t, eng, stream.ConsumerConfig{ManualCommit: true})
-					settle(t, eng, first)
+					pollUntilStable(t, eng, first)
 					p := txnProducer(t, eng, "x")
 					tx := begin(t, p)
 					testkit.Check(t, tx.SendOffsets(t.Context(), first.Group(), offsetAt(tp("a", 0), 5)))
@@ -96,7 +96,7 @@ func TestReaderWaitsForAPendingOffset(t *testing.T) {
 	}
 }
 
-// D5: a poll whose time passes while it waits for a pending offset returns nothing, and no error.
+// A poll whose time passes while it waits for a pending offset returns nothing, and no error (D5).
 func TestPollOfAPendingOffsetReturnsNothing(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 1)
@@ -115,9 +115,8 @@ func TestPollOfAPendingOffsetReturnsNothing(t *testing.T) {
 	})
 }
 
-// D5, E4: automatic commits of a member and offsets in transactions beside each other: a transaction's offset, once
-// committed, is not gone back behind by an automatic commit of what was polled before it, and one that is aborted
-// changes nothing.
+// An automatic commit of earlier polls never rewinds an offset that a transaction has committed. An aborted transaction
+// changes nothing (D5, E4).
 func TestAutomaticCommitsBesideTxns(t *testing.T) {
 	for _, commit := range []bool{true, false} {
 		t.Run(fmt.Sprint("commit ", commit), func(t *testing.T) {
@@ -126,7 +125,7 @@ func TestAutomaticCommitsBesideTxns(t *testing.T) {
 				fill(t, eng, tp("a", 0), 0, 10)
 				fill(t, eng, tp("a", 1), 0, 10)
 				m := newMember(t, eng, stream.ConsumerConfig{CommitInterval: 10 * time.Second})
-				settle(t, eng, m)
+				pollUntilStable(t, eng, m)
 				m.read()
 				tx := begin(t, txnProducer(t, eng, "x"))
 				testkit.Check(t, tx.SendOffsets(t.Context(), m.Group(), offsetAt(tp("a", 0), 7)))

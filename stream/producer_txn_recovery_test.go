@@ -13,11 +13,10 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// D1, D3, D5: an engine that is closed while a transaction is open, with records, offsets and records that linger,
-// aborts it: in its next life nobody sees any of it, the group stands where it stood, and a new producer and a new
-// member take the work up.
+// Closing the engine aborts an open transaction with its records, offsets and lingering records. After a restart none
+// of it is visible, the group's offsets are unchanged, and a new producer and member resume the work (D1, D3, D5).
 func TestEngineClosesWithOpenTxns(t *testing.T) {
-	onGrounds(t, func(t *testing.T, g *ground) {
+	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
 		create(t, eng, "a", 2)
 		fill(t, eng, tp("a", 0), 0, 3)
@@ -39,7 +38,7 @@ func TestEngineClosesWithOpenTxns(t *testing.T) {
 			}
 		}
 		m := newMember(t, eng, stream.ConsumerConfig{Isolation: stream.ReadCommitted, ManualCommit: true})
-		testkit.Eq(t, "polled", values(m.turn(t)), numbers(0, 3))
+		testkit.Eq(t, "polled", values(m.pollOnce(t)), numbers(0, 3))
 		p := txnProducer(t, eng, "x")
 		tx := begin(t, p)
 		put(t, tx, tp("a", 1), "once")
@@ -52,15 +51,15 @@ func TestEngineClosesWithOpenTxns(t *testing.T) {
 	})
 }
 
-// C1, D1: when Commit has returned, a power cut takes nothing of the transaction away, whatever its records' acks and
-// compression are, and whatever else is not durable.
+// When Commit has returned, a power cut takes nothing of the transaction away, whatever its records' acks and
+// compression are, and whatever else is not durable (C1, D1).
 func TestPowerCutAfterCommit(t *testing.T) {
 	r := testkit.Rand(t)
 	for _, acks := range []stream.Acks{stream.AcksDefault, stream.AcksNone, stream.AcksWritten, stream.AcksSynced} {
 		for n := range testkit.Size(4, 10) {
 			codec, turns := stream.Compression(n/2), 1+n%2*2
 			t.Run(fmt.Sprint(acks, " ", codec, " ", turns), func(t *testing.T) {
-				g := &ground{t: t, sim: vfs.NewSim(1), dir: "/data"}
+				g := &testDir{t: t, sim: vfs.NewSim(1), dir: "/data"}
 				g.fs = g.sim
 				defer g.close()
 				eng := g.open(func(o *stream.Options) { o.SyncInterval = forever })
@@ -90,21 +89,21 @@ func TestPowerCutAfterCommit(t *testing.T) {
 				begin(t, p).Produce(t.Context(), &stream.Record{Topic: "a", Value: []byte("open")}, nil)
 				testkit.Check(t, p.Flush(t.Context()))
 				image := g.sim.Cut(vfs.Cut{Seed: r.Uint64(), Keep: -1})
-				g.close() // a process that is no more
+				g.close() // a dead process
 				after := testkit.Must(stream.Open("/data", &stream.Options{FS: image, MinFree: -1}))(t)
 				for part := range int32(2) {
 					testkit.Eq(t, "seen", seen(t, after, stream.ReadCommitted, tp("a", part)), want)
 				}
 				testkit.Eq(t, "offset", offsetOf(t, after, tp("a", 0)), []int64{-1, 0, 2}[turns-1])
-				goesOn(t, after, txnProducer(t, after, "x"), tp("a", 0), tp("a", 1))
+				wantNextTxnCommits(t, after, txnProducer(t, after, "x"), tp("a", 0), tp("a", 1))
 				testkit.Check(t, after.Close())
 			})
 		}
 	}
 }
 
-// B2: of very many transactions that are open at once in one partition, with their records mixed, and end in any order,
-// readers of committed records see the committed ones, never beyond the first that is open.
+// Of very many transactions that are open at once in one partition, with their records mixed, and end in any order,
+// readers of committed records see the committed ones, never beyond the first that is open (B2).
 func TestManyInterleavedTxns(t *testing.T) {
 	eng := streamtest.New(t)
 	testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{SegmentBytes: 8 << 10}))
@@ -186,10 +185,10 @@ func TestManyInterleavedTxns(t *testing.T) {
 	testkit.Eq(t, "end", pos, len(log))
 }
 
-// D4: a producer's sequences begin anew with every transaction, in each partition, however many transactions it has
-// stayed idle in, whether they were committed, aborted or of nothing, or written by batches of other sizes.
+// A producer's sequences begin anew with every transaction, in each partition, however many transactions it has stayed
+// idle in, whether they were committed, aborted or of nothing, or written by batches of other sizes (D4).
 func TestSequencesInPartitionsThatStayIdle(t *testing.T) {
-	onGrounds(t, func(t *testing.T, g *ground) {
+	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
 		const parts = 5
 		create(t, eng, "a", parts)

@@ -36,7 +36,7 @@ func put(t testing.TB, s stream.Sender, to stream.TopicPartition, value string) 
 	}))(t)
 }
 
-// seen returns the values that somebody who begins to read now gets of each partition, one partition after the other.
+// seen returns the values that a new reader gets from each partition, one partition after the other.
 func seen(t testing.TB, eng *stream.Engine, i stream.Isolation, tps ...stream.TopicPartition) []string {
 	t.Helper()
 	vs := []string{}
@@ -64,7 +64,7 @@ func offsetOf(t testing.TB, eng *stream.Engine, p stream.TopicPartition) int64 {
 	return o
 }
 
-// noMember is who sends offsets for group "g" without being a member.
+// noMember is the identity for sending offsets of group "g" as a non-member.
 var noMember = stream.GroupMetadata{Group: "g", Generation: -1}
 
 func offsetAt(p stream.TopicPartition, offset int64) stream.Offsets {
@@ -82,8 +82,8 @@ func wantAbort(t testing.TB, err error, why ...error) {
 	}
 }
 
-// goesOn fails the test unless the producer's next transaction can be committed, and is seen.
-func goesOn(t testing.TB, eng *stream.Engine, p stream.Producer, to ...stream.TopicPartition) {
+// wantNextTxnCommits fails the test unless the producer's next transaction can be committed, and is seen.
+func wantNextTxnCommits(t testing.TB, eng *stream.Engine, p stream.Producer, to ...stream.TopicPartition) {
 	t.Helper()
 	var before, after []string
 	for _, to := range to {
@@ -122,8 +122,8 @@ func everyCall(t testing.TB, tx stream.Txn, to stream.TopicPartition, judge func
 	judge("Abort", tx.Abort(ctx))
 }
 
-// D1, B2: what a transaction sends to several partitions is seen together at Commit by those who read committed
-// records, and never after Abort; who reads everything sees it at once.
+// Read-committed consumers see a transaction's records in all partitions at Commit, and never after Abort.
+// Read-uncommitted consumers see them immediately (D1, B2).
 func TestTransaction(t *testing.T) {
 	eng, err := stream.OpenMemory(nil)
 	testkit.Check(t, err)
@@ -229,7 +229,7 @@ func TestBeginAndWhatIsOutside(t *testing.T) {
 	wantErr(t, err, context.Canceled)
 	_, err = p.LastSequence(t.Context(), tp("a", 0))
 	wantErr(t, err, stream.ErrUnsupported)
-	goesOn(t, eng, p, tp("a", 0))
+	wantNextTxnCommits(t, eng, p, tp("a", 0))
 	testkit.Check(t, p.Close(t.Context()))
 	_, err = p.Begin(t.Context())
 	wantErr(t, err, stream.ErrClosed)
@@ -318,11 +318,11 @@ func TestTxnOfNothing(t *testing.T) {
 	}
 	testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 0)
 	testkit.Eq(t, "transactions", testkit.Must(eng.Admin().Transactions(t.Context()))(t)[0].State, "Empty")
-	goesOn(t, eng, p, tp("a", 0))
+	wantNextTxnCommits(t, eng, p, tp("a", 0))
 }
 
-// D5: offsets that are refused, without the group's refusing the member, are not part of the transaction and no harm to
-// it: it can be committed, with and without records and other offsets.
+// Offsets that are refused, without the group's refusing the member, are not part of the transaction and no harm to it:
+// it can be committed, with and without records and other offsets (D5).
 func TestRefusedOffsetsLeaveTheTxnAsItIs(t *testing.T) {
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -363,14 +363,14 @@ func TestRefusedOffsetsLeaveTheTxnAsItIs(t *testing.T) {
 					want = 1
 				}
 				testkit.Eq(t, "offset", offsetOf(t, eng, tp("a", 0)), want)
-				goesOn(t, eng, p, tp("a", 0))
+				wantNextTxnCommits(t, eng, p, tp("a", 0))
 			})
 		}
 	}
 }
 
-// D1, D5: a member that the group does not know, or that has missed a rebalance, does not get its offsets into a
-// transaction; it can only be aborted then, and nothing of it is seen.
+// A member that the group does not know, or that has missed a rebalance, does not get its offsets into a transaction;
+// it can only be aborted then, and nothing of it is seen (D1, D5).
 func TestOffsetsOfAStrangerAbortTheTxn(t *testing.T) {
 	eng := streamtest.New(t)
 	create(t, eng, "a", 1)
@@ -382,7 +382,7 @@ func TestOffsetsOfAStrangerAbortTheTxn(t *testing.T) {
 	now := m.Group()
 	old, stranger := now, now
 	old.Generation--
-	stranger.MemberID = "somebody"
+	stranger.MemberID = "stranger"
 	for _, g := range []struct {
 		stream.GroupMetadata
 		want error
@@ -406,8 +406,8 @@ func TestOffsetsOfAStrangerAbortTheTxn(t *testing.T) {
 	testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("out", 0)), []string{"once"})
 }
 
-// D1: a record that is not written, for whatever reason and by whatever verb, leaves its transaction fit for nothing
-// but Abort: it cannot be committed without it. The producer then goes on.
+// A record that is not written, for whatever reason and by whatever method, leaves its transaction fit for nothing but
+// Abort: it cannot be committed without it. The producer then continues (D1).
 func TestTxnWithoutOneOfItsRecordsIsAborted(t *testing.T) {
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -434,7 +434,7 @@ func TestTxnWithoutOneOfItsRecordsIsAborted(t *testing.T) {
 			tx.Produce(ctx, &r, func(_ stream.Receipt, err error) { told <- err })
 			return <-told
 		},
-		"Produce, nobody listens": nil,
+		"Produce without a callback": nil,
 		"ProduceSync": func(ctx context.Context, tx stream.Txn, r stream.Record) error {
 			_, err := tx.ProduceSync(ctx, &r)
 			return err
@@ -456,7 +456,7 @@ func TestTxnWithoutOneOfItsRecordsIsAborted(t *testing.T) {
 					testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "compacted",
 						stream.TopicConfig{Partitions: 1, Cleanup: stream.CleanupCompact}))
 					p := txnProducer(t, eng, "x", func(c *stream.ProducerConfig) { c.MaxMessageBytes = 1000 })
-					goesOn(t, eng, p, tp("a", 0))
+					wantNextTxnCommits(t, eng, p, tp("a", 0))
 					tx := begin(t, p)
 					if !first {
 						put(t, tx, tp("a", 1), "written")
@@ -482,7 +482,7 @@ func TestTxnWithoutOneOfItsRecordsIsAborted(t *testing.T) {
 					testkit.Check(t, tx.Abort(t.Context()))
 					wantErr(t, tx.Abort(t.Context()), stream.ErrTxnDone)
 					testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0), tp("a", 1)), []string{"goes on"})
-					goesOn(t, eng, p, tp("a", 0), tp("a", 1))
+					wantNextTxnCommits(t, eng, p, tp("a", 0), tp("a", 1))
 				})
 			}
 		}
@@ -523,7 +523,7 @@ func TestErrorsOfRecordsInATxn(t *testing.T) {
 			})
 		}
 	}
-	goesOn(t, eng, p, tp("a", 0))
+	wantNextTxnCommits(t, eng, p, tp("a", 0))
 }
 
 // Typed records go into a transaction like others: a typed producer over it takes part in it, and a record that cannot
@@ -569,8 +569,8 @@ func TestTypedProducerInATxn(t *testing.T) {
 	testkit.Eq(t, "aborted", read(), []int{1, 2})
 }
 
-// D3, D4: Close aborts what is open, as far as its context leaves time: readers go on, offsets are free, what has not
-// been handed over is answered, and the id can be had at once. What it has no time for, whoever has the id next does.
+// Close aborts what is open, as far as its context leaves time: readers continue, offsets are free, what has not been
+// handed over is answered, and the id can be had at once. The next producer with the id completes the rest (D3, D4).
 func TestCloseWithAnOpenTxn(t *testing.T) {
 	for _, hung := range []bool{false, true} {
 		t.Run(fmt.Sprint("disk hangs ", hung), func(t *testing.T) {
@@ -619,7 +619,7 @@ func TestCloseWithAnOpenTxn(t *testing.T) {
 				testkit.Eq(t, "polled", poll(t, c, 9), numbers(0, 1))
 				testkit.Eq(t, "offset", committed(t, c, tp("a", 0)), -1)
 				testkit.Check(t, c.Close(t.Context()))
-				goesOn(t, eng, next, tp("a", 0))
+				wantNextTxnCommits(t, eng, next, tp("a", 0))
 				testkit.Check(t, p.Close(t.Context()))
 			})
 		})

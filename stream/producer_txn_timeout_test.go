@@ -13,9 +13,10 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// D4: a transaction that has been open for longer than TransactionTimeout, counted from its first record or offsets, is
-// aborted at that moment: readers that it held go on by themselves, and its offsets are free. Whatever its producer
-// asks it for then is ErrTxnAborted, which needs an abort and is not fatal; Abort works, and the producer goes on.
+// A transaction that has been open for longer than TransactionTimeout, counted from its first record or offsets, is
+// aborted at that moment: readers that it held continue by themselves, and its offsets are free. Whatever its producer
+// asks it for then is ErrTxnAborted, which needs an abort and is not fatal; Abort works, and the producer continues
+// (D4).
 func TestTxnThatTakesTooLong(t *testing.T) {
 	calls := map[string]func(ctx context.Context, tx stream.Txn) error{
 		"Commit": func(ctx context.Context, tx stream.Txn) error { return tx.Commit(ctx) },
@@ -68,7 +69,7 @@ func TestTxnThatTakesTooLong(t *testing.T) {
 					_, err := tx.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: []byte("later")})
 					wantAbort(t, err)
 					testkit.Check(t, tx.Abort(t.Context()))
-					goesOn(t, eng, p, tp("a", 0), tp("a", 1))
+					wantNextTxnCommits(t, eng, p, tp("a", 0), tp("a", 1))
 					testkit.Eq(t, "offset", offsetOf(t, eng, tp("a", 0)), -1)
 					testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), []string{"0", "goes on"})
 				})
@@ -77,8 +78,8 @@ func TestTxnThatTakesTooLong(t *testing.T) {
 	}
 }
 
-// D4: a transaction that is aborted before its end is known to have passed, or left without one, does not come back:
-// its producer can abort it at once, or after others have had the id.
+// A transaction that is aborted before its end is known to have passed, or left without one, does not come back: its
+// producer can abort it at once, or after others have had the id (D4).
 func TestTimeoutThenAbortOrNothing(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 1)
@@ -88,20 +89,20 @@ func TestTimeoutThenAbortOrNothing(t *testing.T) {
 		time.Sleep(65 * time.Second) // the default is a minute
 		testkit.Eq(t, "state", testkit.Must(eng.Admin().Transactions(t.Context()))(t)[0].State, "CompleteAbort")
 		testkit.Check(t, tx.Abort(t.Context()))
-		goesOn(t, eng, p, tp("a", 0))
+		wantNextTxnCommits(t, eng, p, tp("a", 0))
 		tx = begin(t, p)
 		put(t, tx, tp("a", 0), "late")
 		time.Sleep(61 * time.Second)
 		next := txnProducer(t, eng, "x")
 		wantErr(t, tx.Commit(t.Context()), stream.ErrFenced)
-		goesOn(t, eng, next, tp("a", 0))
+		wantNextTxnCommits(t, eng, next, tp("a", 0))
 		testkit.Check(t, p.Close(t.Context()))
-		goesOn(t, eng, next, tp("a", 0))
+		wantNextTxnCommits(t, eng, next, tp("a", 0))
 	})
 }
 
-// D4: what comes within a few milliseconds of the timeout is either in time or refused: a transaction whose Commit was
-// nil is seen as a whole, and of every other one nothing is, whatever was being sent just then.
+// What comes within a few milliseconds of the timeout is either in time or refused: a transaction whose Commit was nil
+// is seen as a whole, and of every other one nothing is, whatever was being sent just then (D4).
 func TestLateSendsRaceTheTimeout(t *testing.T) {
 	const timeout = time.Second
 	for _, before := range []time.Duration{-1500, -1000, -500, -1, 0, 1, 500, 1000, 1500} { // µs
@@ -148,8 +149,8 @@ func TestLateSendsRaceTheTimeout(t *testing.T) {
 	}
 }
 
-// D1: a Commit whose context ends before the records are durable has done nothing: more can be sent, and a later
-// Commit, or Abort, ends the transaction.
+// A Commit whose context ends before the records are durable has done nothing: more can be sent, and a later Commit, or
+// Abort, ends the transaction (D1).
 func TestCommitAgainAfterItsContextHasEnded(t *testing.T) {
 	for _, then := range []string{"Commit", "Abort"} {
 		for _, acks := range []stream.Acks{stream.AcksNone, stream.AcksWritten, stream.AcksSynced} {
@@ -187,15 +188,15 @@ func TestCommitAgainAfterItsContextHasEnded(t *testing.T) {
 							t.Error(a.err)
 						}
 					}
-					goesOn(t, eng, p, tp("a", 0), tp("a", 1))
+					wantNextTxnCommits(t, eng, p, tp("a", 0), tp("a", 1))
 				})
 			})
 		}
 	}
 }
 
-// D4: a Commit that waits for a disk that hangs ends when the transaction's time is up, and so does an abort by the
-// timeout: readers of other partitions are not held up for ever, and the producer hears that it can only abort.
+// A Commit that waits for a hung disk ends when the transaction's time is up, and so does an abort by the timeout:
+// readers of other partitions are not held up forever, and the producer learns that it can only abort (D4).
 func TestCommitOnAHungDiskEndsWithTheTimeout(t *testing.T) {
 	onSlowDisk(t, 2, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		p := txnProducer(t, eng, "x", func(c *stream.ProducerConfig) { c.TransactionTimeout = 10 * time.Second })
@@ -217,6 +218,6 @@ func TestCommitOnAHungDiskEndsWithTheTimeout(t *testing.T) {
 		testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), numbers(0, 1))
 		testkit.Check(t, tx.Abort(t.Context()))
 		release()
-		goesOn(t, eng, p, tp("a", 0), tp("a", 1))
+		wantNextTxnCommits(t, eng, p, tp("a", 0), tp("a", 1))
 	})
 }

@@ -64,7 +64,7 @@ var shapes = []stream.Record{
 // nil and empty are different, and every byte comes back, one by one and in a batch, copied and borrowed, before and
 // after reopening.
 func TestRecordsComeBackAsTheyWere(t *testing.T) {
-	onGrounds(t, func(t *testing.T, g *ground) {
+	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
 		create(t, eng, "a", 1)
 		p := newProducer(t, eng, stream.ProducerConfig{})
@@ -110,7 +110,7 @@ func TestTimestampsComeBackInMilliseconds(t *testing.T) {
 		time.UnixMilli(math.MaxInt64), time.UnixMilli(1), {}, time.Date(9999, 12, 31, 23, 59, 59, 999_999_999, time.UTC),
 		time.UnixMilli(math.MaxInt64), time.UnixMilli(0), time.Unix(12, 345_678_901),
 	}
-	onGrounds(t, func(t *testing.T, g *ground) {
+	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open(func(o *stream.Options) { o.WallClock = func() time.Time { return clock } })
 		create(t, eng, "a", 1)
 		p := newProducer(t, eng, stream.ProducerConfig{Acks: stream.AcksWritten})
@@ -142,10 +142,10 @@ func TestTimestampsComeBackInMilliseconds(t *testing.T) {
 	})
 }
 
-// F9: a record of the greatest size passes, one byte more does not and takes neither offset nor sequence.
+// A record of the greatest size passes, one byte more does not and takes neither offset nor sequence (F9).
 func TestGreatestRecordPassesAndOneByteMoreDoesNot(t *testing.T) {
 	const usual = 1<<20 + 12
-	onGrounds(t, func(t *testing.T, g *ground) {
+	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
 		for i, tc := range []struct {
 			producer int
@@ -185,7 +185,7 @@ func TestGreatestRecordPassesAndOneByteMoreDoesNot(t *testing.T) {
 // The limit is that of a record in a batch of its own, wherever it stands in a ProduceAll; and no batch is larger than
 // what the topic takes.
 func TestGreatestRecordPassesAmongOthers(t *testing.T) {
-	onGrounds(t, func(t *testing.T, g *ground) {
+	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
 		testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "a",
 			stream.TopicConfig{Config: map[string]string{"max.message.bytes": "1000"}}))
@@ -234,7 +234,7 @@ func TestSegmentsRollAtTheirSize(t *testing.T) {
 		{"larger than a segment", []int{100, 4097, 100, 9000}, []int64{0, 1, 2, 3}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			onGrounds(t, func(t *testing.T, g *ground) {
+			onFileSystems(t, func(t *testing.T, g *testDir) {
 				eng := g.open()
 				testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{SegmentBytes: limit}))
 				p := newProducer(t, eng, stream.ProducerConfig{Acks: stream.AcksWritten})
@@ -255,9 +255,9 @@ func TestSegmentsRollAtTheirSize(t *testing.T) {
 	}
 }
 
-// runnel.seq carries a named producer's sequence to consumers, behind the record's own headers.
+// runnel.seq carries a named producer's sequence to consumers, after the record's own headers.
 func TestSequenceTravelsAsAHeader(t *testing.T) {
-	onGrounds(t, func(t *testing.T, g *ground) {
+	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
 		create(t, eng, "a", 1)
 		p := newProducer(t, eng, stream.ProducerConfig{Name: "n"})
@@ -283,7 +283,7 @@ func TestSequenceTravelsAsAHeader(t *testing.T) {
 
 // Owned records stay as they are: after later polls, Close of the consumer, of the engine, and appends over them.
 func TestOwnedRecordsAreTheCallersForEver(t *testing.T) {
-	onGrounds(t, func(t *testing.T, g *ground) {
+	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
 		testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{SegmentBytes: 4096}))
 		p := newProducer(t, eng, stream.ProducerConfig{Acks: stream.AcksWritten})
@@ -318,10 +318,10 @@ func TestOwnedRecordsAreTheCallersForEver(t *testing.T) {
 	})
 }
 
-// F8: with message.timestamp.type=LogAppendTime records have the time at which they were appended, whatever their own
-// was; it does not go back with the clock, also not over a restart.
+// With message.timestamp.type=LogAppendTime records have the time at which they were appended, whatever their own was;
+// it does not go back with the clock, also not over a restart (F8).
 func TestRecordsGetTheTimeOfTheirAppend(t *testing.T) {
-	onGrounds(t, func(t *testing.T, g *ground) {
+	onFileSystems(t, func(t *testing.T, g *testDir) {
 		var now atomic.Int64
 		now.Store(1_700_000_000_000)
 		clock := func(o *stream.Options) { o.WallClock = func() time.Time { return time.UnixMilli(now.Load()) } }

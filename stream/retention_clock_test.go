@@ -11,14 +11,14 @@ import (
 )
 
 // segmentsOf counts a partition's segments.
-func (g *timed) segmentsOf(p stream.TopicPartition) int {
+func (g *timedDir) segmentsOf(p stream.TopicPartition) int {
 	g.t.Helper()
 	_, n := logBytes(g.t, g.fs, "/data", p)
 	return n
 }
 
-// hundred makes a topic with a hundred segments, none of which is old enough to go, however long it took.
-func (g *timed) hundred(retention time.Duration) stream.TopicPartition {
+// hundred creates a topic with a hundred segments, none of which is old enough to go, however long it took.
+func (g *timedDir) hundred(retention time.Duration) stream.TopicPartition {
 	g.t.Helper()
 	g.topic("a", stream.TopicConfig{Retention: retention})
 	for g.segmentsOrNone() < 100 {
@@ -27,19 +27,19 @@ func (g *timed) hundred(retention time.Duration) stream.TopicPartition {
 	return tp("a", 0)
 }
 
-func (g *timed) segmentsOrNone() int {
+func (g *timedDir) segmentsOrNone() int {
 	if _, err := g.fs.Stat("/data/topics/a-0"); err != nil {
 		return 0
 	}
 	return g.segmentsOf(tp("a", 0))
 }
 
-// F8: a wall clock that jumps forward wipes nothing: what only the jump makes too old goes slowly, a tenth in five
-// minutes, for a day; then the clock is believed. One event tells.
+// A forward jump of the wall clock wipes no topic. For a day, segments that expire only because of the jump are removed
+// slowly, a tenth every five minutes. Then the clock is trusted. One event reports the jump (F8).
 func TestClockJumpsForward(t *testing.T) {
 	for _, by := range []time.Duration{2 * time.Hour, 24 * time.Hour, 365 * 24 * time.Hour} {
 		t.Run(by.String(), func(t *testing.T) {
-			inTime(t, func(t *testing.T, g *timed) {
+			inVirtualTime(t, func(t *testing.T, g *timedDir) {
 				// Without the jump all of it would go after 36 hours.
 				a := g.hundred(by / 2)
 				if by > 3*24*time.Hour {
@@ -80,10 +80,9 @@ func TestClockJumpsForward(t *testing.T) {
 	}
 }
 
-// F8: a clock that is in doubt for a day is believed at once from then on; before, it is not, also if it jumps once
-// more meanwhile.
+// A suspect clock is trusted after a day and no sooner. Another jump restarts that day (F8).
 func TestClockIsBelievedAfterADay(t *testing.T) {
-	inTime(t, func(t *testing.T, g *timed) {
+	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		a := g.hundred(20 * 24 * time.Hour)
 		g.off.Add(int64(2 * time.Hour)) // nothing is too old for it
 		g.wait(23 * time.Hour)
@@ -101,11 +100,11 @@ func TestClockIsBelievedAfterADay(t *testing.T) {
 	})
 }
 
-// F8: what has gone on for a day is the time: what only the jump makes too old goes at once then, and slowly before.
+// Records that expire only because of a jump are removed slowly during the first day, and immediately afterwards (F8).
 func TestClockIsBelievedForWhatComesLater(t *testing.T) {
 	for _, after := range []time.Duration{22 * time.Hour, 26 * time.Hour} {
 		t.Run(after.String(), func(t *testing.T) {
-			inTime(t, func(t *testing.T, g *timed) {
+			inVirtualTime(t, func(t *testing.T, g *timedDir) {
 				a := g.hundred(1000 * time.Hour)
 				g.wait(time.Minute)
 				g.off.Add(int64(2 * time.Hour))
@@ -122,9 +121,9 @@ func TestClockIsBelievedForWhatComesLater(t *testing.T) {
 	}
 }
 
-// F8: a jump that is taken back costs no more than what had gone; a later one is told again.
+// A jump that is taken back costs no more than what had gone; a later one is told again (F8).
 func TestClockJumpsForthAndBack(t *testing.T) {
-	inTime(t, func(t *testing.T, g *timed) {
+	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		a := g.hundred(48 * time.Hour)
 		for i := range 3 {
 			before := startOf(t, g.eng, a)
@@ -146,12 +145,12 @@ func TestClockJumpsForthAndBack(t *testing.T) {
 	})
 }
 
-// F8: a clock that jumps back breaks nothing: records get its time, nothing goes before its time has come by the new
-// clock, and what is written then expires.
+// A clock that jumps back breaks nothing: records get its time, nothing goes before its time has come by the new clock,
+// and what is written then expires (F8).
 func TestClockJumpsBack(t *testing.T) {
 	for _, by := range []time.Duration{time.Hour, 24 * time.Hour, 365 * 24 * time.Hour} {
 		t.Run(by.String(), func(t *testing.T) {
-			inTime(t, func(t *testing.T, g *timed) {
+			inVirtualTime(t, func(t *testing.T, g *timedDir) {
 				a := tp("a", 0)
 				g.topic("a", stream.TopicConfig{Retention: 3 * time.Hour})
 				g.write(a, 30, time.Minute)
@@ -190,10 +189,10 @@ func TestClockJumpsBack(t *testing.T) {
 	}
 }
 
-// F8: the time in which no engine was open counts as a jump, and a clock that jumps while it is closed wipes nothing
-// either.
+// The time in which no engine was open counts as a jump, and a clock that jumps while it is closed wipes nothing either
+// (F8).
 func TestClockJumpsWhileClosed(t *testing.T) {
-	inTime(t, func(t *testing.T, g *timed) {
+	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		a := g.hundred(48 * time.Hour)
 		g.wait(time.Minute)
 		g.close()
@@ -215,10 +214,10 @@ func TestClockJumpsWhileClosed(t *testing.T) {
 	})
 }
 
-// F8, A11: an engine that is never open for long, nor closed for long, doubts no clock: what is too old goes in lives
-// of minutes too.
+// Retention works in an engine that is open, and closed, for only minutes at a time. It does not distrust the clock
+// (F8, A11).
 func TestRetentionInShortLives(t *testing.T) {
-	inTime(t, func(t *testing.T, g *timed) {
+	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		a := g.hundred(48 * time.Hour)
 		g.wait(time.Minute)
 		for range 12 * 5 { // days
@@ -234,9 +233,9 @@ func TestRetentionInShortLives(t *testing.T) {
 	})
 }
 
-// F8, A11: a few records in an engine that runs for eight hours a day go as they would if it ran all day.
+// A few records in an engine that runs for eight hours a day go as they would if it ran all day (F8, A11).
 func TestRetentionInOfficeHours(t *testing.T) {
-	inTime(t, func(t *testing.T, g *timed) {
+	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		a := tp("a", 0)
 		g.topic("a", stream.TopicConfig{Retention: 48 * time.Hour})
 		g.write(a, 3, 0)
@@ -256,19 +255,19 @@ func TestRetentionInOfficeHours(t *testing.T) {
 	})
 }
 
-// F8, A11: when a clock that was a year ahead for some minutes is right again, in the same life of the engine or in the
-// next one, it is believed: what is written then goes in its time, and no sooner.
+// When a clock that was a year ahead for some minutes is right again, in the same run of the engine or in the next one,
+// it is trusted: what is written then goes in its time, and no sooner (F8, A11).
 func TestRetentionAfterTheClockIsRightAgain(t *testing.T) {
-	for name, right := range map[string]func(g *timed){
-		"while open": func(g *timed) { g.off.Store(0) },
-		"while closed": func(g *timed) {
+	for name, right := range map[string]func(g *timedDir){
+		"while open": func(g *timedDir) { g.off.Store(0) },
+		"while closed": func(g *timedDir) {
 			g.close()
 			g.off.Store(0)
 			g.open()
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inTime(t, func(t *testing.T, g *timed) {
+			inVirtualTime(t, func(t *testing.T, g *timedDir) {
 				a := tp("a", 0)
 				g.topic("a", stream.TopicConfig{Retention: 2 * time.Hour})
 				g.wait(time.Minute)
@@ -287,7 +286,7 @@ func TestRetentionAfterTheClockIsRightAgain(t *testing.T) {
 
 // holes reads a partition from its start and returns the damage that its reader is told of, and how many records there
 // are.
-func (g *timed) holes(p stream.TopicPartition) (n int, damage []*stream.CorruptError) {
+func (g *timedDir) holes(p stream.TopicPartition) (n int, damage []*stream.CorruptError) {
 	g.t.Helper()
 	c := newConsumer(g.t, g.eng, stream.ConsumerConfig{Reset: stream.ResetEarliest})
 	testkit.Check(g.t, c.Assign(p))

@@ -29,8 +29,8 @@ type pass struct {
 	at                      time.Time
 }
 
-// cleanings keeps what Events said of what the engine does with old and with damaged records.
-type cleanings struct {
+// cleanerEvents keeps what Events said of what the engine does with old and with damaged records.
+type cleanerEvents struct {
 	mu      sync.Mutex
 	removed []removal
 	passes  []pass
@@ -40,7 +40,7 @@ type cleanings struct {
 	failed  []error
 }
 
-func (s *cleanings) events() stream.Events {
+func (s *cleanerEvents) events() stream.Events {
 	locked := func(f func()) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -67,41 +67,41 @@ func (s *cleanings) events() stream.Events {
 	}
 }
 
-func (s *cleanings) removals() []removal {
+func (s *cleanerEvents) removals() []removal {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return append([]removal{}, s.removed...)
 }
 
-func (s *cleanings) compactions() []pass {
+func (s *cleanerEvents) compactions() []pass {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return append([]pass{}, s.passes...)
 }
 
-func (s *cleanings) damages() []*stream.CorruptError {
+func (s *cleanerEvents) damages() []*stream.CorruptError {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return append([]*stream.CorruptError{}, s.corrupt...)
 }
 
-// A timed is a directory in virtual time, whose engine is opened and closed again and again, with a wall clock that can
-// be set.
-type timed struct {
+// A timedDir is a directory in virtual time, whose engine is opened and closed again and again, with a wall clock that
+// can be set.
+type timedDir struct {
 	t    *testing.T
 	fs   vfs.FS
 	eng  *stream.Engine
-	seen *cleanings
+	seen *cleanerEvents
 	off  atomic.Int64 // by how much the wall clock is ahead
 	asks atomic.Int64 // how often it was looked at
 }
 
-// inTime runs fn in a bubble of virtual time, with a simulated disk.
-func inTime(t *testing.T, fn func(t *testing.T, g *timed)) {
+// inVirtualTime runs fn in a bubble of virtual time, with a simulated disk.
+func inVirtualTime(t *testing.T, fn func(t *testing.T, g *timedDir)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		t.Helper()
-		g := &timed{t: t, fs: vfs.NewSim(1), seen: &cleanings{}}
+		g := &timedDir{t: t, fs: vfs.NewSim(1), seen: &cleanerEvents{}}
 		defer func() {
 			g.close()
 			testkit.Eq(t, "storage errors", errors.Join(g.seen.failed...), nil)
@@ -111,14 +111,14 @@ func inTime(t *testing.T, fn func(t *testing.T, g *timed)) {
 	})
 }
 
-func (g *timed) sim() *vfs.Sim { return g.fs.(*vfs.Sim) }
+func (g *timedDir) sim() *vfs.Sim { return g.fs.(*vfs.Sim) }
 
-func (g *timed) wall() time.Time {
+func (g *timedDir) wall() time.Time {
 	g.asks.Add(1)
 	return time.Now().Add(time.Duration(g.off.Load()))
 }
 
-func (g *timed) open(change ...func(*stream.Options)) *stream.Engine {
+func (g *timedDir) open(change ...func(*stream.Options)) *stream.Engine {
 	g.t.Helper()
 	o := stream.Options{FS: g.fs, MinFree: -1, Events: g.seen.events(), WallClock: g.wall}
 	for _, f := range change {
@@ -128,7 +128,7 @@ func (g *timed) open(change ...func(*stream.Options)) *stream.Engine {
 	return g.eng
 }
 
-func (g *timed) close() {
+func (g *timedDir) close() {
 	g.t.Helper()
 	if g.eng != nil {
 		testkit.Check(g.t, g.eng.Close())
@@ -136,14 +136,14 @@ func (g *timed) close() {
 	}
 }
 
-func (g *timed) reopen(change ...func(*stream.Options)) *stream.Engine {
+func (g *timedDir) reopen(change ...func(*stream.Options)) *stream.Engine {
 	g.t.Helper()
 	g.close()
 	return g.open(change...)
 }
 
 // crash goes on with what the disk holds if the process ends now, or, with cut, if the power does.
-func (g *timed) crash(cut bool, seed uint64, change ...func(*stream.Options)) *stream.Engine {
+func (g *timedDir) crash(cut bool, seed uint64, change ...func(*stream.Options)) *stream.Engine {
 	g.t.Helper()
 	next := g.sim().Crash()
 	if cut {
@@ -155,13 +155,13 @@ func (g *timed) crash(cut bool, seed uint64, change ...func(*stream.Options)) *s
 }
 
 // wait lets time pass, and then whatever is due end.
-func (g *timed) wait(d time.Duration) {
+func (g *timedDir) wait(d time.Duration) {
 	time.Sleep(d)
 	synctest.Wait()
 }
 
-// topic makes a topic with segments of 1 KiB.
-func (g *timed) topic(name string, c stream.TopicConfig) {
+// topic creates a topic with segments of 1 KiB.
+func (g *timedDir) topic(name string, c stream.TopicConfig) {
 	g.t.Helper()
 	if c.SegmentBytes == 0 {
 		c.SegmentBytes = 1 << 10
@@ -170,12 +170,12 @@ func (g *timed) topic(name string, c stream.TopicConfig) {
 }
 
 // write appends n records of some 100 bytes, each a batch of its own, with a time between them.
-func (g *timed) write(to stream.TopicPartition, n int, apart time.Duration) {
+func (g *timedDir) write(to stream.TopicPartition, n int, apart time.Duration) {
 	g.t.Helper()
 	g.writeWith(stream.ProducerConfig{}, to, n, apart, func(int, *stream.Record) {})
 }
 
-func (g *timed) writeWith(
+func (g *timedDir) writeWith(
 	c stream.ProducerConfig, to stream.TopicPartition, n int, apart time.Duration, change func(i int, r *stream.Record),
 ) {
 	g.t.Helper()
@@ -198,7 +198,7 @@ func startOf(t testing.TB, eng *stream.Engine, p stream.TopicPartition) int64 {
 }
 
 // bounds returns the log start and log end offset.
-func (g *timed) bounds(p stream.TopicPartition) [2]int64 {
+func (g *timedDir) bounds(p stream.TopicPartition) [2]int64 {
 	g.t.Helper()
 	return [2]int64{startOf(g.t, g.eng, p), endOf(g.t, g.eng, p)}
 }
@@ -215,15 +215,14 @@ func logBytes(t testing.TB, fs vfs.FS, dir string, p stream.TopicPartition) (n i
 	return n, files
 }
 
-func (g *timed) alter(topic string, set map[string]string, unset ...string) {
+func (g *timedDir) alter(topic string, set map[string]string, unset ...string) {
 	g.t.Helper()
 	testkit.Check(g.t, g.eng.Admin().AlterTopic(g.t.Context(), topic, set, unset...))
 }
 
-// Retention is off unless it is asked for: nothing goes in years, and nobody looks, neither at the clock nor at the
-// disk.
+// Retention is off by default. Nothing expires in years, and the cleaner reads neither the clock nor the disk.
 func TestNothingExpiresUnasked(t *testing.T) {
-	inTime(t, func(t *testing.T, g *timed) {
+	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		g.topic("a", stream.TopicConfig{})
 		g.topic("b", stream.TopicConfig{Config: map[string]string{"retention.ms": "-1", "retention.bytes": "-1"}})
 		g.write(tp("a", 0), 100, 0)
@@ -243,11 +242,11 @@ func TestNothingExpiresUnasked(t *testing.T) {
 		testkit.Eq(t, "records", len(readAll(t, g.eng, tp("a", 0))), 100)
 		testkit.Eq(t, "events", g.seen.removals(), nil)
 
-		// With a policy somebody looks, and with none again nobody.
+		// The cleaner checks the topic only while it has a policy.
 		g.alter("a", map[string]string{"retention.ms": "999999999999"})
 		g.wait(time.Hour)
 		if g.asks.Load() < asks+100 {
-			t.Error("nobody looks at a topic with a policy")
+			t.Error("the cleaner does not check a topic with a policy")
 		}
 		g.alter("a", nil, "retention.ms")
 		g.wait(time.Hour)
@@ -257,12 +256,12 @@ func TestNothingExpiresUnasked(t *testing.T) {
 	})
 }
 
-// A11, F8: retention by time takes whole segments, none that holds a record that is young enough, and soon all that do
-// not.
+// Retention by time takes whole segments, none that holds a record that is young enough, and soon all that do not (A11,
+// F8).
 func TestRetentionByTime(t *testing.T) {
 	for _, retention := range []time.Duration{10 * time.Minute, time.Hour, 26 * time.Hour} {
 		t.Run(retention.String(), func(t *testing.T) {
-			inTime(t, func(t *testing.T, g *timed) {
+			inVirtualTime(t, func(t *testing.T, g *timedDir) {
 				g.topic("a", stream.TopicConfig{Retention: retention, Partitions: 2})
 				g.topic("keep", stream.TopicConfig{})
 				g.write(tp("keep", 0), 50, 0)
@@ -308,7 +307,7 @@ func TestRetentionByTime(t *testing.T) {
 
 // What retention has removed is told: segments, bytes and the log start, in order; the files are gone.
 func TestExpiredEvents(t *testing.T) {
-	inTime(t, func(t *testing.T, g *timed) {
+	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		g.topic("a", stream.TopicConfig{Retention: time.Hour})
 		g.write(tp("a", 0), 100, time.Minute)
 		before, files := logBytes(t, g.fs, "/data", tp("a", 0))
@@ -340,7 +339,7 @@ func TestExpiredEvents(t *testing.T) {
 
 // Retention by bytes: the log does not fall below them, and is above by less than a segment.
 func TestRetentionByBytes(t *testing.T) {
-	inTime(t, func(t *testing.T, g *timed) {
+	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		const keep = 5000
 		g.topic("a", stream.TopicConfig{RetentionBytes: keep})
 		var start int64
@@ -375,10 +374,10 @@ func TestRetentionByBytes(t *testing.T) {
 	})
 }
 
-// A topic that nobody writes to rolls and expires whole, its offsets go on; with time and compaction off it is rolled
-// by segment.ms alone without a loss.
+// An idle topic rolls and expires whole, its offsets continue; with time and compaction off it is rolled by segment.ms
+// alone without a loss.
 func TestIdleTopicExpires(t *testing.T) {
-	inTime(t, func(t *testing.T, g *timed) {
+	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		g.topic("a", stream.TopicConfig{Retention: time.Hour, SegmentBytes: 1 << 20})
 		g.topic("far", stream.TopicConfig{Retention: time.Hour, SegmentBytes: 1 << 20})
 		g.write(tp("a", 0), 10, 0)
@@ -407,10 +406,9 @@ func TestIdleTopicExpires(t *testing.T) {
 	})
 }
 
-// A topic that is empty when somebody looks at it, or has become so, is looked at again when records are old that have
-// come since, however few.
+// A topic that retention found or left empty is checked again when newer records expire, however few they are.
 func TestFewRecordsExpireAgainAndAgain(t *testing.T) {
-	inTime(t, func(t *testing.T, g *timed) {
+	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		a := tp("a", 0)
 		g.topic("a", stream.TopicConfig{Retention: time.Hour, SegmentBytes: 1 << 20})
 		g.wait(5 * time.Minute)
@@ -431,10 +429,10 @@ func TestFewRecordsExpireAgainAndAgain(t *testing.T) {
 	})
 }
 
-// A11: where records live for a minute, the first ones do not live longer because there was nothing when somebody
-// looked.
+// The first records of a topic expire after their retention of a minute, even if the previous check found the topic
+// empty (A11).
 func TestFirstRecordsExpireInTime(t *testing.T) {
-	inTime(t, func(t *testing.T, g *timed) {
+	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		g.topic("a", stream.TopicConfig{Retention: time.Minute, SegmentBytes: 1 << 20})
 		g.wait(time.Minute)
 		for end := int64(3); end < 10; end += 3 {
@@ -445,9 +443,9 @@ func TestFirstRecordsExpireInTime(t *testing.T) {
 	})
 }
 
-// F8: a record from the far future does not keep its segment, nor those behind it, for ever.
+// A record from the far future does not keep its segment, nor those after it, forever (F8).
 func TestFutureTimestampsExpire(t *testing.T) {
-	inTime(t, func(t *testing.T, g *timed) {
+	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		g.topic("a", stream.TopicConfig{Retention: 2 * time.Hour})
 		g.writeWith(stream.ProducerConfig{}, tp("a", 0), 100, time.Minute, func(i int, r *stream.Record) {
 			if i%7 == 3 {
@@ -468,7 +466,7 @@ func TestFutureTimestampsExpire(t *testing.T) {
 
 // A second look at one instant removes nothing more.
 func TestSecondLookRemovesNothing(t *testing.T) {
-	inTime(t, func(t *testing.T, g *timed) {
+	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		g.topic("a", stream.TopicConfig{Retention: time.Hour, RetentionBytes: 20_000})
 		g.write(tp("a", 0), 300, 10*time.Second)
 		for i := range 20 {
@@ -489,12 +487,12 @@ func TestSecondLookRemovesNothing(t *testing.T) {
 	})
 }
 
-// B1: a consumer whose position expires goes on as its reset policy says, and what it has in hand stays as it was.
+// A consumer whose position expires continues as its reset policy says, and what it has in hand stays as it was (B1).
 func TestConsumerWhosePositionExpires(t *testing.T) {
 	for _, borrow := range []bool{false, true} {
 		for _, reset := range []stream.Reset{stream.ResetEarliest, stream.ResetLatest, stream.ResetNone} {
 			t.Run(fmt.Sprintf("reset %d borrow %t", reset, borrow), func(t *testing.T) {
-				inTime(t, func(t *testing.T, g *timed) {
+				inVirtualTime(t, func(t *testing.T, g *timedDir) {
 					ctx := t.Context()
 					g.topic("a", stream.TopicConfig{Retention: time.Hour})
 					value := func(i int64) string { return fmt.Sprintf("%040d", i) }
@@ -552,10 +550,10 @@ func TestConsumerWhosePositionExpires(t *testing.T) {
 	}
 }
 
-// E3: a committed offset that lies below the log start is still told; reading goes on by the reset policy, and commits
-// go on too.
+// A committed offset that lies below the log start is still told; reading continues by the reset policy, and commits
+// continue too (E3).
 func TestCommittedOffsetBelowTheLogStart(t *testing.T) {
-	inTime(t, func(t *testing.T, g *timed) {
+	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		ctx := t.Context()
 		g.topic("a", stream.TopicConfig{Retention: time.Hour})
 		g.write(tp("a", 0), 20, time.Minute)
@@ -586,26 +584,26 @@ func TestCommittedOffsetBelowTheLogStart(t *testing.T) {
 	})
 }
 
-// C1: where a named producer stands survives the end of all its records, by whatever they went, and then a reopen, a
-// crash and a loss of power.
+// A named producer's last sequence survives any removal of all its records, followed by a restart, a crash and a power
+// cut (C1).
 func TestLastSequenceSurvivesItsRecords(t *testing.T) {
 	forms := map[string]struct {
 		topic stream.TopicConfig
-		end   func(g *timed, a stream.TopicPartition)
+		end   func(g *timedDir, a stream.TopicPartition)
 	}{
 		"retention": {
-			stream.TopicConfig{Retention: time.Hour}, func(g *timed, a stream.TopicPartition) { g.wait(2 * time.Hour) },
+			stream.TopicConfig{Retention: time.Hour}, func(g *timedDir, a stream.TopicPartition) { g.wait(2 * time.Hour) },
 		},
-		"bytes": {stream.TopicConfig{RetentionBytes: 2000}, func(g *timed, a stream.TopicPartition) {
+		"bytes": {stream.TopicConfig{RetentionBytes: 2000}, func(g *timedDir, a stream.TopicPartition) {
 			g.write(a, 60, 0)
 			g.wait(time.Minute)
 		}},
-		"deletion": {stream.TopicConfig{}, func(g *timed, a stream.TopicPartition) {
+		"deletion": {stream.TopicConfig{}, func(g *timedDir, a stream.TopicPartition) {
 			testkit.Check(g.t, g.eng.Admin().DeleteRecords(g.t.Context(), map[stream.TopicPartition]int64{a: -1}))
 		}},
 		"compaction": {stream.TopicConfig{
 			Cleanup: stream.CleanupCompact, Config: map[string]string{"min.cleanable.dirty.ratio": "0"},
-		}, func(g *timed, a stream.TopicPartition) {
+		}, func(g *timedDir, a stream.TopicPartition) {
 			// Other producers write the same keys: what was remembered of the name's batches goes too.
 			for range 3 {
 				g.writeWith(stream.ProducerConfig{}, a, 60, 0, func(i int, r *stream.Record) { r.Key = fmt.Append(nil, i%5) })
@@ -613,16 +611,16 @@ func TestLastSequenceSurvivesItsRecords(t *testing.T) {
 			}
 		}},
 	}
-	stops := map[string]func(g *timed, seed uint64){
-		"reopen": func(g *timed, _ uint64) { g.reopen() },
-		"kill":   func(g *timed, _ uint64) { g.crash(false, 0) },
-		"cut":    func(g *timed, seed uint64) { g.crash(true, seed) },
-		"none":   func(g *timed, _ uint64) {},
+	stops := map[string]func(g *timedDir, seed uint64){
+		"reopen": func(g *timedDir, _ uint64) { g.reopen() },
+		"kill":   func(g *timedDir, _ uint64) { g.crash(false, 0) },
+		"cut":    func(g *timedDir, seed uint64) { g.crash(true, seed) },
+		"none":   func(g *timedDir, _ uint64) {},
 	}
 	for name, form := range forms {
 		for stop, again := range stops {
 			t.Run(name+" and "+stop, func(t *testing.T) {
-				inTime(t, func(t *testing.T, g *timed) {
+				inVirtualTime(t, func(t *testing.T, g *timedDir) {
 					a := tp("a", 0)
 					g.topic("a", form.topic)
 					for round := range testkit.Size[int64](2, 4) {
@@ -655,10 +653,10 @@ func TestLastSequenceSurvivesItsRecords(t *testing.T) {
 	}
 }
 
-// C1: a producer without a name that lives through the end of its records appends once, and in order; a named one that
-// is fenced stays fenced.
+// A producer without a name that lives through the end of its records appends once, and in order; a named one that is
+// fenced stays fenced (C1).
 func TestProducersLiveThroughRetention(t *testing.T) {
-	inTime(t, func(t *testing.T, g *timed) {
+	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		ctx, a := t.Context(), tp("a", 0)
 		g.topic("a", stream.TopicConfig{Retention: time.Hour})
 		plain := newProducer(t, g.eng, stream.ProducerConfig{})
@@ -685,10 +683,10 @@ func TestProducersLiveThroughRetention(t *testing.T) {
 	})
 }
 
-// A11: a log start that cannot be made durable is none: nothing is removed while the store fails, and all of it when it
-// works again.
+// A log start that cannot be made durable is none: nothing is removed while the store fails, and all of it when it
+// works again (A11).
 func TestRetentionWhileTheStoreFails(t *testing.T) {
-	inTime(t, func(t *testing.T, g *timed) {
+	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		a := tp("a", 0)
 		g.topic("a", stream.TopicConfig{Retention: time.Hour})
 		g.write(a, 50, time.Minute)

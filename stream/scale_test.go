@@ -22,9 +22,9 @@ var scalePartitions = flag.Int("partitions", 2000, "partitions that are open at 
 // scaleEmpty is how many partitions get no record.
 const scaleEmpty = 25
 
-// F10: many partitions, written and read round robin and opened again, in a topic that keeps everything and in topics
-// that the cleaner has to look at. At no moment are more files open or mapped than the budgets of the engine say, a
-// partition costs no goroutine and no more than 4 KiB of the heap, and one without records has no directory.
+// Many partitions, written and read round robin and reopened, in a topic that keeps everything and in topics that the
+// cleaner has to look at. At no moment are more files open or mapped than the budgets of the engine say, a partition
+// costs no goroutine and no more than 4 KiB of the heap, and one without records has no directory (F10).
 func TestManyPartitions(t *testing.T) {
 	if _, err := os.Stat("/proc/self/maps"); err != nil {
 		t.Skip(err)
@@ -224,9 +224,9 @@ func residentKiB(t *testing.T) (kib int) {
 	return kib
 }
 
-// small makes topic "a" with so many small segments, which would all fit one by its settings at the end, and are to be
-// compacted.
-func (g *timed) small(segments int) {
+// small creates topic "a" with so many small segments, which would all fit one by its settings at the end, and are to
+// be compacted.
+func (g *timedDir) small(segments int) {
 	g.t.Helper()
 	g.topic("a", stream.TopicConfig{})
 	for n := 0; n < segments; _, n = logBytes(g.t, g.fs, "/data", tp("a", 0)) {
@@ -235,10 +235,10 @@ func (g *timed) small(segments int) {
 	g.alter("a", map[string]string{"cleanup.policy": "compact", "segment.bytes": "1000000000"})
 }
 
-// F11, A12: a topic with more small segments than the process may have files is compacted, and none of them is called
-// damaged.
+// A topic with more small segments than the process may have files is compacted, and none of them is called damaged
+// (F11, A12).
 func TestMoreSegmentsThanFilesAreCompacted(t *testing.T) {
-	inTime(t, func(t *testing.T, g *timed) {
+	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		g.sim().SetMaxOpen(256)
 		g.reopen()
 		a := tp("a", 0)
@@ -256,10 +256,10 @@ func TestMoreSegmentsThanFilesAreCompacted(t *testing.T) {
 	})
 }
 
-// F11: while a pass over as many small segments as the process may have files goes on slowly, appends to other
-// partitions go on.
+// While a pass over as many small segments as the process may have files continues slowly, appends to other partitions
+// continue (F11).
 func TestOthersAppendWhileManySegmentsAreCompacted(t *testing.T) {
-	inTime(t, func(t *testing.T, g *timed) {
+	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		const others = 20
 		g.sim().SetMaxOpen(256)
 		g.reopen(func(o *stream.Options) { o.CleanRate = 1000 })
@@ -280,12 +280,12 @@ func TestOthersAppendWhileManySegmentsAreCompacted(t *testing.T) {
 	})
 }
 
-// F11: polls that end within batches, one partition after the other, hold no file of each: every record comes, and
-// appends go on.
+// Polls that end within batches, one partition after the other, hold no file of each: every record comes, and appends
+// continue (F11).
 func TestPollsOfOneRecordOverManyPartitions(t *testing.T) {
 	for _, borrow := range []bool{false, true} {
 		t.Run(fmt.Sprintf("borrow=%v", borrow), func(t *testing.T) {
-			inTime(t, func(t *testing.T, g *timed) {
+			inVirtualTime(t, func(t *testing.T, g *timedDir) {
 				const partitions, batch = 400, 3
 				g.sim().SetMaxOpen(256)
 				g.reopen()
@@ -318,10 +318,10 @@ func TestPollsOfOneRecordOverManyPartitions(t *testing.T) {
 	}
 }
 
-// F11, F4: an append that needs a new segment, for which no file is left, fails and takes no partition offline: with a
-// file again the next one is written, and nothing is lost.
+// An append that needs a new segment, for which no file is left, fails and takes no partition offline: with a file
+// again the next one is written, and nothing is lost (F11, F4).
 func TestAppendWhileNoFileIsLeft(t *testing.T) {
-	inTime(t, func(t *testing.T, g *timed) {
+	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		a := tp("a", 0)
 		g.topic("a", stream.TopicConfig{})
 		g.write(a, 1, 0)

@@ -60,7 +60,7 @@ func typedPair(t *testing.T, eng *stream.Engine) (*stream.TypedProducer[int, str
 }
 
 func TestTypedRecordsComeBackAsTheyWere(t *testing.T) {
-	onGrounds(t, func(t *testing.T, g *ground) {
+	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
 		create(t, eng, "a", 1)
 		p, c := typedPair(t, eng)
@@ -99,7 +99,7 @@ func TestTypedRecordsComeBackAsTheyWere(t *testing.T) {
 			t.Errorf("key of no bytes: %#v", k)
 		}
 		n := 0
-		testkit.Check(t, c.SeekToStart()) // the untyped verbs are there
+		testkit.Check(t, c.SeekToStart()) // the untyped methods are there
 		for r, err := range c.Records(ctx) {
 			testkit.Check(t, err)
 			testkit.Eq(t, "key", r.Key, []int{1, 2, 3, 0, 4}[n])
@@ -159,8 +159,7 @@ func TestTypedLoopYieldsWhatItCannotDecodeAndGoesOn(t *testing.T) {
 	testkit.Eq(t, "yielded", got, []string{"x", "error at 1", "y", "error at 3"})
 }
 
-// DecodeError says that the position lies behind its record. So the next poll goes on with the record after it, and no
-// commit covers records that nobody has seen.
+// After a DecodeError the next poll continues with the following record, and no commit covers undelivered records.
 func TestTypedPollGoesOnBehindWhatItCannotDecode(t *testing.T) {
 	eng := streamtest.New(t)
 	create(t, eng, "a", 1)

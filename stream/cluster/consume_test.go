@@ -13,7 +13,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A second consumer of a group goes on behind what the first one has committed: nothing is left out, and what was
+// A second consumer of a group continues after what the first one has committed: nothing is left out, and what was
 // polled but not committed comes again.
 func TestCommitAndResume(t *testing.T) { onBoth(t, scenarioCommitAndResume) }
 
@@ -161,7 +161,7 @@ func scenarioSeek(t *testing.T, c stream.Client, _ func() stream.Client) {
 	testkit.Eq(t, "last", values(gather(t, co, 1)), []string{"19"})
 	testkit.Check(t, co.SeekToTime(t.Context(), time.UnixMilli(5000), odd)) // later than every record: the end
 	testkit.Eq(t, "no such time", testkit.Must(co.Position(odd))(t), int64(10))
-	testkit.Check(t, co.Seek(odd, 1000)) // behind the end: the reset policy applies
+	testkit.Check(t, co.Seek(odd, 1000)) // past the end: the reset policy applies
 	testkit.Eq(t, "reset", values(gather(t, co, 1)), []string{"1"})
 	testkit.Check(t, co.Close(t.Context()))
 }
@@ -232,7 +232,7 @@ func scenarioResetNone(t *testing.T, c stream.Client, _ func() stream.Client) {
 	is(t, "nothing committed", err, stream.ErrNoOffset)
 	testkit.Check(t, co.Seek(tp("t", 0), 3))
 	testkit.Eq(t, "after Seek", values(gather(t, co, 1)), []string{"3"})
-	testkit.Check(t, co.Commit(t.Context())) // as nobody: the group has no members
+	testkit.Check(t, co.Commit(t.Context())) // as a non-member: the group is empty
 	testkit.Check(t, co.Close(t.Context()))
 	co = newConsumer(t, c, stream.ConsumerConfig{Group: "g", Topics: []string{"t"}, Reset: stream.ResetNone})
 	testkit.Eq(t, "a member goes on there", values(gather(t, co, 1)), []string{"4"})
@@ -262,7 +262,7 @@ func scenarioSubscribeRegexp(t *testing.T, c stream.Client, _ func() stream.Clie
 	testkit.Check(t, co.Close(t.Context()))
 }
 
-// Topics are made, described, widened and deleted; the errors say which of it cannot be.
+// Topics are created, described, widened and deleted; the errors say which of it cannot be.
 func TestTopics(t *testing.T) { onBoth(t, scenarioTopics) }
 
 func scenarioTopics(t *testing.T, c stream.Client, _ func() stream.Client) {

@@ -14,9 +14,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// Consume, transform, produce: through an error of the transformation and a crash between the records and the commit,
-// each input has been transformed exactly once, in every topic, for who reads committed records. Who reads all records
-// sees that both did happen.
+// Consume, transform, produce: read-committed consumers see each input transformed exactly once in every topic, despite
+// a failed transformation and a crash before the commit. Read-uncommitted consumers see that both failures happened.
 func TestExactlyOnce(t *testing.T) {
 	onBoth(t, scenarioExactlyOnce)
 }

@@ -26,8 +26,8 @@ func onFaults(t *testing.T, fn func(t *testing.T, k *kfake.Cluster, c *client)) 
 }
 
 // holdProduce makes the next produce request wait at the broker. It returns a channel that is closed when it is there,
-// and what lets it go on, which returns when it has: a cluster that is closed while a request goes to sleep may never
-// end.
+// and what lets it continue, which returns when it has: a cluster that is closed while a request goes to sleep may
+// never end.
 func holdProduce(k *kfake.Cluster) (arrived chan struct{}, release func()) {
 	arrived, gate, awake := make(chan struct{}), make(chan struct{}), make(chan struct{})
 	k.ControlKey(int16(kmsg.Produce), func(kmsg.Request) (kmsg.Response, error, bool) {
@@ -43,7 +43,7 @@ func holdProduce(k *kfake.Cluster) (arrived chan struct{}, release func()) {
 	}
 }
 
-// A ctx bounds its own call also when the cluster does not answer: the record is on its way then, and the error says
+// A ctx bounds its own call even when the cluster does not answer: the record is in flight then, and the error says
 // that it may be kept.
 func TestContextBoundsItsCall(t *testing.T) {
 	onFaults(t, func(t *testing.T, k *kfake.Cluster, c *client) {
@@ -87,7 +87,7 @@ func TestCloseCutsShort(t *testing.T) {
 	})
 }
 
-// A batch is in the log once, also when the broker has written it and said that it has not.
+// A batch is in the log once, even when the broker has written it and said that it has not.
 func TestRetriesWriteOnce(t *testing.T) {
 	onFaults(t, func(t *testing.T, k *kfake.Cluster, c *client) {
 		h := k.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Err: kerr.NotEnoughReplicasAfterAppend, Count: 2})
@@ -116,7 +116,7 @@ func TestDeliveryTimeout(t *testing.T) {
 	})
 }
 
-// One partition that cannot be read is named, moves no position and is paused; the others go on, and Resume reads it
+// One partition that cannot be read is named, moves no position and is paused; the others continue, and Resume reads it
 // again.
 func TestPartitionError(t *testing.T) {
 	onFaults(t, func(t *testing.T, k *kfake.Cluster, c *client) {

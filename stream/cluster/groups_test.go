@@ -52,7 +52,7 @@ func scenarioGroupAdmin(t *testing.T, c stream.Client, _ func() stream.Client) {
 	testkit.Check(t, co.Close(t.Context()))
 }
 
-// Two members of a group share its partitions; what the one who leaves has not committed comes to the other.
+// Two members share the partitions of a group. When one leaves, the other gets its uncommitted records.
 func TestTwoMembers(t *testing.T) { onBoth(t, scenarioTwoMembers) }
 
 func scenarioTwoMembers(t *testing.T, c stream.Client, dial func() stream.Client) {
@@ -81,6 +81,6 @@ func scenarioTwoMembers(t *testing.T, c stream.Client, dial func() stream.Client
 	testkit.Check(t, one.Close(t.Context()))
 	testkit.Check(t, two.Close(t.Context()))
 	two = newConsumer(t, c, cfg)
-	testkit.Eq(t, "records again", len(gather(t, two, 20)), 20) // nobody has committed anything
+	testkit.Eq(t, "records again", len(gather(t, two, 20)), 20) // nothing has been committed
 	testkit.Check(t, two.Close(t.Context()))
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// An operator finds the transaction that holds readers up, and ends it: the readers go on, and its producer cannot
+// An operator finds the transaction that holds readers up, and ends it: the readers continue, and its producer cannot
 // commit it any more.
 func TestHangingTransaction(t *testing.T) {
 	onBoth(t, scenarioHanging)
@@ -54,8 +54,8 @@ func scenarioHanging(t *testing.T, c stream.Client, _ func() stream.Client) {
 	_ = p.Close(t.Context())
 }
 
-// Settings of a topic are changed and taken back, and records are removed from its start: a reader who is before them
-// goes on by its reset policy.
+// Topic settings are changed and reset, and records are deleted. A reader before the new log start follows its reset
+// policy.
 func TestAlterAndDeleteRecords(t *testing.T) {
 	onBoth(t, scenarioAlter)
 }
@@ -135,7 +135,7 @@ func scenarioClose(t *testing.T, c stream.Client, dial func() stream.Client) {
 	testkit.Check(t, other.Close())
 }
 
-// Flush waits for the records before it, and not for those that others go on producing.
+// Flush waits for the records before it, and not for those that others continue producing.
 func TestFlushEnds(t *testing.T) { onBoth(t, scenarioFlush) }
 
 func scenarioFlush(t *testing.T, c stream.Client, _ func() stream.Client) {

@@ -279,7 +279,7 @@ func (a admin) ResetOffsets(context.Context, string, stream.OffsetSpec, ...strea
 	return nil, stream.ErrUnsupported
 }
 
-// SetOffsets commits as nobody: the cluster allows it while the group has no members.
+// SetOffsets commits as a non-member: the cluster allows it while the group has no members.
 func (a admin) SetOffsets(ctx context.Context, group string, o stream.Offsets) error {
 	if err := a.c.known(ctx, slices.Collect(maps.Keys(o))...); err != nil {
 		return err

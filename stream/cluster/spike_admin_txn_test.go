@@ -133,8 +133,8 @@ func (a admin) mark(
 	return nil
 }
 
-// Explain says what the cluster knows: the group's state, and how far each partition is behind. Who is late with a
-// poll, only that member knows.
+// Explain says what the cluster knows: the group's state, and how far each partition is behind. Only the member itself
+// knows that its poll is late.
 func (a admin) Explain(ctx context.Context, group string) ([]stream.Explanation, error) {
 	gs, err := a.Groups(ctx, group)
 	if err != nil || len(gs) == 0 {

@@ -45,7 +45,7 @@ func connect(seeds ...string) (*client, error) {
 	return c, err
 }
 
-// dial makes a kgo client. Metadata may be fetched again soon: a partition that is new to a client is found by it.
+// dial creates a kgo client. Metadata may be fetched again soon: a partition that is new to a client is found by it.
 func (c *client) dial(opts ...kgo.Opt) (*kgo.Client, error) {
 	return kgo.NewClient(append([]kgo.Opt{
 		kgo.SeedBrokers(c.seeds...), kgo.DisableClientMetrics(), kgo.MetadataMinAge(20 * time.Millisecond),
@@ -124,7 +124,7 @@ func (c *client) metadata(ctx context.Context, age time.Duration, names ...strin
 // metadataAge is how old what is known of a topic may be.
 const metadataAge = time.Second
 
-// partitions returns the number of partitions of a topic. What is remembered of a missing topic is never believed.
+// partitions returns the number of partitions of a topic. What is remembered of a missing topic is never trusted.
 func (c *client) partitions(ctx context.Context, topic string) (int, error) {
 	if err := kafka.CheckTopicName(topic); err != nil {
 		return 0, fmt.Errorf("%w: %w", kafka.ErrUnknownTopic, err)
@@ -248,7 +248,7 @@ func (c *client) fetchOffsets(
 	}
 	out = stream.Offsets{}
 	for _, g := range resp.Groups {
-		// Brokers answer a group that nobody knows without an error; the in-process one has an error for it.
+		// Brokers answer for an unknown group without an error; the in-process one has an error for it.
 		if err := kerr.ErrorForCode(g.ErrorCode); err != nil && err != kerr.GroupIDNotFound {
 			return nil, false, fault(err)
 		}
@@ -274,18 +274,18 @@ func (c *client) fetchOffsets(
 	return out, true, nil
 }
 
-// commit commits a group's offsets as a member, or as nobody: which is allowed while the group has no members.
-func (c *client) commit(ctx context.Context, who stream.GroupMetadata, o stream.Offsets) error {
-	if who.Group == "" {
+// commit commits a group's offsets as a member, or as a non-member, which is allowed while the group has no members.
+func (c *client) commit(ctx context.Context, member stream.GroupMetadata, o stream.Offsets) error {
+	if member.Group == "" {
 		return fmt.Errorf("%w: this consumer has none", kafka.ErrInvalidGroup)
 	}
 	if len(o) == 0 {
 		return ctx.Err()
 	}
 	req := kmsg.NewPtrOffsetCommitRequest()
-	req.Group, req.MemberID, req.Generation = who.Group, who.MemberID, who.Generation
-	if who.InstanceID != "" {
-		req.InstanceID = kmsg.StringPtr(who.InstanceID)
+	req.Group, req.MemberID, req.Generation = member.Group, member.MemberID, member.Generation
+	if member.InstanceID != "" {
+		req.InstanceID = kmsg.StringPtr(member.InstanceID)
 	}
 	for topic, ps := range offsetsByTopic(o) {
 		t := kmsg.NewOffsetCommitRequestTopic()

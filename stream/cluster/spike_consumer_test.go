@@ -48,8 +48,8 @@ type spot struct {
 	position int64 // -1: not placed yet
 	epoch    int32
 	paused   bool
-	failed   bool // polls pass it over until Seek or Resume
-	fed      bool // kgo reads on behind what it has given last; else it is told to go to position
+	failed   bool // polls skip it until Seek or Resume
+	fed      bool // kgo reads on after what it has given last; else it is told to go to position
 }
 
 func (s *spot) idle() bool { return s.paused || s.failed }
@@ -160,7 +160,7 @@ func (c *consumer) SubscribeRegexp(re *regexp.Regexp) error {
 	return c.join(kgo.ConsumeTopics(`\A(?:`+re.String()+`)\z`), kgo.ConsumeRegex())
 }
 
-// join makes a member.
+// join creates a member.
 func (c *consumer) join(what ...kgo.Opt) error {
 	opts := append(append(c.options(), what...), kgo.ConsumerGroup(c.cfg.Group), kgo.DisableAutoCommit(),
 		kgo.OnPartitionsAssigned(c.assigned), kgo.OnPartitionsRevoked(c.revoked), kgo.OnPartitionsLost(c.lost))
@@ -251,7 +251,7 @@ func (c *consumer) follow(ctx context.Context) error {
 	for _, topic := range topics {
 		n, err := c.c.partitions(ctx, topic)
 		if err != nil {
-			continue // a subscription waits for its topics to be made
+			continue // a subscription waits for its topics to be created
 		}
 		c.mu.Lock()
 		for i := range n {

@@ -61,7 +61,7 @@ func fault(err error) error {
 }
 
 // produceFault is fault for a record that was handed to kgo. An idempotent kgo producer gives up a record by itself
-// only if it is certain that no broker has kept it; what is left when the client closes may be on its way.
+// only if it is certain that no broker has kept it; what is left when the client closes may be in flight.
 func produceFault(err error) error {
 	if err == nil {
 		return nil

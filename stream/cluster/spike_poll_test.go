@@ -247,7 +247,7 @@ func (c *consumer) Records(ctx context.Context) iter.Seq2[stream.Record, error] 
 	}
 }
 
-// yieldAll yields what was fetched and reports whether the loop goes on. A position moves behind a record before the
+// yieldAll yields what was fetched and reports whether the loop continues. A position moves after a record before the
 // body sees it.
 func (c *consumer) yieldAll(yield func(stream.Record, error) bool) bool {
 	for {

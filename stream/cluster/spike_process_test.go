@@ -12,7 +12,7 @@ import (
 )
 
 // Process is one kgo client that is the group's member and the transactional producer: kgo's own loop knows what a
-// rebalance means to a transaction. It goes on until ctx ends, the client is closed, or fn fails; then its last
+// rebalance means to a transaction. It continues until ctx ends, the client is closed, or fn fails; then its last
 // transaction has been aborted and the inputs come again.
 func (c *client) Process(
 	ctx context.Context, pc stream.ProcessConfig, fn func(ctx context.Context, tx stream.Txn, rs []stream.Record) error,
@@ -44,7 +44,7 @@ func (c *client) Process(
 		return err
 	}
 	p.cl = s.Client()
-	if _, _, err := p.cl.ProducerID(ctx); err != nil { // ends what an older self left open
+	if _, _, err := p.cl.ProducerID(ctx); err != nil { // ends what an older instance left open
 		s.Close()
 		return fault(err)
 	}
@@ -90,7 +90,7 @@ func inputs(ctx context.Context, fs kgo.Fetches) (rs []stream.Record, err error)
 }
 
 // processed runs fn in a transaction that holds the offsets of its inputs. A transaction that a rebalance has undone is
-// no error: the inputs come again, to whoever has the partitions then.
+// no error: the inputs come again, to the next owner of the partitions.
 func (p *producer) processed(
 	ctx context.Context, s *kgo.GroupTransactSession,
 	fn func(ctx context.Context, tx stream.Txn, rs []stream.Record) error, rs []stream.Record,

@@ -67,7 +67,7 @@ func (c *client) NewProducer(ctx context.Context, cfg stream.ProducerConfig) (st
 		return nil, err
 	}
 	if id != "" {
-		if _, _, err := p.cl.ProducerID(ctx); err != nil { // fences the older self
+		if _, _, err := p.cl.ProducerID(ctx); err != nil { // fences the older instance
 			p.cl.Close()
 			return nil, fault(err)
 		}
@@ -232,7 +232,7 @@ func firstError(out []stream.Result) error {
 	return nil
 }
 
-// sendAll sends records and waits for all of them. When ctx ends first the rest goes on, its outcome unknown.
+// sendAll sends records and waits for all of them. When ctx ends first the rest continues, its outcome unknown.
 func sendAll(
 	ctx context.Context, send func(context.Context, *stream.Record, func(stream.Receipt, error)), rs []stream.Record,
 	out []stream.Result,

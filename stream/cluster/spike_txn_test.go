@@ -245,7 +245,7 @@ func (t *txn) end(ctx context.Context, commit bool) error {
 }
 
 // endFault is fault for EndTxn. A newer instance has aborted the transaction if the coordinator says that it is not
-// there: with epochs that rise with every transaction it takes the older instance's EndTxn for one that is sent again.
+// there: with epochs that rise with every transaction it takes the older instance's EndTxn for one that is resent.
 func endFault(err error) error {
 	if errors.Is(err, kerr.InvalidTxnState) {
 		return fmt.Errorf("%w: %w", kafka.ErrFenced, err)

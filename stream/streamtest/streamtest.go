@@ -25,9 +25,9 @@ type config struct{ o stream.Options }
 // WithOptions opens the engine with these options. Options.FS is not used: the engine lives in memory.
 func WithOptions(o stream.Options) Option { return func(c *config) { c.o = o } }
 
-// New returns an engine in memory. It is closed, with the producers and consumers that are still open, when the test
-// and its subtests are done; an error of that Close fails the test, and closing it earlier is fine. Its log goes to the
-// test's output unless Options.Logger says otherwise.
+// New returns an in-memory engine. The engine and its open producers and consumers are closed when the test and its
+// subtests finish. An error from that Close fails the test. Closing it earlier is fine. It logs to the test's output
+// unless Options.Logger is set.
 func New(t testing.TB, opts ...Option) *stream.Engine {
 	t.Helper()
 	var c config
@@ -49,8 +49,8 @@ func New(t testing.TB, opts ...Option) *stream.Engine {
 	return eng
 }
 
-// Run runs fn in a bubble of virtual time with an engine of its own, and returns when fn has returned, the engine is
-// closed and every goroutine of the bubble has ended.
+// Run calls fn in a testing/synctest bubble with a new engine. It returns after fn has returned, the engine is closed
+// and every goroutine of the bubble has ended.
 func Run(t *testing.T, fn func(t *testing.T, eng *stream.Engine), opts ...Option) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
