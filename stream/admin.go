@@ -67,8 +67,8 @@ func (a admin) Topics(ctx context.Context, names ...string) ([]TopicInfo, error)
 	return out, nil
 }
 
-// each asks partitions for an offset; a partition for which fn has none is left out.
-func (a admin) each(
+// collectOffsets asks partitions for an offset; a partition for which fn has none is left out.
+func (a admin) collectOffsets(
 	ctx context.Context, tps []TopicPartition, fn func(p *broker.Partition) (o OffsetMetadata, ok bool, err error),
 ) (Offsets, error) {
 	out := make(Offsets, len(tps))
@@ -92,28 +92,28 @@ func (a admin) each(
 }
 
 func (a admin) StartOffsets(ctx context.Context, tps ...TopicPartition) (Offsets, error) {
-	return a.each(ctx, tps, func(p *broker.Partition) (OffsetMetadata, bool, error) {
+	return a.collectOffsets(ctx, tps, func(p *broker.Partition) (OffsetMetadata, bool, error) {
 		start, _, _, err := p.Bounds()
 		return OffsetMetadata{Offset: start, LeaderEpoch: -1}, true, err
 	})
 }
 
 func (a admin) EndOffsets(ctx context.Context, tps ...TopicPartition) (Offsets, error) {
-	return a.each(ctx, tps, func(p *broker.Partition) (OffsetMetadata, bool, error) {
+	return a.collectOffsets(ctx, tps, func(p *broker.Partition) (OffsetMetadata, bool, error) {
 		_, end, _, err := p.Bounds()
 		return OffsetMetadata{Offset: end, LeaderEpoch: -1}, true, err
 	})
 }
 
 func (a admin) OffsetsForTime(ctx context.Context, t time.Time, tps ...TopicPartition) (Offsets, error) {
-	return a.each(ctx, tps, func(p *broker.Partition) (OffsetMetadata, bool, error) {
+	return a.collectOffsets(ctx, tps, func(p *broker.Partition) (OffsetMetadata, bool, error) {
 		f, ok, err := p.OffsetForTime(t.UnixMilli())
 		return OffsetMetadata{Offset: f.Offset, LeaderEpoch: f.LeaderEpoch}, ok, err
 	})
 }
 
-// partitions are all that there are.
-func (a admin) partitions() (tps []TopicPartition, err error) {
+// allPartitions are all that there are.
+func (a admin) allPartitions() (tps []TopicPartition, err error) {
 	ts, err := a.e.b.Topics()
 	for _, t := range ts {
 		for _, p := range t.Partitions() {
@@ -127,7 +127,7 @@ func (a admin) Health(ctx context.Context, tps ...TopicPartition) ([]PartitionHe
 	all := len(tps) == 0
 	if all {
 		var err error
-		if tps, err = a.partitions(); err != nil {
+		if tps, err = a.allPartitions(); err != nil {
 			return nil, err
 		}
 	}

@@ -3,27 +3,16 @@ package stream
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/runnelmq/runnel/group"
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/wheel"
-)
-
-// Defaults of ConsumerConfig.
-const (
-	defaultCommitInterval = 5 * time.Second
-	defaultMaxWait        = 500 * time.Millisecond
-	defaultMaxBytes       = 50 << 20
-	defaultPollInterval   = 5 * time.Minute
-	defaultSession        = 45 * time.Second
-	defaultMaxRecords     = 500    // max.poll.records
-	maxRecords            = 10_000 // of one Poll
 )
 
 // consumer implements Consumer on an engine.
@@ -31,44 +20,44 @@ type consumer struct {
 	e *Engine
 	c ConsumerConfig
 
-	polling chan struct{} // has room for the call that polls, or changes what there is to be polled
-	commits chan struct{} // has room for the automatic commit that runs
-	closing chan struct{} // closed when Close begins
-	waiter  *broker.Waiter
-	timer   wheel.Timer
-	ended   chan struct{} // closed when Close has ended
+	polling        chan struct{} // has room for the call that polls, or changes what there is to be polled
+	autoCommitting chan struct{} // has room for the automatic commit that runs
+	closing        chan struct{} // closed when Close begins
+	waiter         *broker.Waiter
+	waitTimer      wheel.Timer
+	ended          chan struct{} // closed when Close has ended
 
-	assignors   []Assignor
-	cooperative bool
-	pollTimer   wheel.Timer
-	retry       wheel.Timer // wakes the poll when the membership goes on
-	answers     answers
-	summoned    atomic.Bool  // the group wants to be asked
-	teller      atomic.Int64 // the goroutine that calls the listener, 0: none
-	shower      atomic.Int64 // the goroutine that calls OnConsume, 0: none
-	changing    atomic.Int32 // calls that wait for polling to end, or have it, to change what there is to be polled
-	async       asyncCommits
-	placed      atomic.Bool // by ResetLatest, and that is not committed yet
+	assignors            []group.Assignor
+	cooperative          bool
+	pollTimer            wheel.Timer
+	rejoinTimer          wheel.Timer // wakes the poll when the membership goes on
+	responses            groupResponses
+	rebalanceNotified    atomic.Bool  // the group wants to be asked
+	listenerGoroutine    atomic.Int64 // the goroutine that calls the listener, 0: none
+	interceptorGoroutine atomic.Int64 // the goroutine that calls OnConsume, 0: none
+	changing             atomic.Int32 // calls that wait for polling to end, or have it, to change what there is to be polled
+	commitQueue          commitQueue
+	resetUncommitted     atomic.Bool // by ResetLatest, and that is not committed yet
 
 	mu struct {
 		sync.Mutex
-		closing    bool // polls end
-		closed     bool
-		sub        subscription
-		changes    int64 // of the topics, when the subscription was last followed
-		member     membership
-		watched    pollWatch
-		lenders    []*partitionConsumer // given up since the last poll, whose records may still be borrowed
-		tracks     []*partitionConsumer // assigned, by topic and number
-		byTP       map[TopicPartition]*partitionConsumer
-		turn       int // where the next poll begins
-		lastCommit time.Time
+		closing       bool // polls end
+		closed        bool
+		sub           subscription
+		changes       int64 // of the topics, when the subscription was last followed
+		member        membership
+		activity      pollActivity
+		unassigned    []*partitionConsumer // given up since the last poll, whose records may still be borrowed
+		partitions    []*partitionConsumer // assigned, by topic and number
+		byTP          map[TopicPartition]*partitionConsumer
+		nextPartition int // where the next poll begins
+		lastCommit    time.Time
 	}
-	arena    []byte               // see copy; c.polling is held
-	plainer  batch.Decompressor   // c.polling is held
-	scratch  []Record             // of Poll; c.polling is held
-	watching []*partitionConsumer // by the poll that waits; c.polling is held
-	runs     []run                // of the last collect; c.polling is held
+	arena        []byte               // see copy; c.polling is held
+	decompressor batch.Decompressor   // c.polling is held
+	scratch      []Record             // of Poll; c.polling is held
+	watching     []*partitionConsumer // by the poll that waits; c.polling is held
+	runs         []fetchedRun         // of the last collect; c.polling is held
 }
 
 // NewConsumer returns a consumer of this engine.
@@ -77,7 +66,7 @@ func (e *Engine) NewConsumer(ctx context.Context, c ConsumerConfig) (Consumer, e
 		return nil, err
 	}
 	if e.o.ReadOnly && c.Isolation == ReadCommitted {
-		return nil, unsupported("ReadCommitted of an engine that is read only")
+		return nil, unsupported("ReadCommitted on a read-only engine")
 	}
 	if c.CommitInterval == 0 {
 		c.CommitInterval = defaultCommitInterval
@@ -92,20 +81,22 @@ func (e *Engine) NewConsumer(ctx context.Context, c ConsumerConfig) (Consumer, e
 		c.MaxPollInterval = defaultPollInterval
 	}
 	if c.SessionTimeout == 0 {
-		c.SessionTimeout = defaultSession
+		c.SessionTimeout = defaultSessionTimeout
 	}
 	c.ManualCommit = c.ManualCommit || e.o.ReadOnly
 	co := &consumer{e: e, c: c, waiter: broker.NewWaiter(),
-		polling: make(chan struct{}, 1), commits: make(chan struct{}, 1), closing: make(chan struct{}),
+		polling: make(chan struct{}, 1), autoCommitting: make(chan struct{}, 1), closing: make(chan struct{}),
 		ended: make(chan struct{})}
-	co.timer.Init(co.waiter.Wake)
-	co.pollTimer.Init(co.pollTimeout)
-	co.retry.Init(co.waiter.Wake)
-	co.assignors = c.Assignors
-	if len(co.assignors) == 0 {
-		co.assignors = []Assignor{CooperativeStickyAssignor()}
+	co.waitTimer.Init(co.waiter.Wake)
+	co.pollTimer.Init(co.checkPollTimeout)
+	co.rejoinTimer.Init(co.waiter.Wake)
+	for _, a := range c.Assignors {
+		co.assignors = append(co.assignors, toGroupAssignor(a))
 	}
-	co.cooperative = !slices.ContainsFunc(co.assignors, func(a Assignor) bool { return !a.Cooperative() })
+	if len(co.assignors) == 0 {
+		co.assignors = []group.Assignor{group.CooperativeSticky()}
+	}
+	co.cooperative = !slices.ContainsFunc(co.assignors, func(a group.Assignor) bool { return !a.Cooperative() })
 	co.mu.member.generation = -1
 	co.mu.lastCommit = time.Now()
 	if err := e.register(co); err != nil {
@@ -129,7 +120,7 @@ func (c *consumer) lockToPoll() error {
 	return nil
 }
 
-func (c *consumer) lock() error {
+func (c *consumer) lockIfOpen() error {
 	c.mu.Lock()
 	if c.mu.closed {
 		c.mu.Unlock()
@@ -138,89 +129,12 @@ func (c *consumer) lock() error {
 	return nil
 }
 
-func (c *consumer) Assign(tps ...TopicPartition) error {
-	var ps []*broker.Partition
-	for _, tp := range tps {
-		if _, err := c.e.topic(tp.Topic); err != nil {
-			return err
-		}
-		p, err := c.e.b.Partition(tp)
-		if err != nil {
-			return err
-		}
-		ps = append(ps, p)
-	}
-	return c.replace(subscription{}, ps)
-}
-
-// assign makes ps the assignment; what stays keeps its position.
-func (c *consumer) assign(ps []*broker.Partition) {
-	old := c.mu.byTP
-	c.mu.byTP = make(map[TopicPartition]*partitionConsumer, len(ps))
-	c.mu.tracks = nil
-	for _, p := range ps {
-		tp := p.TopicPartition()
-		if c.mu.byTP[tp] != nil {
-			continue
-		}
-		t := old[tp]
-		if t == nil || t.p != p {
-			t = newTrack(p)
-		}
-		c.mu.byTP[tp] = t
-		c.mu.tracks = append(c.mu.tracks, t)
-	}
-	for tp, t := range old {
-		if c.mu.byTP[tp] == t {
-			continue
-		}
-		if c.c.Borrow { // what was borrowed stays until the next poll
-			t.lend()
-			c.mu.lenders = append(c.mu.lenders, t)
-		}
-		t.leave()
-	}
-	slices.SortFunc(c.mu.tracks, func(a, b *partitionConsumer) int { return a.tp.Compare(b.tp) })
-	c.waiter.Wake()
-}
-
-// track finds an assigned partition; c.mu is held.
-func (c *consumer) track(tp TopicPartition) (*partitionConsumer, error) {
-	t := c.mu.byTP[tp]
-	if t == nil {
-		return nil, fmt.Errorf("%w: %s", kafka.ErrNotAssigned, tp)
-	}
-	return t, nil
-}
-
-// selected returns the tracks of tps, all if there are none; c.mu is held.
-func (c *consumer) selected(tps []TopicPartition) ([]*partitionConsumer, error) {
-	if len(tps) == 0 {
-		return slices.Clone(c.mu.tracks), nil
-	}
-	var ts []*partitionConsumer
-	for _, tp := range tps {
-		t, err := c.track(tp)
-		if err != nil {
-			return nil, err
-		}
-		ts = append(ts, t)
-	}
-	return ts, nil
-}
-
-func (c *consumer) Assignment() []TopicPartition {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.assigned()
-}
-
 func (c *consumer) Paused() (tps []TopicPartition) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, t := range c.mu.tracks {
-		if t.idle() {
-			tps = append(tps, t.tp)
+	for _, pc := range c.mu.partitions {
+		if pc.suspended() {
+			tps = append(tps, pc.tp)
 		}
 	}
 	return tps
@@ -234,13 +148,13 @@ func (c *consumer) setPaused(tps []TopicPartition, paused bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, tp := range tps {
-		if t := c.mu.byTP[tp]; t != nil {
-			if paused && !t.paused {
-				t.pausedAt = time.Now()
+		if pc := c.mu.byTP[tp]; pc != nil {
+			if paused && !pc.paused {
+				pc.pausedAt = time.Now()
 			}
-			t.paused = paused
+			pc.paused = paused
 			if !paused {
-				t.failure = nil
+				pc.failure = nil
 			}
 		}
 	}
@@ -251,8 +165,8 @@ func (c *consumer) setPaused(tps []TopicPartition, paused bool) {
 func (c *consumer) clearDamage(tp TopicPartition) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if t := c.mu.byTP[tp]; t != nil && errors.Is(t.failure, kafka.ErrCorrupt) {
-		t.failure = nil
+	if pc := c.mu.byTP[tp]; pc != nil && errors.Is(pc.failure, kafka.ErrCorrupt) {
+		pc.failure = nil
 		c.waiter.Wake()
 	}
 }
@@ -265,7 +179,7 @@ func (c *consumer) Group() GroupMetadata {
 }
 
 func (c *consumer) Close(ctx context.Context) error {
-	if err := c.async.waits(); err != nil {
+	if err := c.commitQueue.checkNotInCallback(); err != nil {
 		return err
 	}
 	c.mu.Lock()
@@ -283,23 +197,23 @@ func (c *consumer) Close(ctx context.Context) error {
 	c.mu.Unlock()
 	err := c.stopPolling(ctx)
 	if err == nil {
-		err = errors.Join(c.afterCommits(ctx), c.lastCommit(ctx))
+		err = errors.Join(c.waitForCommits(ctx), c.commitBeforeRevoke(ctx))
 	}
 	c.mu.Lock()
 	revoked := c.assigned()
-	inGroup := c.mu.member.phase != phaseOut
+	inGroup := c.mu.member.state != memberUnjoined
 	c.mu.Unlock()
-	_ = c.tellLost(ctx)
+	_ = c.notifyLost(ctx)
 	if inGroup {
-		c.tell(RebalanceListener.Revoked, revoked)
+		c.callListener(RebalanceListener.Revoked, revoked)
 	}
 	c.mu.Lock()
-	defer c.unlock()
+	defer c.unlockAndSendLeaves()
 	c.mu.closed = true
-	c.e.b.Wheel().Cancel(&c.retry)
+	c.e.b.Wheel().Cancel(&c.rejoinTimer)
 	c.leaveGroup()
-	c.assign(nil)
-	c.takeBack()
+	c.setAssignment(nil)
+	c.releaseUnassigned()
 	c.e.unregister(c)
 	return err
 }
@@ -316,37 +230,4 @@ func (c *consumer) stopPolling(ctx context.Context) error {
 	case <-ctx.Done():
 		return kafka.ContextError(ctx)
 	}
-}
-
-// lastCommit is the automatic commit before partitions are given up. If the group refuses it, somebody else reads again
-// what it would have covered.
-func (c *consumer) lastCommit(ctx context.Context) error {
-	err := c.autoCommit(ctx)
-	if fenced(err) {
-		c.e.o.Logger.Warn("commit before partitions are given up", "group", c.c.Group, "error", err)
-		return nil
-	}
-	return err
-}
-
-// fenced reports whether a commit was refused since the member is not, or not any more, of the group's generation, or
-// has not got the partition.
-func fenced(err error) bool {
-	for _, e := range []error{
-		kafka.ErrRebalance, kafka.ErrUnknownMember, kafka.ErrIllegalGeneration, kafka.ErrFenced, kafka.ErrNotAssigned,
-	} {
-		if errors.Is(err, e) {
-			return true
-		}
-	}
-	return false
-}
-
-// takeBack lets go of what has been lent to the caller; c.mu is held.
-func (c *consumer) takeBack() {
-	for _, t := range c.mu.lenders {
-		t.leave()
-		t.takeBack()
-	}
-	c.mu.lenders = nil
 }

@@ -8,6 +8,17 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
+// Defaults of ConsumerConfig.
+const (
+	defaultCommitInterval = 5 * time.Second
+	defaultMaxWait        = 500 * time.Millisecond
+	defaultMaxBytes       = 50 << 20
+	defaultPollInterval   = 5 * time.Minute
+	defaultSessionTimeout = 45 * time.Second
+	defaultMaxRecords     = 500    // max.poll.records
+	maxRecords            = 10_000 // of one Poll
+)
+
 // Reset says where to begin in a partition without a committed offset, and where to go on when the position is not in
 // the log (auto.offset.reset).
 type Reset int8
@@ -42,22 +53,6 @@ const (
 	// Durable shows a record when a power cut cannot take it any more.
 	Durable
 )
-
-// RebalanceListener hears of partitions that come and go with the group (ConsumerRebalanceListener). It is called by
-// the goroutine that polls, from within the poll, or by the one that calls Subscribe, Assign, Unsubscribe or Close. It
-// may use the consumer, but for polling; other goroutines that change or close the consumer wait for it. What takes
-// longer than MaxPollInterval puts the member out of its group. A panic in it is contained and logged.
-type RebalanceListener interface {
-	// Assigned: these partitions have been added to the assignment. Where a rebalance adds none it is not called, unlike
-	// Kafka's.
-	Assigned(tps []TopicPartition)
-	// Revoked: these partitions are about to be given up. They are the consumer's until Revoked returns, so that commits
-	// work.
-	Revoked(tps []TopicPartition)
-	// Lost: these partitions are not the consumer's any more: it has not polled for too long, another instance has fenced
-	// it, or their topic is gone. What is not committed cannot be committed any more.
-	Lost(tps []TopicPartition)
-}
 
 // ConsumerConfig configures a consumer. The zero value is good: no group, nothing assigned.
 type ConsumerConfig struct {
@@ -122,7 +117,7 @@ func (c *ConsumerConfig) Validate() error {
 	names := map[string]bool{}
 	for i, a := range c.Assignors {
 		if a == nil || a.Name() == "" || names[a.Name()] {
-			errs = append(errs, fmt.Errorf("%w: Assignors[%d] has no name of its own", kafka.ErrInvalidConfig, i))
+			errs = append(errs, fmt.Errorf("%w: Assignors[%d] is nil, or its name is empty or a duplicate", kafka.ErrInvalidConfig, i))
 			continue
 		}
 		names[a.Name()] = true

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/group"
-
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
@@ -20,23 +19,23 @@ func (a admin) Explain(ctx context.Context, name string) ([]Explanation, error) 
 		return nil, err
 	}
 	x := explainer{
-		e: a.e, now: time.Now(), committed: map[TopicPartition]int64{}, views: map[string]view{},
-		owners: map[TopicPartition][]group.MemberDescription{}, alone: map[TopicPartition][]view{},
+		e: a.e, now: time.Now(), committed: map[TopicPartition]int64{}, snapshots: map[string]consumerSnapshot{},
+		owners: map[TopicPartition][]group.MemberDescription{}, standalone: map[TopicPartition][]consumerSnapshot{},
 	}
 	ps := map[TopicPartition]*broker.Partition{}
 	for _, c := range a.e.consumers(name) {
-		id, v := c.view()
+		id, v := c.explainSnapshot()
 		if id != "" {
-			x.views[id] = v
+			x.snapshots[id] = v
 			continue
 		}
-		for tp, t := range v.tracks {
-			x.alone[tp] = append(x.alone[tp], v)
+		for tp, t := range v.partitions {
+			x.standalone[tp] = append(x.standalone[tp], v)
 			ps[tp] = t.p
 		}
 	}
 	d, err := a.e.b.DescribeGroup(name)
-	if err != nil && (!errors.Is(err, kafka.ErrUnknownGroup) || len(x.alone) == 0) {
+	if err != nil && (!errors.Is(err, kafka.ErrUnknownGroup) || len(x.standalone) == 0) {
 		return nil, err
 	}
 	x.d = d.Description
@@ -47,7 +46,7 @@ func (a admin) Explain(ctx context.Context, name string) ([]Explanation, error) 
 		ps[tp] = o.Partition
 	}
 	for _, m := range d.Members {
-		for _, tp := range assignment(x.d, m) {
+		for _, tp := range memberAssignment(x.d, m) {
 			x.owners[tp] = append(x.owners[tp], m)
 		}
 		s, _ := group.ParseSubscription(m.Metadata)
@@ -72,33 +71,33 @@ func (a admin) Explain(ctx context.Context, name string) ([]Explanation, error) 
 	return out, nil
 }
 
-// view is what a consumer of this process knows of itself.
-type view struct {
-	lastPoll time.Time // zero: a poll is running, or it is not watched
-	limit    time.Duration
-	tracks   map[TopicPartition]trackView
+// consumerSnapshot is what a consumer of this process knows of itself.
+type consumerSnapshot struct {
+	lastPoll   time.Time // zero: a poll is running, or it is not watched
+	limit      time.Duration
+	partitions map[TopicPartition]partitionSnapshot
 }
 
-type trackView struct {
-	p           *broker.Partition
-	position    int64
-	paused      bool
-	pausedSince time.Time
-	failure     error
-	durable     bool
-	committed   bool
+type partitionSnapshot struct {
+	p             *broker.Partition
+	position      int64
+	paused        bool
+	pausedSince   time.Time
+	failure       error
+	durable       bool
+	readCommitted bool
 }
 
-// view is what Explain asks the consumer. Without a member id it has chosen its partitions itself.
-func (c *consumer) view() (memberID string, v view) {
+// explainSnapshot is what Explain asks the consumer. Without a member id it has chosen its partitions itself.
+func (c *consumer) explainSnapshot() (memberID string, v consumerSnapshot) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	v = view{limit: c.c.MaxPollInterval, tracks: map[TopicPartition]trackView{}}
+	v = consumerSnapshot{limit: c.c.MaxPollInterval, partitions: map[TopicPartition]partitionSnapshot{}}
 	if len(c.polling) == 0 {
-		v.lastPoll = c.mu.watched.last
+		v.lastPoll = c.mu.activity.last
 	}
-	for _, t := range c.mu.tracks {
-		v.tracks[t.tp] = trackView{
+	for _, t := range c.mu.partitions {
+		v.partitions[t.tp] = partitionSnapshot{
 			t.p, t.position, t.paused, t.pausedAt, t.failure, c.c.Visibility == Durable, c.c.Isolation == ReadCommitted,
 		}
 	}
@@ -107,13 +106,13 @@ func (c *consumer) view() (memberID string, v view) {
 
 // explainer says what is the matter with the partitions of one group.
 type explainer struct {
-	e         *Engine
-	d         group.Description
-	now       time.Time
-	committed map[TopicPartition]int64
-	views     map[string]view // by member id
-	owners    map[TopicPartition][]group.MemberDescription
-	alone     map[TopicPartition][]view // of consumers that are no members
+	e          *Engine
+	d          group.Description
+	now        time.Time
+	committed  map[TopicPartition]int64
+	snapshots  map[string]consumerSnapshot // by member id
+	owners     map[TopicPartition][]group.MemberDescription
+	standalone map[TopicPartition][]consumerSnapshot // of consumers that are no members
 }
 
 // explain explains one partition, once for each who has it: the first cause that is there, beginning with what stops
@@ -128,26 +127,26 @@ func (x *explainer) explain(tp TopicPartition, p *broker.Partition) (out []Expla
 		say("", fmt.Sprintf("the partition is offline after a storage error: %v", err))
 		return out
 	}
-	for _, v := range x.alone[tp] {
-		say("", x.reader(p, "a consumer that has chosen it by Assign", v))
+	for _, v := range x.standalone[tp] {
+		say("", x.explainConsumer(p, "a consumer that has chosen it by Assign", v))
 	}
 	if len(out) > 0 {
 		return out
 	}
 	if len(x.d.Members) == 0 {
-		text := "the group has no member; " + x.backlog(p, x.from(p))
-		if held := x.held(p, x.from(p)); held != "" {
+		text := "the group has no member; " + x.backlog(p, x.committedOrZero(p))
+		if held := x.blockingTxn(p, x.committedOrZero(p)); held != "" {
 			text += "; readers of committed records are held " + held
 		}
 		say("", text)
 		return out
 	}
-	waits := x.rebalance()
+	waits := x.explainRebalance()
 	for _, m := range x.owners[tp] {
 		if waits != "" {
 			say(m.ID, waits)
 		} else {
-			say(m.ID, x.member(p, m))
+			say(m.ID, x.explainMember(p, m))
 		}
 	}
 	switch {
@@ -155,73 +154,73 @@ func (x *explainer) explain(tp TopicPartition, p *broker.Partition) (out []Expla
 	case waits != "":
 		say("", waits)
 	default:
-		say("", "no member has it; "+x.backlog(p, x.from(p)))
+		say("", "no member has it; "+x.backlog(p, x.committedOrZero(p)))
 	}
 	return out
 }
 
-// member explains a partition that a member has.
-func (x *explainer) member(p *broker.Partition, m group.MemberDescription) string {
-	v, here := x.views[m.ID]
+// explainMember explains a partition that a member has.
+func (x *explainer) explainMember(p *broker.Partition, m group.MemberDescription) string {
+	v, here := x.snapshots[m.ID]
 	switch {
 	case !here && m.Local:
-		return fmt.Sprintf("static member %s has closed and has not come back; %s", m.ID, x.backlog(p, x.from(p)))
+		return fmt.Sprintf("static member %s has closed and has not come back; %s", m.ID, x.backlog(p, x.committedOrZero(p)))
 	case !here:
-		return fmt.Sprintf("member %s at %s has it; %s", m.ID, m.Host, x.backlog(p, x.from(p)))
+		return fmt.Sprintf("member %s at %s has it; %s", m.ID, m.Host, x.backlog(p, x.committedOrZero(p)))
 	}
-	if _, has := v.tracks[p.TopicPartition()]; !has {
-		return fmt.Sprintf("member %s has been given it and has not polled since%s", m.ID, x.since(v))
+	if _, has := v.partitions[p.TopicPartition()]; !has {
+		return fmt.Sprintf("member %s has been given it and has not polled since%s", m.ID, x.lastPollText(v))
 	}
-	return x.reader(p, "member "+m.ID, v)
+	return x.explainConsumer(p, "member "+m.ID, v)
 }
 
-// reader explains a partition that a consumer of this process has.
-func (x *explainer) reader(p *broker.Partition, who string, v view) string {
-	t := v.tracks[p.TopicPartition()]
+// explainConsumer explains a partition that a consumer of this process has.
+func (x *explainer) explainConsumer(p *broker.Partition, subject string, v consumerSnapshot) string {
+	t := v.partitions[p.TopicPartition()]
 	at := t.position
 	if at < 0 {
-		at = x.from(p)
+		at = x.committedOrZero(p)
 	}
 	switch {
 	case t.failure != nil:
-		return fmt.Sprintf("%s stopped at offset %d until Seek or Resume: %v", who, at, t.failure)
+		return fmt.Sprintf("%s stopped at offset %d until Seek or Resume: %v", subject, at, t.failure)
 	case t.paused:
 		return fmt.Sprintf("paused by the application for %v at offset %d; %s",
 			x.now.Sub(t.pausedSince).Round(time.Millisecond), at, x.backlog(p, at))
 	}
 	if _, end, durable, err := p.Bounds(); err == nil && t.durable && at >= durable && at < end {
 		return fmt.Sprintf("%s has read everything that is durable, up to offset %d; %d records are not synced yet",
-			who, durable, end-at)
+			subject, durable, end-at)
 	}
 	if id := x.e.b.PendingOffsetTxn(x.d.Group, p); id != "" && t.position < 0 {
-		return fmt.Sprintf("%s waits for transaction %s, which is about to commit where the group stands", who, id)
+		return fmt.Sprintf("%s waits for transaction %s, which is about to commit where the group stands", subject, id)
 	}
-	if t.committed {
-		if held := x.held(p, at); held != "" && at >= x.stable(p) {
-			return fmt.Sprintf("%s is held %s", who, held)
+	if t.readCommitted {
+		if held := x.blockingTxn(p, at); held != "" && at >= x.lastStableOffset(p) {
+			return fmt.Sprintf("%s is held %s", subject, held)
 		}
 	}
-	behind := x.backlog(p, at)
-	if behind == caughtUp {
-		return fmt.Sprintf("%s is %s at offset %d", who, behind, at)
+	backlog := x.backlog(p, at)
+	if backlog == caughtUp {
+		return fmt.Sprintf("%s is %s at offset %d", subject, backlog, at)
 	}
-	if s := x.since(v); s != "" {
-		return fmt.Sprintf("%s is at offset %d and has not asked for more%s; %s", who, at, s, behind)
+	if s := x.lastPollText(v); s != "" {
+		return fmt.Sprintf("%s is at offset %d and has not asked for more%s; %s", subject, at, s, backlog)
 	}
-	return fmt.Sprintf("%s is reading at offset %d; %s", who, at, behind)
+	return fmt.Sprintf("%s is reading at offset %d; %s", subject, at, backlog)
 }
 
-// stable is where readers of committed records have to stop.
-func (x *explainer) stable(p *broker.Partition) int64 {
-	life, err := p.Log()
+// lastStableOffset is where readers of committed records have to stop.
+func (x *explainer) lastStableOffset(p *broker.Partition) int64 {
+	handle, err := p.Log()
 	if err != nil {
 		return 0
 	}
-	return life.LastStableOffset()
+	return handle.LastStableOffset()
 }
 
-// held says which transaction a reader of committed records waits for.
-func (x *explainer) held(p *broker.Partition, at int64) string {
+// blockingTxn says which transaction a reader of committed records waits for.
+func (x *explainer) blockingTxn(p *broker.Partition, at int64) string {
 	t, id, ok := x.e.b.OldestTxn(p)
 	if !ok || at > t.First {
 		return ""
@@ -233,14 +232,14 @@ func (x *explainer) held(p *broker.Partition, at int64) string {
 		t.First, id, t.ProducerID, t.Epoch, time.Duration(x.e.b.NowMillis()-t.Time)*time.Millisecond)
 }
 
-// rebalance says whom a rebalance waits for.
-func (x *explainer) rebalance() string {
+// explainRebalance says whom a rebalance waits for.
+func (x *explainer) explainRebalance() string {
 	switch x.d.State {
 	case group.PreparingRebalance:
 		var waits []string
 		for _, m := range x.d.Members {
 			if !m.Waiting {
-				waits = append(waits, m.ID+x.since(x.views[m.ID]))
+				waits = append(waits, m.ID+x.lastPollText(x.snapshots[m.ID]))
 			}
 		}
 		if len(waits) == 0 {
@@ -248,21 +247,21 @@ func (x *explainer) rebalance() string {
 		}
 		return "a rebalance waits for " + strings.Join(waits, " and ") + " to give up what it has"
 	case group.CompletingRebalance:
-		return fmt.Sprintf("a rebalance waits for the assignment by leader %s%s", x.d.Leader, x.since(x.views[x.d.Leader]))
+		return fmt.Sprintf("a rebalance waits for the assignment by leader %s%s", x.d.Leader, x.lastPollText(x.snapshots[x.d.Leader]))
 	}
 	return ""
 }
 
-// since says when a member polled last, if it is not polling now.
-func (x *explainer) since(v view) string {
+// lastPollText says when a member polled last, if it is not polling now.
+func (x *explainer) lastPollText(v consumerSnapshot) string {
 	if v.lastPoll.IsZero() {
 		return ""
 	}
 	return fmt.Sprintf(" (last poll %v ago, limit %v)", x.now.Sub(v.lastPoll).Round(time.Millisecond), v.limit)
 }
 
-// from is where a member would begin: the committed offset, or the log start.
-func (x *explainer) from(p *broker.Partition) int64 {
+// committedOrZero is where a member would begin: the committed offset, or the log start.
+func (x *explainer) committedOrZero(p *broker.Partition) int64 {
 	if o, ok := x.committed[p.TopicPartition()]; ok {
 		return o
 	}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 
 	"github.com/runnelmq/runnel/group"
-
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/wheel"
 )
@@ -39,7 +38,7 @@ func (e *Engine) Process(
 	}
 	x.c = co.(*consumer)
 	for {
-		if err := x.turn(ctx); err != nil {
+		if err := x.runOnce(ctx); err != nil {
 			return err
 		}
 	}
@@ -62,17 +61,17 @@ func (c *ProcessConfig) Validate() error {
 
 // process is one call of Process.
 type process struct {
-	e     *Engine
-	max   int
-	fn    func(ctx context.Context, tx Txn, rs []Record) error
-	p     *producer
-	c     *consumer // nil: not made yet
-	tries int       // that have failed, one after the other
+	e        *Engine
+	max      int
+	fn       func(ctx context.Context, tx Txn, rs []Record) error
+	p        *producer
+	c        *consumer // nil: not made yet
+	failures int       // that have failed, one after the other
 }
 
 // close ends the producer, and with it a transaction that is open, and the consumer.
 func (x *process) close(ctx context.Context) error {
-	ctx, cancel := x.bounded(ctx)
+	ctx, cancel := x.closeContext(ctx)
 	defer cancel()
 	err := x.p.Close(ctx)
 	if x.c != nil {
@@ -81,8 +80,8 @@ func (x *process) close(ctx context.Context) error {
 	return err
 }
 
-// bounded is a context for what has to be done even if ctx has ended, up to Options.CloseTimeout.
-func (x *process) bounded(ctx context.Context) (context.Context, func()) {
+// closeContext is a context for what has to be done even if ctx has ended, up to Options.CloseTimeout.
+func (x *process) closeContext(ctx context.Context) (context.Context, func()) {
 	ctx, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	timeout := wheel.NewTimer(func() { cancel(fmt.Errorf("%w: Options.CloseTimeout has passed", kafka.ErrTimeout)) })
 	x.e.b.Wheel().Schedule(timeout, x.e.o.CloseTimeout)
@@ -92,37 +91,37 @@ func (x *process) bounded(ctx context.Context) (context.Context, func()) {
 	}
 }
 
-// turn is one transaction, or what keeps one from being begun. Its error ends the loop.
-func (x *process) turn(ctx context.Context) error {
+// runOnce is one transaction, or what keeps one from being begun. Its error ends the loop.
+func (x *process) runOnce(ctx context.Context) error {
 	rs, err := x.c.Poll(ctx, x.max)
 	if err != nil {
-		return x.afterPoll(ctx, err)
+		return x.handlePollError(ctx, err)
 	}
 	if len(rs) == 0 {
 		return nil
 	}
-	from, to := spanOf(rs) // not later: rs is fn's
-	tx, err := x.begin(ctx)
+	from, to := offsetRanges(rs) // not later: rs is fn's
+	tx, err := x.beginTxn(ctx)
 	if err != nil {
-		x.rewind(from)
-		return x.again(ctx, err)
+		x.seekBack(from)
+		return x.retryOrFail(ctx, err)
 	}
 	if err = x.transform(ctx, tx, rs, to); err == nil {
-		err = x.commit(ctx, tx)
+		err = x.commitTxn(ctx, tx)
 	}
 	if err == nil {
-		x.tries = 0
+		x.failures = 0
 		return nil
 	}
-	if aerr := x.abort(ctx, tx); aerr != nil {
+	if aerr := x.abortTxn(ctx, tx); aerr != nil {
 		return errors.Join(err, aerr)
 	}
-	x.rewind(from)
-	return x.again(ctx, err)
+	x.seekBack(from)
+	return x.retryOrFail(ctx, err)
 }
 
-// spanOf returns the positions before records and behind them.
-func spanOf(rs []Record) (from map[TopicPartition]int64, to Offsets) {
+// offsetRanges returns the positions before records and behind them.
+func offsetRanges(rs []Record) (from map[TopicPartition]int64, to Offsets) {
 	from, to = map[TopicPartition]int64{}, Offsets{}
 	for i := range rs {
 		tp := TopicPartition{Topic: rs[i].Topic, Partition: rs[i].Partition}
@@ -134,7 +133,7 @@ func spanOf(rs []Record) (from map[TopicPartition]int64, to Offsets) {
 	return from, to
 }
 
-func (x *process) begin(ctx context.Context) (*transaction, error) {
+func (x *process) beginTxn(ctx context.Context) (*transaction, error) {
 	tx, err := x.p.Begin(ctx)
 	if err != nil {
 		return nil, err
@@ -142,8 +141,8 @@ func (x *process) begin(ctx context.Context) (*transaction, error) {
 	return tx.(*transaction), nil
 }
 
-// afterPoll goes on after an error of a poll, if it can be.
-func (x *process) afterPoll(ctx context.Context, err error) error {
+// handlePollError goes on after an error of a poll, if it can be.
+func (x *process) handlePollError(ctx context.Context, err error) error {
 	var late *PollTimeoutError
 	var failed *PartitionError
 	switch {
@@ -154,18 +153,18 @@ func (x *process) afterPoll(ctx context.Context, err error) error {
 	case errors.As(err, &failed) && IsRetriable(failed.Err):
 		x.c.Resume(failed.TopicPartition)
 	}
-	return x.again(ctx, err)
+	return x.retryOrFail(ctx, err)
 }
 
 // processTxn is the transaction that fn gets.
 type processTxn struct{ *transaction }
 
 func (processTxn) Commit(context.Context) error {
-	return fmt.Errorf("Commit in Process, which does it: %w", kafka.ErrUnsupported)
+	return fmt.Errorf("Commit inside Process, which commits the transaction itself: %w", kafka.ErrUnsupported)
 }
 
 func (processTxn) Abort(context.Context) error {
-	return fmt.Errorf("Abort in Process, which does it after an error: %w", kafka.ErrUnsupported)
+	return fmt.Errorf("Abort inside Process; return an error instead: %w", kafka.ErrUnsupported)
 }
 
 // transform calls fn, and makes where the group stands behind rs part of the transaction.
@@ -177,17 +176,17 @@ func (x *process) transform(ctx context.Context, tx *transaction, rs []Record, t
 	if err != nil {
 		return err
 	}
-	if id.out {
-		return fmt.Errorf("%w: the consumer is not in group %s now", kafka.ErrUnknownMember, x.c.c.Group)
+	if id.notMember {
+		return fmt.Errorf("%w: the consumer is not currently a member of group %s", kafka.ErrUnknownMember, x.c.c.Group)
 	}
-	return tx.sendOffsets(ctx, id.Identity, cs, func(id *group.Identity) bool { return x.c.followed(id, cs) })
+	return tx.sendOffsets(ctx, id.Identity, cs, func(id *group.Identity) bool { return x.c.advanceGeneration(id, cs) })
 }
 
-// commit commits, and finds out whether it has if that is not known.
-func (x *process) commit(ctx context.Context, tx *transaction) error {
+// commitTxn commits, and finds out whether it has if that is not known.
+func (x *process) commitTxn(ctx context.Context, tx *transaction) error {
 	err := tx.Commit(ctx)
 	for !NeedsAbort(err) && (errors.Is(err, kafka.ErrOutcomeUnknown) || errors.Is(err, kafka.ErrMetaFailed)) {
-		if werr := x.pause(ctx); werr != nil {
+		if werr := x.backOff(ctx); werr != nil {
 			return err
 		}
 		err = tx.Commit(ctx)
@@ -195,12 +194,12 @@ func (x *process) commit(ctx context.Context, tx *transaction) error {
 	return err
 }
 
-// abort aborts. What the store cannot be told now is told when it works again. If ctx ends, closing the producer does
+// abortTxn aborts. What the store cannot be told now is told when it works again. If ctx ends, closing the producer does
 // the rest.
-func (x *process) abort(ctx context.Context, tx *transaction) error {
+func (x *process) abortTxn(ctx context.Context, tx *transaction) error {
 	err := tx.Abort(ctx)
 	for ctx.Err() == nil && (IsRetriable(err) || errors.Is(err, kafka.ErrOutcomeUnknown)) {
-		if werr := x.pause(ctx); werr != nil {
+		if werr := x.backOff(ctx); werr != nil {
 			return err
 		}
 		err = tx.Abort(ctx)
@@ -211,35 +210,35 @@ func (x *process) abort(ctx context.Context, tx *transaction) error {
 	return err
 }
 
-// rewind goes back in the partitions that are still the member's.
-func (x *process) rewind(from map[TopicPartition]int64) {
+// seekBack goes back in the partitions that are still the member's.
+func (x *process) seekBack(from map[TopicPartition]int64) {
 	for tp, offset := range from {
 		_ = x.c.Seek(tp, offset) // whoever has it now begins at the committed offset
 	}
 }
 
-// again waits before the next try, and returns the error if there is not to be one.
-func (x *process) again(ctx context.Context, err error) error {
+// retryOrFail waits before the next try, and returns the error if there is not to be one.
+func (x *process) retryOrFail(ctx context.Context, err error) error {
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err()
-	case !helped(err):
+	case !canRetryProcess(err):
 		return err
 	}
-	x.e.o.Logger.Warn("transaction is tried again", "id", x.p.c.TransactionalID, "error", err)
-	return x.pause(ctx)
+	x.e.o.Logger.Warn("processing failed; will retry in a new transaction", "id", x.p.c.TransactionalID, "error", err)
+	return x.backOff(ctx)
 }
 
-// helped reports whether it may help to do the same again.
-func helped(err error) bool {
+// canRetryProcess reports whether it may help to do the same again.
+func canRetryProcess(err error) bool {
 	if IsFatal(err) {
 		return false
 	}
-	for _, lasting := range []error{
+	for _, permanent := range []error{
 		kafka.ErrRecordTooLarge, kafka.ErrInvalidRecord, kafka.ErrInvalidTopic, kafka.ErrUnknownTopic, kafka.ErrCorrupt,
 		context.Canceled, context.DeadlineExceeded,
 	} {
-		if errors.Is(err, lasting) {
+		if errors.Is(err, permanent) {
 			return false
 		}
 	}
@@ -247,13 +246,13 @@ func helped(err error) bool {
 	return IsRetriable(err) || NeedsAbort(err) || fenced(err) || errors.Is(err, kafka.ErrOutcomeUnknown)
 }
 
-// pause waits a little, longer each time that something fails.
-func (x *process) pause(ctx context.Context) error {
+// backOff waits a little, longer each time that something fails.
+func (x *process) backOff(ctx context.Context) error {
 	over := make(chan struct{})
 	t := wheel.NewTimer(func() { close(over) })
-	x.e.b.Wheel().Schedule(t, min(retryBackoff<<min(x.tries, 10), retryBackoffMax))
+	x.e.b.Wheel().Schedule(t, min(retryBackoff<<min(x.failures, 10), retryBackoffMax))
 	defer x.e.b.Wheel().Cancel(t)
-	x.tries++
+	x.failures++
 	select {
 	case <-over:
 		return nil

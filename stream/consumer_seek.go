@@ -13,37 +13,37 @@ func (c *consumer) Seek(tp TopicPartition, offset int64) error {
 	if offset < 0 {
 		return fmt.Errorf("%w: %d", kafka.ErrOffsetOutOfRange, offset)
 	}
-	if err := c.lock(); err != nil {
+	if err := c.lockIfOpen(); err != nil {
 		return err
 	}
 	defer c.mu.Unlock()
-	t, err := c.track(tp)
+	pc, err := c.assignedPartition(tp)
 	if err != nil {
 		return err
 	}
-	t.seek(offset)
+	pc.seek(offset)
 	c.waiter.Wake()
 	return nil
 }
 
 // seekAll moves tracks to where fn says.
 func (c *consumer) seekAll(tps []TopicPartition, fn func(p *broker.Partition) (int64, error)) error {
-	if err := c.lock(); err != nil {
+	if err := c.lockIfOpen(); err != nil {
 		return err
 	}
 	defer c.mu.Unlock()
-	ts, err := c.selected(tps)
+	ts, err := c.selectPartitions(tps)
 	if err != nil {
 		return err
 	}
 	to := make([]int64, len(ts))
-	for i, t := range ts {
-		if to[i], err = fn(t.p); err != nil {
+	for i, pc := range ts {
+		if to[i], err = fn(pc.p); err != nil {
 			return err
 		}
 	}
-	for i, t := range ts {
-		t.seek(to[i])
+	for i, pc := range ts {
+		pc.seek(to[i])
 	}
 	c.waiter.Wake()
 	return nil
@@ -57,28 +57,7 @@ func (c *consumer) SeekToStart(tps ...TopicPartition) error {
 }
 
 func (c *consumer) SeekToEnd(tps ...TopicPartition) error {
-	return c.seekAll(tps, c.end)
-}
-
-// end is where a consumer of this visibility and isolation reads up to.
-func (c *consumer) end(p *broker.Partition) (int64, error) {
-	life, err := p.Log()
-	if err != nil {
-		return 0, err
-	}
-	return c.endIn(life), nil
-}
-
-// endIn is end in a life of the partition: what is decided in one is not in another.
-func (c *consumer) endIn(life *broker.LogHandle) int64 {
-	_, end, durable := life.Bounds()
-	if c.c.Visibility == Durable {
-		end = durable
-	}
-	if c.c.Isolation == ReadCommitted {
-		end = min(end, life.LastStableOffset())
-	}
-	return end
+	return c.seekAll(tps, c.visibleEnd)
 }
 
 func (c *consumer) SeekToTime(ctx context.Context, at time.Time, tps ...TopicPartition) error {
@@ -90,21 +69,53 @@ func (c *consumer) SeekToTime(ctx context.Context, at time.Time, tps ...TopicPar
 		if err != nil || ok {
 			return f.Offset, err
 		}
-		return c.end(p)
+		return c.visibleEnd(p)
 	})
 }
 
 func (c *consumer) Position(tp TopicPartition) (int64, error) {
-	if err := c.lock(); err != nil {
+	if err := c.lockIfOpen(); err != nil {
 		return 0, err
 	}
 	defer c.mu.Unlock()
-	t, err := c.track(tp)
+	pc, err := c.assignedPartition(tp)
 	if err != nil {
 		return 0, err
 	}
-	if err := c.place(t); err != nil {
+	if err := c.initPosition(pc); err != nil {
 		return 0, err
 	}
-	return t.position, nil
+	return pc.position, nil
+}
+
+func (c *consumer) Lag(ctx context.Context, tps ...TopicPartition) (map[TopicPartition]Lag, error) {
+	if err := c.lockIfOpen(); err != nil {
+		return nil, err
+	}
+	ts, err := c.selectPartitions(tps)
+	at := make([]int64, len(ts))
+	for i, pc := range ts {
+		if err == nil {
+			err = c.initPosition(pc)
+		}
+		at[i] = pc.position
+	}
+	c.mu.Unlock()
+	if err != nil {
+		return nil, err
+	}
+	out := make(map[TopicPartition]Lag, len(ts))
+	for i, pc := range ts {
+		if err := ctx.Err(); err != nil {
+			return nil, err
+		}
+		end, err := c.visibleEnd(pc.p)
+		if err != nil {
+			return nil, err
+		}
+		if out[pc.tp], err = c.e.lag(pc.p, at[i], end, c.c.Isolation); err != nil {
+			return nil, err
+		}
+	}
+	return out, nil
 }

@@ -4,9 +4,8 @@ import (
 	"context"
 	"time"
 
-	"github.com/runnelmq/runnel/log"
-
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/log"
 )
 
 func (a admin) Transactions(ctx context.Context) ([]TxnInfo, error) {
@@ -41,7 +40,7 @@ func (a admin) Producers(ctx context.Context, tps ...TopicPartition) ([]Producer
 	all := len(tps) == 0
 	if all {
 		var err error
-		if tps, err = a.partitions(); err != nil {
+		if tps, err = a.allPartitions(); err != nil {
 			return nil, err
 		}
 	}

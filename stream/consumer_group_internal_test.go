@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/testkit"
 )
 
 // F1: other goroutines may put an end to a membership between any two steps of a poll, also when the group's answer is
@@ -24,12 +25,12 @@ func TestMembershipEndsBesideAPoll(t *testing.T) {
 						e, c := groupOfOne(t)
 						if again {
 							_, err := c.Poll(t.Context(), 1)
-							noError(t, err)
-							noError(t, c.Subscribe("a", "b"))
+							testkit.Check(t, err)
+							testkit.Check(t, c.Subscribe("a", "b"))
 						}
 						ended := make(chan error, 1)
 						called := false
-						err := pollBeside(c, at, func() {
+						err := pollWithHook(c, at, func() {
 							called = true
 							go func() { ended <- end(c) }()
 							synctest.Wait() // it has returned, or waits for the poll
@@ -37,53 +38,47 @@ func TestMembershipEndsBesideAPoll(t *testing.T) {
 						if !called || err != nil && !errors.Is(err, kafka.ErrNoSubscription) {
 							t.Errorf("before step %d: called %v, error %v", at, called, err)
 						}
-						noError(t, <-ended)
-						if n := members(t, e); n != 0 || c.Group().MemberID != "" || len(c.Assignment()) > 0 {
+						testkit.Check(t, <-ended)
+						if n := memberCount(t, e); n != 0 || c.Group().MemberID != "" || len(c.Assignment()) > 0 {
 							t.Errorf("before step %d: the group has %d members, and this one is %q and has %v",
 								at, n, c.Group().MemberID, c.Assignment())
 						}
-						noError(t, c.Subscribe("a"))
+						testkit.Check(t, c.Subscribe("a"))
 						_, err = c.Poll(t.Context(), 1)
-						noError(t, err)
-						if n := members(t, e); n != 1 || len(c.Assignment()) != 2 {
+						testkit.Check(t, err)
+						if n := memberCount(t, e); n != 1 || len(c.Assignment()) != 2 {
 							t.Errorf("before step %d: later the group has %d members, and this one has %v", at, n, c.Assignment())
 						}
-						noError(t, e.Close())
+						testkit.Check(t, e.Close())
 					})
 				}
 			})
 		}
 	}
 }
-func noError(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
-// deaf is a listener, with which polls do all that a subscription asks for.
-type deaf struct{}
+// noopListener is a listener, with which polls do all that a subscription asks for.
+type noopListener struct{}
 
-func (deaf) Assigned([]TopicPartition) {}
-func (deaf) Revoked([]TopicPartition)  {}
-func (deaf) Lost([]TopicPartition)     {}
+func (noopListener) Assigned([]TopicPartition) {}
+func (noopListener) Revoked([]TopicPartition)  {}
+func (noopListener) Lost([]TopicPartition)     {}
 
 // groupOfOne returns a consumer that has not polled yet.
 func groupOfOne(t *testing.T) (*Engine, *consumer) {
 	t.Helper()
 	e, err := OpenMemory(nil)
-	noError(t, err)
-	noError(t, e.Admin().CreateTopic(t.Context(), "a", TopicConfig{Partitions: 2}))
-	c, err := e.NewConsumer(t.Context(), ConsumerConfig{Group: "g", Topics: []string{"a"}, Listener: deaf{}, MaxWait: -1})
-	noError(t, err)
+	testkit.Check(t, err)
+	testkit.Check(t, e.Admin().CreateTopic(t.Context(), "a", TopicConfig{Partitions: 2}))
+	c, err := e.NewConsumer(t.Context(), ConsumerConfig{Group: "g", Topics: []string{"a"}, Listener: noopListener{}, MaxWait: -1})
+	testkit.Check(t, err)
 	return e, c.(*consumer)
 }
 
-// pollBeside is a poll that takes the steps of attend, with a call before one of them.
-func pollBeside(c *consumer, at int, call func()) error {
+// pollWithHook is a poll that takes the steps of attend, with a call before one of them.
+func pollWithHook(c *consumer, at int, call func()) error {
 	c.polling <- struct{}{}
-	defer c.polled()
+	defer c.endPoll()
 	for i := 0; ; i++ {
 		step, err := c.nextStep()
 		if err != nil {
@@ -99,17 +94,17 @@ func pollBeside(c *consumer, at int, call func()) error {
 			return err
 		}
 	}
-	_, err := c.collect(make([]Record, 1))
+	_, err := c.readPartitions(make([]Record, 1))
 	return err
 }
 
-// members is how many members the group has.
-func members(t *testing.T, e *Engine) int {
+// memberCount is how many members the group has.
+func memberCount(t *testing.T, e *Engine) int {
 	t.Helper()
 	gs, err := e.Admin().Groups(t.Context(), "g")
 	if errors.Is(err, kafka.ErrUnknownGroup) {
 		return 0
 	}
-	noError(t, err)
+	testkit.Check(t, err)
 	return len(gs[0].Members)
 }

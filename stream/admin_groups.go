@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/group"
-
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
@@ -21,12 +20,12 @@ func (a admin) Groups(ctx context.Context, names ...string) ([]GroupInfo, error)
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
-		out = append(out, a.group(d))
+		out = append(out, a.groupInfo(d))
 	}
 	return out, nil
 }
 
-func (a admin) group(d broker.DescribedGroup) GroupInfo {
+func (a admin) groupInfo(d broker.DescribedGroup) GroupInfo {
 	g := GroupInfo{
 		Group: d.Group, State: d.State.String(), Assignor: d.Protocol, Generation: d.Generation, Leader: d.Leader,
 		Offsets: Offsets{}, Lag: map[TopicPartition]Lag{},
@@ -40,7 +39,7 @@ func (a admin) group(d broker.DescribedGroup) GroupInfo {
 	for _, m := range d.Members {
 		mi := MemberInfo{
 			MemberID: m.ID, InstanceID: m.InstanceID, ClientID: m.ClientID, Host: m.Host,
-			Assignment: assignment(d.Description, m),
+			Assignment: memberAssignment(d.Description, m),
 		}
 		for _, tp := range mi.Assignment {
 			if _, ok := at[tp]; !ok {
@@ -61,8 +60,8 @@ func (a admin) group(d broker.DescribedGroup) GroupInfo {
 	return g
 }
 
-// assignment is what a member of a group of consumers has.
-func assignment(d group.Description, m group.MemberDescription) []TopicPartition {
+// memberAssignment is what a member of a group of consumers has.
+func memberAssignment(d group.Description, m group.MemberDescription) []TopicPartition {
 	if d.ProtocolType != group.ConsumerProtocol {
 		return nil
 	}
@@ -81,7 +80,7 @@ func (a admin) SetOffsets(ctx context.Context, group string, o Offsets) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	cs, err := a.e.commits(o)
+	cs, err := a.e.resolveCommits(o)
 	if err != nil {
 		return err
 	}
@@ -124,7 +123,7 @@ func (a admin) ResetOffsets(ctx context.Context, group string, to OffsetSpec, tp
 			tps = append(tps, o.Partition.TopicPartition())
 		}
 	}
-	out, err := a.each(ctx, tps, func(p *broker.Partition) (OffsetMetadata, bool, error) {
+	out, err := a.collectOffsets(ctx, tps, func(p *broker.Partition) (OffsetMetadata, bool, error) {
 		start, end, _, err := p.Bounds()
 		if err == nil && to.kind == specShift {
 			_, _, err = a.e.b.CommittedOffset(group, p) // a lost offset cannot be shifted

@@ -1,0 +1,327 @@
+package stream
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+
+	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/kafka"
+)
+
+// subscription is what the assignment follows.
+type subscription struct {
+	topics  []string
+	pattern *regexp.Regexp   // of the whole name
+	since   map[string]int64 // by topic, or by pattern: after which change of the topics somebody has subscribed to it
+}
+
+// inheritSince makes s the subscription after old: what was subscribed to before has been so since then.
+func (s *subscription) inheritSince(old *subscription, now int64) {
+	s.since = map[string]int64{}
+	for _, key := range s.keys() {
+		at, ok := old.since[key]
+		if !ok {
+			at = now
+		}
+		s.since[key] = at
+	}
+}
+
+func (s *subscription) keys() []string {
+	if s.pattern != nil {
+		return []string{s.pattern.String()}
+	}
+	return s.topics
+}
+
+// subscribedSince says since when topics, which match, are.
+func (s *subscription) subscribedSince(topics []string) map[string]int64 {
+	since := make(map[string]int64, len(topics))
+	for _, t := range topics {
+		key := t
+		if s.pattern != nil {
+			key = s.pattern.String()
+		}
+		since[t] = s.since[key]
+	}
+	return since
+}
+
+func (s *subscription) empty() bool { return len(s.topics) == 0 && s.pattern == nil }
+
+func (s *subscription) matches(topic string) bool {
+	if s.pattern == nil {
+		return slices.Contains(s.topics, topic)
+	}
+	return s.pattern.MatchString(topic)
+}
+
+func (c *consumer) Subscribe(topics ...string) error {
+	for _, t := range topics {
+		if err := kafka.CheckTopicName(t); err != nil {
+			return err
+		}
+	}
+	if len(topics) == 0 {
+		return c.Unsubscribe()
+	}
+	return c.subscribe(subscription{topics: slices.Clone(topics)})
+}
+
+func (c *consumer) SubscribeRegexp(re *regexp.Regexp) error {
+	if re == nil {
+		return c.Unsubscribe()
+	}
+	whole, err := regexp.Compile(`\A(?:` + re.String() + `)\z`)
+	if err != nil {
+		return fmt.Errorf("%w: %w", kafka.ErrInvalidConfig, err)
+	}
+	return c.subscribe(subscription{pattern: whole})
+}
+
+func (c *consumer) Unsubscribe() error {
+	return c.replaceSubscription(subscription{}, nil)
+}
+
+func (c *consumer) subscribe(s subscription) (err error) {
+	if c.e.o.AutoCreate != nil {
+		for _, t := range s.topics {
+			if _, err := c.e.topic(t); err != nil {
+				return err
+			}
+		}
+	}
+	if c.c.Group != "" {
+		return c.subscribeInGroup(s)
+	}
+	if err := c.lockIfOpen(); err != nil {
+		return err
+	}
+	defer c.mu.Unlock()
+	old := c.mu.sub
+	c.mu.sub = s
+	if err := c.refreshAssignment(true); err != nil {
+		c.mu.sub = old
+		return err
+	}
+	return nil
+}
+
+// subscribeInGroup makes the subscription, and takes the first steps in the group, so that a member that has nobody to
+// wait for has its assignment. The rest is done by polls.
+func (c *consumer) subscribeInGroup(s subscription) error {
+	if err := c.commitBeforeRevoke(context.Background()); err != nil {
+		return err
+	}
+	if err := c.lockIfOpen(); err != nil {
+		return err
+	}
+	if c.mu.member.state == memberUnjoined {
+		c.setAssignment(nil) // of Assign
+	}
+	s.inheritSince(&c.mu.sub, c.e.b.Changes())
+	c.mu.sub = s
+	for _, pc := range c.mu.partitions { // it keeps them until the group has a new assignment
+		pc.unsubscribed = !s.matches(pc.tp.Topic)
+	}
+	c.mu.member.needsRejoin = true
+	c.mu.Unlock()
+	c.waiter.Wake()
+	if c.c.Listener != nil {
+		return nil
+	}
+	select {
+	case c.polling <- struct{}{}:
+	default:
+		return nil // a poll that is running does it
+	}
+	defer c.endPoll()
+	if err := c.pollCoordinator(context.Background()); err != nil {
+		var late *PollTimeoutError
+		if errors.As(err, &late) { // for the next poll, which is to hear of it
+			c.mu.Lock()
+			c.mu.member.evicted = late
+			c.mu.Unlock()
+		}
+		c.e.o.Logger.Warn("cannot join consumer group; will retry at the next poll", "group", c.c.Group, "error", err)
+	}
+	return nil
+}
+
+// refreshAssignment brings the assignment up to date with the topics that the subscription means. A partition that is found later
+// than the subscription is read from its first record: it was made meanwhile.
+func (c *consumer) refreshAssignment(first bool) error {
+	changes := c.e.b.Changes() // before the topics: one that is missed now is seen next time
+	if c.mu.sub.empty() || !first && changes == c.mu.changes {
+		return nil
+	}
+	topics, err := c.e.b.Topics()
+	if err != nil {
+		return err
+	}
+	var ps []*broker.Partition
+	for _, t := range topics {
+		if c.mu.sub.matches(t.Name()) {
+			ps = append(ps, t.Partitions()...)
+		}
+	}
+	old := c.mu.byTP
+	c.setAssignment(ps)
+	c.mu.changes = changes
+	for tp, pc := range c.mu.byTP {
+		pc.fromStart = pc.fromStart || !first && old[tp] != pc
+	}
+	return nil
+}
+
+// replaceSubscription puts another subscription, or assignment, in the place of the one that there is. A poll that waits ends.
+func (c *consumer) replaceSubscription(s subscription, ps []*broker.Partition) error {
+	if err := c.commitQueue.checkNotInCallback(); err != nil {
+		return err
+	}
+	if !c.inCallback() {
+		c.changing.Add(1)
+		defer c.changing.Add(-1)
+		c.waiter.Wake()
+		select {
+		case c.polling <- struct{}{}:
+			defer c.endPoll()
+		case <-c.closing:
+			return kafka.ErrClosed
+		}
+	}
+	// What is given up is committed first.
+	if err := c.commitBeforeRevoke(context.Background()); err != nil {
+		return err
+	}
+	c.mu.Lock()
+	inGroup := c.mu.member.state != memberUnjoined
+	revoked := c.assigned()
+	c.mu.Unlock()
+	if inGroup {
+		c.callListener(RebalanceListener.Revoked, revoked)
+	}
+	if err := c.lockIfOpen(); err != nil {
+		return err
+	}
+	defer c.unlockAndSendLeaves()
+	c.mu.sub = s
+	c.leaveGroup()
+	c.setAssignment(ps)
+	return nil
+}
+
+// subscribedTopics is what the subscription means now, in order; c.mu is held.
+func (c *consumer) subscribedTopics() []string {
+	topics := slices.Clone(c.mu.sub.topics)
+	if c.mu.sub.pattern != nil {
+		ts, err := c.e.b.Topics()
+		if err != nil {
+			return c.mu.member.topics // the engine is closing
+		}
+		for _, t := range ts {
+			if c.mu.sub.matches(t.Name()) {
+				topics = append(topics, t.Name())
+			}
+		}
+	}
+	slices.Sort(topics)
+	return slices.Compact(topics)
+}
+
+func (c *consumer) Assign(tps ...TopicPartition) error {
+	var ps []*broker.Partition
+	for _, tp := range tps {
+		if _, err := c.e.topic(tp.Topic); err != nil {
+			return err
+		}
+		p, err := c.e.b.Partition(tp)
+		if err != nil {
+			return err
+		}
+		ps = append(ps, p)
+	}
+	return c.replaceSubscription(subscription{}, ps)
+}
+
+// setAssignment makes ps the assignment; what stays keeps its position.
+func (c *consumer) setAssignment(ps []*broker.Partition) {
+	old := c.mu.byTP
+	c.mu.byTP = make(map[TopicPartition]*partitionConsumer, len(ps))
+	c.mu.partitions = nil
+	for _, p := range ps {
+		tp := p.TopicPartition()
+		if c.mu.byTP[tp] != nil {
+			continue
+		}
+		pc := old[tp]
+		if pc == nil || pc.p != p {
+			pc = newPartitionConsumer(p)
+		}
+		c.mu.byTP[tp] = pc
+		c.mu.partitions = append(c.mu.partitions, pc)
+	}
+	for tp, pc := range old {
+		if c.mu.byTP[tp] == pc {
+			continue
+		}
+		if c.c.Borrow { // what was borrowed stays until the next poll
+			pc.retainCursor()
+			c.mu.unassigned = append(c.mu.unassigned, pc)
+		}
+		pc.closeCursor()
+	}
+	slices.SortFunc(c.mu.partitions, func(a, b *partitionConsumer) int { return a.tp.Compare(b.tp) })
+	c.waiter.Wake()
+}
+
+// releaseUnassigned lets go of what has been lent to the caller; c.mu is held.
+func (c *consumer) releaseUnassigned() {
+	for _, pc := range c.mu.unassigned {
+		pc.closeCursor()
+		pc.releaseBorrowed()
+	}
+	c.mu.unassigned = nil
+}
+
+// assigned lists the assigned partitions; c.mu is held.
+func (c *consumer) assigned() (tps []TopicPartition) {
+	for _, pc := range c.mu.partitions {
+		tps = append(tps, pc.tp)
+	}
+	return tps
+}
+
+// assignedPartition finds an assigned partition; c.mu is held.
+func (c *consumer) assignedPartition(tp TopicPartition) (*partitionConsumer, error) {
+	pc := c.mu.byTP[tp]
+	if pc == nil {
+		return nil, fmt.Errorf("%w: %s", kafka.ErrNotAssigned, tp)
+	}
+	return pc, nil
+}
+
+// selectPartitions returns the tracks of tps, all if there are none; c.mu is held.
+func (c *consumer) selectPartitions(tps []TopicPartition) ([]*partitionConsumer, error) {
+	if len(tps) == 0 {
+		return slices.Clone(c.mu.partitions), nil
+	}
+	var ts []*partitionConsumer
+	for _, tp := range tps {
+		pc, err := c.assignedPartition(tp)
+		if err != nil {
+			return nil, err
+		}
+		ts = append(ts, pc)
+	}
+	return ts, nil
+}
+
+func (c *consumer) Assignment() []TopicPartition {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.assigned()
+}
