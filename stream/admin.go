@@ -11,7 +11,7 @@ import (
 	"github.com/runnelmq/runnel/internal/broker"
 )
 
-// Admin returns the verbs that manage topics and groups.
+// Admin returns the client that manages topics and groups.
 func (e *Engine) Admin() Admin { return admin{e} }
 
 type admin struct{ e *Engine }
@@ -67,7 +67,7 @@ func (a admin) Topics(ctx context.Context, names ...string) ([]TopicInfo, error)
 	return out, nil
 }
 
-// collectOffsets asks partitions for an offset; a partition for which fn has none is left out.
+// collectOffsets calls fn for each partition and omits those for which it finds no offset.
 func (a admin) collectOffsets(
 	ctx context.Context, tps []TopicPartition, fn func(p *broker.Partition) (o OffsetMetadata, ok bool, err error),
 ) (Offsets, error) {
@@ -112,7 +112,7 @@ func (a admin) OffsetsForTime(ctx context.Context, t time.Time, tps ...TopicPart
 	})
 }
 
-// allPartitions are all that there are.
+// allPartitions lists the partitions of all topics.
 func (a admin) allPartitions() (tps []TopicPartition, err error) {
 	ts, err := a.e.b.Topics()
 	for _, t := range ts {

@@ -60,7 +60,7 @@ func (a admin) groupInfo(d broker.DescribedGroup) GroupInfo {
 	return g
 }
 
-// memberAssignment is what a member of a group of consumers has.
+// memberAssignment returns a member's partitions, or nil if the group is not a consumer group.
 func memberAssignment(d group.Description, m group.MemberDescription) []TopicPartition {
 	if d.ProtocolType != group.ConsumerProtocol {
 		return nil

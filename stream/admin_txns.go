@@ -53,7 +53,7 @@ func (a admin) Producers(ctx context.Context, tps ...TopicPartition) ([]Producer
 		if err == nil {
 			known, err = p.Producers()
 		}
-		if err != nil && !all { // else it has been deleted meanwhile, or Health says what is wrong
+		if err != nil && !all { // a full listing skips deleted and failed partitions; Health reports the latter
 			return nil, err
 		}
 		for _, s := range known {

@@ -1,4 +1,4 @@
 package stream
 
-// maxKept is the capacity of a buffer that is kept between calls.
+// maxKept is the largest buffer, in bytes, that producers and consumers keep for reuse.
 const maxKept = 256 << 10

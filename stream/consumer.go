@@ -20,8 +20,8 @@ type consumer struct {
 	e *Engine
 	c ConsumerConfig
 
-	polling        chan struct{} // has room for the call that polls, or changes what there is to be polled
-	autoCommitting chan struct{} // has room for the automatic commit that runs
+	polling        chan struct{} // semaphore: held to poll or to replace the assignment
+	autoCommitting chan struct{} // semaphore: held by the running automatic commit
 	closing        chan struct{} // closed when Close begins
 	waiter         *broker.Waiter
 	waitTimer      wheel.Timer
@@ -30,34 +30,36 @@ type consumer struct {
 	assignors            []group.Assignor
 	cooperative          bool
 	pollTimer            wheel.Timer
-	rejoinTimer          wheel.Timer // wakes the poll when the membership goes on
+	rejoinTimer          wheel.Timer // wakes the poll when the rejoin backoff ends
 	responses            groupResponses
-	rebalanceNotified    atomic.Bool  // the group wants to be asked
-	listenerGoroutine    atomic.Int64 // the goroutine that calls the listener, 0: none
-	interceptorGoroutine atomic.Int64 // the goroutine that calls OnConsume, 0: none
-	changing             atomic.Int32 // calls that wait for polling to end, or have it, to change what there is to be polled
+	rebalanceNotified    atomic.Bool  // the coordinator asked for a heartbeat
+	listenerGoroutine    atomic.Int64 // the goroutine inside the listener; 0: none
+	interceptorGoroutine atomic.Int64 // the holder of polling while inside an interceptor; 0: none
+	changing             atomic.Int32 // replaceSubscription calls that wait for or hold polling
 	commitQueue          commitQueue
-	resetUncommitted     atomic.Bool // by ResetLatest, and that is not committed yet
+	resetUncommitted     atomic.Bool // ResetLatest set a position that is not committed yet
 
 	mu struct {
 		sync.Mutex
-		closing       bool // polls end
+		closing       bool // Close has begun; polls fail
 		closed        bool
 		sub           subscription
-		changes       int64 // of the topics, when the subscription was last followed
+		changes       int64 // the broker's topic change counter at the last refreshAssignment
 		member        membership
 		activity      pollActivity
-		unassigned    []*partitionConsumer // given up since the last poll, whose records may still be borrowed
-		partitions    []*partitionConsumer // assigned, by topic and number
+		unassigned    []*partitionConsumer // removed since the last poll; their records may still be borrowed
+		partitions    []*partitionConsumer // assigned, sorted by topic and partition
 		byTP          map[TopicPartition]*partitionConsumer
-		nextPartition int // where the next poll begins
+		nextPartition int // index at which the next poll starts
 		lastCommit    time.Time
 	}
-	arena        []byte               // see copy; c.polling is held
-	decompressor batch.Decompressor   // c.polling is held
-	scratch      []Record             // of Poll; c.polling is held
-	watching     []*partitionConsumer // by the poll that waits; c.polling is held
-	runs         []fetchedRun         // of the last collect; c.polling is held
+	arena []byte // see copyBytes; guarded by polling
+	// decompressor is guarded by polling. It is not pooled: a zstd decoder holds a channel, and using one across the
+	// border of a synctest bubble is fatal.
+	decompressor batch.Decompressor
+	scratch      []Record             // Poll's buffer; guarded by polling
+	watching     []*partitionConsumer // partitions that the waiting poll watches; guarded by polling
+	runs         []fetchedRun         // result of the last readPartitions; guarded by polling
 }
 
 // NewConsumer returns a consumer of this engine.
@@ -110,7 +112,7 @@ func (e *Engine) NewConsumer(ctx context.Context, c ConsumerConfig) (Consumer, e
 	return co, nil
 }
 
-// lockToPoll is lock for polls, which end first.
+// lockToPoll is like lockIfOpen, but fails as soon as Close begins.
 func (c *consumer) lockToPoll() error {
 	c.mu.Lock()
 	if c.mu.closing {
@@ -120,6 +122,7 @@ func (c *consumer) lockToPoll() error {
 	return nil
 }
 
+// lockIfOpen locks c.mu, or returns ErrClosed without holding it.
 func (c *consumer) lockIfOpen() error {
 	c.mu.Lock()
 	if c.mu.closed {
@@ -161,7 +164,7 @@ func (c *consumer) setPaused(tps []TopicPartition, paused bool) {
 	c.waiter.Wake()
 }
 
-// clearDamage goes on in a partition that was passed over since it is damaged: some of the damage has been given up.
+// clearDamage resumes a partition that stopped at corrupt data, after SkipCorrupt has skipped some of it.
 func (c *consumer) clearDamage(tp TopicPartition) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -185,7 +188,7 @@ func (c *consumer) Close(ctx context.Context) error {
 	c.mu.Lock()
 	if c.mu.closing {
 		c.mu.Unlock()
-		if c.inCallback() { // for which the first Close waits
+		if c.inCallback() { // the first Close waits for this callback
 			return nil
 		}
 		return waitFor(ctx, c.ended)
@@ -218,8 +221,8 @@ func (c *consumer) Close(ctx context.Context) error {
 	return err
 }
 
-// stopPolling waits for the poll that is running, whose records are handed over before; there will be no other one.
-// From within a poll there is nobody to wait for.
+// stopPolling waits for the running poll to deliver its records and blocks further polls. In a callback of that poll it
+// returns at once.
 func (c *consumer) stopPolling(ctx context.Context) error {
 	if c.inCallback() {
 		return nil

@@ -14,10 +14,10 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// maybeAutoCommit makes the automatic commit if its interval has passed: of what earlier polls have handed over. One that
-// failed with the storage is made by a later poll.
+// maybeAutoCommit commits what earlier polls delivered, if CommitInterval has passed. After a storage failure a later
+// poll retries.
 func (c *consumer) maybeAutoCommit(ctx context.Context) error {
-	if !c.autoCommitEnabled() { // nor looks at the clock
+	if !c.autoCommitEnabled() { // avoids reading the clock
 		return nil
 	}
 	c.mu.Lock()
@@ -28,44 +28,44 @@ func (c *consumer) maybeAutoCommit(ctx context.Context) error {
 	}
 	err := c.autoCommit(ctx)
 	if errors.Is(err, kafka.ErrMetaFailed) || errors.Is(err, kafka.ErrPartitionFailed) || fenced(err) {
-		// It passes by itself, the engine has reported it, and the next commit covers what this one should have: reading
-		// goes on.
+		// Keep reading: the error is temporary, the engine has reported it, and the next commit covers these offsets.
 		c.e.o.Logger.Warn("automatic commit failed; will retry at a later poll", "group", c.c.Group, "error", err)
 		return nil
 	}
 	return err
 }
 
-// commitResetPositions commits where the reset policy has put the consumer, before it hands over anything of there: whoever has
-// the partition next, if this member fails, would begin at the end of then, and pass over what it had in hand.
+// commitResetPositions commits positions set by ResetLatest before any record is delivered, even if nothing was read.
+// Otherwise, if this member failed, the next owner would start at a later log end and skip the records in between.
 func (c *consumer) commitResetPositions(ctx context.Context) {
 	if !c.autoCommitEnabled() || !c.resetUncommitted.Load() {
 		return
 	}
 	c.resetUncommitted.Store(false)
 	if err := c.autoCommit(ctx); err != nil {
-		// the next automatic one covers it
-		c.e.o.Logger.Warn("cannot commit reset offsets; will retry with the next automatic commit", "group", c.c.Group, "error", err)
+		c.e.o.Logger.Warn("cannot commit reset offsets; will retry with the next automatic commit", "group", c.c.Group,
+			"error", err)
 	}
 }
 
 func (c *consumer) autoCommitEnabled() bool { return c.c.Group != "" && !c.c.ManualCommit }
 
-// autoCommit commits positions that lie above what is committed, if commits are automatic: one never goes back, and
-// they run one at a time.
+// autoCommit commits the positions that are above the committed offsets, if automatic commits are enabled. Automatic
+// commits run one at a time and never move an offset back.
 func (c *consumer) autoCommit(ctx context.Context) error {
 	if !c.autoCommitEnabled() {
 		return nil
 	}
 	cs, err := c.commitAdvancedPositions(ctx)
 	if err == nil && len(c.c.Interceptors) > 0 {
-		defer c.interceptorGoroutine.Store(c.interceptorGoroutine.Swap(goroutine())) // it polls, or changes what is polled
+		// This goroutine is polling or replacing the assignment.
+		defer c.interceptorGoroutine.Store(c.interceptorGoroutine.Swap(goroutine()))
 		c.interceptCommit(cs)
 	}
 	return err
 }
 
-// commitAdvancedPositions makes the automatic commit, and returns what it was of.
+// commitAdvancedPositions performs the automatic commit and returns its offsets.
 func (c *consumer) commitAdvancedPositions(ctx context.Context) ([]broker.Commit, error) {
 	select {
 	case c.autoCommitting <- struct{}{}:
@@ -73,7 +73,7 @@ func (c *consumer) commitAdvancedPositions(ctx context.Context) ([]broker.Commit
 	case <-ctx.Done():
 		return nil, kafka.ContextError(ctx)
 	}
-	end, err := c.commitQueue.beginSync(ctx, true) // those before it have the last word about what is committed
+	end, err := c.commitQueue.beginSync(ctx, true) // earlier commits determine the committed offsets
 	if err != nil {
 		return nil, err
 	}
@@ -95,7 +95,7 @@ func (c *consumer) commitAdvancedPositions(ctx context.Context) ([]broker.Commit
 		}
 	}
 	c.mu.Unlock()
-	// A partition that cannot be made durable keeps no other from being committed; its own reader will hear of it.
+	// A partition that cannot be synced does not block the commit of the others. Reading it reports the error.
 	good := cs[:0]
 	for i, err := range broker.WaitDurable(ctx, cs) {
 		o := cs[i]
@@ -114,12 +114,12 @@ func (c *consumer) commitAdvancedPositions(ctx context.Context) ([]broker.Commit
 	return good, c.sendCommit(ctx, id, good)
 }
 
-// logSkippedCommit says that an automatic commit goes on without a partition: its own reader will hear of the reason.
+// logSkippedCommit logs that an automatic commit omits a partition. Reading the partition reports the error.
 func (c *consumer) logSkippedCommit(tp TopicPartition, err error) {
 	c.e.o.Logger.Warn("automatic commit skipped a partition", "group", c.c.Group, "partition", tp, "error", err)
 }
 
-// autoCommitOffset returns what an automatic commit covers of a track; c.mu is held.
+// autoCommitOffset returns the offset for an automatic commit of pc, and whether one is due; c.mu is held.
 func (c *consumer) autoCommitOffset(pc *partitionConsumer) (o broker.Commit, due bool, err error) {
 	if pc.position < 0 || pc.p.Topic().Deleted() {
 		return o, false, nil
@@ -133,7 +133,7 @@ func (c *consumer) autoCommitOffset(pc *partitionConsumer) (o broker.Commit, due
 	}
 	if pc.committed == unknownOffset {
 		if c.e.b.PendingOffsetTxn(c.c.Group, pc.p) != "" {
-			return o, false, nil // whether that lies higher shows when it is decided
+			return o, false, nil // the committed offset is unknown until the transaction ends
 		}
 		at, ok, err := c.e.b.CommittedOffset(c.c.Group, pc.p)
 		if err != nil {
@@ -146,7 +146,7 @@ func (c *consumer) autoCommitOffset(pc *partitionConsumer) (o broker.Commit, due
 	}
 	least := pc.committed
 	if c.c.Reset == ResetEarliest {
-		least = max(least, 0) // who reads nothing of an empty log begins there anyway
+		least = max(least, 0) // no need to commit 0: the next owner starts there anyway
 	}
 	if o.Offset <= least {
 		return o, false, nil
@@ -155,7 +155,7 @@ func (c *consumer) autoCommitOffset(pc *partitionConsumer) (o broker.Commit, due
 	return o, o.Offset <= end, err
 }
 
-// commitSync commits as who the consumer was when cs was found, after the asynchronous commits that were there before.
+// commitSync commits cs after all earlier asynchronous commits. id is the consumer's identity when cs was collected.
 func (c *consumer) commitSync(ctx context.Context, id committer, cs []broker.Commit) error {
 	end, err := c.commitQueue.beginSync(ctx, false)
 	if err != nil {
@@ -169,18 +169,18 @@ func (c *consumer) commitSync(ctx context.Context, id committer, cs []broker.Com
 	return err
 }
 
-// committer is who commits.
+// committer is the identity under which offsets are committed.
 type committer struct {
 	group.Identity
-	notMember bool // it has to be a member and is none
+	notMember bool // the consumer subscribes in a group but is not a member
 }
 
-// committer is who the consumer is; c.mu is held.
+// committer returns the consumer's current identity; c.mu is held.
 func (c *consumer) committer() committer {
 	return committer{c.identity(), c.needsMembership() && c.mu.member.id == ""}
 }
 
-// sendCommit commits and remembers what is committed.
+// sendCommit sends a commit to the broker and caches the committed offsets.
 func (c *consumer) sendCommit(ctx context.Context, id committer, cs []broker.Commit) error {
 	if c.c.Group == "" {
 		return fmt.Errorf("%w: the consumer has no Group", kafka.ErrInvalidGroup)
@@ -188,7 +188,7 @@ func (c *consumer) sendCommit(ctx context.Context, id committer, cs []broker.Com
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	if id.notMember { // also with nothing to commit: who has been put out has lost what there was
+	if id.notMember { // even if cs is empty: an evicted member has lost its positions
 		return fmt.Errorf("%w: the consumer is not currently a member of group %s", kafka.ErrUnknownMember, c.c.Group)
 	}
 	if len(cs) == 0 {
@@ -204,7 +204,7 @@ func (c *consumer) sendCommit(ctx context.Context, id committer, cs []broker.Com
 		return kafka.ErrClosed // it has left the group meanwhile
 	}
 	if errors.Is(err, kafka.ErrFenced) && c.mu.member.id != id.MemberID && c.mu.member.fatal == nil {
-		// by itself, come back under another id
+		// The consumer fenced itself by rejoining under a new member id.
 		return fmt.Errorf("%w: %s", kafka.ErrUnknownMember, id.MemberID)
 	}
 	if err != nil && !errors.Is(err, kafka.ErrOutcomeUnknown) {
@@ -229,7 +229,7 @@ func (c *consumer) Commit(ctx context.Context) error {
 	return c.commitSync(ctx, id, cs)
 }
 
-// positionCommits is what Commit covers, and who commits it.
+// positionCommits returns the identity and the offsets for Commit.
 func (c *consumer) positionCommits() (id committer, cs []broker.Commit, err error) {
 	if err := c.lockIfOpen(); err != nil {
 		return id, nil, err
@@ -263,13 +263,13 @@ func (c *consumer) CommitRecords(ctx context.Context, rs ...Record) error {
 	return c.CommitOffsets(ctx, o)
 }
 
-// isLost reports whether a record was handed over by this consumer and has been lost since.
+// isLost reports whether this consumer delivered r and the partition has lost it since.
 func (c *consumer) isLost(r *Record) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	pc := c.mu.byTP[TopicPartition{Topic: r.Topic, Partition: r.Partition}]
 	if pc == nil || pc.position < 0 || c.refreshLogHandle(pc) != nil {
-		return false // what is wrong shows when the offset is committed
+		return false // the commit reports any error
 	}
 	return r.Offset >= pc.lost.from && r.Offset < pc.lost.to && r.LeaderEpoch < pc.handle.Epoch()
 }
@@ -282,8 +282,8 @@ func (c *consumer) CommitOffsets(ctx context.Context, o Offsets) error {
 	return c.commitSync(ctx, id, cs)
 }
 
-// commitsOf is what CommitOffsets covers, and who commits it. A member commits what it has: of what it has not any
-// more, the next owner says where the group stands.
+// commitsOf returns the identity and the offsets for CommitOffsets. A member may commit only its assigned partitions:
+// the offset of a revoked one belongs to the next owner.
 func (c *consumer) commitsOf(o Offsets) (id committer, cs []broker.Commit, err error) {
 	if err := c.lockIfOpen(); err != nil {
 		return id, nil, err
@@ -297,7 +297,7 @@ func (c *consumer) commitsOf(o Offsets) (id committer, cs []broker.Commit, err e
 			return id, nil, err
 		}
 		switch pc := c.mu.byTP[tp]; {
-		case pc != nil && pc.p != p: // another topic of that name, with other records
+		case pc != nil && pc.p != p: // the topic was deleted and created again
 			return id, nil, pc.p.DeletedError()
 		case pc == nil && c.needsMembership() && !id.notMember:
 			return id, nil, fmt.Errorf("%w: %s", kafka.ErrNotAssigned, tp)
@@ -338,8 +338,8 @@ func (c *consumer) Committed(ctx context.Context, tps ...TopicPartition) (Offset
 	return out, nil
 }
 
-// commitBeforeRevoke is the automatic commit before partitions are given up. If the group refuses it, somebody else reads again
-// what it would have covered.
+// commitBeforeRevoke is the automatic commit before partitions are revoked. If the group rejects it, the next owner
+// reads the uncommitted records again.
 func (c *consumer) commitBeforeRevoke(ctx context.Context) error {
 	err := c.autoCommit(ctx)
 	if fenced(err) {
@@ -349,7 +349,7 @@ func (c *consumer) commitBeforeRevoke(ctx context.Context) error {
 	return err
 }
 
-// interceptCommit tells the interceptors of a commit, when nothing waits for it any more: they may commit.
+// interceptCommit calls OnCommit. Interceptors may commit, so no other commit may still be waiting for this one.
 func (c *consumer) interceptCommit(cs []broker.Commit) {
 	if len(c.c.Interceptors) == 0 || len(cs) == 0 {
 		return
@@ -360,22 +360,22 @@ func (c *consumer) interceptCommit(cs []broker.Commit) {
 	}
 }
 
-// commitQueue are the commits that nobody waits for, in order. One goroutine makes them, while there are some.
+// commitQueue orders a consumer's commits. One goroutine runs the asynchronous ones and exits when none is left.
 type commitQueue struct {
-	runner atomic.Int64 // that goroutine, 0: none
+	runner atomic.Int64 // id of that goroutine; 0: none
 	sync.Mutex
-	queue []*asyncCommit  // the first one is being made
-	syncs []chan struct{} // of the commits that somebody waits for, closed when they end
-	auto  chan struct{}   // of those the automatic one, nil: none
+	queue []*asyncCommit  // the first is in progress
+	syncs []chan struct{} // one for each synchronous commit, closed when it ends
+	auto  chan struct{}   // the automatic commit's entry in syncs; nil: none
 }
 
 type asyncCommit struct {
 	o     Offsets
 	id    committer
 	cs    []broker.Commit
-	err   error // it need not be tried
+	err   error // if set when queued, the commit is not attempted
 	done  func(Offsets, error)
-	after []chan struct{} // commits that somebody waited for when it was made
+	after []chan struct{} // synchronous commits in progress when this one was queued
 	ended chan struct{}
 }
 
@@ -397,12 +397,12 @@ func (c *consumer) CommitAsync(o Offsets, done func(Offsets, error)) {
 	}
 }
 
-// runAsyncCommits makes the commits that are queued: those that came while the disk was busy together, so that the queue is
-// no longer than that.
+// runAsyncCommits drains the queue. It merges the commits that arrived while the disk was busy, which bounds the
+// queue's length.
 func (c *consumer) runAsyncCommits() {
 	self := goroutine()
 	c.commitQueue.runner.Store(self)
-	defer c.commitQueue.runner.CompareAndSwap(self, 0) // the next one may be there
+	defer c.commitQueue.runner.CompareAndSwap(self, 0) // the next runner may have started
 	for due := c.commitQueue.nextGroup(0); len(due) > 0; due = c.commitQueue.nextGroup(len(due)) {
 		for _, ended := range due[0].after {
 			<-ended
@@ -415,7 +415,7 @@ func (c *consumer) runAsyncCommits() {
 		for _, a := range due {
 			if merged {
 				a.err = err
-			} else if a.err == nil { // what is wrong with one is not wrong with all
+			} else if a.err == nil { // commit separately, so that one bad commit does not fail the others
 				a.err = c.sendCommit(context.Background(), a.id, a.cs)
 			}
 			if a.err == nil {
@@ -429,8 +429,7 @@ func (c *consumer) runAsyncCommits() {
 	}
 }
 
-// nextGroup takes n commits out of the queue, and returns the first one that is left with those behind it that may be made
-// together with it.
+// nextGroup removes n commits from the queue. It returns the next commit and those after it that can be merged with it.
 func (q *commitQueue) nextGroup(n int) []*asyncCommit {
 	q.Lock()
 	defer q.Unlock()
@@ -442,12 +441,12 @@ func (q *commitQueue) nextGroup(n int) []*asyncCommit {
 	return q.queue[:n:n]
 }
 
-// canMergeWith reports whether nothing comes between two commits.
+// canMergeWith reports whether both commits are valid, share an identity and have no synchronous commit between them.
 func (a *asyncCommit) canMergeWith(b *asyncCommit) bool {
 	return a.err == nil && b.err == nil && a.id == b.id && slices.Equal(a.after, b.after)
 }
 
-// mergeCommits puts commits one after the other.
+// mergeCommits concatenates the offsets of commits in order.
 func mergeCommits(as []*asyncCommit) (cs []broker.Commit) {
 	for _, a := range as {
 		cs = append(cs, a.cs...)
@@ -455,7 +454,7 @@ func mergeCommits(as []*asyncCommit) (cs []broker.Commit) {
 	return cs
 }
 
-// checkNotInCallback is the error of a call that waits for commits, in the callback of one of them: it would wait for itself.
+// checkNotInCallback fails in a CommitAsync callback, where waiting for commits would deadlock.
 func (q *commitQueue) checkNotInCallback() error {
 	if isThis(&q.runner) {
 		return fmt.Errorf("cannot wait for commits in a CommitAsync callback: %w", kafka.ErrUnsupported)
@@ -463,8 +462,8 @@ func (q *commitQueue) checkNotInCallback() error {
 	return nil
 }
 
-// beginSync notes that there is a commit that somebody waits for, until end is called, and waits for those before it
-// that it must not overtake: the asynchronous ones, and the automatic one or, if it is that itself, all others.
+// beginSync registers a synchronous commit until end is called. It waits for the earlier commits that this one must not
+// overtake: the asynchronous ones and the automatic one. An automatic commit waits for all.
 func (q *commitQueue) beginSync(ctx context.Context, auto bool) (end func(), err error) {
 	if err := q.checkNotInCallback(); err != nil {
 		return nil, err
@@ -504,7 +503,7 @@ func (q *commitQueue) beginSync(ctx context.Context, auto bool) (end func(), err
 	return end, nil
 }
 
-// waitForCommits waits for the commits that were there before.
+// waitForCommits waits for all earlier commits.
 func (c *consumer) waitForCommits(ctx context.Context) error {
 	end, err := c.commitQueue.beginSync(ctx, true)
 	if err == nil {

@@ -16,99 +16,100 @@ const (
 	defaultPollInterval   = 5 * time.Minute
 	defaultSessionTimeout = 45 * time.Second
 	defaultMaxRecords     = 500    // max.poll.records
-	maxRecords            = 10_000 // of one Poll
+	maxRecords            = 10_000 // upper limit for one Poll
 )
 
-// Reset says where to begin in a partition without a committed offset, and where to go on when the position is not in
-// the log (auto.offset.reset).
+// Reset selects where to start in a partition that has no committed offset, and where to continue when the position is
+// out of range (auto.offset.reset).
 type Reset int8
 
 const (
-	// ResetLatest begins at the log end. Partitions that were made after the consumer, or another one of its group, had
-	// subscribed to them, are read from their first record.
+	// ResetLatest starts at the log end. A partition created after the consumer, or another member of its group,
+	// subscribed to the topic is read from its first record.
 	ResetLatest Reset = iota
-	// ResetEarliest begins at the log start.
+	// ResetEarliest starts at the log start.
 	ResetEarliest
 	// ResetNone returns ErrNoOffset, or ErrOffsetOutOfRange.
 	ResetNone
 )
 
-// Isolation says which records a consumer sees (isolation.level).
+// Isolation selects which records a consumer sees (isolation.level).
 type Isolation = kafka.Isolation
 
 const (
 	// ReadUncommitted shows every published record.
 	ReadUncommitted = kafka.ReadUncommitted
-	// ReadCommitted shows no record of a transaction that is aborted, and none behind the first one that is open (the
-	// last stable offset). Not of an engine that is read only: ErrUnsupported.
+	// ReadCommitted hides records of aborted transactions and stops at the first open transaction (the last stable
+	// offset). A read-only engine rejects it with ErrUnsupported.
 	ReadCommitted = kafka.ReadCommitted
 )
 
-// Visibility says when a consumer sees a record.
+// Visibility selects when a consumer sees a record.
 type Visibility int8
 
 const (
 	// Published shows a record as soon as it is written.
 	Published Visibility = iota
-	// Durable shows a record when a power cut cannot take it any more.
+	// Durable shows a record once it would survive a power cut.
 	Durable
 )
 
-// ConsumerConfig configures a consumer. The zero value is good: no group, nothing assigned.
+// ConsumerConfig configures a consumer. The zero value is valid: no group and no assignment.
 type ConsumerConfig struct {
-	// Group is the consumer group, which keeps the offsets; "": none, nothing is committed (group.id).
+	// Group is the consumer group that stores the offsets (group.id). If it is empty, nothing is committed.
 	Group string
-	// InstanceID makes the member static: a consumer with the same InstanceID that comes within SessionTimeout after this
-	// one has closed, also in the next life of the engine, gets its partitions, and nobody else notices. While this one
-	// is open, the other fences it: ErrFenced (group.instance.id, KIP-345).
+	// InstanceID makes the member static (group.instance.id, KIP-345). A consumer that joins with the same InstanceID
+	// within SessionTimeout after this one closes gets its partitions without a rebalance, even across an engine restart.
+	// If this consumer is still open, it is fenced and gets ErrFenced.
 	InstanceID string
-	// Topics are subscribed to at once; a consumer with a Group, and without a Listener, joins it with that, and is
-	// expected to poll.
+	// Topics is the initial subscription. A consumer with a Group and no Listener joins the group immediately and must
+	// then poll.
 	Topics []string
-	// Reset says where to begin without a committed offset.
+	// Reset selects where to start without a committed offset. The default is ResetLatest.
 	Reset Reset
-	// Isolation says which records are seen.
+	// Isolation selects which records are visible. The default is ReadUncommitted.
 	Isolation Isolation
-	// Visibility says when a record is seen.
+	// Visibility selects when a record becomes visible. The default is Published.
 	Visibility Visibility
-	// Borrow hands out bytes of the log itself, the slice of Poll included: valid until the next poll or Close, of the
-	// consumer or of the engine, or until the partition is given up or its position is set. A poll takes at most one
-	// batch of each partition then.
+	// Borrow returns records that alias the log's memory instead of copies. They, and the slice that Poll returns, are
+	// valid until the next poll, until the consumer or the engine closes, or until the partition is unassigned or its
+	// position is set. A poll then reads at most one batch from each partition.
 	Borrow bool
 	// ManualCommit turns automatic commits off (enable.auto.commit=false).
 	ManualCommit bool
-	// CommitInterval is the time between automatic commits, looked at by polls; 0: 5 s (auto.commit.interval.ms).
+	// CommitInterval is the time between automatic commits (auto.commit.interval.ms). Polls check it. The default is 5 s.
 	CommitInterval time.Duration
-	// MaxPollInterval is the time from one poll to the next after which a member is out of its group: the next poll is a
-	// PollTimeoutError, and the one after it joins again. A record that Records has yielded counts as a poll, of which
-	// the group may hear an eighth of the interval later. A listener, and OnConsume, have the interval too. It is also
-	// how long a rebalance waits for the member. A static member keeps its place for SessionTimeout then. 0: 5 minutes
-	// (max.poll.interval.ms).
+	// MaxPollInterval is the longest time between polls before a member is removed from its group (max.poll.interval.ms).
+	// The default is 5 minutes. After removal the next poll returns a PollTimeoutError, and the poll after that rejoins.
+	// A static member keeps its place for SessionTimeout.
+	//
+	// Each record that Records yields counts as a poll, though it may be noticed an eighth of the interval later. The
+	// interval also limits a listener call, an OnConsume call, and how long a rebalance waits for the member.
 	MaxPollInterval time.Duration
-	// SessionTimeout is how long a static member that has closed keeps its place; 0: 45 s (session.timeout.ms). Members
-	// need no heartbeats.
+	// SessionTimeout is how long a closed static member keeps its place (session.timeout.ms). The default is 45 s.
+	// Members need no heartbeats.
 	SessionTimeout time.Duration
-	// MaxWait is how long a poll waits for a record; 0: 500 ms (fetch.max.wait.ms); negative: not at all, which is for
-	// Poll and PollInto: loops wait as if it were 0.
+	// MaxWait is how long a poll waits for a record (fetch.max.wait.ms). The default is 500 ms. If it is negative, Poll
+	// and PollInto do not wait, and Records and Batches use the default.
 	MaxWait time.Duration
-	// MinBytes is how many bytes of the log a poll waits for, as long as MaxWait allows; 0: one record (fetch.min.bytes).
+	// MinBytes is how many bytes of log a poll waits for, up to MaxWait (fetch.min.bytes). The default is one record.
 	MinBytes int
-	// MaxBytes bounds the bytes of keys and values that a poll returns, but for its first record; 0: 50 MiB
-	// (fetch.max.bytes).
+	// MaxBytes limits the bytes of keys and values that a poll returns (fetch.max.bytes). The first record is returned
+	// whatever its size. The default is 50 MiB.
 	MaxBytes int
-	// Assignors are the ways to share partitions that the consumer knows, in the order of preference; none:
-	// CooperativeStickyAssignor (partition.assignment.strategy). A group uses one that all members know. Unless all are
-	// cooperative, the consumer gives up everything before each rebalance. To bring a group from one to the other, close
-	// and open its members one by one with both, and then with the other alone.
+	// Assignors lists the supported assignment strategies in order of preference (partition.assignment.strategy). The
+	// default is CooperativeStickyAssignor. A group uses one that all members support. Unless all in the list are
+	// cooperative, the consumer revokes all partitions before each rebalance. To change a group's assignor, restart its
+	// members one by one with both assignors, then again with only the new one.
 	Assignors []Assignor
-	// Listener hears of partitions that come and go; nil: nobody does. With it, the consumer joins its group at the first
-	// poll, else when it subscribes, if it need not wait for others.
+	// Listener, if not nil, is notified of assignment changes. With a listener the consumer joins its group at the first
+	// poll. Without one it joins when it subscribes, unless it must wait for other members.
 	Listener RebalanceListener
-	// Interceptors see records and commits on their way, in this order (interceptor.classes).
+	// Interceptors are called in this order with records and commits (interceptor.classes).
 	Interceptors []ConsumerInterceptor
 }
 
-// Validate reports all faults at once; they match ErrInvalidConfig.
+// Validate reports all invalid settings at once. The error matches ErrInvalidConfig.
 func (c *ConsumerConfig) Validate() error {
 	var errs []error
 	if c.InstanceID != "" && c.Group == "" {
@@ -117,7 +118,8 @@ func (c *ConsumerConfig) Validate() error {
 	names := map[string]bool{}
 	for i, a := range c.Assignors {
 		if a == nil || a.Name() == "" || names[a.Name()] {
-			errs = append(errs, fmt.Errorf("%w: Assignors[%d] is nil, or its name is empty or a duplicate", kafka.ErrInvalidConfig, i))
+			errs = append(errs, fmt.Errorf("%w: Assignors[%d] is nil, or its name is empty or a duplicate",
+				kafka.ErrInvalidConfig, i))
 			continue
 		}
 		names[a.Name()] = true

@@ -13,45 +13,46 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// memberState is where a consumer stands in its group.
+// memberState is a consumer's state in the group protocol.
 type memberState int8
 
 const (
 	memberUnjoined memberState = iota // not a member
-	memberJoining                     // waits for the answer to its Join
-	memberSyncing                     // waits for the answer to its Sync
+	memberJoining                     // waits for the JoinGroup response
+	memberSyncing                     // waits for the SyncGroup response
 	memberStable                      // has its assignment
 )
 
-// membership is a consumer's side of the group protocol. The consumer's lock guards it; only the goroutine that polls
-// moves it on, step by step (attend), and everybody may end it.
+// membership is the consumer's side of the group protocol, guarded by the consumer's lock. Only the polling goroutine
+// advances it, in pollCoordinator. Any goroutine may end it.
 type membership struct {
 	state      memberState
-	id         string // "" until the group has given one
-	generation int32  // of the assignment, -1: none
-	// that the group has begun with this member, -1: none. Later than generation until its assignment has been taken up
+	id         string // "" until the coordinator assigns one
+	generation int32  // generation of the current assignment; -1: none
+	// joinedGeneration is from the last JoinGroup response; -1: none. It is ahead of generation until the new assignment
+	// is applied.
 	joinedGeneration int32
-	since            map[string]int64 // by topic: partitions that were made later are read from their first record
-	attempt          int              // number of the last request; see answers
-	needsRejoin      bool             // join again, for a reason of the consumer's own
+	since            map[string]int64 // by topic: partitions created after this change are read from the start
+	attempt          int              // number of the last request; see groupResponses
+	needsRejoin      bool             // the member must send another JoinGroup
 	isLeader         bool
-	// topics is what the consumer said that it subscribes to, counts, for the leader, how many partitions the topics of
-	// all members have in the assignment; as of changes.
+	// topics is the subscription sent to the coordinator. counts, on the leader, holds the partition counts of all
+	// members' topics in the assignment. Both were last checked when the broker's topic change counter was changes.
 	topics          []string
 	counts          map[string]int32
 	changes         int64
-	backoff         time.Duration // after the last request, which the group could not write down: until then no other one
+	backoff         time.Duration // delay after a request that the coordinator could not persist
 	backoffUntil    time.Time
-	pendingLeaves   []group.Identity // members that the consumer has ceased to be, and the group does not know
-	previouslyOwned []TopicPartition // what was given up for the rebalance that goes on
-	lost            []TopicPartition // what was taken away, and the listener has not heard of
-	fatal           error            // another instance has taken the place
+	pendingLeaves   []group.Identity // former identities for which LeaveGroup is still to be sent
+	previouslyOwned []TopicPartition // revoked for the rebalance in progress
+	lost            []TopicPartition // lost, and not yet reported to the listener
+	fatal           error            // set once another instance has fenced this one
 	evicted         *PollTimeoutError
 }
 
-// advanceGeneration puts the generation that has begun in the place of id's, if the consumer is still in that one: it has not
-// taken up the next assignment, and until it does nobody else has what it has, cs among it. It reports whether that is
-// so.
+// advanceGeneration moves id to the generation that has just begun and reports whether it did. That is safe while the
+// consumer still has the assignment of id's generation, including all of cs: no other member owns those partitions
+// until this one applies its next assignment.
 func (c *consumer) advanceGeneration(id *group.Identity, cs []broker.Commit) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -80,7 +81,7 @@ func (c *consumer) advanceGeneration(id *group.Identity, cs []broker.Commit) boo
 // needsMembership reports whether the consumer has to be a member of its group; c.mu is held.
 func (c *consumer) needsMembership() bool { return c.c.Group != "" && !c.mu.sub.empty() }
 
-// identity says who the consumer is; c.mu is held.
+// identity returns the consumer's identity in its group; c.mu is held.
 func (c *consumer) identity() group.Identity {
 	m := &c.mu.member
 	if m.id == "" {
@@ -89,7 +90,8 @@ func (c *consumer) identity() group.Identity {
 	return group.Identity{Group: c.c.Group, MemberID: m.id, InstanceID: c.c.InstanceID, Generation: m.generation}
 }
 
-// pollCoordinator does what the group and the topics ask for, as far as it goes without waiting for others. c.polling is held.
+// pollCoordinator performs the group steps that are due (join, sync, revoke) and never blocks on other members.
+// c.polling is held.
 func (c *consumer) pollCoordinator(ctx context.Context) error {
 	if c.c.Group == "" {
 		return nil
@@ -105,7 +107,7 @@ func (c *consumer) pollCoordinator(ctx context.Context) error {
 	}
 }
 
-// nextStep returns what is to be done next, nil if there is nothing, or only to wait.
+// nextStep returns the group step that is due, or nil if there is none yet.
 func (c *consumer) nextStep() (step func(context.Context) error, err error) {
 	if err := c.lockToPoll(); err != nil {
 		return nil, err
@@ -144,13 +146,15 @@ func (c *consumer) nextStep() (step func(context.Context) error, err error) {
 	return nil, nil
 }
 
-// notifyRebalance is what the group calls when there is something to ask it for.
+// notifyRebalance is the coordinator's callback that asks for a heartbeat. Local members send no periodic ones: they
+// share the coordinator's process, and MaxPollInterval detects a stuck member.
 func (c *consumer) notifyRebalance() {
 	c.rebalanceNotified.Store(true)
 	c.waiter.Wake()
 }
 
-// rejoin joins again: what goes elsewhere is given up before, all of it unless the group is cooperative.
+// rejoin revokes partitions and joins again. A cooperative consumer revokes only the topics that it no longer
+// subscribes to; an eager one revokes everything.
 func (c *consumer) rejoin(ctx context.Context) error {
 	c.mu.Lock()
 	topics := c.subscribedTopics()
@@ -160,7 +164,7 @@ func (c *consumer) rejoin(ctx context.Context) error {
 			revoked = append(revoked, pc.tp)
 		}
 	}
-	if len(revoked) > 0 { // else they were given up for a rebalance that has not come to its end
+	if len(revoked) > 0 { // otherwise keep the list from an unfinished rebalance
 		c.mu.member.previouslyOwned = revoked
 	}
 	attempt := c.mu.member.attempt
@@ -171,9 +175,9 @@ func (c *consumer) rejoin(ctx context.Context) error {
 	return c.sendJoin(ctx)
 }
 
-// revoke commits where the consumer stands, tells the listener, and takes partitions out of the assignment. ended:
-// meanwhile the membership has ended, or begun anew, and attempt is not the last request any more. A context that ends
-// before the commit leaves everything as it is, to be done by the next poll.
+// revoke commits the positions, calls the listener and removes tps from the assignment. ended reports that the
+// membership ended or restarted meanwhile, so attempt is stale. If ctx ends before the commit, nothing changes and the
+// next poll retries.
 func (c *consumer) revoke(ctx context.Context, tps []TopicPartition, attempt int) (ended bool, err error) {
 	if len(tps) > 0 {
 		if err := c.commitBeforeRevoke(ctx); err != nil {
@@ -184,13 +188,13 @@ func (c *consumer) revoke(ctx context.Context, tps []TopicPartition, attempt int
 		}
 		c.callListener(RebalanceListener.Revoked, tps)
 	}
-	c.mu.Lock() // also when Close has begun, which is not to tell of them again
+	c.mu.Lock() // even if Close has begun, so that it does not revoke them again
 	defer c.mu.Unlock()
 	c.setAssignment(c.assignmentWithout(tps))
 	return c.mu.member.attempt != attempt, nil
 }
 
-// assignmentWithout is the assignment but for some partitions; c.mu is held.
+// assignmentWithout returns the assigned partitions except tps; c.mu is held.
 func (c *consumer) assignmentWithout(tps []TopicPartition) (ps []*broker.Partition) {
 	for _, pc := range c.mu.partitions {
 		if !slices.Contains(tps, pc.tp) {
@@ -200,13 +204,13 @@ func (c *consumer) assignmentWithout(tps []TopicPartition) (ps []*broker.Partiti
 	return ps
 }
 
-// sendJoin sends the request for the next generation.
+// sendJoin sends the JoinGroup request for the next generation.
 func (c *consumer) sendJoin(context.Context) error {
 	if err := c.lockToPoll(); err != nil {
 		return err
 	}
 	m := &c.mu.member
-	m.changes = c.e.b.Changes() // before the topics: one that is missed now is seen next time
+	m.changes = c.e.b.Changes() // read before the topics, so that a concurrent change is seen next time
 	m.topics = c.subscribedTopics()
 	m.needsRejoin = false
 	attempt := c.startRequest(memberJoining)
@@ -239,19 +243,19 @@ func (c *consumer) sendJoin(context.Context) error {
 	case m.attempt == attempt:
 		m.id = id
 		c.startPollTimer()
-	case m.id != id: // it has been ended meanwhile, by somebody who did not know the id
+	case m.id != id: // another goroutine ended the membership before the id was known
 		m.pendingLeaves = append(m.pendingLeaves, group.Identity{Group: c.c.Group, MemberID: id})
 	}
 	return nil
 }
 
-// onJoined goes on when the next generation has begun: the leader makes the assignment, and everybody waits for its
-// own.
+// onJoined handles the JoinGroup response. The leader computes the assignment, and every member then waits for its
+// share.
 func (c *consumer) onJoined(context.Context) error {
 	c.mu.Lock()
 	m := &c.mu.member
 	j, _ := c.responses.latest()
-	if j == nil || m.state != memberJoining { // ended meanwhile
+	if j == nil || m.state != memberJoining { // the membership ended meanwhile
 		c.mu.Unlock()
 		return nil
 	}
@@ -262,8 +266,9 @@ func (c *consumer) onJoined(context.Context) error {
 	m.id, m.joinedGeneration, m.since = j.MemberID, j.Generation, j.Since
 	m.isLeader = j.Leader == j.MemberID
 	if !m.isLeader || j.SkipAssignment {
-		m.state, m.counts = memberSyncing, nil // the Join has asked for it
-		if m.isLeader {                        // come back: partitions may have been added while it was away
+		m.state, m.counts = memberSyncing, nil // the join already requested the assignment
+		if m.isLeader {
+			// A static leader has returned. Partitions may have been added while it was away.
 			m.counts = assignedPartitionCounts(j.Members)
 			m.needsRejoin = m.needsRejoin || c.partitionCountsChanged()
 		}
@@ -280,7 +285,7 @@ func (c *consumer) onJoined(context.Context) error {
 		c.mu.Lock()
 		defer c.unlockAndSendLeaves()
 		if m.attempt == attempt {
-			c.loseAndLeaveGroup() // others get it
+			c.loseAndLeaveGroup() // other members take over the partitions
 		}
 		return err
 	}
@@ -295,12 +300,12 @@ func (c *consumer) onJoined(context.Context) error {
 	return nil
 }
 
-// onSynced takes over the assignment.
+// onSynced handles the SyncGroup response and applies the assignment.
 func (c *consumer) onSynced(ctx context.Context) error {
 	c.mu.Lock()
 	m := &c.mu.member
 	_, s := c.responses.latest()
-	if s == nil || m.state != memberSyncing { // ended meanwhile
+	if s == nil || m.state != memberSyncing { // the membership ended meanwhile
 		c.mu.Unlock()
 		return nil
 	}
@@ -312,7 +317,7 @@ func (c *consumer) onSynced(ctx context.Context) error {
 	}
 	want := map[TopicPartition]*broker.Partition{}
 	for _, tp := range tps {
-		if p, err := c.e.b.Partition(tp); err == nil { // else it has been deleted since
+		if p, err := c.e.b.Partition(tp); err == nil { // skip deleted partitions
 			want[tp] = p
 		}
 	}
@@ -351,21 +356,22 @@ func (c *consumer) onSynced(ctx context.Context) error {
 		pc.fromStart = pc.fromStart || old[tp] != pc && wanted && pc.p.CreatedAtChange() > since
 	}
 	m.state, m.generation, m.previouslyOwned, m.backoff = memberStable, generation, nil, 0
-	// What has been given up is somebody else's in the generation after this one.
+	// A second rebalance gives the revoked partitions to their new owners.
 	m.needsRejoin = m.needsRejoin || c.cooperative && len(revoked) > 0
 	c.mu.Unlock()
 	c.callListener(RebalanceListener.Assigned, added)
 	return nil
 }
 
-// How long a member waits before it asks again for what the group could not write down; twice as long each time
-// (retry.backoff.ms, retry.backoff.max.ms).
+// Backoff after a request that the coordinator could not persist. It doubles each time (retry.backoff.ms,
+// retry.backoff.max.ms).
 const (
 	rejoinBackoff    = 100 * time.Millisecond
 	rejoinBackoffMax = time.Second
 )
 
-// handleGroupError is what the consumer does when the group answers with an error; c.mu is held. A nil result goes on at once.
+// handleGroupError updates the membership after an error from the coordinator; c.mu is held. If it returns nil, the
+// next step runs at once.
 func (c *consumer) handleGroupError(err error) error {
 	m := &c.mu.member
 	switch {
@@ -377,7 +383,7 @@ func (c *consumer) handleGroupError(err error) error {
 		m.state, m.needsRejoin = memberStable, true
 		return nil
 	case errors.Is(err, kafka.ErrUnknownMember):
-		if c.c.InstanceID == "" { // it was waited for in vain; others may have been taken out by somebody
+		if c.c.InstanceID == "" { // a rebalance timed out on it; a static member may have been removed explicitly
 			m.evicted = c.reportPollTimeout(max(time.Since(c.mu.activity.last), c.c.MaxPollInterval))
 		}
 		c.loseMembership()
@@ -386,7 +392,7 @@ func (c *consumer) handleGroupError(err error) error {
 		c.loseAndLeaveGroup()
 		return nil
 	}
-	if isTransient(err) { // tried again later: at once, all members would do so together, for as long as the store is down
+	if isTransient(err) { // back off, or all members would spin for as long as the store is down
 		m.backoff = min(max(2*m.backoff, rejoinBackoff), rejoinBackoffMax)
 		m.backoffUntil = time.Now().Add(m.backoff)
 		c.e.b.Wheel().Schedule(&c.rejoinTimer, m.backoff)
@@ -398,7 +404,7 @@ func (c *consumer) handleGroupError(err error) error {
 	return err
 }
 
-// heartbeat finds out why the group has summoned the consumer.
+// heartbeat asks the coordinator why it notified the consumer.
 func (c *consumer) heartbeat(context.Context) error {
 	c.mu.Lock()
 	id := c.identity()
@@ -416,7 +422,7 @@ func (c *consumer) heartbeat(context.Context) error {
 	return c.handleGroupError(err)
 }
 
-// onTopicsChanged finds out what it means for the assignment that topics have changed.
+// onTopicsChanged checks whether a change of topics requires a rebalance.
 func (c *consumer) onTopicsChanged(context.Context) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -426,8 +432,8 @@ func (c *consumer) onTopicsChanged(context.Context) error {
 		m.needsRejoin = true
 	}
 	m.needsRejoin = m.needsRejoin || m.isLeader && c.partitionCountsChanged()
-	// A topic that was deleted takes its partitions with it; one of the same name that is there by now is another one,
-	// which the group gives to somebody anew.
+	// The partitions of a deleted topic are lost. A new topic of the same name is a different topic, which the group
+	// assigns afresh.
 	var gone []TopicPartition
 	for _, pc := range c.mu.partitions {
 		if p, err := c.e.b.Partition(pc.tp); err != nil || p != pc.p {
@@ -442,7 +448,7 @@ func (c *consumer) onTopicsChanged(context.Context) error {
 	return nil
 }
 
-// computeAssignment is the leader's work.
+// computeAssignment runs the group's assignor on the leader. It also returns the partition counts that it used.
 func (c *consumer) computeAssignment(j *group.Joined) (assignments map[string][]byte, counts map[string]int32, err error) {
 	i := slices.IndexFunc(c.assignors, func(a group.Assignor) bool { return a.Name() == j.Protocol })
 	if i < 0 {
@@ -453,7 +459,8 @@ func (c *consumer) computeAssignment(j *group.Joined) (assignments map[string][]
 	for _, m := range j.Members {
 		s, err := group.ParseSubscription(m.Metadata)
 		if err != nil {
-			c.e.o.Logger.Warn("cannot parse subscription; the member gets no partitions", "group", c.c.Group, "member", m.ID, "error", err)
+			c.e.o.Logger.Warn("cannot parse subscription; the member gets no partitions", "group", c.c.Group, "member", m.ID,
+				"error", err)
 		}
 		members = append(members, group.Member{
 			ID: m.ID, InstanceID: m.InstanceID, Topics: s.Topics, UserData: s.UserData, Owned: s.Owned, Generation: s.Generation,
@@ -480,11 +487,11 @@ func (c *consumer) computeAssignment(j *group.Joined) (assignments map[string][]
 	return assignments, counts, nil
 }
 
-// assignedPartitionCounts is how many partitions each topic that a member subscribes to has in an assignment that stands.
+// assignedPartitionCounts returns the partition count of each subscribed topic in the existing assignment.
 func assignedPartitionCounts(members []group.JoinedMember) map[string]int32 {
 	counts := map[string]int32{}
 	for _, m := range members {
-		s, _ := group.ParseSubscription(m.Metadata) // whoever made the assignment has met the error
+		s, _ := group.ParseSubscription(m.Metadata) // the leader that computed the assignment saw any error
 		for _, t := range s.Topics {
 			counts[t] = max(counts[t], 0)
 		}
@@ -496,8 +503,7 @@ func assignedPartitionCounts(members []group.JoinedMember) map[string]int32 {
 	return counts
 }
 
-// partitionCountsChanged reports whether topics do not have the partitions any more that they have in the assignment; c.mu is
-// held.
+// partitionCountsChanged reports whether a topic's partition count differs from that in the assignment; c.mu is held.
 func (c *consumer) partitionCountsChanged() bool {
 	for t, n := range c.mu.member.counts {
 		if c.partitionCount(t) != n {
@@ -507,7 +513,7 @@ func (c *consumer) partitionCountsChanged() bool {
 	return false
 }
 
-// partitionCount is how many partitions a topic has; 0: it is not there.
+// partitionCount returns the number of partitions of a topic, or 0 if it does not exist.
 func (c *consumer) partitionCount(topic string) int32 {
 	t, err := c.e.b.Topic(topic)
 	if err != nil {
@@ -516,37 +522,37 @@ func (c *consumer) partitionCount(topic string) int32 {
 	return int32(len(t.Partitions()))
 }
 
-// groupResponses is where the group's answers arrive. It has a lock of its own, which is held for nothing else: the goroutine
-// that brings an answer may be another consumer's.
+// groupResponses receives the coordinator's responses. It has its own leaf lock, because another consumer's goroutine
+// may deliver a response.
 type groupResponses struct {
 	sync.Mutex
-	attempt int // answers to others come too late
+	attempt int // responses to other attempts are stale
 	joined  *group.Joined
 	synced  *group.Synced
 }
 
-// expect makes the answers those to a new request.
+// expect discards the stored responses and accepts only those to attempt.
 func (a *groupResponses) expect(attempt int) {
 	a.Lock()
 	defer a.Unlock()
 	a.attempt, a.joined, a.synced = attempt, nil, nil
 }
 
-// arrived reports whether the answer that a phase waits for has come.
+// arrived reports whether the response awaited in state p has arrived.
 func (a *groupResponses) arrived(p memberState) bool {
 	a.Lock()
 	defer a.Unlock()
 	return p == memberJoining && a.joined != nil || p == memberSyncing && a.synced != nil
 }
 
-// latest returns what has been answered to the last request, until there is another one.
+// latest returns the responses to the last request without consuming them.
 func (a *groupResponses) latest() (*group.Joined, *group.Synced) {
 	a.Lock()
 	defer a.Unlock()
 	return a.joined, a.synced
 }
 
-// onResponse takes an answer of the group, unless it comes too late.
+// onResponse stores a response unless it is stale, and wakes the poll.
 func (c *consumer) onResponse(attempt int, store func(a *groupResponses)) {
 	c.responses.Lock()
 	if c.responses.attempt == attempt {
@@ -556,7 +562,7 @@ func (c *consumer) onResponse(attempt int, store func(a *groupResponses)) {
 	c.waiter.Wake()
 }
 
-// startRequest begins a new request; c.mu is held.
+// startRequest enters state p and returns the number of the new request; c.mu is held.
 func (c *consumer) startRequest(p memberState) (attempt int) {
 	m := &c.mu.member
 	m.attempt++
@@ -565,7 +571,7 @@ func (c *consumer) startRequest(p memberState) (attempt int) {
 	return m.attempt
 }
 
-// loseMembership ends the membership without leaving: the group does not know this member any more. c.mu is held.
+// loseMembership marks all partitions as lost and ends a membership that the coordinator no longer knows; c.mu is held.
 func (c *consumer) loseMembership() {
 	m := &c.mu.member
 	m.lost = append(m.lost, c.assigned()...)
@@ -573,29 +579,30 @@ func (c *consumer) loseMembership() {
 	c.setAssignment(nil)
 }
 
-// loseAndLeaveGroup is lose that leaves the group; c.mu is held, until unlock.
+// loseAndLeaveGroup is loseMembership plus a LeaveGroup request. The caller holds c.mu and releases it with
+// unlockAndSendLeaves.
 func (c *consumer) loseAndLeaveGroup() {
 	id := c.identity()
 	c.loseMembership()
 	c.mu.member.pendingLeaves = append(c.mu.member.pendingLeaves, id)
 }
 
-// resetMembership makes the consumer a member of nothing; c.mu is held.
+// resetMembership returns to the unjoined state; c.mu is held.
 func (c *consumer) resetMembership() {
 	m := &c.mu.member
-	c.startRequest(memberUnjoined) // answers that are still to come are nobody's
+	c.startRequest(memberUnjoined) // makes outstanding responses stale
 	m.id, m.generation, m.joinedGeneration, m.isLeader, m.needsRejoin, m.previouslyOwned = "", -1, -1, false, false, nil
 	c.stopPollTimer()
 }
 
-// leaveGroup ends the membership; c.mu is held, until unlock.
+// leaveGroup ends the membership. The caller holds c.mu and releases it with unlockAndSendLeaves.
 func (c *consumer) leaveGroup() {
 	id := c.identity()
 	c.resetMembership()
 	c.mu.member.pendingLeaves = append(c.mu.member.pendingLeaves, id)
 }
 
-// unlockAndSendLeaves lets go of c.mu, and then has the group know who has left it: that waits for the disk.
+// unlockAndSendLeaves releases c.mu and then sends the pending LeaveGroup requests, which wait for the disk.
 func (c *consumer) unlockAndSendLeaves() {
 	left := c.mu.member.pendingLeaves
 	c.mu.member.pendingLeaves = nil
@@ -605,7 +612,7 @@ func (c *consumer) unlockAndSendLeaves() {
 	}
 }
 
-// sendLeave tells the group that a member leaves, if it is one. A static one keeps its place.
+// sendLeave sends LeaveGroup if id is a member. A static member keeps its place.
 func (c *consumer) sendLeave(id group.Identity) {
 	if id.MemberID == "" {
 		return

@@ -10,9 +10,9 @@ import (
 	"github.com/runnelmq/runnel/internal/testkit"
 )
 
-// F1: other goroutines may put an end to a membership between any two steps of a poll, also when the group's answer is
-// there and the poll is about to take it up. Nothing panics; when both calls have returned the consumer is no member
-// any more, and with the next subscription it is one again.
+// Another goroutine may end a membership between any two steps of a poll, even when the poll is about to handle a
+// response. Nothing panics. Once both calls return the consumer has left the group, and it rejoins with the next
+// subscription (F1).
 func TestMembershipEndsBesideAPoll(t *testing.T) {
 	for name, end := range map[string]func(c *consumer) error{
 		"Unsubscribe": (*consumer).Unsubscribe,
@@ -20,7 +20,7 @@ func TestMembershipEndsBesideAPoll(t *testing.T) {
 	} {
 		for _, again := range []bool{false, true} {
 			t.Run(name+map[bool]string{true: " while it joins again"}[again], func(t *testing.T) {
-				for at := range 3 { // the Join, the answer to it, the answer to the Sync
+				for at := range 3 { // sendJoin, onJoined, onSynced
 					synctest.Test(t, func(t *testing.T) {
 						e, c := groupOfOne(t)
 						if again {
@@ -57,7 +57,7 @@ func TestMembershipEndsBesideAPoll(t *testing.T) {
 	}
 }
 
-// noopListener is a listener, with which polls do all that a subscription asks for.
+// noopListener does nothing. Having a listener defers all group steps from Subscribe to the polls.
 type noopListener struct{}
 
 func (noopListener) Assigned([]TopicPartition) {}
@@ -70,12 +70,14 @@ func groupOfOne(t *testing.T) (*Engine, *consumer) {
 	e, err := OpenMemory(nil)
 	testkit.Check(t, err)
 	testkit.Check(t, e.Admin().CreateTopic(t.Context(), "a", TopicConfig{Partitions: 2}))
-	c, err := e.NewConsumer(t.Context(), ConsumerConfig{Group: "g", Topics: []string{"a"}, Listener: noopListener{}, MaxWait: -1})
+	c, err := e.NewConsumer(t.Context(), ConsumerConfig{
+		Group: "g", Topics: []string{"a"}, Listener: noopListener{}, MaxWait: -1,
+	})
 	testkit.Check(t, err)
 	return e, c.(*consumer)
 }
 
-// pollWithHook is a poll that takes the steps of attend, with a call before one of them.
+// pollWithHook polls, taking the steps of pollCoordinator, and runs call before step number at.
 func pollWithHook(c *consumer, at int, call func()) error {
 	c.polling <- struct{}{}
 	defer c.endPoll()
@@ -98,7 +100,7 @@ func pollWithHook(c *consumer, at int, call func()) error {
 	return err
 }
 
-// memberCount is how many members the group has.
+// memberCount returns the number of members in the group.
 func memberCount(t *testing.T, e *Engine) int {
 	t.Helper()
 	gs, err := e.Admin().Groups(t.Context(), "g")

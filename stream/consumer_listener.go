@@ -8,23 +8,22 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// RebalanceListener hears of partitions that come and go with the group (ConsumerRebalanceListener). It is called by
-// the goroutine that polls, from within the poll, or by the one that calls Subscribe, Assign, Unsubscribe or Close. It
-// may use the consumer, but for polling; other goroutines that change or close the consumer wait for it. What takes
-// longer than MaxPollInterval puts the member out of its group. A panic in it is contained and logged.
+// RebalanceListener is notified when the group changes a consumer's assignment (ConsumerRebalanceListener). It runs
+// inside a poll, Subscribe, Assign, Unsubscribe or Close, on the calling goroutine. It may use the consumer but must
+// not poll. Other goroutines that change or close the consumer wait for it. A callback that exceeds MaxPollInterval
+// removes the member from its group. A panic is recovered and logged.
 type RebalanceListener interface {
-	// Assigned: these partitions have been added to the assignment. Where a rebalance adds none it is not called, unlike
-	// Kafka's.
+	// Assigned is called after partitions are added to the assignment. Unlike in Kafka, it is not called if a rebalance
+	// adds none.
 	Assigned(tps []TopicPartition)
-	// Revoked: these partitions are about to be given up. They are the consumer's until Revoked returns, so that commits
-	// work.
+	// Revoked is called before partitions are removed. The consumer owns them until it returns, so it can still commit.
 	Revoked(tps []TopicPartition)
-	// Lost: these partitions are not the consumer's any more: it has not polled for too long, another instance has fenced
-	// it, or their topic is gone. What is not committed cannot be committed any more.
+	// Lost is called when the consumer no longer owns partitions: it exceeded MaxPollInterval, another instance fenced
+	// it, or their topic was deleted. Their offsets can no longer be committed.
 	Lost(tps []TopicPartition)
 }
 
-// notifyLost tells the listener what was taken away.
+// notifyLost reports the lost partitions to the listener.
 func (c *consumer) notifyLost(context.Context) error {
 	c.mu.Lock()
 	tps := c.mu.member.lost
@@ -34,9 +33,10 @@ func (c *consumer) notifyLost(context.Context) error {
 	return nil
 }
 
-// callListener calls the listener, without locks but for c.polling, which Close may have waited for in vain.
+// callListener calls a method of the listener. No lock is held except c.polling, and not even that if Close timed out
+// waiting for it. Nested calls, caused by the listener itself, do nothing.
 func (c *consumer) callListener(method func(l RebalanceListener, tps []TopicPartition), tps []TopicPartition) {
-	if c.c.Listener == nil || len(tps) == 0 || !c.listenerGoroutine.CompareAndSwap(0, goroutine()) { // it may call what leads here
+	if c.c.Listener == nil || len(tps) == 0 || !c.listenerGoroutine.CompareAndSwap(0, goroutine()) {
 		return
 	}
 	defer c.listenerGoroutine.Store(0)
@@ -49,27 +49,27 @@ func (c *consumer) callListener(method func(l RebalanceListener, tps []TopicPart
 	method(c.c.Listener, slices.Clone(tps))
 }
 
-// inCallback reports whether this goroutine polls, and calls the listener or an interceptor.
+// inCallback reports whether this goroutine is inside a listener or interceptor call of a poll.
 func (c *consumer) inCallback() bool {
 	return isThis(&c.listenerGoroutine) || isThis(&c.interceptorGoroutine)
 }
 
-// pollActivity watches that a member of a group polls. A poll costs it one look at the clock; the timer finds out by
-// itself how much time is left.
+// pollActivity is the state that enforces MaxPollInterval. A poll only reads the clock once; the timer computes the
+// remaining time when it fires.
 type pollActivity struct {
 	on            bool
-	last          time.Time // when the consumer was last heard of
-	progress      int       // records that Records has yielded, which is as good as a poll
+	last          time.Time // time of the last activity
+	progress      int       // completed loop iterations; each counts as a poll
 	seen          int
-	lastPartition *partitionConsumer // whose record was handed over last
-	inCallback    bool               // the poll that runs has called code of the user
+	lastPartition *partitionConsumer // partition of the last delivered record
+	inCallback    bool               // the running poll is in application code
 }
 
-// checksPerPollInterval is how often the timer looks within the interval for progress of Records, of which it does not know when it
-// was. It finds out that there is none so much too late.
+// checksPerPollInterval is how often the timer samples progress, which has no timestamp. A stalled loop is detected up
+// to one sample late.
 const checksPerPollInterval = 8
 
-// startPollTimer begins to watch; c.mu is held.
+// startPollTimer starts enforcing MaxPollInterval; c.mu is held.
 func (c *consumer) startPollTimer() {
 	if p := &c.mu.activity; !p.on {
 		p.on, p.last, p.seen = true, time.Now(), p.progress
@@ -77,7 +77,7 @@ func (c *consumer) startPollTimer() {
 	}
 }
 
-// stopPollTimer ends the watch; c.mu is held.
+// stopPollTimer stops enforcing MaxPollInterval; c.mu is held.
 func (c *consumer) stopPollTimer() {
 	c.mu.activity.on = false
 	c.e.b.Wheel().Cancel(&c.pollTimer)
@@ -90,8 +90,8 @@ func (c *consumer) recordPoll() {
 	}
 }
 
-// beginUserCallback notes that a poll calls code of the user, which is not to take longer than the interval either, until
-// end is called.
+// beginUserCallback marks the poll as running application code until end is called. MaxPollInterval applies to that
+// time too.
 func (c *consumer) beginUserCallback() (end func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -105,7 +105,7 @@ func (c *consumer) beginUserCallback() (end func()) {
 	}
 }
 
-// checkPollTimeout is what the timer does: a member that has not polled for too long is out of the group.
+// checkPollTimeout is the timer's callback. It removes a member that exceeded MaxPollInterval from its group.
 func (c *consumer) checkPollTimeout() {
 	c.mu.Lock()
 	defer c.unlockAndSendLeaves()
@@ -113,7 +113,7 @@ func (c *consumer) checkPollTimeout() {
 	if !p.on {
 		return
 	}
-	if len(c.polling) > 0 && !p.inCallback || p.progress != p.seen { // it is at it
+	if len(c.polling) > 0 && !p.inCallback || p.progress != p.seen { // polling, or making progress
 		p.last, p.seen = time.Now(), p.progress
 	}
 	limit := c.c.MaxPollInterval
@@ -126,7 +126,7 @@ func (c *consumer) checkPollTimeout() {
 	c.loseAndLeaveGroup()
 }
 
-// reportPollTimeout says what a member that has not polled for so long had in hand; c.mu is held.
+// reportPollTimeout logs and returns the timeout error, which names the last delivered record; c.mu is held.
 func (c *consumer) reportPollTimeout(elapsed time.Duration) *PollTimeoutError {
 	e := &PollTimeoutError{Member: c.mu.member.id, Offset: kafka.NoOffset, Elapsed: elapsed, Limit: c.c.MaxPollInterval}
 	if pc := c.mu.activity.lastPartition; pc != nil {

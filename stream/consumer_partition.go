@@ -12,79 +12,79 @@ import (
 	"github.com/runnelmq/runnel/log"
 )
 
-// partitionConsumer is a consumer's way through one partition. The consumer's lock guards it.
+// partitionConsumer holds a consumer's position and decoding state for one partition. The consumer's lock guards it.
 type partitionConsumer struct {
 	p  *broker.Partition
 	tp TopicPartition
 
-	// position is what the caller sees: the offset behind the last record handed over. -1: not placed yet.
+	// position is the offset after the last record delivered to the caller; -1: not initialized.
 	position int64
-	epoch    int32 // leader epoch of the last record handed over, -1 if none
-	// next is where reading goes on: ahead of position only while Records has fetched records and not yielded them.
+	epoch    int32 // leader epoch of the last delivered record; -1: none
+	// next is the offset to read next. It is ahead of position only while fetched records await delivery.
 	next      int64
 	nextEpoch int32
-	// last position that this consumer has committed or found committed; -1: there is none, unknownOffset: not asked
-	// yet
+	// committed caches the group's committed offset; -1: none, unknownOffset: not looked up yet.
 	committed    int64
-	processing   int64 // offset of the first record whose loop body has not ended: automatic commits stop before it; -1: none
-	fromStart    bool  // the partition was made after the subscription: begin at its first record
+	processing   int64 // first offset whose loop body has not finished, where automatic commits stop; -1: none
+	fromStart    bool  // created after the subscription: start at the first record
 	paused       bool
-	unsubscribed bool // its topic is not subscribed to any more, and the group does not know yet
+	unsubscribed bool // the topic left the subscription, but the group has not rebalanced yet
 	pausedAt     time.Time
-	failure      error // why polls pass the partition over, until Seek or Resume
-	seeks        int   // how often the caller has set the position
+	failure      error // why polls skip the partition until Seek or Resume
+	seeks        int   // counts position changes that invalidate fetched records
 
-	handle   *broker.LogHandle // of the partition, that cur reads
+	handle   *broker.LogHandle // the log that cur reads
 	cur      *log.Cursor
-	borrowed []*log.Cursor // that records of the last poll alias, though the track has left them
-	batch    batch.Batch   // the batch that is being handed over; nil: none
+	borrowed []*log.Cursor // old cursors whose memory records of the last poll alias
+	batch    batch.Batch   // the batch being decoded; nil: none
 	it       batch.Iter
-	// copied: the batch is not in the log's memory any more. given: its memory is the caller's, and with it that of all
-	// of its records.
+	// copied means that batch does not alias the log. callerOwned means that its memory is never reused, so its records
+	// need no further copy.
 	copied, callerOwned bool
-	buf                 []byte // where other copies are, and what was compressed; kept for the next one
-	// lost are the offsets that were handed over and are of other records now, since the partition failed.
+	buf                 []byte // reused for other copies and for decompressed batches
+	// lost is the range of delivered offsets that the partition lost in a failure. Other records may have them now.
 	lost   struct{ from, to int64 }
-	aborts log.AbortFilter // what was aborted in the life
-	// doubt: the file has changed under a reader, so each batch is checked before it is decoded too, and the cursor says
-	// what is wrong.
+	aborts log.AbortFilter // aborted transactions in handle's log
+	// checkAlways is set when the file changed under the reader. The cursor then checks every batch and reports the
+	// damage.
 	checkAlways bool
 }
 
-// unknownOffset is what a track's committed offset is before anybody has asked.
+// unknownOffset marks a committed offset that has not been looked up.
 const unknownOffset = -2
 
 func newPartitionConsumer(p *broker.Partition) *partitionConsumer {
 	return &partitionConsumer{
-		p: p, tp: p.TopicPartition(), position: -1, epoch: -1, processing: -1, next: -1, nextEpoch: -1, committed: unknownOffset,
+		p: p, tp: p.TopicPartition(), position: -1, epoch: -1, processing: -1, next: -1, nextEpoch: -1,
+		committed: unknownOffset,
 	}
 }
 
-// moveTo puts the position somewhere; epoch is that of the record before, if it is known.
+// moveTo sets the position. epoch is the leader epoch of the preceding record, or -1.
 func (pc *partitionConsumer) moveTo(offset int64, epoch int32) {
 	pc.closeCursor()
 	pc.position, pc.epoch = offset, epoch
 	pc.next, pc.nextEpoch = offset, epoch
 }
 
-// seek puts the position where the caller wants it.
+// seek sets a position chosen by the application and clears any failure.
 func (pc *partitionConsumer) seek(offset int64) {
 	pc.moveTo(offset, -1)
 	pc.failure = nil
 	pc.seeks++
-	pc.handle = nil // the position is the caller's, of no life until something is read there
+	pc.handle = nil // the position is not tied to a log handle until the next read
 }
 
-// advancePosition makes everything read the caller's.
+// advancePosition marks all fetched records as delivered.
 func (pc *partitionConsumer) advancePosition() { pc.position, pc.epoch = pc.next, pc.nextEpoch }
 
-// suspended reports whether polls pass the partition over until the caller says otherwise.
+// suspended reports whether polls skip the partition until the application resumes it.
 func (pc *partitionConsumer) suspended() bool { return pc.paused || pc.failure != nil }
 
 // fetchable reports whether polls read the partition.
 func (pc *partitionConsumer) fetchable() bool { return !pc.suspended() && !pc.unsubscribed }
 
-// closeCursor lets go of the log.
+// closeCursor closes the cursor and drops the current batch.
 func (pc *partitionConsumer) closeCursor() {
 	if pc.cur != nil {
 		pc.cur.Close()
@@ -93,7 +93,7 @@ func (pc *partitionConsumer) closeCursor() {
 	pc.batch = nil
 }
 
-// retainCursor keeps the cursor open, though the track leaves it, until the next poll.
+// retainCursor detaches the cursor but keeps it open until the next poll, for the sake of borrowed records.
 func (pc *partitionConsumer) retainCursor() {
 	if pc.cur != nil {
 		pc.borrowed = append(pc.borrowed, pc.cur)
@@ -101,7 +101,7 @@ func (pc *partitionConsumer) retainCursor() {
 	}
 }
 
-// releaseBorrowed lets go of what has been lent.
+// releaseBorrowed closes the retained cursors.
 func (pc *partitionConsumer) releaseBorrowed() {
 	for _, c := range pc.borrowed {
 		c.Close()
@@ -109,8 +109,7 @@ func (pc *partitionConsumer) releaseBorrowed() {
 	pc.borrowed = nil
 }
 
-// initPosition finds the position of a partition that has none: the group's committed offset, or what the reset policy says;
-// c.mu is held.
+// initPosition sets a missing position from the group's committed offset or the reset policy; c.mu is held.
 func (c *consumer) initPosition(pc *partitionConsumer) error {
 	if pc.position >= 0 {
 		return nil
@@ -139,7 +138,7 @@ func (c *consumer) initPosition(pc *partitionConsumer) error {
 	return c.resetPosition(pc, kafka.ErrNoOffset)
 }
 
-// resetPosition places a track by the reset policy; none is the error of ResetNone.
+// resetPosition applies the reset policy. With ResetNone it returns cause.
 func (c *consumer) resetPosition(pc *partitionConsumer, cause error) error {
 	var offset int64
 	var err error
@@ -158,8 +157,8 @@ func (c *consumer) resetPosition(pc *partitionConsumer, cause error) error {
 	return err
 }
 
-// readOrReset is fill; a position outside the log is moved by the reset policy. If records come before an error, the
-// error waits for the next poll; else the partition is passed over from now on.
+// readOrReset calls readPartition and applies the reset policy if the position is out of range. An error that follows
+// records is left for the next poll. Otherwise an error that is not transient suspends the partition.
 func (c *consumer) readOrReset(pc *partitionConsumer, dst []Record, room *int, first bool) (n int, err error) {
 	n, err = c.readPartition(pc, dst, room, first)
 	// retention may overtake the new position too
@@ -180,14 +179,14 @@ func (c *consumer) readOrReset(pc *partitionConsumer, dst []Record, room *int, f
 		return 0, err
 	}
 	if !first {
-		return 0, err // other partitions' records come first: the next poll meets the error again
+		return 0, err // deliver other partitions' records first; the next poll gets the error again
 	}
 	pc.failure = err
 	return 0, &PartitionError{pc.tp, pc.position, err}
 }
 
-// readPartition decodes records from where the track is into dst, as many as are there; what it returns beside an error is good.
-// room is the bytes that may be taken; the first record is taken whatever its size if first is set.
+// readPartition decodes the available records into dst. The n records are valid even with an error. room is the
+// remaining byte budget. If first is set, the first record is read whatever its size.
 func (c *consumer) readPartition(pc *partitionConsumer, dst []Record, room *int, first bool) (n int, err error) {
 	if pc.p.Topic().Deleted() {
 		return 0, pc.p.DeletedError()
@@ -198,20 +197,20 @@ func (c *consumer) readPartition(pc *partitionConsumer, dst []Record, room *int,
 	if err := c.refreshLogHandle(pc); err != nil {
 		return 0, err
 	}
-	if !c.c.Borrow { // what is borrowed is let go of by the next poll
+	if !c.c.Borrow { // with Borrow, the next poll does this
 		defer pc.releaseAtFileLimit()
 	}
 	if pc.next == pc.position {
 		defer func() {
 			if n == 0 && err == nil {
-				pc.position = pc.next // over what holds no records
+				pc.position = pc.next // skip offsets that hold no visible records
 			}
 		}()
 	}
 	for n < len(dst) && (*room > 0 || first && n == 0) {
 		if pc.batch == nil {
 			if c.c.Borrow && n > 0 {
-				return n, nil // the next batch would take the place of the one whose bytes have been handed out
+				return n, nil // the next batch would overwrite borrowed bytes
 			}
 			if err := c.nextBatch(pc); err != nil {
 				return n, err
@@ -233,26 +232,26 @@ func (c *consumer) readPartition(pc *partitionConsumer, dst []Record, room *int,
 	return n, nil
 }
 
-// releaseAtFileLimit lets go of the segment if files are short. What of a batch is still to be handed over is read again, or is a
-// copy.
+// releaseAtFileLimit releases the segment if the engine is at its limit of open files. The rest of the current batch is
+// either a copy or is read again.
 func (pc *partitionConsumer) releaseAtFileLimit() {
 	switch {
 	case pc.cur == nil || !pc.handle.AtFileLimit():
 	case pc.batch != nil && pc.copied:
-		pc.cur.Close() // it goes on at its offset
+		pc.cur.Close() // the cursor resumes at its offset
 	case pc.next == pc.position || pc.batch == nil:
 		pc.closeCursor()
 	}
 }
 
-// refreshLogHandle goes on in the life that the partition is in. Of what has been read in an earlier one, recovery may have
-// kept less: then reading goes on behind what it kept.
+// refreshLogHandle switches to the partition's current log if it was reopened. If recovery dropped records that were
+// already read, reading continues after the last surviving one.
 func (c *consumer) refreshLogHandle(pc *partitionConsumer) error {
 	handle, err := pc.p.Log()
 	if err != nil || handle == pc.handle {
 		return err
 	}
-	if c.c.Borrow { // records of the last poll may alias it
+	if c.c.Borrow { // records of the last poll may alias the old log
 		pc.retainCursor()
 	}
 	pc.closeCursor()
@@ -261,7 +260,7 @@ func (c *consumer) refreshLogHandle(pc *partitionConsumer) error {
 			c.e.b.Clamped(c.c.Group, pc.tp, pc.position, validEnd)
 			pc.lost.from, pc.lost.to = validEnd, pc.position
 			pc.moveTo(validEnd, -1)
-			pc.seeks++ // what a loop has fetched and not yielded is gone too
+			pc.seeks++ // invalidates records that a loop fetched but has not yielded
 		} else if pc.next > validEnd {
 			pc.moveTo(pc.position, pc.epoch)
 			pc.seeks++
@@ -271,7 +270,7 @@ func (c *consumer) refreshLogHandle(pc *partitionConsumer) error {
 	return nil
 }
 
-// nextBatch goes to the next batch that holds records, if there is one that may be seen.
+// nextBatch loads the next visible batch that holds records, if there is one.
 func (c *consumer) nextBatch(pc *partitionConsumer) error {
 	limit := c.visibleEndOf(pc.handle)
 	for pc.next != limit {
@@ -281,9 +280,9 @@ func (c *consumer) nextBatch(pc *partitionConsumer) error {
 			case pc.checkAlways:
 				pc.cur.Check = log.CheckAlways
 			case c.c.Borrow:
-				pc.cur.Check = log.CheckWithin // see take
+				pc.cur.Check = log.CheckWithin // see loadBatch
 			default:
-				pc.cur.Check = log.CheckLater // see take
+				pc.cur.Check = log.CheckLater // see loadBatch
 			}
 		}
 		b, err := pc.cur.Next(limit)
@@ -301,7 +300,7 @@ func (c *consumer) nextBatch(pc *partitionConsumer) error {
 		if err != nil || pc.batch != nil {
 			return pc.handle.ReadError(err)
 		}
-		if !valid { // the cursor says what is wrong
+		if !valid { // read it again, so that the cursor reports the damage
 			pc.checkAlways = true
 			pc.closeCursor()
 		}
@@ -309,8 +308,8 @@ func (c *consumer) nextBatch(pc *partitionConsumer) error {
 	return nil
 }
 
-// loadBatch makes b the batch that is handed over, at the record that is due; control batches, and aborted ones, are passed
-// over. It reports whether b is right.
+// loadBatch makes b the current batch, positioned at pc.next. It skips control batches and aborted batches. It reports
+// whether b is valid.
 func (c *consumer) loadBatch(pc *partitionConsumer, b batch.Batch, aborted bool) (valid bool, err error) {
 	defer vfs.Catch(vfs.Arm(), pc.cur.File(), &err)
 	if aborted || b.Control() {
@@ -332,13 +331,12 @@ func (c *consumer) loadBatch(pc *partitionConsumer, b batch.Batch, aborted bool)
 	case first && len(b) <= arenaSize:
 		b, pc.callerOwned = c.copyBytes(b), true
 	default:
-		// Also where records are borrowed: to copy and to check it takes less time than to step over its first records
-		// where they are, which waits for memory at each of them.
+		// Copy even with Borrow. Copying and checking is faster than skipping the leading records in place, which misses
+		// the cache at each one.
 		pc.buf = append(pc.buf[:0], b...)
 		b = pc.buf
 	}
-	// A copy is checked, and not what it was made from: it has to be right for ever, and somebody may truncate the file
-	// at any moment.
+	// Check the copy, not the source: the copy must stay valid, and another process may truncate the file at any time.
 	if pc.copied && batch.Check(b) != nil {
 		return false, nil
 	}
@@ -346,18 +344,17 @@ func (c *consumer) loadBatch(pc *partitionConsumer, b batch.Batch, aborted bool)
 	return true, nil
 }
 
-// setBatch makes b the batch that is handed over, from the record that is due.
+// setBatch starts iterating over b at pc.next.
 func (pc *partitionConsumer) setBatch(b batch.Batch) {
 	pc.batch, pc.it = b, b.Iter()
-	if b.Count() == b.LastOffsetDelta()+1 { // no holes
+	if b.Count() == b.LastOffsetDelta()+1 { // no offset gaps
 		for range pc.next - b.BaseOffset() {
 			pc.it.Skip()
 		}
 	}
 }
 
-// loadCompressed makes the batch that is handed over one that was compressed. Its bytes are the track's own from then on, so
-// they are checked before.
+// loadCompressed checks b, decompresses it into pc.buf and makes the result the current batch.
 func (pc *partitionConsumer) loadCompressed(b batch.Batch, decompressor *batch.Decompressor) (valid bool, err error) {
 	if batch.Check(b) != nil {
 		return false, nil
@@ -373,8 +370,8 @@ func (pc *partitionConsumer) loadCompressed(b batch.Batch, decompressor *batch.D
 	return true, nil
 }
 
-// decodeRecords hands over records of the track's batch. Those that are borrowed are in mapped memory, so it is guarded as a
-// whole.
+// decodeRecords decodes records of the current batch into dst. Borrowed records are in mapped memory, so the whole
+// function is guarded against faults.
 func (c *consumer) decodeRecords(pc *partitionConsumer, dst []Record, room *int, first bool) (n int, err error) {
 	defer vfs.Catch(vfs.Arm(), pc.cur.File(), &err)
 	epoch := pc.batch.LeaderEpoch()
@@ -394,7 +391,7 @@ func (c *consumer) decodeRecords(pc *partitionConsumer, dst []Record, room *int,
 		}
 		d := &dst[n]
 		*room -= len(r.Key) + len(r.Value)
-		// Field by field: a whole Record would be made on the stack and copied, a tenth of the time that a poll takes.
+		// Assign field by field: building a Record on the stack and copying it costs a tenth of a poll's time.
 		d.Topic, d.Partition = pc.tp.Topic, pc.tp.Partition
 		d.Key, d.Value, d.Headers = r.Key, r.Value, nil
 		d.Timestamp = time.UnixMilli(r.Timestamp)
@@ -406,16 +403,16 @@ func (c *consumer) decodeRecords(pc *partitionConsumer, dst []Record, room *int,
 		if own {
 			c.copyRecord(d)
 		}
-		n++ // not before: a fault while it is copied leaves it out
+		n++ // only now, so that a fault during the copy omits the record
 		pc.next, pc.nextEpoch = r.Offset+1, epoch
 	}
 	return n, nil
 }
 
-// arenaSize bounds what a kept record keeps alive besides itself: the batch that it was in, or small ones around that.
+// arenaSize bounds the extra memory that a retained record keeps alive: its batch, or neighboring small batches.
 const arenaSize = 64 << 10
 
-// copyRecord copies a record's bytes out of a buffer that is used again.
+// copyRecord copies a record's bytes out of a reused buffer.
 func (c *consumer) copyRecord(r *Record) {
 	r.Key = c.copyBytes(r.Key)
 	r.Value = c.copyBytes(r.Value)
@@ -424,8 +421,7 @@ func (c *consumer) copyRecord(r *Record) {
 	}
 }
 
-// copyBytes gives b memory that is never used again: of its own, or if it is small a part of the arena. nil stays nil and
-// empty stays empty.
+// copyBytes copies b to memory that is never reused. Small slices share an arena. nil stays nil and empty stays empty.
 func (c *consumer) copyBytes(b []byte) []byte {
 	if len(b) == 0 {
 		if b == nil {
@@ -444,7 +440,7 @@ func (c *consumer) copyBytes(b []byte) []byte {
 	return c.arena[n:len(c.arena):len(c.arena)]
 }
 
-// visibleEnd is where a consumer of this visibility and isolation reads up to.
+// visibleEnd returns the offset up to which the consumer's Visibility and Isolation let it read.
 func (c *consumer) visibleEnd(p *broker.Partition) (int64, error) {
 	handle, err := p.Log()
 	if err != nil {
@@ -453,7 +449,7 @@ func (c *consumer) visibleEnd(p *broker.Partition) (int64, error) {
 	return c.visibleEndOf(handle), nil
 }
 
-// visibleEndOf is end in a life of the partition: what is decided in one is not in another.
+// visibleEndOf is visibleEnd for one log handle. A transaction that has ended in one may be open in another.
 func (c *consumer) visibleEndOf(handle *broker.LogHandle) int64 {
 	_, end, durable := handle.Bounds()
 	if c.c.Visibility == Durable {
@@ -465,7 +461,7 @@ func (c *consumer) visibleEndOf(handle *broker.LogHandle) int64 {
 	return end
 }
 
-// bytesAvailable is how many bytes a track has before it.
+// bytesAvailable returns the bytes of log from pc.next on, or 0 if no record there is visible.
 func (c *consumer) bytesAvailable(pc *partitionConsumer) (int64, error) {
 	if err := c.initPosition(pc); err != nil {
 		return 0, err

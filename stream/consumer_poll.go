@@ -28,7 +28,7 @@ func (c *consumer) Poll(ctx context.Context, max int) ([]Record, error) {
 		return c.scratch[:n:n], err
 	}
 	rs := slices.Clone(c.scratch[:n])
-	clear(c.scratch[:n]) // the records are the caller's alone
+	clear(c.scratch[:n]) // keep no reference to the caller's records
 	return rs, err
 }
 
@@ -40,7 +40,7 @@ func (c *consumer) PollInto(ctx context.Context, dst []Record) (int, error) {
 	return c.pollInto(ctx, dst)
 }
 
-// beginPoll waits until no other call polls. A channel and no lock: it is held across a wait.
+// beginPoll acquires c.polling. That is a channel, not a mutex, because it is held while waiting.
 func (c *consumer) beginPoll(ctx context.Context) error {
 	select {
 	case <-c.closing:
@@ -74,7 +74,7 @@ func (c *consumer) endPoll() {
 	<-c.polling
 }
 
-// pollInto is poll that hands over what it returns.
+// pollInto polls, runs the interceptors and advances the positions past the returned records.
 func (c *consumer) pollInto(ctx context.Context, dst []Record) (int, error) {
 	for {
 		n, err := c.poll(ctx, dst, c.c.MaxWait)
@@ -88,8 +88,8 @@ func (c *consumer) pollInto(ctx context.Context, dst []Record) (int, error) {
 	}
 }
 
-// advancePositions makes records that have been read the caller's, and returns how many there are left: interceptors take their
-// time, and what somebody else may have by now is taken out.
+// advancePositions marks the fetched records as delivered and returns how many remain in rs. It drops those of
+// partitions that were lost or repositioned while the interceptors ran.
 func (c *consumer) advancePositions(rs []Record) (n int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -108,9 +108,9 @@ func (c *consumer) advancePositions(rs []Record) (n int) {
 	return n
 }
 
-// loopWait is how long a loop waits at a time.
+// loopWait returns how long each poll of Records and Batches waits.
 func (c *consumer) loopWait() time.Duration {
-	if c.c.MaxWait < 0 { // it would never rest
+	if c.c.MaxWait < 0 { // the loop would spin
 		return defaultMaxWait
 	}
 	return c.c.MaxWait
@@ -125,8 +125,8 @@ func (c *consumer) poll(ctx context.Context, dst []Record, wait time.Duration) (
 		return 0, err
 	}
 	for _, pc := range c.mu.partitions {
-		pc.processing = -1          // who polls again is done with it
-		if pc.next != pc.position { // a loop around this poll has fetched ahead: what it has not yielded is read now
+		pc.processing = -1          // polling again means that the previous records are processed
+		if pc.next != pc.position { // an enclosing loop fetched ahead: read again what it has not yielded
 			pc.moveTo(pc.position, pc.epoch)
 			pc.seeks++
 		}
@@ -147,7 +147,7 @@ func (c *consumer) poll(ctx context.Context, dst []Record, wait time.Duration) (
 	return c.waitForRecords(ctx, dst, wait)
 }
 
-// pollOnce does what the group asks for, and takes what is there: if that is less than MinBytes, only when it is late.
+// pollOnce runs the due group steps and reads the available records. It reads less than MinBytes only if late is set.
 func (c *consumer) pollOnce(ctx context.Context, dst []Record, late bool) (int, error) {
 	if err := c.pollCoordinator(ctx); err != nil {
 		return 0, err
@@ -160,7 +160,7 @@ func (c *consumer) pollOnce(ctx context.Context, dst []Record, late bool) (int, 
 	return n, err
 }
 
-// hasMinBytes reports whether there are MinBytes to read, or something else that a poll returns at once.
+// hasMinBytes reports whether MinBytes are available, or a poll has another reason not to wait.
 func (c *consumer) hasMinBytes() bool {
 	if c.lockToPoll() != nil {
 		return true
@@ -183,13 +183,13 @@ func (c *consumer) hasMinBytes() bool {
 	return sum >= int64(c.c.MinBytes)
 }
 
-// isTransient reports whether err is one of the store of all partitions, which comes back by itself, or a transaction's,
-// which ends: a poll waits for that as for records.
+// isTransient reports whether err clears by itself: the metadata store has failed, or an open transaction holds the
+// offset. A poll waits for that as it does for records.
 func isTransient(err error) bool {
 	return errors.Is(err, kafka.ErrMetaFailed) || errors.Is(err, kafka.ErrUnstableOffset)
 }
 
-// readPartitions takes what is there now from the partitions in turn.
+// readPartitions reads the available records from the partitions in round-robin order.
 func (c *consumer) readPartitions(dst []Record) (int, error) {
 	if err := c.lockToPoll(); err != nil {
 		return 0, err
@@ -205,7 +205,7 @@ func (c *consumer) readPartitions(dst []Record) (int, error) {
 		return 0, kafka.ErrNoSubscription
 	}
 	n, room := 0, c.c.MaxBytes
-	var transientErr error // of partitions that could not be looked at, if there is nothing in the others
+	var transientErr error // returned only if no other partition has records
 	c.runs = c.runs[:0]
 	for i := range partitions {
 		k := (c.mu.nextPartition + i) % len(partitions)
@@ -217,7 +217,7 @@ func (c *consumer) readPartitions(dst []Record) (int, error) {
 		c.runs = append(c.runs, fetchedRun{partitions[k], partitions[k].seeks, m})
 		if isTransient(err) && m == 0 {
 			if !errors.Is(err, kafka.ErrUnstableOffset) {
-				// else there is nothing to be told: it is as if there were no records yet
+				// An unstable offset is not reported: the partition just has no records yet.
 				transientErr = err
 			}
 			continue
@@ -226,8 +226,8 @@ func (c *consumer) readPartitions(dst []Record) (int, error) {
 			return 0, err
 		}
 		if err != nil || n == len(dst) || room <= 0 || n > 0 && c.c.Borrow && partitions[k].handle.AtFileLimit() {
-			// The next poll begins with the next partition, so that a busy one starves nobody; with the one that failed, if
-			// records come first now.
+			// The next poll starts at the next partition, so that a busy one cannot starve the others. After an error it
+			// starts at the failed one, to report the error.
 			c.mu.nextPartition = k + 1
 			if err != nil {
 				c.mu.nextPartition = k
@@ -241,12 +241,12 @@ func (c *consumer) readPartitions(dst []Record) (int, error) {
 	return n, nil
 }
 
-// waitForRecords waits for records for so long. Between registering with the partitions and waiting it looks once more: see
-// broker.watchers.
+// waitForRecords waits up to wait for records. It reads once more between registering with the partitions and blocking,
+// so that no wakeup is lost; see broker.watchers.
 func (c *consumer) waitForRecords(ctx context.Context, dst []Record, wait time.Duration) (int, error) {
 	deadline := time.Now().Add(wait)
 	interval := wait
-	if c.e.o.ReadOnly { // nobody says when another engine appends
+	if c.e.o.ReadOnly { // another engine's appends send no notification
 		interval = min(interval, readOnlyPollInterval)
 	}
 	c.e.b.Wheel().Schedule(&c.waitTimer, interval)
@@ -257,7 +257,7 @@ func (c *consumer) waitForRecords(ctx context.Context, dst []Record, wait time.D
 		watched := c.watchPartitions()
 		n, err := c.pollOnce(ctx, dst, false)
 		if n == 0 && (err == nil || isTransient(err)) {
-			if c.changing.Load() > 0 { // who has woken an earlier poll has not got its turn yet
+			if c.changing.Load() > 0 { // a replaceSubscription that woke an earlier poll is still waiting
 				c.waiter.Wake()
 			}
 			select {
@@ -284,7 +284,7 @@ func (c *consumer) waitForRecords(ctx context.Context, dst []Record, wait time.D
 	}
 }
 
-// readOnlyPollInterval is the time between two looks for what another engine has appended.
+// readOnlyPollInterval is how often a waiting poll checks for another engine's appends.
 const readOnlyPollInterval = 50 * time.Millisecond
 
 // watchPartitions registers with the assigned partitions.
@@ -322,20 +322,20 @@ func (c *consumer) Records(ctx context.Context) iter.Seq2[Record, error] {
 	}
 }
 
-// loopEnds reports whether an error is the last one of a loop.
+// loopEnds reports whether err ends a Records or Batches loop.
 func loopEnds(ctx context.Context, err error) bool {
 	return ctx.Err() != nil || errors.Is(err, kafka.ErrClosed) || errors.Is(err, kafka.ErrNoSubscription) ||
 		kafka.IsFatal(err)
 }
 
-// fetchedRun is a number of records that were fetched one after the other from a track, whose position had been set so often.
+// fetchedRun describes n consecutive records fetched from one partition, with its seek count at that time.
 type fetchedRun struct {
 	pc    *partitionConsumer
 	seeks int
 	n     int
 }
 
-// fetch is PollInto that hands nothing over. shown are the records as they are to be yielded.
+// fetch is like PollInto but does not advance the positions. intercepted holds the records to yield.
 func (c *consumer) fetch(ctx context.Context, dst []Record) (runs []fetchedRun, intercepted []Record, err error) {
 	if err := c.beginPoll(ctx); err != nil {
 		return nil, nil, err
@@ -345,13 +345,14 @@ func (c *consumer) fetch(ctx context.Context, dst []Record) (runs []fetchedRun, 
 	return slices.Clone(c.runs), c.interceptCopy(dst[:n]), err
 }
 
-// isCurrentRun reports whether what was fetched in a run is still what its partition gives next; c.mu is held.
+// isCurrentRun reports whether the run's partition is still assigned and has not been repositioned; c.mu is held.
 func (c *consumer) isCurrentRun(r fetchedRun) bool {
 	return c.mu.byTP[r.pc.tp] == r.pc && r.pc.seeks == r.seeks
 }
 
-// yieldRecords yields fetched records and reports whether the loop goes on. Before each one its position moves behind it,
-// so that a commit in the loop body covers it and nothing later. What is not yielded in the end is read again.
+// yieldRecords yields fetched records and reports whether the loop continues. The position moves past each record just
+// before it is yielded, so a commit in the loop body covers it and nothing later. Records that are not yielded are read
+// again.
 func (c *consumer) yieldRecords(rs, intercepted []Record, runs []fetchedRun, yield func(Record, error) bool) bool {
 	defer c.rewind(runs)
 	for _, r := range runs {
@@ -359,8 +360,8 @@ func (c *consumer) yieldRecords(rs, intercepted []Record, runs []fetchedRun, yie
 		rs, intercepted = rs[r.n:], intercepted[r.n:]
 		for i := range fetched {
 			c.mu.Lock()
-			// The body may have moved the position, paused the partition or given it up: then nothing more of it is yielded.
-			// Nor when the group waits for the consumer to join again.
+			// Stop this run if the loop body repositioned, paused or unassigned the partition, or if the group is waiting for
+			// the consumer to rejoin.
 			if !c.isCurrentRun(r) || !r.pc.fetchable() || c.mu.member.state == memberStable && c.rebalanceNotified.Load() {
 				c.mu.Unlock()
 				break
@@ -381,13 +382,13 @@ func (c *consumer) yieldRecords(rs, intercepted []Record, runs []fetchedRun, yie
 	return true
 }
 
-// rewind goes back to what has not been yielded.
+// rewind moves each partition back to its first record that was not yielded.
 func (c *consumer) rewind(runs []fetchedRun) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, r := range runs {
 		if c.isCurrentRun(r) && r.pc.next != r.pc.position {
-			if c.c.Borrow { // what has been yielded is the caller's until the next poll
+			if c.c.Borrow { // yielded records stay valid until the next poll
 				r.pc.retainCursor()
 			}
 			r.pc.moveTo(r.pc.position, r.pc.epoch)
@@ -413,9 +414,11 @@ func (c *consumer) Batches(ctx context.Context, max int, wait time.Duration) ite
 	}
 }
 
-// fetchBatch fetches as many records as there is room for, and waits for more for so long after the first. What has been
-// fetched when something goes wrong is returned with the error.
-func (c *consumer) fetchBatch(ctx context.Context, dst []Record, wait time.Duration) (runs []fetchedRun, intercepted []Record, err error) {
+// fetchBatch fills dst, waiting up to wait after the first record. Records fetched before an error are returned with
+// it.
+func (c *consumer) fetchBatch(
+	ctx context.Context, dst []Record, wait time.Duration,
+) (runs []fetchedRun, intercepted []Record, err error) {
 	if err := c.beginPoll(ctx); err != nil {
 		return nil, nil, err
 	}
@@ -426,7 +429,7 @@ func (c *consumer) fetchBatch(ctx context.Context, dst []Record, wait time.Durat
 	}
 	runs = slices.Clone(c.runs)
 	deadline := time.Now().Add(wait)
-	for n < len(dst) && !c.c.Borrow { // what is borrowed lasts until the next fetch
+	for n < len(dst) && !c.c.Borrow { // another fetch would invalidate borrowed records
 		left := time.Until(deadline)
 		if left <= 0 {
 			break
@@ -444,8 +447,8 @@ func (c *consumer) fetchBatch(ctx context.Context, dst []Record, wait time.Durat
 	return runs, c.interceptCopy(dst[:n]), nil
 }
 
-// yieldBatch yields what has been fetched and is still what the partitions give next, and reports whether the loop
-// goes on. Positions move behind it before, so that a commit in the loop body covers it.
+// yieldBatch yields the records of all current runs as one slice and reports whether the loop continues. The positions
+// advance first, so a commit in the loop body covers the slice.
 func (c *consumer) yieldBatch(rs, intercepted []Record, runs []fetchedRun, yield func([]Record, error) bool) bool {
 	defer c.rewind(runs)
 	var out []Record
@@ -480,19 +483,18 @@ func (c *consumer) yieldBatch(rs, intercepted []Record, runs []fetchedRun, yield
 	return true
 }
 
-// ConsumerInterceptor sees a consumer's records and commits on their way (interceptor.classes). A panic in it is
-// contained and logged.
+// ConsumerInterceptor observes a consumer's records and commits (interceptor.classes). A panic in it is recovered and
+// logged.
 type ConsumerInterceptor interface {
-	// OnConsume is called by the goroutine that polls with the records that a poll is about to return, or Records and
-	// Batches about to yield. They may be changed, but not the bytes that they point to; automatic commits cover what was
-	// read. What a loop was shown and did not come to yield is shown again when it is read again. It must not poll.
+	// OnConsume is called on the polling goroutine with the records that a poll is about to return, or Records and
+	// Batches to yield. It may modify the records but not the bytes that they point to; automatic commits use the
+	// original offsets. Records that a loop did not yield are passed again when they are read again. It must not poll.
 	OnConsume(rs []Record)
 	// OnCommit is called with offsets that have been committed.
 	OnCommit(o Offsets)
 }
 
-// interceptCopy is what the interceptors make of records that a loop is about to yield: the position follows the records
-// themselves.
+// interceptCopy runs the interceptors on a copy of rs, because loops take their positions from the originals.
 func (c *consumer) interceptCopy(rs []Record) []Record {
 	if len(rs) == 0 || len(c.c.Interceptors) == 0 {
 		return rs
@@ -502,7 +504,7 @@ func (c *consumer) interceptCopy(rs []Record) []Record {
 	return rs
 }
 
-// interceptConsume tells the interceptors of records.
+// interceptConsume calls OnConsume of each interceptor.
 func (c *consumer) interceptConsume(rs []Record) {
 	if len(c.c.Interceptors) == 0 {
 		return

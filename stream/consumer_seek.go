@@ -26,7 +26,7 @@ func (c *consumer) Seek(tp TopicPartition, offset int64) error {
 	return nil
 }
 
-// seekAll moves tracks to where fn says.
+// seekAll moves each selected partition to the offset that fn returns. If fn fails, none moves.
 func (c *consumer) seekAll(tps []TopicPartition, fn func(p *broker.Partition) (int64, error)) error {
 	if err := c.lockIfOpen(); err != nil {
 		return err

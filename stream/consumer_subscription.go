@@ -11,14 +11,14 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// subscription is what the assignment follows.
+// subscription is a list of topics or a pattern, from which the assignment is derived.
 type subscription struct {
 	topics  []string
-	pattern *regexp.Regexp   // of the whole name
-	since   map[string]int64 // by topic, or by pattern: after which change of the topics somebody has subscribed to it
+	pattern *regexp.Regexp   // matches the whole name
+	since   map[string]int64 // by topic or pattern: the broker's topic change counter when it was subscribed to
 }
 
-// inheritSince makes s the subscription after old: what was subscribed to before has been so since then.
+// inheritSince fills s.since. Entries that are also in old keep their value, and new ones get now.
 func (s *subscription) inheritSince(old *subscription, now int64) {
 	s.since = map[string]int64{}
 	for _, key := range s.keys() {
@@ -37,7 +37,7 @@ func (s *subscription) keys() []string {
 	return s.topics
 }
 
-// subscribedSince says since when topics, which match, are.
+// subscribedSince returns the since value of each topic. All must match the subscription.
 func (s *subscription) subscribedSince(topics []string) map[string]int64 {
 	since := make(map[string]int64, len(topics))
 	for _, t := range topics {
@@ -110,8 +110,8 @@ func (c *consumer) subscribe(s subscription) (err error) {
 	return nil
 }
 
-// subscribeInGroup makes the subscription, and takes the first steps in the group, so that a member that has nobody to
-// wait for has its assignment. The rest is done by polls.
+// subscribeInGroup sets the subscription and runs the first group steps, so a member that need not wait for others has
+// its assignment on return. Polls do the rest.
 func (c *consumer) subscribeInGroup(s subscription) error {
 	if err := c.commitBeforeRevoke(context.Background()); err != nil {
 		return err
@@ -120,11 +120,11 @@ func (c *consumer) subscribeInGroup(s subscription) error {
 		return err
 	}
 	if c.mu.member.state == memberUnjoined {
-		c.setAssignment(nil) // of Assign
+		c.setAssignment(nil) // drop a manual assignment
 	}
 	s.inheritSince(&c.mu.sub, c.e.b.Changes())
 	c.mu.sub = s
-	for _, pc := range c.mu.partitions { // it keeps them until the group has a new assignment
+	for _, pc := range c.mu.partitions { // they stay assigned until the next rebalance
 		pc.unsubscribed = !s.matches(pc.tp.Topic)
 	}
 	c.mu.member.needsRejoin = true
@@ -136,12 +136,12 @@ func (c *consumer) subscribeInGroup(s subscription) error {
 	select {
 	case c.polling <- struct{}{}:
 	default:
-		return nil // a poll that is running does it
+		return nil // the running poll joins
 	}
 	defer c.endPoll()
 	if err := c.pollCoordinator(context.Background()); err != nil {
 		var late *PollTimeoutError
-		if errors.As(err, &late) { // for the next poll, which is to hear of it
+		if errors.As(err, &late) { // the next poll must report it
 			c.mu.Lock()
 			c.mu.member.evicted = late
 			c.mu.Unlock()
@@ -151,10 +151,10 @@ func (c *consumer) subscribeInGroup(s subscription) error {
 	return nil
 }
 
-// refreshAssignment brings the assignment up to date with the topics that the subscription means. A partition that is found later
-// than the subscription is read from its first record: it was made meanwhile.
+// refreshAssignment assigns all subscribed partitions to a consumer without a group. A partition created after the
+// subscription is read from its first record. c.mu is held.
 func (c *consumer) refreshAssignment(first bool) error {
-	changes := c.e.b.Changes() // before the topics: one that is missed now is seen next time
+	changes := c.e.b.Changes() // read before the topics, so that a concurrent change is seen next time
 	if c.mu.sub.empty() || !first && changes == c.mu.changes {
 		return nil
 	}
@@ -177,7 +177,7 @@ func (c *consumer) refreshAssignment(first bool) error {
 	return nil
 }
 
-// replaceSubscription puts another subscription, or assignment, in the place of the one that there is. A poll that waits ends.
+// replaceSubscription leaves the group and replaces the subscription and the assignment. A waiting poll returns.
 func (c *consumer) replaceSubscription(s subscription, ps []*broker.Partition) error {
 	if err := c.commitQueue.checkNotInCallback(); err != nil {
 		return err
@@ -193,7 +193,6 @@ func (c *consumer) replaceSubscription(s subscription, ps []*broker.Partition) e
 			return kafka.ErrClosed
 		}
 	}
-	// What is given up is committed first.
 	if err := c.commitBeforeRevoke(context.Background()); err != nil {
 		return err
 	}
@@ -214,7 +213,7 @@ func (c *consumer) replaceSubscription(s subscription, ps []*broker.Partition) e
 	return nil
 }
 
-// subscribedTopics is what the subscription means now, in order; c.mu is held.
+// subscribedTopics returns the sorted topics that the subscription currently covers; c.mu is held.
 func (c *consumer) subscribedTopics() []string {
 	topics := slices.Clone(c.mu.sub.topics)
 	if c.mu.sub.pattern != nil {
@@ -247,7 +246,7 @@ func (c *consumer) Assign(tps ...TopicPartition) error {
 	return c.replaceSubscription(subscription{}, ps)
 }
 
-// setAssignment makes ps the assignment; what stays keeps its position.
+// setAssignment replaces the assignment with ps. Partitions that stay keep their positions. c.mu is held.
 func (c *consumer) setAssignment(ps []*broker.Partition) {
 	old := c.mu.byTP
 	c.mu.byTP = make(map[TopicPartition]*partitionConsumer, len(ps))
@@ -268,7 +267,7 @@ func (c *consumer) setAssignment(ps []*broker.Partition) {
 		if c.mu.byTP[tp] == pc {
 			continue
 		}
-		if c.c.Borrow { // what was borrowed stays until the next poll
+		if c.c.Borrow { // borrowed records stay valid until the next poll
 			pc.retainCursor()
 			c.mu.unassigned = append(c.mu.unassigned, pc)
 		}
@@ -278,7 +277,7 @@ func (c *consumer) setAssignment(ps []*broker.Partition) {
 	c.waiter.Wake()
 }
 
-// releaseUnassigned lets go of what has been lent to the caller; c.mu is held.
+// releaseUnassigned closes the cursors that removed partitions kept open for borrowed records; c.mu is held.
 func (c *consumer) releaseUnassigned() {
 	for _, pc := range c.mu.unassigned {
 		pc.closeCursor()
@@ -304,7 +303,7 @@ func (c *consumer) assignedPartition(tp TopicPartition) (*partitionConsumer, err
 	return pc, nil
 }
 
-// selectPartitions returns the tracks of tps, all if there are none; c.mu is held.
+// selectPartitions looks up tps in the assignment, or returns all of it if tps is empty; c.mu is held.
 func (c *consumer) selectPartitions(tps []TopicPartition) ([]*partitionConsumer, error) {
 	if len(tps) == 0 {
 		return slices.Clone(c.mu.partitions), nil

@@ -71,9 +71,9 @@ func (a admin) Explain(ctx context.Context, name string) ([]Explanation, error) 
 	return out, nil
 }
 
-// consumerSnapshot is what a consumer of this process knows of itself.
+// consumerSnapshot is the state of a local consumer, as Explain needs it.
 type consumerSnapshot struct {
-	lastPoll   time.Time // zero: a poll is running, or it is not watched
+	lastPoll   time.Time // zero if a poll is running or the poll timer has not started
 	limit      time.Duration
 	partitions map[TopicPartition]partitionSnapshot
 }
@@ -88,7 +88,7 @@ type partitionSnapshot struct {
 	readCommitted bool
 }
 
-// explainSnapshot is what Explain asks the consumer. Without a member id it has chosen its partitions itself.
+// explainSnapshot returns the consumer's state. memberID is empty if it uses Assign.
 func (c *consumer) explainSnapshot() (memberID string, v consumerSnapshot) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -104,7 +104,7 @@ func (c *consumer) explainSnapshot() (memberID string, v consumerSnapshot) {
 	return c.mu.member.id, v
 }
 
-// explainer says what is the matter with the partitions of one group.
+// explainer diagnoses the partitions of one group.
 type explainer struct {
 	e          *Engine
 	d          group.Description
@@ -112,11 +112,11 @@ type explainer struct {
 	committed  map[TopicPartition]int64
 	snapshots  map[string]consumerSnapshot // by member id
 	owners     map[TopicPartition][]group.MemberDescription
-	standalone map[TopicPartition][]consumerSnapshot // of consumers that are no members
+	standalone map[TopicPartition][]consumerSnapshot // consumers that are not members
 }
 
-// explain explains one partition, once for each who has it: the first cause that is there, beginning with what stops
-// everything.
+// explain returns one explanation for each owner of a partition. It gives the first cause that applies, most severe
+// first.
 func (x *explainer) explain(tp TopicPartition, p *broker.Partition) (out []Explanation) {
 	say := func(member, text string) { out = append(out, Explanation{tp, member, text}) }
 	if p == nil {
@@ -159,7 +159,7 @@ func (x *explainer) explain(tp TopicPartition, p *broker.Partition) (out []Expla
 	return out
 }
 
-// explainMember explains a partition that a member has.
+// explainMember explains a partition that is assigned to a member.
 func (x *explainer) explainMember(p *broker.Partition, m group.MemberDescription) string {
 	v, here := x.snapshots[m.ID]
 	switch {
@@ -174,7 +174,7 @@ func (x *explainer) explainMember(p *broker.Partition, m group.MemberDescription
 	return x.explainConsumer(p, "member "+m.ID, v)
 }
 
-// explainConsumer explains a partition that a consumer of this process has.
+// explainConsumer explains a partition that is assigned to a local consumer.
 func (x *explainer) explainConsumer(p *broker.Partition, subject string, v consumerSnapshot) string {
 	t := v.partitions[p.TopicPartition()]
 	at := t.position
@@ -210,7 +210,7 @@ func (x *explainer) explainConsumer(p *broker.Partition, subject string, v consu
 	return fmt.Sprintf("%s is reading at offset %d; %s", subject, at, backlog)
 }
 
-// lastStableOffset is where readers of committed records have to stop.
+// lastStableOffset returns the offset at which ReadCommitted consumers stop.
 func (x *explainer) lastStableOffset(p *broker.Partition) int64 {
 	handle, err := p.Log()
 	if err != nil {
@@ -219,7 +219,7 @@ func (x *explainer) lastStableOffset(p *broker.Partition) int64 {
 	return handle.LastStableOffset()
 }
 
-// blockingTxn says which transaction a reader of committed records waits for.
+// blockingTxn describes the transaction that a ReadCommitted consumer waits for, or returns "".
 func (x *explainer) blockingTxn(p *broker.Partition, at int64) string {
 	t, id, ok := x.e.b.OldestTxn(p)
 	if !ok || at > t.First {
@@ -232,7 +232,7 @@ func (x *explainer) blockingTxn(p *broker.Partition, at int64) string {
 		t.First, id, t.ProducerID, t.Epoch, time.Duration(x.e.b.NowMillis()-t.Time)*time.Millisecond)
 }
 
-// explainRebalance says whom a rebalance waits for.
+// explainRebalance names the members that a rebalance waits for, or returns "".
 func (x *explainer) explainRebalance() string {
 	switch x.d.State {
 	case group.PreparingRebalance:
@@ -247,7 +247,8 @@ func (x *explainer) explainRebalance() string {
 		}
 		return "a rebalance waits for " + strings.Join(waits, " and ") + " to give up what it has"
 	case group.CompletingRebalance:
-		return fmt.Sprintf("a rebalance waits for the assignment by leader %s%s", x.d.Leader, x.lastPollText(x.snapshots[x.d.Leader]))
+		return fmt.Sprintf("a rebalance waits for the assignment by leader %s%s",
+			x.d.Leader, x.lastPollText(x.snapshots[x.d.Leader]))
 	}
 	return ""
 }
@@ -260,7 +261,7 @@ func (x *explainer) lastPollText(v consumerSnapshot) string {
 	return fmt.Sprintf(" (last poll %v ago, limit %v)", x.now.Sub(v.lastPoll).Round(time.Millisecond), v.limit)
 }
 
-// committedOrZero is where a member would begin: the committed offset, or the log start.
+// committedOrZero returns where a member would start: the committed offset, or 0 for the log start.
 func (x *explainer) committedOrZero(p *broker.Partition) int64 {
 	if o, ok := x.committed[p.TopicPartition()]; ok {
 		return o
@@ -270,7 +271,7 @@ func (x *explainer) committedOrZero(p *broker.Partition) int64 {
 
 const caughtUp = "caught up"
 
-// backlog says what lies behind an offset.
+// backlog describes the lag at an offset.
 func (x *explainer) backlog(p *broker.Partition, at int64) string {
 	_, end, _, err := p.Bounds()
 	if err != nil {

@@ -6,14 +6,14 @@ import (
 	"sync/atomic"
 )
 
-// isThis reports whether g is this goroutine.
+// isThis reports whether g holds the id of the calling goroutine.
 func isThis(g *atomic.Int64) bool {
 	n := g.Load()
 	return n != 0 && n == goroutine()
 }
 
-// goroutine is the number of this goroutine, which a stack trace begins with: "goroutine 7 [". Only calls from within a
-// callback need it, to be told from those of others.
+// goroutine returns the id of the calling goroutine, parsed from its stack trace: "goroutine 7 [". It serves only to
+// tell calls made inside a callback from calls by other goroutines.
 func goroutine() (n int64) {
 	var buf [32]byte
 	_, _ = fmt.Sscanf(string(buf[:runtime.Stack(buf[:], false)]), "goroutine %d", &n)

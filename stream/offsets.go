@@ -12,8 +12,7 @@ func (at OffsetMetadata) toCommit(p *broker.Partition) broker.Commit {
 	return broker.Commit{Partition: p, Offset: at.Offset, LeaderEpoch: at.LeaderEpoch, Metadata: at.Metadata}
 }
 
-// commitsAs finds the partitions of offsets that somebody commits; if that is a consumer of this engine, it has to have
-// them.
+// commitsAs resolves offsets committed on behalf of g. If g is a local member, the partitions must be assigned to it.
 func (e *Engine) commitsAs(g GroupMetadata, o Offsets) ([]broker.Commit, error) {
 	if g.MemberID != "" {
 		for _, c := range e.consumers(g.Group) {
@@ -26,7 +25,7 @@ func (e *Engine) commitsAs(g GroupMetadata, o Offsets) ([]broker.Commit, error) 
 	return e.resolveCommits(o)
 }
 
-// resolveCommits finds the partitions of offsets.
+// resolveCommits looks up the partition of each offset.
 func (e *Engine) resolveCommits(o Offsets) ([]broker.Commit, error) {
 	cs := make([]broker.Commit, 0, len(o))
 	for tp, at := range o {
@@ -39,8 +38,8 @@ func (e *Engine) resolveCommits(o Offsets) ([]broker.Commit, error) {
 	return cs, nil
 }
 
-// fenced reports whether a commit was refused since the member is not, or not any more, of the group's generation, or
-// has not got the partition.
+// fenced reports whether a commit was rejected because the member is not in the group's current generation or does not
+// own the partition.
 func fenced(err error) bool {
 	for _, e := range []error{
 		kafka.ErrRebalance, kafka.ErrUnknownMember, kafka.ErrIllegalGeneration, kafka.ErrFenced, kafka.ErrNotAssigned,
@@ -52,7 +51,7 @@ func fenced(err error) bool {
 	return false
 }
 
-// lag is what lies between a position and an end for a reader of this isolation.
+// lag returns the lag between offsets at and end for a reader with isolation i.
 func (e *Engine) lag(p *broker.Partition, at, end int64, i Isolation) (Lag, error) {
 	start, _, _, err := p.Bounds()
 	if err != nil {

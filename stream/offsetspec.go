@@ -2,7 +2,7 @@ package stream
 
 import "time"
 
-// OffsetSpec is a place in a log. The zero value is the log start.
+// OffsetSpec describes a position in a log. The zero value is the log start.
 type OffsetSpec struct {
 	kind offsetKind
 	n    int64
@@ -25,18 +25,18 @@ func ToStart() OffsetSpec { return OffsetSpec{} }
 // ToEnd is the log end.
 func ToEnd() OffsetSpec { return OffsetSpec{kind: specEnd} }
 
-// ToOffset is an offset.
+// ToOffset is the given offset.
 func ToOffset(offset int64) OffsetSpec { return OffsetSpec{kind: specOffset, n: offset} }
 
 // ToTime is the first record at or after t, or the log end.
 func ToTime(t time.Time) OffsetSpec { return OffsetSpec{kind: specTime, t: t} }
 
-// ToShift is so many offsets behind the committed one, or before it if it is negative; without one, behind the log
+// ToShift is the committed offset plus by, which may be negative. Without a committed offset it counts from the log
 // start.
 func ToShift(by int64) OffsetSpec { return OffsetSpec{kind: specShift, n: by} }
 
-// Resolve finds the place in a log from start to end, in which a group has committed an offset (-1: none). What lies
-// outside becomes the start or the end. atTime finds the first record at or after a time.
+// Resolve returns the offset that s describes, clamped to the log's start and end. committed is the group's committed
+// offset, or -1. atTime finds the first record at or after a time.
 func (s OffsetSpec) Resolve(
 	committed, start, end int64, atTime func(t time.Time) (offset int64, ok bool, err error),
 ) (int64, error) {

@@ -10,15 +10,16 @@ import (
 	"github.com/runnelmq/runnel/internal/wheel"
 )
 
-// Process runs consume, transform, produce, so that each record that is read has its effect once: fn gets up to
-// ProcessConfig.MaxRecords records and sends what becomes of them by tx, and both, and where the group stands then, are
-// committed together. It returns when ctx ends (its error), the engine or the id is taken over (ErrClosed, ErrFenced),
-// or with what cannot be helped: an error of fn, or of a partition that is damaged. Every other error, a rebalance and
-// a transaction that took too long among them, aborts the transaction, and the same records, or those that the member
-// has then, are read again; so is an error of fn that IsRetriable.
+// Process runs an exactly-once consume-transform-produce loop. fn receives up to ProcessConfig.MaxRecords records and
+// sends its output through tx. The output and the group's offsets are committed in one transaction.
 //
-// The consumer reads committed records, and commits nothing by itself. Several programs or goroutines share the work
-// with one Group, each with a TransactionalID of its own.
+// Process returns when ctx ends (its error), the engine closes (ErrClosed), another producer takes the transactional id
+// (ErrFenced), or an error is permanent, such as an error from fn or a damaged partition. Any other error aborts the
+// transaction, and the records of the partitions that the member still owns are read again. That includes a rebalance,
+// a transaction timeout, and an error from fn for which IsRetriable is true.
+//
+// The consumer uses ReadCommitted and ManualCommit. To share the work, several programs or goroutines use one Group,
+// each with its own TransactionalID.
 func (e *Engine) Process(
 	ctx context.Context, c ProcessConfig, fn func(ctx context.Context, tx Txn, rs []Record) error,
 ) (err error) {
@@ -44,7 +45,7 @@ func (e *Engine) Process(
 	}
 }
 
-// Validate reports all faults at once; they match ErrInvalidConfig.
+// Validate reports all invalid settings at once. The error matches ErrInvalidConfig.
 func (c *ProcessConfig) Validate() error {
 	errs := []error{c.Producer.Validate(), c.Consumer.Validate()}
 	if c.Producer.TransactionalID == "" {
@@ -65,11 +66,11 @@ type process struct {
 	max      int
 	fn       func(ctx context.Context, tx Txn, rs []Record) error
 	p        *producer
-	c        *consumer // nil: not made yet
-	failures int       // that have failed, one after the other
+	c        *consumer // nil until created
+	failures int       // consecutive failures
 }
 
-// close ends the producer, and with it a transaction that is open, and the consumer.
+// close closes the producer, which ends any open transaction, and then the consumer.
 func (x *process) close(ctx context.Context) error {
 	ctx, cancel := x.closeContext(ctx)
 	defer cancel()
@@ -80,7 +81,7 @@ func (x *process) close(ctx context.Context) error {
 	return err
 }
 
-// closeContext is a context for what has to be done even if ctx has ended, up to Options.CloseTimeout.
+// closeContext returns a context that outlives ctx and ends after Options.CloseTimeout.
 func (x *process) closeContext(ctx context.Context) (context.Context, func()) {
 	ctx, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	timeout := wheel.NewTimer(func() { cancel(fmt.Errorf("%w: Options.CloseTimeout has passed", kafka.ErrTimeout)) })
@@ -91,7 +92,7 @@ func (x *process) closeContext(ctx context.Context) (context.Context, func()) {
 	}
 }
 
-// runOnce is one transaction, or what keeps one from being begun. Its error ends the loop.
+// runOnce polls and processes the records in one transaction. An error ends the loop.
 func (x *process) runOnce(ctx context.Context) error {
 	rs, err := x.c.Poll(ctx, x.max)
 	if err != nil {
@@ -100,7 +101,7 @@ func (x *process) runOnce(ctx context.Context) error {
 	if len(rs) == 0 {
 		return nil
 	}
-	from, to := offsetRanges(rs) // not later: rs is fn's
+	from, to := offsetRanges(rs) // before fn can modify rs
 	tx, err := x.beginTxn(ctx)
 	if err != nil {
 		x.seekBack(from)
@@ -120,7 +121,7 @@ func (x *process) runOnce(ctx context.Context) error {
 	return x.retryOrFail(ctx, err)
 }
 
-// offsetRanges returns the positions before records and behind them.
+// offsetRanges returns each partition's position before and after rs.
 func offsetRanges(rs []Record) (from map[TopicPartition]int64, to Offsets) {
 	from, to = map[TopicPartition]int64{}, Offsets{}
 	for i := range rs {
@@ -141,7 +142,7 @@ func (x *process) beginTxn(ctx context.Context) (*transaction, error) {
 	return tx.(*transaction), nil
 }
 
-// handlePollError goes on after an error of a poll, if it can be.
+// handlePollError returns nil if the loop can continue after a failed poll.
 func (x *process) handlePollError(ctx context.Context, err error) error {
 	var late *PollTimeoutError
 	var failed *PartitionError
@@ -167,7 +168,7 @@ func (processTxn) Abort(context.Context) error {
 	return fmt.Errorf("Abort inside Process; return an error instead: %w", kafka.ErrUnsupported)
 }
 
-// transform calls fn, and makes where the group stands behind rs part of the transaction.
+// transform calls fn and adds the offsets after rs to the transaction.
 func (x *process) transform(ctx context.Context, tx *transaction, rs []Record, to Offsets) error {
 	if err := x.fn(ctx, processTxn{tx}, rs); err != nil {
 		return err
@@ -182,7 +183,7 @@ func (x *process) transform(ctx context.Context, tx *transaction, rs []Record, t
 	return tx.sendOffsets(ctx, id.Identity, cs, func(id *group.Identity) bool { return x.c.advanceGeneration(id, cs) })
 }
 
-// commitTxn commits, and finds out whether it has if that is not known.
+// commitTxn commits, and retries until the outcome is known.
 func (x *process) commitTxn(ctx context.Context, tx *transaction) error {
 	err := tx.Commit(ctx)
 	for !NeedsAbort(err) && (errors.Is(err, kafka.ErrOutcomeUnknown) || errors.Is(err, kafka.ErrMetaFailed)) {
@@ -194,8 +195,7 @@ func (x *process) commitTxn(ctx context.Context, tx *transaction) error {
 	return err
 }
 
-// abortTxn aborts. What the store cannot be told now is told when it works again. If ctx ends, closing the producer does
-// the rest.
+// abortTxn aborts, and retries while the metadata store is down. If ctx ends, closing the producer finishes the abort.
 func (x *process) abortTxn(ctx context.Context, tx *transaction) error {
 	err := tx.Abort(ctx)
 	for ctx.Err() == nil && (IsRetriable(err) || errors.Is(err, kafka.ErrOutcomeUnknown)) {
@@ -204,20 +204,20 @@ func (x *process) abortTxn(ctx context.Context, tx *transaction) error {
 		}
 		err = tx.Abort(ctx)
 	}
-	if ctx.Err() != nil || errors.Is(err, kafka.ErrTxnDone) { // the engine's Close has done it
+	if ctx.Err() != nil || errors.Is(err, kafka.ErrTxnDone) { // the engine's Close aborted it
 		return nil
 	}
 	return err
 }
 
-// seekBack goes back in the partitions that are still the member's.
+// seekBack rewinds the partitions that the member still owns.
 func (x *process) seekBack(from map[TopicPartition]int64) {
 	for tp, offset := range from {
-		_ = x.c.Seek(tp, offset) // whoever has it now begins at the committed offset
+		_ = x.c.Seek(tp, offset) // if the partition has moved, its new owner starts at the committed offset
 	}
 }
 
-// retryOrFail waits before the next try, and returns the error if there is not to be one.
+// retryOrFail backs off before the next attempt, or returns the error if it is permanent.
 func (x *process) retryOrFail(ctx context.Context, err error) error {
 	switch {
 	case ctx.Err() != nil:
@@ -229,7 +229,7 @@ func (x *process) retryOrFail(ctx context.Context, err error) error {
 	return x.backOff(ctx)
 }
 
-// canRetryProcess reports whether it may help to do the same again.
+// canRetryProcess reports whether a new transaction may succeed after err.
 func canRetryProcess(err error) bool {
 	if IsFatal(err) {
 		return false
@@ -242,11 +242,11 @@ func canRetryProcess(err error) bool {
 			return false
 		}
 	}
-	// of a record, which has been aborted
+	// An unknown outcome here is that of a record, and its transaction has been aborted.
 	return IsRetriable(err) || NeedsAbort(err) || fenced(err) || errors.Is(err, kafka.ErrOutcomeUnknown)
 }
 
-// backOff waits a little, longer each time that something fails.
+// backOff waits before a retry, longer after each consecutive failure.
 func (x *process) backOff(ctx context.Context) error {
 	over := make(chan struct{})
 	t := wheel.NewTimer(func() { close(over) })
@@ -267,5 +267,5 @@ func (x *process) backOff(ctx context.Context) error {
 type ProcessConfig struct {
 	Producer   ProducerConfig
 	Consumer   ConsumerConfig
-	MaxRecords int // of one transaction; 0: 500
+	MaxRecords int // per transaction; the default is 500
 }
