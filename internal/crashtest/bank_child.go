@@ -5,10 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"hash/fnv"
-	"io"
 	"math/rand/v2"
 	"strconv"
-	"strings"
 	"sync"
 	"time"
 
@@ -90,21 +88,11 @@ func parseBalance(r *stream.Record) (account int, balance, number int64, err err
 	return account, balance, number, nil
 }
 
-// A bankChild is the process that is killed: it opens a directory, asks for transfers and makes them, and writes a line
-// about what it knows to be committed:
-//
-//	ready                      the engine is open
-//	commit BRANCH OFFSET       the transfers before this offset have been made
-//	done                       nothing follows
-//	error TEXT                 something was not as promised, or the disk is gone
+// A bankChild runs BankWorkload. Its line "commit BRANCH OFFSET" means that the transfers before OFFSET are applied.
 type bankChild struct {
-	eng   *stream.Engine
-	asked [bankBranches]int64 // the last transfer of each
-	out   struct {
-		sync.Mutex
-		w io.Writer
-	}
-	mu struct {
+	*child
+	asked [bankBranches]int64 // the last transfer requested in each branch
+	mu    struct {
 		sync.Mutex
 		r    *rand.Rand
 		made [bankBranches]int64
@@ -112,36 +100,22 @@ type bankChild struct {
 	all chan struct{} // closed when nothing is left to be done
 }
 
-// RunBankChild is the child's whole life but for the end.
-func RunBankChild(dir string, seed uint64, round int, out io.Writer) error {
-	c := &bankChild{all: make(chan struct{})}
-	c.mu.r = random(seed, uint64(round))
-	c.out.w = out
-	err := c.run(dir, between(c.mu.r, 5, 60), chance(c.mu.r, 0.3))
-	if err != nil {
-		c.line("error %v", strings.ReplaceAll(err.Error(), "\n", "; "))
-	}
-	return err
-}
-
-func (c *bankChild) line(format string, args ...any) {
-	c.out.Lock()
-	defer c.out.Unlock()
-	fmt.Fprintf(c.out.w, format+"\n", args...)
-}
-
-func (c *bankChild) run(dir string, count int, closes bool) error {
+// BankWorkload requests transfers and applies them in transactions. The total must not change, and every transfer must
+// be applied exactly once. (D1, D5, E5)
+func BankWorkload(base *child, r *rand.Rand) error {
+	c := &bankChild{child: base, all: make(chan struct{})}
+	c.mu.r = r
+	count, closes := between(r, 5, 60), chance(r, 0.3)
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	eng, err := openKill(dir)
+	eng, err := openKill(c.dir)
 	if err != nil {
 		return fmt.Errorf("A1: open: %w", err)
 	}
 	c.eng = eng
 	for _, name := range bankTopics {
-		err := eng.Admin().CreateTopic(ctx, name, stream.TopicConfig{Partitions: bankBranches, SegmentBytes: 16 << 10})
-		if err != nil && !errors.Is(err, stream.ErrTopicExists) {
-			return fmt.Errorf("A10: create topic: %w", err)
+		if err := c.ensureTopic(ctx, name, stream.TopicConfig{Partitions: bankBranches, SegmentBytes: 16 << 10}); err != nil {
+			return err
 		}
 	}
 	c.line("ready")

@@ -6,71 +6,31 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
-	"os/exec"
 
 	"github.com/runnelmq/runnel/stream"
 )
-
-// A BankLoop is a KillLoop of a child that moves money between accounts in transactions: no money comes or goes, and
-// every transfer is made once. (D1, D5, E5)
-type BankLoop struct {
-	Dir   string
-	Seed  uint64
-	Kills int
-	Child func(round int) *exec.Cmd // has to run RunBankChild; else as in KillLoop
-}
-
-// BankStats says what a loop has done.
-type BankStats struct {
-	Kills, Early       int // Early: killed before the engine was open
-	Checks, Told       int // Told: lines about what was committed
-	Transfers, Records int // made in the end, and balances compared
-}
 
 // A bankWant is what the bank's directory has to hold.
 type bankWant struct {
 	made  bool                // a child has been ready, so that the topics are there
 	told  [bankBranches]int64 // transfers that were said to have been made
-	stats BankStats
+	stats *LoopStats
 }
 
 // heard takes down a line of the child.
-func (w *bankWant) heard(k killLine) error {
+func (w *bankWant) heard(k childLine) error {
 	switch k.kind {
 	case "ready":
 		w.made = true
 	case "commit":
-		w.stats.Told++
+		w.stats.Commits++
 		w.told[k.partition] = max(w.told[k.partition], k.offset)
-	case "error":
-		return errors.New(k.text)
 	}
 	return nil
 }
 
 // cut is called when the power is gone: nothing that was said may be.
 func (w *bankWant) cut() {}
-
-// Run returns after the wanted number of kills, or with a *Failure.
-func (l BankLoop) Run() (BankStats, error) {
-	w, r := &bankWant{}, random(l.Seed, 71)
-	for round := 1; round <= l.Kills; round++ {
-		ready, err := runKilled(l.Child(round), r, 80, w.heard)
-		w.stats.Kills++
-		if !ready {
-			w.stats.Early++
-		}
-		if err == nil && (chance(r, 0.6) || round == l.Kills) {
-			err = w.check(l.Dir, r, true)
-		}
-		if err != nil {
-			return w.stats, &Failure{
-				Seed: l.Seed, Where: fmt.Sprintf("kill %d of %d, directory %s", round, l.Kills, l.Dir), Err: err,
-			}
-		}
-	}
-	return w.stats, nil
-}
 
 // check opens the directory and looks at all balances.
 func (w *bankWant) check(dir string, _ *rand.Rand, _ bool) (err error) {

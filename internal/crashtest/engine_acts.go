@@ -21,7 +21,7 @@ func (h *engineHistory) createNamed(ctx context.Context, w *engineWant, name str
 	config["segment.bytes"] = fmt.Sprint(between(h.r, 1, 8) << 10)
 	c := stream.TopicConfig{Partitions: n, Config: config}
 	if _, there := w.Topics[name]; there {
-		if err := h.life.eng.Admin().CreateTopic(ctx, name, c); !errors.Is(err, stream.ErrTopicExists) {
+		if err := h.eng.Admin().CreateTopic(ctx, name, c); !errors.Is(err, stream.ErrTopicExists) {
 			return fmt.Errorf("A10: %s was made twice: %w", name, err)
 		}
 		return nil
@@ -30,7 +30,7 @@ func (h *engineHistory) createNamed(ctx context.Context, w *engineWant, name str
 	t := topicWant{Life: h.topics, Asked: n, Parts: newParts(n)}
 	t.follow(config)
 	h.update(func(w *engineWant) { w.Topics[name] = t })
-	if err := h.life.eng.Admin().CreateTopic(ctx, name, c); err != nil {
+	if err := h.eng.Admin().CreateTopic(ctx, name, c); err != nil {
 		return err
 	}
 	t.Partitions, t.Asked = n, 0
@@ -49,7 +49,7 @@ func (h *engineHistory) deleteNamed(ctx context.Context, name string) error {
 		t.Deleting = true
 		w.Topics[name] = t
 	})
-	if err := h.life.eng.Admin().DeleteTopic(ctx, name); err != nil {
+	if err := h.eng.Admin().DeleteTopic(ctx, name); err != nil {
 		return err
 	}
 	h.update(func(w *engineWant) { delete(w.Topics, name) })
@@ -63,7 +63,7 @@ func (h *engineHistory) again(ctx context.Context, w *engineWant) error {
 	if err := h.deleteNamed(ctx, name); err != nil {
 		return err
 	}
-	now := h.image()
+	now := h.model()
 	return h.createNamed(ctx, &now, name)
 }
 
@@ -78,7 +78,7 @@ func (h *engineHistory) grow(ctx context.Context, w *engineWant) error {
 	t.Asked = n
 	t.Parts = append(t.Parts, newParts(1)...)
 	h.update(func(w *engineWant) { w.Topics[name] = t })
-	if err := h.life.eng.Admin().AddPartitions(ctx, name, n); err != nil {
+	if err := h.eng.Admin().AddPartitions(ctx, name, n); err != nil {
 		return err
 	}
 	t.Partitions, t.Asked = n, 0
@@ -219,12 +219,12 @@ func (h *engineHistory) produceAsync(ctx context.Context, tps []stream.TopicPart
 
 // produceNamed sends a few records of a named producer, and some of them again. (C1)
 func (h *engineHistory) produceNamed(ctx context.Context, tp stream.TopicPartition) error {
-	name := engineNames[h.r.IntN(len(engineNames))]
+	name := producerNames[h.r.IntN(len(producerNames))]
 	p, err := h.life.producer(ctx, name)
 	if err != nil {
 		return err
 	}
-	w := h.image()
+	w := h.model()
 	last := w.part(tp).last(name, int64(len(w.part(tp).Sent)))
 	is, err := p.LastSequence(ctx, tp)
 	if err != nil || is != last {
@@ -271,7 +271,7 @@ func (h *engineHistory) produceNamed(ctx context.Context, tp stream.TopicPartiti
 
 // consume reads on from the committed offsets and commits. (E3)
 func (h *engineHistory) consume(ctx context.Context, tps []stream.TopicPartition) (err error) {
-	c, err := h.life.eng.NewConsumer(ctx, stream.ConsumerConfig{
+	c, err := h.eng.NewConsumer(ctx, stream.ConsumerConfig{
 		Group: engineGroup, ManualCommit: true, Reset: stream.ResetEarliest, MaxWait: -1,
 	})
 	if err != nil {
@@ -286,14 +286,14 @@ func (h *engineHistory) consume(ctx context.Context, tps []stream.TopicPartition
 		explicit := chance(h.r, 0.2)
 		if explicit {
 			tp := tps[h.r.IntN(len(tps))]
-			w := h.image()
+			w := h.model()
 			o[tp] = stream.OffsetMetadata{Offset: h.r.Int64N(int64(len(w.part(tp).Sent)) + 1), LeaderEpoch: -1}
 		} else {
 			rs, err := c.Poll(ctx, between(h.r, 1, 40))
 			if err != nil {
 				return fmt.Errorf("A4: poll: %w", err)
 			}
-			w := h.image()
+			w := h.model()
 			for _, r := range rs {
 				tp := stream.TopicPartition{Topic: r.Topic, Partition: r.Partition}
 				if p := w.part(tp); r.Offset >= int64(len(p.Sent)) {

@@ -60,7 +60,7 @@ func (w *engineWant) verify(ctx context.Context, eng *stream.Engine, cut bool) e
 	if err := w.verifyOffsets(ctx, eng, tps); err != nil {
 		return err
 	}
-	for _, name := range engineNames {
+	for _, name := range producerNames {
 		if err := w.verifySequences(ctx, eng, name, tps); err != nil {
 			return err
 		}

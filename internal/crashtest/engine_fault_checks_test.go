@@ -19,7 +19,7 @@ func (x *engineFaultRun) use(ctx context.Context) error {
 		if err := x.send(ctx, p, rec, 0); err != nil {
 			return err
 		}
-		name := engineNames[i%len(engineNames)]
+		name := producerNames[i%len(producerNames)]
 		if err := x.produceNamed(ctx, i, x.r, tp, name); err != nil {
 			return err
 		}
@@ -82,7 +82,7 @@ func (x *engineFaultRun) checkState(
 	if err := x.led.checkCommits(is, ends); err != nil {
 		return err
 	}
-	for _, name := range engineNames {
+	for _, name := range producerNames {
 		p, err := x.named(ctx, name)
 		if err != nil {
 			return fmt.Errorf("C1: %w", err)

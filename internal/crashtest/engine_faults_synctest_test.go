@@ -300,7 +300,7 @@ func (x *engineFaultRun) act(ctx context.Context) error {
 		return x.produceAll(ctx)
 	case n < 65:
 		x.step = "produce by name"
-		return x.produceNamed(ctx, 0, x.r, tp, engineNames[x.r.IntN(len(engineNames))])
+		return x.produceNamed(ctx, 0, x.r, tp, producerNames[x.r.IntN(len(producerNames))])
 	case n < 85:
 		x.step = "consume"
 		return x.consume(ctx, x.r)
@@ -347,7 +347,7 @@ func (x *engineFaultRun) clients(ctx context.Context) error {
 			return err
 		}
 	}
-	for _, name := range engineNames {
+	for _, name := range producerNames {
 		if _, err := x.named(ctx, name); err != nil {
 			if err := x.told("producer by name", err); err != nil {
 				return err
@@ -365,8 +365,8 @@ func (x *engineFaultRun) clients(ctx context.Context) error {
 				switch {
 				case i == 4:
 					err = x.consume(ctx, r)
-				case i < len(engineNames) && x.names[engineNames[i]] != nil:
-					err = x.produceNamed(ctx, i, r, tp, engineNames[i])
+				case i < len(producerNames) && x.names[producerNames[i]] != nil:
+					err = x.produceNamed(ctx, i, r, tp, producerNames[i])
 				default:
 					err = x.produce(ctx, i, r, tp)
 				}

@@ -5,10 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"sync"
-	"time"
 
-	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -17,137 +14,21 @@ const (
 	engineGroup = "g"
 )
 
-// engineNames are the names of the named producers that histories use.
-var engineNames = []string{"source-a", "source-b"}
+// producerNames are the names of the named producers that histories use.
+var producerNames = []string{"source-a", "source-b"}
 
-// An engineShape is what a history has drawn once for the whole of it.
-type engineShape struct {
-	SyncInterval, CleanInterval time.Duration
-	SyncBytes, CleanMemory      int64
-}
-
-// events collects what the engine must not report after a mere crash.
-type events struct {
-	mu struct {
-		sync.Mutex
-		bad              []error
-		removals, passes int64
-	}
-}
-
-// count adds what retention and compaction have done.
-func (e *events) count(s *EngineStats) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	s.Removals += e.mu.removals
-	s.Passes += e.mu.passes
-}
-
-func (e *events) add(err error) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	e.mu.bad = append(e.mu.bad, err)
-}
-
-func (e *events) err() error {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	return errors.Join(e.mu.bad...)
-}
-
-func (s *engineShape) open(disk *vfs.Sim) (*stream.Engine, *events, error) {
-	ev := &events{}
-	eng, err := stream.Open(engineDir, &stream.Options{
-		FS: disk, SyncInterval: s.SyncInterval, SyncBytes: s.SyncBytes, MinFree: -1,
-		CleanInterval: s.CleanInterval, CleanMemory: s.CleanMemory, CleanRate: -1,
-		Events: stream.Events{
-			PartitionState: func(tp stream.TopicPartition, s stream.PartitionState, err error) {
-				ev.add(fmt.Errorf("A1/A2: partition %v is %v: %w", tp, s, err))
-			},
-			StrayDirectory: func(from, to string) { ev.add(fmt.Errorf("A10: directory %s is a stray, now %s", from, to)) },
-			OffsetClamped: func(group string, tp stream.TopicPartition, from, to int64) {
-				ev.add(fmt.Errorf("E3: offset of %s in %v clamped from %d to %d", group, tp, from, to))
-			},
-			Expired: func(stream.TopicPartition, int, int64, int64) {
-				ev.mu.Lock()
-				defer ev.mu.Unlock()
-				ev.mu.removals++
-			},
-			Compacted: func(stream.TopicPartition, int64, int64, int64, int64) {
-				ev.mu.Lock()
-				defer ev.mu.Unlock()
-				ev.mu.passes++
-			},
-			Corrupt: func(err *stream.CorruptError) { ev.add(fmt.Errorf("A10/A12: %w", err)) },
-			Quarantined: func(tp stream.TopicPartition, file, _ string, reason error) {
-				ev.add(fmt.Errorf("A10/A12: %s of %v cannot be used: %w", file, tp, reason))
-			},
-		},
-	})
-	return eng, ev, err
-}
-
-// An engineImage is a disk after a stop and what the engine on it has to hold.
-type engineImage struct {
-	Shape engineShape
-	Want  engineWant
-	Cut   bool
-	Clean bool // the engine had been closed
-	Depth int
-	Seed  uint64
-
-	disk  *vfs.Sim
-	place string
-}
-
-// takeEngine makes an image; want is called before and after, and keep is as for take.
-func takeEngine(
-	disk *vfs.Sim, want func() engineWant, s engineShape, keep float64, r *rand.Rand, depth int, place string,
-) *engineImage {
-	im := &engineImage{Shape: s, Depth: depth, Seed: r.Uint64()}
-	before := want()
-	if keep > 1 {
-		im.disk = disk.Crash()
-		im.place = place + ", kill"
-	} else {
-		im.disk = disk.Cut(vfs.Cut{Seed: r.Uint64(), Keep: keep})
-		im.Cut = true
-		im.place = fmt.Sprintf("%s, power cut keeping %.2g", place, keep)
-	}
-	after := want()
-	im.Want = merge(&before, &after)
-	return im
-}
-
-func (im *engineImage) check(count *int) error {
-	*count++
-	var inner []*engineImage
-	err := contain(func() error { return im.recover(&inner) })
-	for _, in := range inner {
-		if err != nil {
-			break
-		}
-		err = in.check(count)
-	}
-	if err != nil {
-		return where(im.place, im.Seed, err)
-	}
-	return nil
-}
-
-// recover opens the engine, checks it, lets it live on, and leaves the images taken meanwhile in inner.
-func (im *engineImage) recover(inner *[]*engineImage) (err error) {
+func (w *engineWant) checkRecovery(im *image, inner *[]*image) (err error) {
 	ctx := context.Background()
 	r := random(im.Seed, 1)
 	eng, ev, err := im.Shape.open(im.disk)
 	if err != nil {
-		return fmt.Errorf("A1/A2: open: %w", err)
+		return fmt.Errorf("A1/A2: open: %now", err)
 	}
-	w := im.Want.image()
+	now := w.image()
 	defer func() {
 		err = errors.Join(err, eng.Close(), ev.err())
 	}()
-	if err := w.verify(ctx, eng, im.Cut); err != nil {
+	if err := now.verify(ctx, eng, im.Cut); err != nil {
 		return err
 	}
 	if im.Depth >= 2 || chance(r, 0.3) {
@@ -156,8 +37,8 @@ func (im *engineImage) recover(inner *[]*engineImage) (err error) {
 
 	// The engine lives on, and stops again. Everything is the driver's own here: no image is taken in the middle of a
 	// call.
-	e := &engineLife{eng: eng, w: &w, names: map[string]stream.Producer{}}
-	if err := e.resend(ctx, im.Want.image(), r); err != nil {
+	e := &engineLife{eng: eng, w: &now, names: map[string]stream.Producer{}}
+	if err := e.resend(ctx, w.image(), r); err != nil {
 		return err
 	}
 	if chance(r, 0.5) {
@@ -165,7 +46,7 @@ func (im *engineImage) recover(inner *[]*engineImage) (err error) {
 			return err
 		}
 	}
-	for _, tp := range w.partitions() {
+	for _, tp := range now.partitions() {
 		if chance(r, 0.5) {
 			continue
 		}
@@ -177,13 +58,13 @@ func (im *engineImage) recover(inner *[]*engineImage) (err error) {
 			return err
 		}
 	}
-	*inner = append(*inner, takeEngine(im.disk, w.image, im.Shape, drawKeep(r), r, im.Depth+1, "after recovery"))
+	*inner = append(*inner, newEngineImage(im.disk, now.image, im.Shape, drawKeep(r), r, im.Depth+1, "after recovery"))
 	if chance(r, 0.3) {
 		if err := eng.Close(); err != nil {
-			return fmt.Errorf("F1: close: %w", err)
+			return fmt.Errorf("F1: close: %now", err)
 		}
-		w.closed()
-		in := takeEngine(im.disk, w.image, im.Shape, drawKeep(r), r, im.Depth+1, "after close")
+		now.closed()
+		in := newEngineImage(im.disk, now.image, im.Shape, drawKeep(r), r, im.Depth+1, "after close")
 		*inner = append(*inner, in)
 	}
 	return nil
@@ -349,9 +230,4 @@ func (e *engineLife) commit(ctx context.Context, r *rand.Rand) (err error) {
 		p.Synced = max(p.Synced, at.Offset)
 	}
 	return nil
-}
-
-// save writes an image to a file of dir and returns its name.
-func (im *engineImage) save(dir string) (string, error) {
-	return saveImage(dir, im.disk, imageFile{Engine: im})
 }

@@ -42,7 +42,7 @@ func (t *topicWant) follow(config map[string]string) {
 func (h *engineHistory) alter(ctx context.Context, w *engineWant) error {
 	names := w.names()
 	name := names[h.r.IntN(len(names))]
-	infos, err := h.life.eng.Admin().Topics(ctx, name)
+	infos, err := h.eng.Admin().Topics(ctx, name)
 	if err != nil {
 		return fmt.Errorf("A10: topic %s: %w", name, err)
 	}
@@ -62,7 +62,7 @@ func (h *engineHistory) alter(ctx context.Context, w *engineWant) error {
 		t.follow(config)
 		w.Topics[name] = t
 	})
-	if err := h.life.eng.Admin().AlterTopic(ctx, name, set, unset...); err != nil {
+	if err := h.eng.Admin().AlterTopic(ctx, name, set, unset...); err != nil {
 		return err
 	}
 	h.update(func(w *engineWant) {
@@ -87,7 +87,7 @@ func (h *engineHistory) trim(ctx context.Context, tps []stream.TopicPartition) e
 			}
 		}
 	})
-	if err := h.life.eng.Admin().DeleteRecords(ctx, before); err != nil {
+	if err := h.eng.Admin().DeleteRecords(ctx, before); err != nil {
 		return fmt.Errorf("A11: delete records %v: %w", before, err)
 	}
 	h.update(func(w *engineWant) {
@@ -105,7 +105,7 @@ func (h *engineHistory) trim(ctx context.Context, tps []stream.TopicPartition) e
 
 // look asks where logs start: what has been seen once holds for ever. (A11)
 func (h *engineHistory) look(ctx context.Context, tps []stream.TopicPartition) (err error) {
-	starts, serr := h.life.eng.Admin().StartOffsets(ctx, tps...)
+	starts, serr := h.eng.Admin().StartOffsets(ctx, tps...)
 	if serr != nil {
 		return fmt.Errorf("A11: start offsets: %w", serr)
 	}

@@ -66,45 +66,6 @@ func (w *engineWant) image() engineWant {
 	return c
 }
 
-// merge joins what was acknowledged before an image was taken with what may have been asked for until after it.
-func merge(before, after *engineWant) engineWant {
-	c := after.image()
-	for name, old := range before.Topics {
-		t, there := c.Topics[name]
-		if there && t.Life == old.Life {
-			continue
-		}
-		// It has been deleted meanwhile, and what may be of its name again is empty.
-		old.Deleting = true
-		old.Asked = max(old.Asked, t.Asked)
-		old.Configs = append(slices.Clone(old.Configs), t.Configs...)
-		old.Expires, old.Compacts = old.Expires || t.Expires, old.Compacts || t.Compacts
-		old.Parts = append(slices.Clone(old.Parts), newParts(max(0, old.Asked-len(old.Parts)))...)
-		c.Topics[name] = old
-	}
-	for name, t := range c.Topics {
-		old := before.Topics[name]
-		t.Partitions = old.Partitions
-		for _, s := range old.Configs {
-			if !slices.Contains(t.Configs, s) {
-				t.Configs = append(slices.Clone(t.Configs), s)
-			}
-		}
-		for i := range t.Parts {
-			p := &t.Parts[i]
-			o := partitionWant{Commit: -1, Asked: -1}
-			if i < len(old.Parts) {
-				o = old.Parts[i]
-			}
-			p.May = []int64{o.Asked, p.Commit, p.Asked}
-			p.Written, p.Synced, p.Commit, p.Start = o.Written, o.Synced, o.Commit, o.Start
-		}
-		c.Topics[name] = t
-	}
-	c.Epoch, c.Used = before.Epoch, before.Used
-	return c
-}
-
 func (w *engineWant) part(tp stream.TopicPartition) *partitionWant {
 	return &w.Topics[tp.Topic].Parts[tp.Partition]
 }
@@ -177,4 +138,42 @@ func (w *engineWant) String() string {
 		}
 	}
 	return b.String()
+}
+
+func (w *engineWant) merge(after *engineWant) engineWant {
+	c := after.image()
+	for name, old := range w.Topics {
+		t, there := c.Topics[name]
+		if there && t.Life == old.Life {
+			continue
+		}
+		// It has been deleted meanwhile, and what may be of its name again is empty.
+		old.Deleting = true
+		old.Asked = max(old.Asked, t.Asked)
+		old.Configs = append(slices.Clone(old.Configs), t.Configs...)
+		old.Expires, old.Compacts = old.Expires || t.Expires, old.Compacts || t.Compacts
+		old.Parts = append(slices.Clone(old.Parts), newParts(max(0, old.Asked-len(old.Parts)))...)
+		c.Topics[name] = old
+	}
+	for name, t := range c.Topics {
+		old := w.Topics[name]
+		t.Partitions = old.Partitions
+		for _, s := range old.Configs {
+			if !slices.Contains(t.Configs, s) {
+				t.Configs = append(slices.Clone(t.Configs), s)
+			}
+		}
+		for i := range t.Parts {
+			p := &t.Parts[i]
+			o := partitionWant{Commit: -1, Asked: -1}
+			if i < len(old.Parts) {
+				o = old.Parts[i]
+			}
+			p.May = []int64{o.Asked, p.Commit, p.Asked}
+			p.Written, p.Synced, p.Commit, p.Start = o.Written, o.Synced, o.Commit, o.Start
+		}
+		c.Topics[name] = t
+	}
+	c.Epoch, c.Used = w.Epoch, w.Used
+	return c
 }

@@ -143,7 +143,7 @@ func truncateUnderReaders(t *testing.T, dir string, reopened, half bool) {
 	book.verify(t, eng, false, other)
 	got, err := readFrom(ctx, eng, victim, 0)
 	for _, r := range got {
-		if _, err := parseKillID(r.Value); err != nil {
+		if _, err := parseRecordID(r.Value); err != nil {
 			t.Errorf("A4: wrong bytes at offset %d after opening: %v", r.Offset, err)
 		}
 	}
@@ -181,7 +181,7 @@ func readPass(ctx context.Context, c stream.Consumer, tp stream.TopicPartition) 
 			return err
 		}
 		for _, r := range rs {
-			if _, err := parseKillID(r.Value); err != nil {
+			if _, err := parseRecordID(r.Value); err != nil {
 				return fmt.Errorf("wrong bytes at offset %d: %w", r.Offset, err)
 			}
 		}

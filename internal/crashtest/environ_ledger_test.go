@@ -19,7 +19,7 @@ type entry struct {
 	Synced bool
 }
 
-// A ledger holds what was sent and what the answers were, against what is there. Values are those of a killID, so that
+// A ledger holds what was sent and what the answers were, against what is there. Values are those of a recordID, so that
 // whoever reads a record knows what it has to be. Safe for concurrent use.
 type ledger struct {
 	mu      sync.Mutex
@@ -51,7 +51,7 @@ func (l *ledger) sender(t *testing.T, eng *stream.Engine, name string, acks stre
 
 // send sends the next record to a partition.
 func (s *sender) send(ctx context.Context, tp stream.TopicPartition) (stream.Receipt, error) {
-	id := killID{s.name, 1, s.number, tp.Partition}
+	id := recordID{s.name, 1, s.number, tp.Partition}
 	s.number++
 	r := &stream.Record{Topic: tp.Topic, Partition: tp.Partition, Key: []byte(s.name), Value: id.value(), Acks: s.acks}
 	rc, err := s.p.ProduceSync(ctx, r)
@@ -91,7 +91,7 @@ func (l *ledger) claim(t *testing.T, rs []stream.Record) {
 	defer l.mu.Unlock()
 	for i := range rs {
 		r := &rs[i]
-		if _, err := parseKillID(r.Value); err != nil {
+		if _, err := parseRecordID(r.Value); err != nil {
 			t.Errorf("offset %d: %v", r.Offset, err)
 		}
 		tp := stream.TopicPartition{Topic: r.Topic, Partition: r.Partition}
@@ -122,10 +122,10 @@ func (l *ledger) verify(t *testing.T, eng *stream.Engine, lossy bool, tps ...str
 func (l *ledger) compare(tp stream.TopicPartition, got []stream.Record, lossy bool) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	seen := map[killID]int64{}
+	seen := map[recordID]int64{}
 	for i := range got {
 		r := &got[i]
-		id, err := parseKillID(r.Value)
+		id, err := parseRecordID(r.Value)
 		if err != nil {
 			return fmt.Errorf("offset %d: %w", r.Offset, err)
 		}

@@ -93,7 +93,7 @@ func readCutDevice(t *testing.T, dir, name, image string) {
 			t.Errorf("F3: reading what is not there, after %d records: %v", len(got), err)
 		}
 		for _, r := range got {
-			if _, err := parseKillID(r.Value); err != nil {
+			if _, err := parseRecordID(r.Value); err != nil {
 				t.Errorf("F3: offset %d: %v", r.Offset, err)
 			}
 		}

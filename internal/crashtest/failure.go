@@ -26,6 +26,14 @@ func (f *Failure) Error() string {
 // Unwrap returns what is wrong.
 func (f *Failure) Unwrap() error { return f.Err }
 
+// setImage records the result of saving the failure's image.
+func (f *Failure) setImage(name string, err error) {
+	f.Image = name
+	if err != nil {
+		f.Image = "not written: " + err.Error()
+	}
+}
+
 // contain turns a panic of the code under test into an error, so that it is reported with its seed.
 func contain(f func() error) (err error) {
 	defer func() {

@@ -225,7 +225,7 @@ func (d *fullDisk) readSome(ctx context.Context, r *rand.Rand) {
 		d.t.Errorf("F2: a read on a full disk: %v", err)
 	}
 	for i := range got {
-		if _, err := parseKillID(got[i].Value); err != nil {
+		if _, err := parseRecordID(got[i].Value); err != nil {
 			d.t.Errorf("A4: offset %d: %v", got[i].Offset, err)
 		}
 	}

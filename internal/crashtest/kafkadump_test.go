@@ -127,21 +127,9 @@ func TestKafkaDump(t *testing.T) {
 // FORMAT.md: what recovery has cut, rebuilt and written on is read by Kafka too.
 func TestKafkaDumpAfterKills(t *testing.T) {
 	needKafkaDump(t)
-	self, err := os.Executable()
-	if err != nil {
-		t.Fatal(err)
-	}
-	l := KillLoop{Dir: dumpDir(t, "killed"), Seed: testkit.Seed(t), Kills: min(*kills, 20)}
-	l.Child = func(round int) *exec.Cmd {
-		cmd := exec.Command(self)
-		cmd.Env = append(os.Environ(), fmt.Sprintf("%s=%d %d %s", killChildEnv, l.Seed, round, l.Dir))
-		cmd.Stderr = os.Stderr
-		return cmd
-	}
-	if _, err := l.Run(); err != nil {
-		t.Fatal(err)
-	}
-	runKafkaDump(t, l.Dir, 0)
+	dir := dumpDir(t, "killed")
+	runKills(t, killChildEnv, min(*kills, 20), dir)
+	runKafkaDump(t, dir, 0)
 }
 
 // Damage that Runnel would report is reported here too, so a clean verdict says something.

@@ -4,31 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"math/rand/v2"
-	"os/exec"
-	"time"
 
 	"github.com/runnelmq/runnel/stream"
 )
-
-// A KillLoop starts a child process on a directory again and again, kills it at a random moment, opens the directory
-// and holds against it what the child has said.
-type KillLoop struct {
-	Dir   string
-	Seed  uint64
-	Kills int
-	// Child returns the command of a child of a round. It has to run RunKillChild with its standard output, then wait for
-	// the end of its standard input, so that no child outlives its parent.
-	Child func(round int) *exec.Cmd
-}
-
-// KillStats says what a loop has done.
-type KillStats struct {
-	Kills, Checks, Early int // Early: killed before the engine was open
-	Acked, Records       int
-	Commits, Given       int
-}
 
 // A killPartition is what is known of a partition.
 type killPartition struct {
@@ -36,50 +15,30 @@ type killPartition struct {
 	acked     map[int64]uint64 // since the last check
 	commit    int64            // the greatest offset that a commit has been acknowledged for
 	delivered int64            // up to which members of the group have been given records
-	last      map[string]killID
+	last      map[string]recordID
 }
 
-type killState struct {
-	loop  KillLoop
-	r     *rand.Rand
+// A killWant is the childModel of KillWorkload.
+type killWant struct {
 	parts [killPartitions]killPartition
-	stats KillStats
-	made  bool // a child has been ready, so that the topic is there
+	stats *LoopStats
+	made  bool // a child was ready, so the topic exists
 }
 
-// Run returns after the wanted number of kills, or with a *Failure.
-func (l KillLoop) Run() (KillStats, error) {
-	s := &killState{loop: l, r: random(l.Seed, 5)}
+func newKillWant(stats *LoopStats) *killWant {
+	s := &killWant{stats: stats}
 	for i := range s.parts {
 		s.parts[i].acked = map[int64]uint64{}
-		s.parts[i].last = map[string]killID{}
+		s.parts[i].last = map[string]recordID{}
 	}
-	for round := 1; round <= l.Kills; round++ {
-		err := s.round(round)
-		if err == nil && (chance(s.r, 0.6) || round == l.Kills) {
-			err = s.check(round%25 == 0 || round == l.Kills)
-		}
-		if err != nil {
-			return s.stats, &Failure{
-				Seed: l.Seed, Where: fmt.Sprintf("kill %d of %d, directory %s", round, l.Kills, l.Dir), Err: err,
-			}
-		}
-	}
-	return s.stats, nil
+	return s
 }
 
-// round runs one child until it is killed.
-func (s *killState) round(round int) error {
-	ready, err := runKilled(s.loop.Child(round), s.r, 2000, s.heard)
-	s.stats.Kills++
-	if !ready {
-		s.stats.Early++
-	}
-	return err
-}
+// cut does nothing: this model allows no loss.
+func (s *killWant) cut() {}
 
 // heard takes down a line of the child.
-func (s *killState) heard(l killLine) error {
+func (s *killWant) heard(l childLine) error {
 	switch l.kind {
 	case "ready":
 		s.made = true
@@ -91,7 +50,7 @@ func (s *killState) heard(l killLine) error {
 		}
 		p.acked[l.offset] = l.hash
 	case "read":
-		s.stats.Given += int(l.to - l.offset)
+		s.stats.Delivered += int(l.to - l.offset)
 		if err := s.parts[l.partition].given(l.offset, l.to); err != nil {
 			return fmt.Errorf("partition %d, records %d to %d: %w", l.partition, l.offset, l.to, err)
 		}
@@ -99,58 +58,16 @@ func (s *killState) heard(l killLine) error {
 		s.stats.Commits++
 		p := &s.parts[l.partition]
 		p.commit = max(p.commit, l.offset)
-	case "error":
-		return errors.New(l.text)
 	}
 	return nil
 }
 
-// runKilled runs a child until it is killed: some time after the start, which may be before the engine is open, or
-// after some lines, less than most.
-func runKilled(cmd *exec.Cmd, r *rand.Rand, most int, heard func(killLine) error) (ready bool, err error) {
-	stdin, err := cmd.StdinPipe()
-	if err != nil {
-		return false, err
-	}
-	defer stdin.Close()
-	stdout, err := cmd.StdoutPipe()
-	if err != nil {
-		return false, err
-	}
-	if err := cmd.Start(); err != nil {
-		return false, err
-	}
-	lines := r.IntN(most)
-	if chance(r, 0.3) {
-		kill := time.AfterFunc(time.Duration(r.IntN([]int{8_000, 40_000}[r.IntN(2)]))*time.Microsecond, func() {
-			cmd.Process.Kill()
-		})
-		defer kill.Stop()
-	} else if chance(r, 0.2) {
-		lines = 1
-	}
-	err = readKillLines(stdout, func(l killLine) error {
-		if lines--; lines == 0 || l.kind == "done" {
-			cmd.Process.Kill()
-		}
-		ready = ready || l.kind == "ready"
-		return heard(l)
-	})
-	cmd.Process.Kill()
-	if err != nil {
-		// The rest has to be read for Wait to return.
-		io.Copy(io.Discard, stdout)
-	}
-	cmd.Wait() // its error is that it was killed
-	return ready, err
-}
-
 // check opens the directory and compares. Unless it is a full one, records that earlier checks have seen are only read
 // again where something was acknowledged since.
-func (s *killState) check(full bool) (err error) {
+func (s *killWant) check(dir string, _ *rand.Rand, full bool) (err error) {
 	ctx := context.Background()
 	s.stats.Checks++
-	eng, err := openKill(s.loop.Dir)
+	eng, err := openKill(dir)
 	if err != nil {
 		return fmt.Errorf("A1: open: %w", err)
 	}
@@ -180,7 +97,7 @@ func (s *killState) check(full bool) (err error) {
 	return nil
 }
 
-func (s *killState) checkPartition(ctx context.Context, eng *stream.Engine, c stream.Consumer, i int32, full bool) error {
+func (s *killWant) checkPartition(ctx context.Context, eng *stream.Engine, c stream.Consumer, i int32, full bool) error {
 	p := &s.parts[i]
 	tp := stream.TopicPartition{Topic: killTopic, Partition: i}
 	ends, err := eng.Admin().EndOffsets(ctx, tp)
@@ -232,7 +149,7 @@ func (s *killState) checkPartition(ctx context.Context, eng *stream.Engine, c st
 		return fmt.Errorf("E3: committed offset is %d, acknowledged was %d, the log ends at %d", is, p.commit, end)
 	}
 	p.commit = got[tp].Offset
-	for _, name := range []string{"source-a", "source-b"} {
+	for _, name := range producerNames {
 		if err := checkKillSequence(ctx, eng, name, tp, p.last[name].number); err != nil {
 			return err
 		}
@@ -268,7 +185,7 @@ func (p *killPartition) seen(r *stream.Record, at int64) error {
 		}
 		return nil
 	}
-	id, err := parseKillID(r.Value)
+	id, err := parseRecordID(r.Value)
 	if err != nil {
 		return err
 	}
@@ -292,5 +209,18 @@ func (p *killPartition) seen(r *stream.Record, at int64) error {
 	}
 	p.last[id.worker] = id
 	p.hashes = append(p.hashes, h)
+	return nil
+}
+
+// given checks that the group's members are given every record, and again only those that were not known to be
+// committed.
+func (p *killPartition) given(from, to int64) error {
+	if from > p.delivered {
+		return fmt.Errorf("E5: nobody was given the records from %d to %d", p.delivered, from)
+	}
+	if from < p.commit {
+		return errors.New("E5: a record was given again that had been committed")
+	}
+	p.delivered = max(p.delivered, to)
 	return nil
 }

@@ -11,69 +11,30 @@ import (
 	"github.com/runnelmq/runnel/log"
 )
 
-// A LogCampaign runs random histories of one log on a simulated disk. After every operation of disk and checkpoints the
-// disk is imaged as a loss of power or the end of the process would leave it; every image is recovered from and
-// checked.
-type LogCampaign struct {
-	Seed   uint64 // of the first history; the next ones count up
-	Cuts   int    // how many images to check
-	Images string // directory for the image of a failure; "": the system's
-}
+// LogWorkload runs one log without an engine. It takes images after every operation of the disk and the checkpoints.
+func LogWorkload(h *history) error { return (&logHistory{history: h, r: random(h.seed, 0)}).run() }
 
-// LogStats says what a campaign has done.
-type LogStats struct {
-	Histories, Ops, Cuts, Lives int
-	Batches, Bytes              int
-	Tidied                      int // trims, retentions and compactions
-}
-
-// Run returns after the wanted number of cuts, or with a *Failure.
-func (c LogCampaign) Run() (LogStats, error) {
-	var s LogStats
-	for seed := c.Seed; s.Cuts < c.Cuts; seed++ {
-		h := &logHistory{campaign: c, stats: &s, r: random(seed, 0)}
-		h.run()
-		s.Histories++
-		if h.err == nil {
-			continue
-		}
-		f := where(fmt.Sprintf("history of %d operations", h.ops), seed, h.err)
-		if h.failed != nil {
-			name, err := h.failed.save(c.Images)
-			f.Image = name
-			if err != nil {
-				f.Image = "not written: " + err.Error()
-			}
-		}
-		return s, f
-	}
-	return s, nil
-}
-
-// A logHistory is one run.
+// A logHistory is one run of LogWorkload.
 type logHistory struct {
-	campaign LogCampaign
-	stats    *LogStats
-	r        *rand.Rand
-	shape    shape
+	*history
+	r     *rand.Rand
+	shape shape
 
 	disk  *vfs.Sim
 	st    *store
 	log   *log.Log
 	epoch int32
 	want  logWant
-	ops   int
 	step  string
 
 	images bool // taken after each operation
 	inside bool // an append inside a sync is running
 	nested bool // appends inside the next sync are wanted
 
-	err    error
-	failed *logImage
+	err error
 }
 
-func (h *logHistory) run() {
+func (h *logHistory) run() error {
 	r := h.r
 	h.shape = shape{SegmentBytes: int64(between(r, 2, 16)) << 10, IndexInterval: int64(between(r, 0, 4)) << 9}
 	if h.shape.Clean = chance(r, 0.5); !h.shape.Clean && chance(r, 0.4) {
@@ -85,20 +46,21 @@ func (h *logHistory) run() {
 	h.disk = vfs.NewSim(r.Uint64())
 	h.disk.SetWriteBack([]float64{0, 0, 0.05, 0.4}[r.IntN(4)])
 	if err := errors.Join(h.disk.Mkdir(root), h.disk.SyncDir(".")); err != nil {
-		h.err = err
-		return
+		return err
 	}
 	h.st = &store{}
-	h.err = contain(h.lives)
-	if h.log != nil {
-		h.images = false
-		h.log.Abandon()
-	}
+	defer func() {
+		if h.log != nil {
+			h.images = false
+			h.log.Abandon()
+		}
+	}()
+	return h.runSteps()
 }
 
-func (h *logHistory) done() bool { return h.err != nil || h.stats.Cuts >= h.campaign.Cuts }
+func (h *logHistory) done() bool { return h.err != nil || h.cutsLeft() == 0 }
 
-func (h *logHistory) lives() error {
+func (h *logHistory) runSteps() error {
 	if err := h.open(); err != nil {
 		return err
 	}
@@ -117,15 +79,12 @@ func (h *logHistory) lives() error {
 		}
 		h.want.claim(h.log.DurableEnd())
 	}
-	if h.err != nil {
-		return h.err
-	}
-	return nil
+	return h.err
 }
 
 // open opens the log on what the disk and the store hold now.
 func (h *logHistory) open() error {
-	h.stats.Lives++
+	h.stats.Opens++
 	h.disk.OnOp(func(op vfs.Op) { h.reached(op.String()) })
 	h.st.reached = h.reached
 	h.st.claimed = h.want.claim
@@ -156,20 +115,19 @@ func (h *logHistory) open() error {
 
 // reached takes and checks images. The disk waits meanwhile.
 func (h *logHistory) reached(op string) {
-	h.ops++
+	n := h.ops.Add(1)
 	if !h.images || h.done() {
 		return
 	}
-	h.stats.Ops++
-	place := fmt.Sprintf("%s: operation %d, %s", h.step, h.ops, op)
-	h.image(place, []float64{0, 1, -1, -1}[h.r.IntN(4)])
+	place := fmt.Sprintf("%s: operation %d, %s", h.step, n, op)
+	h.checkCrash(place, []float64{0, 1, keepRandom, keepRandom}[h.r.IntN(4)])
 	if chance(h.r, 0.3) {
-		h.image(place, 2)
+		h.checkCrash(place, keepKilled)
 	}
-	if h.ops <= firstOps {
+	if n <= firstOps {
 		// What happens once in the life of a partition happens here.
 		for range 3 {
-			h.image(place, drawKeep(h.r))
+			h.checkCrash(place, drawKeep(h.r))
 		}
 	}
 }
@@ -177,17 +135,11 @@ func (h *logHistory) reached(op string) {
 // firstOps is about how many operations it takes to make a partition and its first segment.
 const firstOps = 20
 
-func (h *logHistory) image(place string, keep float64) {
+func (h *logHistory) checkCrash(place string, keep float64) {
 	if h.err != nil {
 		return
 	}
-	im := take(h.disk, h.st, &h.want, h.shape, keep, h.r, 0, place)
-	// What is checked must stay as it is, should it have to be written to a file.
-	unused := *im
-	unused.disk = im.disk.Crash()
-	if err := im.check(&h.stats.Cuts); err != nil {
-		h.err, h.failed = err, &unused
-	}
+	h.err = h.checkImages(newLogImage(h.disk, h.st, &h.want, h.shape, keep, h.r, 0, place))
 }
 
 // around appends while the disk is writing: such a batch is not covered by the sync that is running.
@@ -275,17 +227,17 @@ func (h *logHistory) act() error {
 		return h.open()
 	case n < 96:
 		h.step = "kill and open"
-		return h.stop(2)
+		return h.stop(keepKilled)
 	default:
 		h.step = "power cut and open"
-		return h.stop(-1)
+		return h.stop(keepRandom)
 	}
 	return nil
 }
 
 // tidy takes away what the log need not keep.
 func (h *logHistory) tidy() error {
-	h.stats.Tidied++
+	h.stats.Cleanups++
 	if err := h.want.tidy(h.log, h.r, activeBase(h.disk, partitionDir(0))); err != nil {
 		return err
 	}
@@ -296,12 +248,12 @@ func (h *logHistory) tidy() error {
 // stop ends the process or the power and goes on with what is left.
 func (h *logHistory) stop(keep float64) error {
 	h.images = false
-	im := take(h.disk, h.st, &h.want, h.shape, keep, h.r, 0, h.step)
+	im := newLogImage(h.disk, h.st, &h.want, h.shape, keep, h.r, 0, h.step)
 	h.log.Abandon()
 	h.log = nil
 	h.disk = im.disk
 	h.disk.SetWriteBack([]float64{0, 0, 0.05, 0.4}[h.r.IntN(4)])
-	h.st = &store{Durable: im.Marks}
+	h.st = &store{Durable: im.Want.(*logState).Marks}
 	if im.Cut {
 		h.want.Written = h.want.Synced
 	}

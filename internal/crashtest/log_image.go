@@ -44,87 +44,35 @@ func (s *shape) of(i int, fs vfs.FS, st *store, m marks) log.Options {
 
 func partitionDir(i int) string { return fmt.Sprintf("d/t-%d", i) }
 
-// A logImage is a disk after a stop and what the log on it has to hold. It is checked by recovering from it.
-type logImage struct {
+// A logState is the imageModel of LogWorkload.
+type logState struct {
 	Shape shape
 	Marks marks
 	Want  logWant
-	Cut   bool   // power was lost; else the process ended
-	Exact int64  // where recovery has to find the end, -1 if that is not known
-	Depth int    // stops before this one that were not followed by a full check of their own
-	Seed  uint64 // decides what is done after recovery
-
-	disk  *vfs.Sim
-	place string
+	Exact int64 // the end offset that recovery must find, or -1 if unknown
 }
 
 // maxDepth bounds images of images.
 const maxDepth = 3
 
-// take makes an image of a disk and a store. keep as in vfs.Cut; above 1 the process ends and the disk keeps all.
-func take(disk *vfs.Sim, st *store, w *logWant, s shape, keep float64, r *rand.Rand, depth int, place string) *logImage {
-	im := &logImage{Shape: s, Want: w.image(), Exact: -1, Depth: depth, Seed: r.Uint64()}
-	if keep > 1 {
-		im.disk = disk.Crash()
-		im.place = place + ", kill"
-	} else {
-		im.disk = disk.Cut(vfs.Cut{Seed: r.Uint64(), Keep: keep})
-		im.Cut = true
-		im.place = fmt.Sprintf("%s, power cut keeping %.2g", place, keep)
-	}
-	im.Marks = st.image(r, min(keep, 1)).now()
+// newLogImage takes an image of a log's disk and checkpoint store.
+func newLogImage(
+	disk *vfs.Sim, st *store, w *logWant, s shape, keep float64, r *rand.Rand, depth int, place string,
+) *image {
+	im := newImage(disk, keep, r, depth, place)
+	m := st.image(r, min(keep, 1)).now()
 	if im.Cut && chance(r, 0.5) {
-		im.Marks = st.image(r, -1).now()
+		m = st.image(r, keepRandom).now()
 	}
+	im.Want = &logState{Shape: s, Marks: m, Want: w.image(), Exact: -1}
 	return im
 }
 
-// drawKeep draws what take does.
-func drawKeep(r *rand.Rand) float64 {
-	switch r.IntN(8) {
-	case 0, 1:
-		return 0
-	case 2:
-		return 1
-	case 3, 4:
-		return 2
-	default:
-		return -1
-	}
-}
-
-func (im *logImage) lower() int64 {
-	if im.Cut {
-		return im.Want.Synced
-	}
-	return im.Want.Written
-}
-
-// check recovers from the image and says what is wrong with the result. It counts itself and the images inside it. The
-// disk of the image is used up.
-func (im *logImage) check(count *int) error {
-	*count++
-	var inner []*logImage
-	err := contain(func() error { return im.recover(&inner) })
-	for _, in := range inner {
-		if err != nil {
-			break
-		}
-		err = in.check(count)
-	}
-	if err != nil {
-		return where(im.place, im.Seed, err)
-	}
-	return nil
-}
-
-// recover opens the log, checks what is in it, lets it live on for a while, and leaves the images taken meanwhile in
-// inner.
-func (im *logImage) recover(inner *[]*logImage) error {
+func (s *logState) checkRecovery(im *image, inner *[]*image) error {
 	r := random(im.Seed, 1)
-	w := im.Want.image()
-	st := &store{Durable: im.Marks, claimed: w.claim}
-	m := im.Marks
+	w := s.Want.image()
+	st := &store{Durable: s.Marks, claimed: w.claim}
+	m := s.Marks
 	m.Epoch++
 	if !m.Dirty && chance(r, 0.3) {
 		m.Dirty = true // recovering what was closed in order changes nothing
@@ -134,7 +82,7 @@ func (im *logImage) recover(inner *[]*logImage) error {
 	phase := ""
 	reached := func(op string) {
 		if chance(r, rate) {
-			in := take(im.disk, st, &w, im.Shape, drawKeep(r), r, im.Depth+1, phase+op)
+			in := newLogImage(im.disk, st, &w, s.Shape, drawKeep(r), r, im.Depth+1, phase+op)
 			*inner = append(*inner, in)
 		}
 	}
@@ -148,15 +96,18 @@ func (im *logImage) recover(inner *[]*logImage) error {
 			w.Written = w.Synced
 		}
 	}
-	l, err := log.Open(im.Shape.options(im.disk, st, m))
+	l, err := log.Open(s.Shape.options(im.disk, st, m))
 	rate = 0
 	if err != nil {
 		return fmt.Errorf("A1/A2: open (%+v): %w", m, err)
 	}
 	defer func() { l.Abandon() }()
-	lower, upper := im.lower(), w.end()
-	if im.Exact >= 0 {
-		lower, upper = im.Exact, im.Exact
+	lower, upper := s.Want.Written, w.end()
+	if im.Cut {
+		lower = s.Want.Synced
+	}
+	if s.Exact >= 0 {
+		lower, upper = s.Exact, s.Exact
 	}
 	if l.StartOffset() != m.LogStart {
 		return fmt.Errorf("A11: the log starts at %d, kept was %d", l.StartOffset(), m.LogStart)
@@ -170,13 +121,14 @@ func (im *logImage) recover(inner *[]*logImage) error {
 	}
 	end := l.EndOffset()
 	for _, in := range *inner {
-		in.Want.Sent = in.Want.Sent[:n:n]
-		in.Want.Written = min(in.Want.Written, end)
+		nested := in.Want.(*logState)
+		nested.Want.Sent = nested.Want.Sent[:n:n]
+		nested.Want.Written = min(nested.Want.Written, end)
 		if im.Cut || !in.Cut {
-			in.Exact = end
+			nested.Exact = end
 		}
 	}
-	lost := im.Want.Sent[n:]
+	lost := s.Want.Sent[n:]
 	w = w.cut(n)
 	w.claim(l.DurableEnd())
 	if end > 0 {
@@ -190,7 +142,7 @@ func (im *logImage) recover(inner *[]*logImage) error {
 
 	// A6: the space of what was lost is filled by batches of the same sizes, and then the power goes again.
 	rate, phase = 0.04, "after recovery: "
-	if im.Shape.Clean && chance(r, 0.3) {
+	if s.Shape.Clean && chance(r, 0.3) {
 		if err := w.tidy(l, r, activeBase(im.disk, partitionDir(0))); err != nil {
 			return err
 		}
@@ -242,7 +194,7 @@ func (im *logImage) recover(inner *[]*logImage) error {
 		}
 		rate = 0
 		m = st.now()
-		if l, err = log.Open(im.Shape.options(im.disk, st, m)); err != nil {
+		if l, err = log.Open(s.Shape.options(im.disk, st, m)); err != nil {
 			return fmt.Errorf("A2: open after close (%+v): %w", m, err)
 		}
 	}
@@ -253,7 +205,7 @@ func (im *logImage) recover(inner *[]*logImage) error {
 	if err := w.checkProducers(l, producerIDs); err != nil {
 		return err
 	}
-	in := take(im.disk, st, &w, im.Shape, drawKeep(r), r, im.Depth+1, "after recovery")
+	in := newLogImage(im.disk, st, &w, s.Shape, drawKeep(r), r, im.Depth+1, "after recovery")
 	*inner = append(*inner, in)
 	return nil
 }
@@ -276,9 +228,4 @@ func appendTo(l *log.Log, w *logWant, b batch.Batch, epoch int32) error {
 	}
 	w.Written = ok.Last + 1
 	return nil
-}
-
-// save writes an image to a file of dir and returns its name.
-func (im *logImage) save(dir string) (string, error) {
-	return saveImage(dir, im.disk, imageFile{Log: im})
 }

@@ -63,11 +63,7 @@ func (c MutationCampaign) try(ctx context.Context, s *MutationStats, im *mutatio
 	t, err := im.guarded(ctx)
 	if err != nil {
 		f := where(fmt.Sprintf("directory that was %s, %v", im.Golden.Name, im.Mutation), im.Seed, err)
-		name, err := im.save(c.Images)
-		f.Image = name
-		if err != nil {
-			f.Image = "not written: " + err.Error()
-		}
+		f.setImage(im.save(c.Images))
 		return f
 	}
 	count(s.Outcomes, t.kind, string(t.out))

@@ -200,7 +200,7 @@ func (g *goldenMaker) plain() []stream.TopicPartition {
 func (g *goldenMaker) write(ctx context.Context, e *engineLife, tp stream.TopicPartition) error {
 	name, n := "", between(g.r, 1, 5)
 	if chance(g.r, 0.4) {
-		names := engineNames
+		names := producerNames
 		if g.lives < 3 {
 			names = names[:1]
 		}

@@ -46,9 +46,7 @@ func (c HintCampaign) Run() (HintStats, error) {
 			s.Mutations++
 			if err := contain(im.check); err != nil {
 				f := where(fmt.Sprintf("mutation %d: log that was closed %t, %v", i, !im.Marks.Dirty, im.Mutation), seed, err)
-				if f.Image, err = saveImage(c.Images, im.disk, imageFile{Hint: &im}); err != nil {
-					f.Image = "not written: " + err.Error()
-				}
+				f.setImage(saveImage(c.Images, im.disk, imageFile{Hint: &im}))
 				return s, f
 			}
 		}

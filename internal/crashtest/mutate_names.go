@@ -11,7 +11,7 @@ import (
 
 // askNames asks where the named producers stand, and sends the last record of each again. (C1, C3)
 func (t *mutationTrial) askNames(ctx context.Context, eng *stream.Engine, a *answers) error {
-	for _, name := range engineNames {
+	for _, name := range producerNames {
 		p, err := eng.NewProducer(ctx, stream.ProducerConfig{Name: name, Partitioner: stream.ManualPartitioner()})
 		if err != nil {
 			return fmt.Errorf("C1: producer %s: %w", name, err)

@@ -87,7 +87,7 @@ func (v *partView) askPrefix(ctx context.Context, eng *stream.Engine) error {
 	if o.Offset != v.want.Commit || !ok {
 		v.t.note("committed offset went back")
 	}
-	for _, name := range engineNames {
+	for _, name := range producerNames {
 		p, err := eng.NewProducer(ctx, stream.ProducerConfig{Name: name})
 		if err != nil {
 			return fmt.Errorf("C1: producer %s: %w", name, err)

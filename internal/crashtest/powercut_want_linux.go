@@ -29,15 +29,15 @@ type cutPart struct {
 	must    int32 // the least that new records may have
 	used    bool  // something was acknowledged, and the engine has not begun to close since
 
-	seen []uint64          // the hashes of all records, as the last check has found them
-	last map[string]killID // of each worker, among them
+	seen []uint64            // the hashes of all records, as the last check has found them
+	last map[string]recordID // of each worker, among them
 	// readEpoch is that of the last of them.
 	readEpoch int32
 }
 
 // A cutWant is what a directory has to hold.
 type cutWant struct {
-	stats *PowerCutStats
+	stats *LoopStats
 	made  bool // a child has been ready, so that the topics are there
 	parts [cutPartitions]cutPart
 
@@ -45,17 +45,17 @@ type cutWant struct {
 	clean  []cleanPart         // of cutCleaned
 }
 
-func newCutWant(stats *PowerCutStats) *cutWant {
+func newCutWant(stats *LoopStats) *cutWant {
 	w := &cutWant{stats: stats, topics: map[string]cutTopic{}, clean: newCleanParts()}
 	for i := range w.parts {
 		w.parts[i].acked = map[int64]cutAck{}
-		w.parts[i].last = map[string]killID{}
+		w.parts[i].last = map[string]recordID{}
 	}
 	return w
 }
 
 // heard takes down a line of the child.
-func (w *cutWant) heard(k killLine) error {
+func (w *cutWant) heard(k childLine) error {
 	switch k.kind {
 	case "ready":
 		w.made = true
@@ -126,7 +126,7 @@ func (w *cutWant) heardDone(text string) error {
 }
 
 // relaxes says whether a line makes less certain what must be there. Such a line counts also when the power is failing.
-func relaxes(k killLine) bool {
+func relaxes(k childLine) bool {
 	what, _, _ := strings.Cut(k.text, " ")
 	return k.kind == "done" && (what == "closing" || what == "making" || what == "deleting" ||
 		strings.HasPrefix(k.text, "clean trimming "))
@@ -279,7 +279,7 @@ func (w *cutWant) checkPart(ctx context.Context, eng *stream.Engine, c stream.Co
 		return fmt.Errorf("E3: committed offset is %d, acknowledged was %d, the log ends at %d", is, p.commit, end)
 	}
 	p.commit = got[tp].Offset
-	for _, name := range cutNames {
+	for _, name := range producerNames {
 		if err := checkKillSequence(ctx, eng, name, tp, p.last[name].number); err != nil {
 			return err
 		}
@@ -299,7 +299,7 @@ func (p *cutPart) read(r *stream.Record, partition int32, at int64) error {
 		}
 		return nil
 	}
-	id, err := parseKillID(r.Value)
+	id, err := parseRecordID(r.Value)
 	if err != nil {
 		return err
 	}

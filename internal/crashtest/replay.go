@@ -12,15 +12,22 @@ import (
 
 // An imageFile is what is written of a failure: one of the kinds of image, and its disk.
 type imageFile struct {
-	Log      *logImage
-	Engine   *engineImage
-	Txn      *txnImage
+	Crash    *image
 	Mutation *mutationImage
 	Hint     *hintImage
 	Disk     []byte
 }
 
+// registerModels tells gob the implementations of imageModel.
+func registerModels() {
+	gob.RegisterName("log", &logState{})
+	gob.RegisterName("engine", &engineWant{})
+	gob.RegisterName("txn", &txnWant{})
+}
+
+// saveImage writes f and its disk to a new file in dir.
 func saveImage(dir string, disk *vfs.Sim, f imageFile) (name string, err error) {
+	registerModels()
 	var dump bytes.Buffer
 	if err := disk.Dump(&dump); err != nil {
 		return "", err
@@ -36,6 +43,7 @@ func saveImage(dir string, disk *vfs.Sim, f imageFile) (name string, err error) 
 
 // Replay checks the image in a file that a campaign has written.
 func Replay(file []byte) error {
+	registerModels()
 	var f imageFile
 	if err := gob.NewDecoder(bytes.NewReader(file)).Decode(&f); err != nil {
 		return err
@@ -44,17 +52,10 @@ func Replay(file []byte) error {
 	if err != nil {
 		return err
 	}
-	var n int
 	switch {
-	case f.Log != nil:
-		f.Log.disk, f.Log.place = disk, "replay"
-		return f.Log.check(&n)
-	case f.Engine != nil:
-		f.Engine.disk, f.Engine.place = disk, "replay"
-		return f.Engine.check(&n)
-	case f.Txn != nil:
-		f.Txn.disk, f.Txn.place = disk, "replay"
-		return f.Txn.check(&n)
+	case f.Crash != nil:
+		f.Crash.disk, f.Crash.place = disk, "replay"
+		return f.Crash.check(new(int))
 	case f.Mutation != nil:
 		f.Mutation.disk = disk
 		return f.Mutation.replay(context.Background())

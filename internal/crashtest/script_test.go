@@ -142,53 +142,50 @@ func TestEngineScriptSurvivesEveryCut(t *testing.T) {
 	testkit.LongOnly(t, "recovers an engine after every operation of a script")
 	start := testkit.Seed(t)
 	cuts := 0
-	for _, keep := range []float64{0, 2} {
-		var stats EngineStats
-		h := &engineHistory{
-			campaign: EngineCampaign{Cuts: 1 << 30, Images: *images}, stats: &stats, r: random(start, 8), keep: &keep, depth: 1,
-		}
-		if err := contain(func() error { return script(t.Context(), h) }); err != nil {
-			f := where(h.mu.step, start, err)
-			if h.failed != nil {
-				f.Image, _ = h.failed.save(*images)
+	for _, keep := range []float64{0, keepKilled} {
+		stats, err := Campaign{Seed: start, Histories: 1, Images: *images, Workload: func(base *history) error {
+			h := newEngineHistory(base, random(start, 8))
+			h.keeps, h.depth = []float64{keep}, 1
+			if err := script(t.Context(), h); err != nil {
+				return where(h.mu.step, start, err)
 			}
-			t.Fatal(f)
-		}
+			return nil
+		}}.Run()
+		testkit.Check(t, err)
 		cuts += stats.Cuts
 	}
 	t.Logf("%d cuts", cuts)
 }
 
 func script(ctx context.Context, h *engineHistory) (err error) {
-	h.start()
-	defer func() { err = h.end(err) }()
+	defer func() { err = errors.Join(err, h.closeEngine()) }()
 	h.setStep("open")
 	if err := h.open(1); err != nil {
 		return err
 	}
 	steps := []func() error{
-		func() error { h.setStep("create"); w := h.image(); return h.create(ctx, &w) },
-		func() error { h.setStep("grow"); w := h.image(); return h.grow(ctx, &w) },
+		func() error { h.setStep("create"); w := h.model(); return h.create(ctx, &w) },
+		func() error { h.setStep("grow"); w := h.model(); return h.grow(ctx, &w) },
 		func() error { h.setStep("produce"); return h.produce(ctx, h.partitions()[0]) },
 		func() error { h.setStep("produce all"); return h.produceAll(ctx, h.partitions()) },
 		func() error { h.setStep("named"); return h.produceNamed(ctx, h.partitions()[0]) },
 		func() error { h.setStep("consume"); return h.consume(ctx, h.partitions()) },
 		func() error { h.setStep("close and open"); return h.reopen(1) },
 		func() error { h.setStep("named after close"); return h.produceNamed(ctx, h.partitions()[1]) },
-		func() error { h.setStep("kill and open"); return h.stop(2, 1) },
+		func() error { h.setStep("kill and open"); return h.stop(keepKilled, 1) },
 		func() error { h.setStep("produce after kill"); return h.produce(ctx, h.partitions()[0]) },
 		func() error { h.setStep("consume after kill"); return h.consume(ctx, h.partitions()) },
-		func() error { h.setStep("power cut and open"); return h.stop(-1, 1) },
+		func() error { h.setStep("power cut and open"); return h.stop(keepRandom, 1) },
 		func() error { h.setStep("async after power cut"); return h.produceAsync(ctx, h.partitions()) },
-		func() error { h.setStep("delete"); w := h.image(); return h.delete(ctx, &w) },
-		func() error { h.setStep("create again"); w := h.image(); return h.create(ctx, &w) },
+		func() error { h.setStep("delete"); w := h.model(); return h.delete(ctx, &w) },
+		func() error { h.setStep("create again"); w := h.model(); return h.create(ctx, &w) },
 		func() error { h.setStep("produce again"); return h.produceAll(ctx, h.partitions()) },
 	}
 	for _, step := range steps {
 		if err := step(); err != nil {
 			return err
 		}
-		if err := h.settle(); err != nil {
+		if err := h.checkPending(); err != nil {
 			return err
 		}
 	}

@@ -16,7 +16,7 @@ import (
 )
 
 // A soakBook is what was sent to the topics that stay, and what the answers were, as far as policies leave it there: it
-// does not grow while they do not. Values are those of a killID whose worker is "role:topic". Safe for concurrent use.
+// does not grow while they do not. Values are those of a recordID whose worker is "role:topic". Safe for concurrent use.
 type soakBook struct {
 	mu    sync.Mutex
 	parts map[stream.TopicPartition]*soakPartition
@@ -57,7 +57,7 @@ func newSoakBook() *soakBook {
 }
 
 // soakRecord is the record with an id. In compacted topics the id decides the key, and whether there is a value.
-func soakRecord(id killID, kind soakKind) *stream.Record {
+func soakRecord(id recordID, kind soakKind) *stream.Record {
 	r := &stream.Record{Partition: id.partition, Key: []byte(id.worker), Value: id.value()}
 	_, r.Topic, _ = strings.Cut(id.worker, ":")
 	if !kind.dense() {
@@ -73,11 +73,11 @@ func soakRecord(id killID, kind soakKind) *stream.Record {
 
 // parseSoak is the id of a record that was read, which has to be the one that was sent; ok is false for a tombstone,
 // which has none.
-func parseSoak(r *stream.Record, kind soakKind) (id killID, ok bool, err error) {
+func parseSoak(r *stream.Record, kind soakKind) (id recordID, ok bool, err error) {
 	if r.Value == nil && !kind.dense() {
 		return id, false, nil
 	}
-	if id, err = parseKillID(r.Value); err != nil {
+	if id, err = parseRecordID(r.Value); err != nil {
 		return id, false, err
 	}
 	if want := soakRecord(id, kind); want.Topic != r.Topic || id.partition != r.Partition || !bytes.Equal(want.Key, r.Key) {
@@ -134,7 +134,7 @@ func (b *soakBook) acked(r *stream.Record, rc stream.Receipt) error {
 func soakSize(r *stream.Record) int64 { return int64(len(r.Key) + len(r.Value) + 61 + 32) }
 
 // doubt enters a record of which nobody knows whether it is there.
-func (b *soakBook) doubt(tp stream.TopicPartition, id killID) {
+func (b *soakBook) doubt(tp stream.TopicPartition, id recordID) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.parts[tp].unknown[id.String()] = struct{}{}

@@ -32,7 +32,7 @@ func (s *soaker) reads(
 		r := &rs[i]
 		tp := part(r.Topic, r.Partition)
 		if r.Topic == soakChurn {
-			if id, err := parseKillID(r.Value); err != nil || int64(id.round) < generation {
+			if id, err := parseRecordID(r.Value); err != nil || int64(id.round) < generation {
 				s.t.Errorf("A10: generation %d of the topic holds %v of an earlier one, %v", generation, id, err)
 			}
 			continue
@@ -280,7 +280,7 @@ func (s *soaker) churnOne(ctx context.Context, r *rand.Rand, p stream.Producer, 
 	var kept []uint64
 	for i := range r.IntN(400) {
 		rec := &stream.Record{Topic: soakChurn, Key: []byte(strconv.Itoa(r.IntN(20))), Acks: stream.AcksWritten}
-		rec.Value = killID{"churn", int(generation), int64(i), 0}.value()
+		rec.Value = recordID{"churn", int(generation), int64(i), 0}.value()
 		rc, err := p.ProduceSync(ctx, rec)
 		if !s.expected("append", err, stream.ErrDiskFull) {
 			return false

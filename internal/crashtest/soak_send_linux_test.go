@@ -17,16 +17,16 @@ type soakSender struct {
 }
 
 // record makes the record with a number.
-func (x *soakSender) record(s *soaker, tp stream.TopicPartition, number int64, acks stream.Acks) (killID, *stream.Record) {
+func (x *soakSender) record(s *soaker, tp stream.TopicPartition, number int64, acks stream.Acks) (recordID, *stream.Record) {
 	x.may[tp] = number
-	id := killID{x.role + ":" + tp.Topic, 1, number, tp.Partition}
+	id := recordID{x.role + ":" + tp.Topic, 1, number, tp.Partition}
 	r := soakRecord(id, s.book.kind(tp))
 	r.Acks = acks
 	return id, r
 }
 
 // answered enters what was said of a record, and reports whether its sender goes on.
-func (s *soaker) answered(id killID, r *stream.Record, rc stream.Receipt, err error) bool {
+func (s *soaker) answered(id recordID, r *stream.Record, rc stream.Receipt, err error) bool {
 	s.did(1)
 	switch {
 	case err == nil:
@@ -153,7 +153,7 @@ func (s *soaker) sendAll(ctx context.Context, r *rand.Rand, n int) {
 	}
 	var out []stream.Result
 	for sent := 0; sent < n; {
-		var ids []killID
+		var ids []recordID
 		var rs []stream.Record
 		for range between(r, 1, 40) {
 			tp := s.partition(r)

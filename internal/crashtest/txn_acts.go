@@ -34,8 +34,8 @@ func (x *txnRun) acts() []txnAct {
 		{"outside of transactions", x.plain},
 		{"offsets outside of transactions", x.commit},
 		{"close and open", func(ctx context.Context) error { return x.reopen(ctx) }},
-		{"kill and open", func(ctx context.Context) error { return errors.Join(x.leave(ctx, first), x.stop(2)) }},
-		{"power cut and open", func(ctx context.Context) error { return errors.Join(x.leaveOffsets(ctx, second), x.stop(-1)) }},
+		{"kill and open", func(ctx context.Context) error { return errors.Join(x.leave(ctx, first), x.stop(keepKilled)) }},
+		{"power cut and open", func(ctx context.Context) error { return errors.Join(x.leaveOffsets(ctx, second), x.stop(keepRandom)) }},
 	}
 }
 
@@ -73,7 +73,7 @@ func txnProducer(id string) stream.ProducerConfig {
 func (x *txnRun) gone(id string) {
 	if t := x.live[id]; t != nil {
 		x.update(func(w *txnWant) { w.ending(t.n, txnAborted) })
-		x.count(func(s *TxnStats) { s.Undone++ })
+		x.stats.Undone++
 		delete(x.live, id)
 	}
 }
@@ -112,7 +112,7 @@ func (x *txnRun) begin(ctx context.Context, id string) (*txnLife, error) {
 	t := &txnLife{tx: tx}
 	x.update(func(w *txnWant) { t.n = w.begin(txnPast{}) })
 	x.live[id] = t
-	x.count(func(s *TxnStats) { s.Txns++ })
+	x.stats.Txns++
 	return t, nil
 }
 
@@ -178,14 +178,14 @@ func (x *txnRun) finish(ctx context.Context, id string, commit bool) (err error)
 		x.update(func(w *txnWant) { w.ending(t.n, txnCommitting) })
 		if err = t.tx.Commit(ctx); err == nil {
 			x.update(func(w *txnWant) { w.Txns[t.n].State = txnCommitted })
-			x.count(func(s *TxnStats) { s.Commits++ })
+			x.stats.Commits++
 		}
 	} else {
 		if err = x.ids[id].Flush(ctx); err != nil { // Abort drops what has not been handed over
 			return err
 		}
 		x.update(func(w *txnWant) { w.ending(t.n, txnAborted) })
-		x.count(func(s *TxnStats) { s.Undone++ })
+		x.stats.Undone++
 		err = t.tx.Abort(ctx)
 	}
 	if err != nil {
@@ -263,7 +263,7 @@ func (x *txnRun) operator(ctx context.Context, id string) error {
 		return err
 	}
 	t := x.live[id]
-	w := x.image()
+	w := x.model()
 	var at stream.TopicPartition
 	for at = range w.Txns[t.n].Marks {
 		break
@@ -316,7 +316,7 @@ func (x *txnRun) reopen(ctx context.Context) error {
 	for _, id := range txnNames {
 		x.gone(id)
 	}
-	if err := x.end(nil); err != nil {
+	if err := x.closeEngine(); err != nil {
 		return err
 	}
 	return x.open()
@@ -332,6 +332,6 @@ func (x *txnRun) goOn(ctx context.Context) error {
 	if err := x.consume(ctx, "new", chance(x.r, 0.7)); err != nil {
 		return err
 	}
-	w := x.image()
-	return w.verify(ctx, x.eng)
+	w := x.model()
+	return w.verify(ctx, x.eng, false)
 }

@@ -39,7 +39,7 @@ func (x *txnRun) offsets(ctx context.Context, t *txnLife) (err error) {
 	if err != nil {
 		return fmt.Errorf("D5: poll: %w", err)
 	}
-	w := x.image()
+	w := x.model()
 	to, err := w.given(txnGroup, rs)
 	if err != nil {
 		return err
@@ -58,7 +58,7 @@ func (x *txnRun) offsets(ctx context.Context, t *txnLife) (err error) {
 	if err := t.tx.SendOffsets(ctx, c.Group(), o); err != nil {
 		return fmt.Errorf("D5: offsets: %w", err)
 	}
-	x.count(func(s *TxnStats) { s.Moved++ })
+	x.stats.Moved++
 	return nil
 }
 
@@ -190,7 +190,8 @@ func (x *txnRun) process(ctx context.Context) error {
 	acked := func() {
 		if last >= 0 {
 			x.update(func(w *txnWant) { w.Txns[last].State = txnCommitted })
-			x.count(func(s *TxnStats) { s.Commits++; s.Moved++ })
+			x.stats.Commits++
+			x.stats.Moved++
 		}
 	}
 	err = x.eng.Process(ctx, stream.ProcessConfig{
@@ -204,20 +205,20 @@ func (x *txnRun) process(ctx context.Context) error {
 		if err := x.met(ctx, id, last < 0); err != nil {
 			return err
 		}
-		w := x.image()
+		w := x.model()
 		to, err := w.given(txnLoop, rs)
 		if err != nil {
 			return err
 		}
 		x.update(func(w *txnWant) { last = w.begin(txnPast{Group: txnLoop, Moves: to}) })
-		x.count(func(s *TxnStats) { s.Txns++ })
+		x.stats.Txns++
 		if err := x.sendAs(ctx, last, tx, txnParts[:2], sendHow(x.r.IntN(2))); err != nil {
 			// an abort drops what has not been handed over
 			return err
 		}
 		if left--; left == 0 {
 			x.update(func(w *txnWant) { w.ending(last, txnAborted) })
-			x.count(func(s *TxnStats) { s.Undone++ })
+			x.stats.Undone++
 			return errEnough
 		}
 		x.update(func(w *txnWant) { w.ending(last, txnCommitting) })

@@ -5,72 +5,32 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"math/rand/v2"
 
-	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A txnImage is a disk after a stop, and the transactions that the engine on it has to hold.
-type txnImage struct {
-	Shape engineShape
-	Want  txnWant
-	Depth int
-	Seed  uint64
-
-	disk  *vfs.Sim
-	place string
-}
-
-// takeTxn makes an image; keep is as for take.
-func takeTxn(
-	disk *vfs.Sim, want func() txnWant, s engineShape, keep float64, r *rand.Rand, depth int, place string,
-) *txnImage {
-	im := &txnImage{Shape: s, Depth: depth, Seed: r.Uint64()}
-	before := want()
-	if keep > 1 {
-		im.disk = disk.Crash()
-		im.place = place + ", kill"
-	} else {
-		im.disk = disk.Cut(vfs.Cut{Seed: r.Uint64(), Keep: keep})
-		im.place = fmt.Sprintf("%s, power cut keeping %.2g", place, keep)
-	}
-	after := want()
-	im.Want = mergeTxns(&before, &after)
-	return im
-}
-
-// check opens the engine on the image, which is used up, checks it, has every id go on, and checks again; so it does
-// with images that are taken meanwhile.
-func (im *txnImage) check(count *int) error {
-	*count++
-	x := &txnRun{r: random(im.Seed, 1), disk: im.disk, shape: im.Shape, depth: im.Depth + 1, keeps: []float64{-1}}
-	x.mu.r = random(im.Seed, 2)
-	x.mu.want = im.Want.image()
+// checkRecovery also checks that every transactional id can continue.
+func (w *txnWant) checkRecovery(im *image, inner *[]*image) (err error) {
+	x := &txnRun{}
+	x.history = &history{stats: &CampaignStats{}} // the campaign does not count this work
+	x.disk, x.shape, x.depth = im.disk, im.Shape, im.Depth+1
+	x.r, x.mu.r = random(im.Seed, 1), random(im.Seed, 2)
+	x.mu.want = w.image()
 	if im.Depth == 0 {
 		x.mu.rate = 0.001
 	}
-	err := contain(func() (err error) {
-		defer func() { err = x.end(err) }()
-		if err := x.open(); err != nil {
-			return err
-		}
-		return x.goOn(context.Background())
-	})
-	for _, in := range x.mu.images {
-		if err != nil {
-			break
-		}
-		err = in.check(count)
+	defer func() {
+		err = errors.Join(err, x.closeEngine())
+		*inner = append(*inner, x.mu.images...)
+	}()
+	if err := x.open(); err != nil {
+		return err
 	}
-	if err != nil {
-		return where(im.place, im.Seed, err)
-	}
-	return nil
+	return x.goOn(context.Background())
 }
 
 // verify checks everything that readers see against what has to be there, and reduces the latter to what is.
-func (w *txnWant) verify(ctx context.Context, eng *stream.Engine) error {
+func (w *txnWant) verify(ctx context.Context, eng *stream.Engine, _ bool) error {
 	tps := w.partitions()
 	ends, err := eng.Admin().EndOffsets(ctx, tps...)
 	if err != nil {
@@ -214,9 +174,4 @@ func (w *txnWant) verifyIDs(ctx context.Context, eng *stream.Engine) error {
 		}
 	}
 	return nil
-}
-
-// save writes an image to a file of dir and returns its name.
-func (im *txnImage) save(dir string) (string, error) {
-	return saveImage(dir, im.disk, imageFile{Txn: im})
 }

@@ -70,25 +70,6 @@ func (w *txnWant) image() txnWant {
 	return c
 }
 
-// mergeTxns joins what was acknowledged before an image was taken with what may have been asked for until after it.
-func mergeTxns(before, after *txnWant) txnWant {
-	c := after.image()
-	c.IDs = maps.Clone(before.IDs)
-	for i := range c.Txns {
-		was := txnOpen
-		if i < len(before.Txns) {
-			was = before.Txns[i].State
-		}
-		if was == txnOpen && c.Txns[i].State == txnCommitted {
-			was = txnCommitting
-		}
-		if was != txnOpen {
-			c.Txns[i].State = was
-		}
-	}
-	return c
-}
-
 // begin adds a transaction.
 func (w *txnWant) begin(t txnPast) int {
 	t.Marks = map[stream.TopicPartition]int64{}
@@ -271,4 +252,22 @@ func (w *txnWant) offsets(group string, visible []bool) map[stream.TopicPartitio
 		}
 	}
 	return m
+}
+
+func (w *txnWant) merge(after *txnWant) txnWant {
+	c := after.image()
+	c.IDs = maps.Clone(w.IDs)
+	for i := range c.Txns {
+		was := txnOpen
+		if i < len(w.Txns) {
+			was = w.Txns[i].State
+		}
+		if was == txnOpen && c.Txns[i].State == txnCommitted {
+			was = txnCommitting
+		}
+		if was != txnOpen {
+			c.Txns[i].State = was
+		}
+	}
+	return c
 }
