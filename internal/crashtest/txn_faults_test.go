@@ -5,6 +5,8 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"io/fs"
+	"slices"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -326,4 +328,222 @@ func (x *txnFaultPlay) healed(ctx context.Context) error {
 		return err
 	}
 	return errors.Join(x.check(ctx), x.use(ctx), x.check(ctx))
+}
+
+// use has every id commit once more, as a new producer: nothing of it may fail, but that what its last one has left is
+// still being ended.
+func (x *txnFaultPlay) use(ctx context.Context) error {
+	for _, id := range txnNames {
+		err := x.settled(func() (err error) {
+			x.ids[id], err = x.eng.NewProducer(ctx, stream.ProducerConfig{
+				TransactionalID: id, Partitioner: stream.ManualPartitioner(),
+			})
+			return err
+		})
+		if err != nil {
+			return fmt.Errorf("D4: producer of %s: %w", id, err)
+		}
+		tx, err := x.ids[id].Begin(ctx)
+		if err != nil {
+			return fmt.Errorf("D4: begin: %w", err)
+		}
+		t := &faultTxn{sent: map[string]stream.TopicPartition{}}
+		x.txns = append(x.txns, t)
+		err = x.send(ctx, tx, t)
+		if err == nil {
+			err = x.settled(func() error { return tx.Commit(ctx) })
+		}
+		if err != nil || t.broken {
+			return fmt.Errorf("D1: the disk works again, broken %t: %w", t.broken, err)
+		}
+		t.state = txnCommitted
+	}
+	return nil
+}
+
+// settled calls until the transaction before has been ended.
+func (x *txnFaultPlay) settled(call func() error) (err error) {
+	for range faultTries {
+		if err = call(); !errors.Is(err, stream.ErrConcurrentTransactions) {
+			return err
+		}
+		time.Sleep(time.Second)
+	}
+	return err
+}
+
+// check compares what readers see with what was answered.
+func (x *txnFaultPlay) check(ctx context.Context) error {
+	var got map[stream.TopicPartition][]stream.Record
+	for range faultPatience / time.Second {
+		ends, err := x.eng.Admin().EndOffsets(ctx, faultParts...)
+		if err != nil {
+			return fmt.Errorf("F4: end offsets: %w", err)
+		}
+		if got, err = readAs(ctx, x.eng, faultParts, ends, stream.ReadCommitted); err == nil {
+			break
+		}
+		got = nil
+		time.Sleep(time.Second) // a marker that could not be written is tried again
+	}
+	if got == nil {
+		return errors.New("D3: readers of committed records do not come to the end")
+	}
+	seen := make([]int, len(x.txns))
+	for _, tp := range faultParts {
+		last := ""
+		for i := range got[tp] {
+			value := string(got[tp][i].Value)
+			var number, n int
+			if _, err := fmt.Sscanf(value, "%d/%d", &number, &n); err != nil || n >= len(x.txns) || value <= last {
+				return fmt.Errorf("A4/B2: %q follows %q in %v, error %v", value, last, tp, err)
+			}
+			last = value
+			if at, ok := x.txns[n].sent[value]; !ok || at != tp {
+				return fmt.Errorf("D1: record %q of %v is seen, which was refused", value, tp)
+			}
+			seen[n]++
+		}
+	}
+	moved := -1
+	for n, t := range x.txns {
+		switch is := seen[n]; {
+		case is != 0 && is != len(t.sent):
+			return fmt.Errorf("D1: %d of %d records of transaction %d are seen, which was %v", is, len(t.sent), n, t.state)
+		case is == 0 && t.state == txnCommitted:
+			return fmt.Errorf("D1: nothing of transaction %d is seen, whose commit was acknowledged", n)
+		case is > 0 && t.state != txnCommitted && t.state != txnCommitting:
+			return fmt.Errorf("D1: transaction %d is seen, which was %v", n, t.state)
+		case is > 0 && t.moved:
+			moved = n
+		}
+	}
+	return x.checkMoved(ctx, moved)
+}
+
+// checkMoved checks that the group stands where transaction n, the last one that is seen and has offsets, has brought
+// it.
+func (x *txnFaultPlay) checkMoved(ctx context.Context, n int) (err error) {
+	c, err := x.eng.NewConsumer(ctx, stream.ConsumerConfig{Group: faultGroup, ManualCommit: true, MaxWait: -1})
+	if err != nil {
+		return fmt.Errorf("D5: consumer: %w", err)
+	}
+	defer func() { err = errors.Join(err, c.Close(ctx)) }()
+	got, err := c.Committed(ctx, faultParts[0])
+	if err != nil {
+		return fmt.Errorf("D5: committed: %w", err)
+	}
+	is, ok := got[faultParts[0]]
+	if ok != (n >= 0) || ok && (is.Metadata != fmt.Sprint(n) || is.Offset != x.txns[n].at) {
+		return fmt.Errorf("D5: the group stands at %+v (%t), the last transaction with offsets that is seen is %d, of %d",
+			is, ok, n, len(x.txns))
+	}
+	return nil
+}
+
+// D1: a partition fails and loses a marker that was not durable yet. The id's next transaction writes there before
+// anybody has written that marker again, and ends the other way: each of the two is seen as it was answered.
+func TestLostMarkerAndTheNextTransaction(t *testing.T) {
+	for _, commits := range [][]bool{{true, false}, {false, true}} {
+		t.Run(fmt.Sprint(commits), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) { lostMarker(t, commits[0], commits[1]) })
+		})
+	}
+}
+
+func lostMarker(t *testing.T, first, second bool) {
+	ctx := t.Context()
+	check := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	disk := vfs.NewSim(1)
+	eng, err := stream.Open(engineDir, &stream.Options{FS: disk, MinFree: -1, SyncInterval: time.Hour})
+	check(err)
+	defer func() { check(eng.Close()) }()
+	check(eng.Admin().CreateTopic(ctx, "a", stream.TopicConfig{Partitions: 1}))
+	p, err := eng.NewProducer(ctx, stream.ProducerConfig{TransactionalID: "id"})
+	check(err)
+	send := func(value string) stream.Txn {
+		tx, err := p.Begin(ctx)
+		check(err)
+		_, err = tx.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte(value), Acks: stream.AcksSynced})
+		check(err)
+		return tx
+	}
+	end := func(tx stream.Txn, commit bool) {
+		call := tx.Abort
+		if commit {
+			call = tx.Commit
+		}
+		for {
+			err := call(ctx)
+			if stream.IsRetriable(err) {
+				time.Sleep(50 * time.Millisecond)
+				continue
+			}
+			check(err)
+			return
+		}
+	}
+	end(send("one"), first)
+
+	failed := false
+	disk.Inject(func(op vfs.Op) error {
+		if op.Kind != vfs.OpSync || !isSegment(op.Name) || failed {
+			return nil
+		}
+		failed = true
+		return &fs.PathError{Op: "sync", Path: op.Name, Err: syscall.EIO}
+	})
+	other, err := eng.NewProducer(ctx, stream.ProducerConfig{})
+	check(err)
+	if _, err := other.ProduceSync(ctx, &stream.Record{
+		Topic: "a", Value: []byte("outside"), Acks: stream.AcksSynced,
+	}); err == nil || !failed {
+		t.Fatalf("the sync has not failed (%t): %v", failed, err)
+	}
+	for { // the partition opens again by itself
+		hs, err := eng.Admin().Health(ctx)
+		check(err)
+		if !slices.ContainsFunc(hs, func(h stream.PartitionHealth) bool { return h.State != stream.PartitionOK }) {
+			break
+		}
+		time.Sleep(time.Millisecond)
+	}
+	tx, err := p.Begin(ctx)
+	check(err)
+	for {
+		_, err = tx.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("two"), Acks: stream.AcksSynced})
+		if !stream.IsRetriable(err) && !stream.NeedsAbort(err) {
+			break
+		}
+		end(tx, false) // the last one is still being ended
+		time.Sleep(50 * time.Millisecond)
+		tx, err = p.Begin(ctx)
+		check(err)
+	}
+	check(err)
+	end(tx, second)
+
+	tp := stream.TopicPartition{Topic: "a"}
+	ends, err := eng.Admin().EndOffsets(ctx, tp)
+	check(err)
+	got, err := readAs(ctx, eng, []stream.TopicPartition{tp}, ends, stream.ReadCommitted)
+	check(err)
+	var is, want []string
+	for _, r := range got[tp] {
+		is = append(is, string(r.Value))
+	}
+	if first {
+		want = append(want, "one")
+	}
+	if second {
+		want = append(want, "two")
+	}
+	if is = slices.DeleteFunc(is, func(s string) bool { return s == "outside" }); !slices.Equal(is, want) {
+		t.Errorf("D1: %q is seen, want %q", is, want)
+	}
 }

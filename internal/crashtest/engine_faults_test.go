@@ -440,3 +440,339 @@ func (x *engineFaultRun) healed(ctx context.Context) error {
 	}
 	return errors.Join(x.check(ctx, false), x.use(ctx), x.check(ctx, false))
 }
+
+func (x *engineFaultRun) drawAcks(r *rand.Rand) stream.Acks {
+	return []stream.Acks{
+		stream.AcksSynced, stream.AcksSynced, stream.AcksWritten, stream.AcksWritten, stream.AcksNone,
+	}[r.IntN(5)]
+}
+
+func (x *engineFaultRun) producer(ctx context.Context) (stream.Producer, error) {
+	if x.plain == nil {
+		p, err := x.eng.NewProducer(ctx, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()})
+		if err != nil {
+			return nil, err
+		}
+		x.plain = p
+	}
+	return x.plain, nil
+}
+
+func (x *engineFaultRun) named(ctx context.Context, name string) (stream.Producer, error) {
+	if x.names[name] == nil {
+		p, err := x.eng.NewProducer(ctx, stream.ProducerConfig{Name: name, Partitioner: stream.ManualPartitioner()})
+		if err != nil {
+			return nil, err
+		}
+		x.names[name] = p
+	}
+	return x.names[name], nil
+}
+
+func (x *engineFaultRun) produce(ctx context.Context, client int, r *rand.Rand, tp stream.TopicPartition) error {
+	p, err := x.producer(ctx)
+	if err != nil {
+		return x.told("producer", err)
+	}
+	return x.send(ctx, p, x.led.sending(client, "", tp, x.drawAcks(r)), 0)
+}
+
+// send sends a record, perhaps again, and enters the answer.
+func (x *engineFaultRun) send(ctx context.Context, p stream.Producer, rec *ledgerRecord, sequence int64) error {
+	acks := rec.acks
+	rc, err := p.ProduceSync(ctx, &stream.Record{
+		Topic: rec.tp.Topic, Partition: rec.tp.Partition, Value: ledgerValue(rec.id), Sequence: sequence, Acks: acks,
+	})
+	x.led.answered(rec, rc, err)
+	if sequence != 0 && errors.Is(err, stream.ErrPartitionFailed) && !errors.Is(err, stream.ErrOutcomeUnknown) {
+		// An earlier record of the name may have been lost with its partition: to ask is to give it up.
+		_, err = p.LastSequence(ctx, rec.tp)
+		return x.told("last sequence", err)
+	}
+	return x.told("produce", err)
+}
+
+func (x *engineFaultRun) produceAll(ctx context.Context) error {
+	p, err := x.producer(ctx)
+	if err != nil {
+		return x.told("producer", err)
+	}
+	var recs []*ledgerRecord
+	var rs []stream.Record
+	for range between(x.r, 2, 12) {
+		rec := x.led.sending(0, "", faultParts[x.r.IntN(len(faultParts))], x.drawAcks(x.r))
+		recs = append(recs, rec)
+		rs = append(rs, stream.Record{
+			Topic: rec.tp.Topic, Partition: rec.tp.Partition, Value: ledgerValue(rec.id), Acks: rec.acks,
+		})
+	}
+	out, err := p.ProduceAll(ctx, rs, nil)
+	if len(out) != len(rs) {
+		return fmt.Errorf("A1: %d results for %d records, error %w", len(out), len(rs), err)
+	}
+	for i, res := range out {
+		x.led.answered(recs[i], res.Receipt, res.Err)
+		if err := x.told("produce all", res.Err); err != nil {
+			return err
+		}
+	}
+	return x.told("produce all", err)
+}
+
+// produceNamed sends a record with a sequence. One that was not acknowledged has to be sent again before the next of
+// its name, or to be given up. (C1)
+func (x *engineFaultRun) produceNamed(
+	ctx context.Context, client int, r *rand.Rand, tp stream.TopicPartition, name string,
+) error {
+	p, err := x.named(ctx, name)
+	if err != nil {
+		return x.told("producer by name", err)
+	}
+	k := ledgerName{name, tp}
+	x.mu.Lock()
+	s, again := x.mu.missed[k]
+	x.mu.Unlock()
+	if again && chance(r, 0.3) {
+		if _, err := p.LastSequence(ctx, tp); err != nil {
+			return x.told("last sequence", err)
+		}
+		again = false
+	}
+	if !again {
+		acks := stream.AcksWritten
+		if chance(r, 0.5) {
+			acks = stream.AcksSynced
+		}
+		s = missedRecord{x.led.sending(client, name, tp, acks), x.led.next(name, tp)}
+	}
+	for i := range between(r, 1, 3) {
+		s.rec.again = again || i > 0
+		if err := x.send(ctx, p, s.rec, s.sequence); err != nil {
+			return err
+		}
+		if s.rec.fate == fateKept {
+			break
+		}
+		if chance(r, 0.5) {
+			time.Sleep(time.Duration(r.IntN(300)) * time.Millisecond)
+		}
+	}
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if delete(x.mu.missed, k); s.rec.fate != fateKept {
+		x.mu.missed[k] = s
+	}
+	return nil
+}
+
+// consume reads on from the committed offsets and commits. (E3)
+func (x *engineFaultRun) consume(ctx context.Context, r *rand.Rand) (err error) {
+	c, err := x.eng.NewConsumer(ctx, stream.ConsumerConfig{
+		Group: faultGroup, ManualCommit: true, Reset: stream.ResetEarliest, MaxWait: -1,
+	})
+	if err != nil {
+		return x.told("consumer", err)
+	}
+	defer func() { err = errors.Join(err, x.told("close of a consumer", c.Close(ctx))) }()
+	if err := c.Assign(faultParts...); err != nil {
+		return x.told("assign", err)
+	}
+	for range between(r, 1, 3) {
+		if _, err := c.Poll(ctx, between(r, 1, 20)); err != nil {
+			return x.told("poll", err)
+		}
+		o := stream.Offsets{}
+		for _, tp := range faultParts {
+			if at, err := c.Position(tp); err == nil {
+				o[tp] = stream.OffsetMetadata{Offset: at}
+			} else if err := x.told("position", err); err != nil && !errors.Is(err, stream.ErrNoOffset) {
+				return err
+			}
+		}
+		x.led.committing(o)
+		if err := c.Commit(ctx); err != nil {
+			return x.told("commit", err)
+		}
+		x.led.committed(o)
+	}
+	return nil
+}
+
+// use does everything once, and nothing of it may fail.
+func (x *engineFaultRun) use(ctx context.Context) error {
+	for i, tp := range faultParts {
+		rec := x.led.sending(0, "", tp, stream.AcksSynced)
+		p, err := x.producer(ctx)
+		if err != nil {
+			return fmt.Errorf("F4: %w", err)
+		}
+		if err := x.send(ctx, p, rec, 0); err != nil {
+			return err
+		}
+		name := producerNames[i%len(producerNames)]
+		if err := x.produceNamed(ctx, i, x.r, tp, name); err != nil {
+			return err
+		}
+	}
+	if err := x.consume(ctx, x.r); err != nil {
+		return err
+	}
+	const topic = "last"
+	return errors.Join(x.eng.Admin().CreateTopic(ctx, topic, stream.TopicConfig{}), x.eng.Admin().DeleteTopic(ctx, topic))
+}
+
+// check compares what the engine holds with what it has acknowledged.
+func (x *engineFaultRun) check(ctx context.Context, cut bool) error {
+	infos, err := x.eng.Admin().Topics(ctx)
+	if err != nil {
+		return err
+	}
+	there := map[string]int{}
+	for _, info := range infos {
+		there[info.Name] = info.Partitions
+	}
+	if b := there[faultTopicB]; there[faultTopicA] != 2 || b != 1 && !(x.grown && b == 2) ||
+		x.third == 2 && there[faultTopicC] != 1 || x.third == 0 && there[faultTopicC] != 0 {
+		return fmt.Errorf("A10: there are %v (%t, %d)", there, x.grown, x.third)
+	}
+	ends, err := x.eng.Admin().EndOffsets(ctx, faultParts...)
+	if err != nil {
+		return err
+	}
+	total := 0
+	for _, o := range ends {
+		total += int(o.Offset)
+	}
+	got, err := readAll(ctx, x.eng, faultParts, total)
+	if err != nil {
+		return err
+	}
+	for _, tp := range faultParts {
+		got[tp] = got[tp][:len(got[tp]):len(got[tp])]
+	}
+	if err := x.led.checkRecords(got, cut); err != nil {
+		return err
+	}
+	return x.checkState(ctx, got, ends)
+}
+
+// checkState checks the offsets of the group and the sequences of the names.
+func (x *engineFaultRun) checkState(
+	ctx context.Context, got map[stream.TopicPartition][]stream.Record, ends stream.Offsets,
+) (err error) {
+	c, err := x.eng.NewConsumer(ctx, stream.ConsumerConfig{Group: faultGroup, ManualCommit: true, MaxWait: -1})
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, c.Close(ctx)) }()
+	is, err := c.Committed(ctx, faultParts...)
+	if err != nil {
+		return err
+	}
+	if err := x.led.checkCommits(is, ends); err != nil {
+		return err
+	}
+	for _, name := range producerNames {
+		p, err := x.named(ctx, name)
+		if err != nil {
+			return fmt.Errorf("C1: %w", err)
+		}
+		for _, tp := range faultParts {
+			last := int64(0)
+			for i := range got[tp] {
+				r := &got[tp][i]
+				seq, err := sequenceOf(r)
+				if err != nil {
+					return err
+				}
+				if seq > 0 && x.led.nameOf(r) == name {
+					last = max(last, seq)
+				}
+			}
+			is, err := p.LastSequence(ctx, tp)
+			if err == nil && is != last {
+				err = fmt.Errorf("it is %d", is)
+			}
+			if err != nil {
+				return fmt.Errorf("C1: last sequence of %s in %v, in the log %d: %w", name, tp, last, err)
+			}
+		}
+	}
+	return nil
+}
+
+// A5, F4: partitions that have failed together are opened again together, each with a greater leader epoch, and after
+// Close and Open what they wrote then can be read.
+func TestPartitionsThatFailedTogether(t *testing.T) {
+	for round := range testkit.Size(30, 300) {
+		var err error
+		synctest.Test(t, func(t *testing.T) { err = contain(func() error { return failTogether(t.Context(), uint64(round)) }) })
+		if err != nil {
+			t.Fatalf("round %d: %v", round, err)
+		}
+	}
+}
+
+func failTogether(ctx context.Context, seed uint64) (err error) {
+	const partitions = 8
+	disk := vfs.NewSim(seed)
+	o := &stream.Options{FS: disk, MinFree: -1}
+	eng, err := stream.Open(engineDir, o)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, eng.Close()) }()
+	if err := eng.Admin().CreateTopic(ctx, "t", stream.TopicConfig{Partitions: partitions}); err != nil {
+		return err
+	}
+	p, err := eng.NewProducer(ctx, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()})
+	if err != nil {
+		return err
+	}
+	var tps []stream.TopicPartition
+	rs := make([]stream.Record, partitions)
+	for i := range rs {
+		rs[i] = stream.Record{Topic: "t", Partition: int32(i), Value: []byte("value"), Acks: stream.AcksSynced}
+		tps = append(tps, stream.TopicPartition{Topic: "t", Partition: int32(i)})
+	}
+	all := func() error {
+		out, err := p.ProduceAll(ctx, rs, nil)
+		for _, r := range out {
+			err = errors.Join(err, r.Err)
+		}
+		return err
+	}
+	if err := all(); err != nil {
+		return err
+	}
+	disk.Inject(func(op vfs.Op) error {
+		if op.Kind == vfs.OpSync && isSegment(op.Name) {
+			return syscall.EIO
+		}
+		return nil
+	})
+	if err := all(); !errors.Is(err, stream.ErrPartitionFailed) {
+		return fmt.Errorf("F4: no sync succeeds: %w", err)
+	}
+	disk.Inject(nil)
+	time.Sleep(faultPatience)
+	if err := all(); err != nil {
+		return fmt.Errorf("F4: the disk works again: %w", err)
+	}
+	if err := eng.Close(); err != nil {
+		return err
+	}
+	if eng, err = stream.Open(engineDir, o); err != nil {
+		return err
+	}
+	ends, err := eng.Admin().EndOffsets(ctx, tps...)
+	if err != nil {
+		return err
+	}
+	n := 0
+	for _, end := range ends {
+		n += int(end.Offset)
+	}
+	_, err = readAll(ctx, eng, tps, n)
+	return err
+}
