@@ -10,30 +10,30 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A bankWant is what the bank's directory has to hold.
-type bankWant struct {
-	made  bool                // a child has been ready, so that the topics are there
-	told  [bankBranches]int64 // transfers that were said to have been made
-	stats *LoopStats
+// A bankModel is what the bank's directory must hold.
+type bankModel struct {
+	made     bool                // a child has been ready, so that the topics are there
+	reported [bankBranches]int64 // transfers reported as applied
+	stats    *LoopStats
 }
 
-// heard takes down a line of the child.
-func (w *bankWant) heard(k childLine) error {
+// onLine records a line of the child.
+func (w *bankModel) onLine(k childLine) error {
 	switch k.kind {
 	case "ready":
 		w.made = true
 	case "commit":
 		w.stats.Commits++
-		w.told[k.partition] = max(w.told[k.partition], k.offset)
+		w.reported[k.partition] = max(w.reported[k.partition], k.offset)
 	}
 	return nil
 }
 
-// cut is called when the power is gone: nothing that was said may be.
-func (w *bankWant) cut() {}
+// onPowerCut does nothing: a power cut must not lose a reported commit.
+func (w *bankModel) onPowerCut() {}
 
 // check opens the directory and looks at all balances.
-func (w *bankWant) check(dir string, _ *rand.Rand, _ bool) (err error) {
+func (w *bankModel) check(dir string, _ *rand.Rand, _ bool) (err error) {
 	ctx := context.Background()
 	w.stats.Checks++
 	eng, err := openKill(dir)
@@ -57,7 +57,7 @@ func (w *bankWant) check(dir string, _ *rand.Rand, _ bool) (err error) {
 	return nil
 }
 
-func (w *bankWant) checkBranch(ctx context.Context, eng *stream.Engine, b int32) error {
+func (w *bankModel) checkBranch(ctx context.Context, eng *stream.Engine, b int32) error {
 	asked, checking, savings := stream.TopicPartition{
 		Topic: bankTransfers, Partition: b,
 	}, stream.TopicPartition{Topic: bankChecking, Partition: b}, stream.TopicPartition{Topic: bankSavings, Partition: b}
@@ -78,7 +78,7 @@ func (w *bankWant) checkBranch(ctx context.Context, eng *stream.Engine, b int32)
 	made := max(len(got[checking]), len(got[savings]))
 	is := newBranch()
 	for i := range made {
-		if err := is.boundary(int64(i)+1, got[checking], got[savings]); err != nil {
+		if err := is.checkTransfer(int64(i)+1, got[checking], got[savings]); err != nil {
 			return err
 		}
 	}
@@ -87,10 +87,10 @@ func (w *bankWant) checkBranch(ctx context.Context, eng *stream.Engine, b int32)
 	switch {
 	case made > len(got[asked]):
 		return fmt.Errorf("E5: %d transfers have been made, and %d asked for", made, len(got[asked]))
-	case int64(made) < w.told[b]:
-		return fmt.Errorf("D1: %d transfers have been made, %d were said to be", made, w.told[b])
+	case int64(made) < w.reported[b]:
+		return fmt.Errorf("D1: %d transfers have been made, %d were said to be", made, w.reported[b])
 	}
-	w.told[b] = int64(made)
+	w.reported[b] = int64(made)
 	at, err := committedOf(ctx, eng, bankGroup, []stream.TopicPartition{asked})
 	if err != nil {
 		return err
@@ -105,9 +105,9 @@ func (w *bankWant) checkBranch(ctx context.Context, eng *stream.Engine, b int32)
 	return nil
 }
 
-// boundary takes the balances that transfer number n has left, the next of each kind, and looks whether money has come
-// or gone, and whether it was that transfer.
-func (is *branch) boundary(n int64, checking, savings []stream.Record) error {
+// checkTransfer applies the two balances of transfer n. It checks that the total is unchanged and that they match the
+// transfer.
+func (is *branch) checkTransfer(n int64, checking, savings []stream.Record) error {
 	if n > int64(len(checking)) || n > int64(len(savings)) {
 		return fmt.Errorf("D1: there are %d balances of checking and %d of savings accounts, where each transfer leaves one of both", len(checking), len(savings))
 	}

@@ -24,7 +24,7 @@ const (
 	bankSavings   = "savings"
 	bankGroup     = "bank"
 	bankSource    = "bank-source"
-	bankLoops     = 2 // of Process at once
+	bankLoops     = 2 // concurrent calls of Process
 )
 
 var bankTopics = []string{bankTransfers, bankChecking, bankSavings}
@@ -63,7 +63,7 @@ func newBranch() *branch {
 	return b
 }
 
-// apply makes a transfer, and returns the two balances that have changed.
+// apply performs a transfer and returns the two changed balances.
 func (b *branch) apply(t transfer) (checking, savings *stream.Record) {
 	b.applied = t.number
 	b.checking[t.from] -= t.amount
@@ -77,7 +77,7 @@ func (b *branch) apply(t transfer) (checking, savings *stream.Record) {
 	return record(bankChecking, t.from, b.checking[t.from]), record(bankSavings, t.to, b.savings[t.to])
 }
 
-// parseBalance reads a balance and the number of the transfer that it comes of.
+// parseBalance reads a balance and the number of the transfer that produced it.
 func parseBalance(r *stream.Record) (account int, balance, number int64, err error) {
 	if account, err = strconv.Atoi(string(r.Key)); err == nil {
 		_, err = fmt.Sscanf(string(r.Value), "%d/%d", &balance, &number)
@@ -119,7 +119,7 @@ func BankWorkload(base *child, r *rand.Rand) error {
 		}
 	}
 	c.line("ready")
-	if err := c.ask(ctx, count); err != nil {
+	if err := c.requestTransfers(ctx, count); err != nil {
 		return err
 	}
 	errs := make([]error, bankLoops)
@@ -144,8 +144,8 @@ func BankWorkload(base *child, r *rand.Rand) error {
 	return eng.Close()
 }
 
-// ask sends transfers, going on where the last life has stopped. (C1)
-func (c *bankChild) ask(ctx context.Context, count int) error {
+// requestTransfers sends transfers, continuing where the previous child stopped. (C1)
+func (c *bankChild) requestTransfers(ctx context.Context, count int) error {
 	p, err := c.eng.NewProducer(ctx, stream.ProducerConfig{Name: bankSource, Partitioner: stream.ManualPartitioner()})
 	if err != nil {
 		return fmt.Errorf("C1: producer: %w", err)
@@ -175,7 +175,7 @@ func (c *bankChild) ask(ctx context.Context, count int) error {
 		if err != nil {
 			return err
 		}
-		c.done(b, at[tp])
+		c.markApplied(b, at[tp])
 	}
 	return p.Close(ctx)
 }
@@ -186,10 +186,10 @@ func (c *bankChild) intN(n int) int {
 	return c.mu.r.IntN(n)
 }
 
-// errBank is what a transaction fails with now and then, behind its last record.
+// errBank occasionally fails a transaction after its last record.
 var errBank = errors.New("the bank is closed")
 
-// loop makes transfers until ctx ends. Process is begun anew, with the same id, when a transaction fails.
+// loop applies transfers until ctx ends. When a transaction fails, it restarts Process with the same id.
 func (c *bankChild) loop(ctx context.Context, n int) error {
 	for {
 		w := bankTeller{c: c}
@@ -213,7 +213,7 @@ type bankTeller struct {
 	branches [bankBranches]*branch
 }
 
-// work makes transfers, each with both of its balances.
+// work applies transfers and writes both balances of each.
 func (w *bankTeller) work(ctx context.Context, tx stream.Txn, rs []stream.Record) error {
 	first := map[int32]int64{}
 	for i := range rs {
@@ -224,7 +224,7 @@ func (w *bankTeller) work(ctx context.Context, tx stream.Txn, rs []stream.Record
 		first[r.Partition] = r.Offset
 		w.c.line("commit %d %d", r.Partition, r.Offset) // what comes before it
 		if b := w.branches[r.Partition]; b == nil || b.applied != r.Offset {
-			// Before anything is written: nobody waits here for somebody who waits for this transaction.
+			// Load before writing, or two transactions could wait for each other.
 			b, err := w.c.load(ctx, r.Partition)
 			if err != nil {
 				return err
@@ -241,7 +241,7 @@ func (w *bankTeller) work(ctx context.Context, tx stream.Txn, rs []stream.Record
 		checking, savings := w.branches[r.Partition].apply(t)
 		tx.Produce(ctx, checking, nil)
 		tx.Produce(ctx, savings, nil)
-		defer w.c.done(t.branch, t.number)
+		defer w.c.markApplied(t.branch, t.number)
 	}
 	if w.c.intN(20) == 0 {
 		return errBank
@@ -249,8 +249,8 @@ func (w *bankTeller) work(ctx context.Context, tx stream.Txn, rs []stream.Record
 	return nil
 }
 
-// done takes down that the transfers of a branch up to a number have been made, but perhaps for the last commit.
-func (c *bankChild) done(b int32, number int64) {
+// markApplied records that a branch's transfers up to number are applied, except perhaps for the last commit.
+func (c *bankChild) markApplied(b int32, number int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.mu.made[b] = max(c.mu.made[b], number)
@@ -264,12 +264,12 @@ func (c *bankChild) done(b int32, number int64) {
 	}
 }
 
-// bankPatience is how long a branch may take to be loaded.
-const bankPatience = time.Minute
+// bankLoadTimeout is how long a branch may take to be loaded.
+const bankLoadTimeout = time.Minute
 
-// load reads the balances of a branch, up to where the logs end now: what whoever had it before has committed.
+// load reads a branch's balances up to the current end offsets, which covers all that its previous owner committed.
 func (c *bankChild) load(ctx context.Context, b int32) (_ *branch, err error) {
-	ctx, cancel := context.WithTimeout(ctx, bankPatience)
+	ctx, cancel := context.WithTimeout(ctx, bankLoadTimeout)
 	defer cancel()
 	tps := []stream.TopicPartition{{Topic: bankChecking, Partition: b}, {Topic: bankSavings, Partition: b}}
 	ends, err := c.eng.Admin().EndOffsets(ctx, tps...)

@@ -23,7 +23,7 @@ import (
 )
 
 // A budgetLoad is an engine with more partitions and segments than it may have files open or mapped, and everything
-// that goes on in one: four producers, a consumer of owned records that commits and one of borrowed records, both of
+// that happens in one: four producers, a consumer of owned records that commits and one of borrowed records, both of
 // all partitions, small segments, retention, compaction and deletion of records. Of each partition one producer sends
 // all records, one after the other, so that a record's number is its offset.
 type budgetLoad struct {
@@ -87,7 +87,7 @@ func (b *budgetLoad) open() {
 
 // run does it all and returns how many files and mappings of segments there were, at most.
 func (b *budgetLoad) run() (files, maps int) {
-	ctx, t := atOnce(b.t), b.t
+	ctx, t := hangContext(b.t), b.t
 	var producers, consumers sync.WaitGroup
 	sent := make(chan struct{})
 	for n := range 4 {
@@ -119,7 +119,7 @@ func (b *budgetLoad) run() (files, maps int) {
 	if err := b.eng.Verify(ctx, func(d *stream.CorruptError) { t.Errorf("damage: %v", d) }); err != nil {
 		t.Errorf("verify: %v", err)
 	}
-	b.look()
+	b.countOpen()
 	if err := b.eng.Close(); err != nil {
 		t.Errorf("close: %v", err)
 	}
@@ -170,7 +170,7 @@ func budgetValue(tp stream.TopicPartition, n int64) []byte {
 	return append(text, bytes.Repeat([]byte{byte(n)}, 400)...)
 }
 
-// read looks at a record of a partition that has given the one at offset last before, -1: none.
+// read checks a record. last is the offset of the partition's previous record, or -1.
 func (b *budgetLoad) read(r *stream.Record, last int64) error {
 	tp := part(r.Topic, r.Partition)
 	switch {
@@ -311,7 +311,7 @@ func (b *budgetLoad) watch(end chan struct{}) {
 	again := time.NewTicker(10 * time.Millisecond)
 	defer again.Stop()
 	for {
-		b.look()
+		b.countOpen()
 		select {
 		case <-again.C:
 		case <-end:
@@ -320,8 +320,8 @@ func (b *budgetLoad) watch(end chan struct{}) {
 	}
 }
 
-// look counts what is open now.
-func (b *budgetLoad) look() {
+// countOpen counts what is open now.
+func (b *budgetLoad) countOpen() {
 	fds, err := os.ReadDir("/proc/self/fd")
 	if err != nil {
 		b.t.Error(err)
@@ -349,14 +349,15 @@ func fastTempDir(t *testing.T) string {
 	return dir
 }
 
-// F11: a process that may have 256 open files works with 500 partitions, each with several segments, by closing what
-// nobody uses: nobody is told that there are too many open files, be it the producers, consumers of owned and of
-// borrowed records, retention, compaction or the metadata store, which keeps files of its own.
+// A process limited to 256 open files handles 500 partitions of several segments each, by closing idle files.
+// Producers, consumers of owned and borrowed records, retention, compaction and the metadata store never see "too many
+// open files". This includes a roll, a log that is being opened, and one borrowing poll over many partitions. A reader
+// must not rebuild the index of a segment that retention is removing. (F11)
 func TestFewFiles(t *testing.T) {
 	testkit.LongOnly(t, "opens hundreds of partitions on disk")
 	args := childArgs()
 	if args == nil {
-		aliveUnder(t, []string{"sh", "-c", `ulimit -n 256 && exec "$@"`, "sh"}, fastTempDir(t))
+		runInChildUnder(t, []string{"sh", "-c", `ulimit -n 256 && exec "$@"`, "sh"}, fastTempDir(t))
 		return
 	}
 	var limit unix.Rlimit
@@ -371,13 +372,13 @@ func TestFewFiles(t *testing.T) {
 
 const (
 	maxMapCount = "/proc/sys/vm/max_map_count"
-	// fewMaps is what the kernel allows each process in TestFewMappings, and crowd what makes another process too dear
-	// for that.
+	// fewMaps is the kernel's limit in TestFewMappings. The test is skipped if another process has more than crowd
+	// mappings.
 	fewMaps, crowd = 2000, 1500
 )
 
-// F12: where the kernel allows a process 2000 mappings, the engine takes a quarter of them, and reads and writes the
-// segments beyond those without.
+// Where the kernel allows a process 2000 mappings, the engine takes a quarter of them, and reads and writes the
+// segments beyond those without. (F12)
 func TestFewMappings(t *testing.T) {
 	testkit.LongOnly(t, "needs root")
 	if args := childArgs(); args != nil {
@@ -410,17 +411,17 @@ func TestFewMappings(t *testing.T) {
 			t.Logf("%s", out.Bytes())
 			return
 		case <-look.C:
-			if who := crowded(cmd.Process.Pid); who != "" {
+			if process := crowded(cmd.Process.Pid); process != "" {
 				cmd.Process.Kill()
 				<-ended
-				t.Skipf("another process needs more mappings: %s", who)
+				t.Skipf("another process needs more mappings: %s", process)
 			}
 		}
 	}
 }
 
-// setFewMaps sets the kernel's limit until the test ends, be it by a kill. It skips the test where it cannot, or where
-// that might harm another process.
+// setFewMaps sets the kernel's limit until the test ends or is killed. It skips the test if that is impossible or might
+// harm another process.
 func setFewMaps(t *testing.T) {
 	old, err := os.ReadFile(maxMapCount)
 	if err != nil {
@@ -435,8 +436,8 @@ func setFewMaps(t *testing.T) {
 	if err := os.WriteFile(maxMapCount, old, 0); err != nil {
 		t.Skip(err)
 	}
-	if who := crowded(0); who != "" {
-		t.Skip("a process has too many mappings to take them away: " + who)
+	if process := crowded(0); process != "" {
+		t.Skip("a process has too many mappings to take them away: " + process)
 	}
 	restore := exec.Command("sh", "-c", fmt.Sprintf("read end; echo %s >%s", bytes.TrimSpace(old), maxMapCount))
 	restore.SysProcAttr = &syscall.SysProcAttr{Setsid: true}

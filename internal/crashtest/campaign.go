@@ -39,11 +39,11 @@ func (c Campaign) Run() (CampaignStats, error) {
 	}
 	for seed := c.Seed; s.Cuts < maxCuts && s.Histories < maxHistories; seed++ {
 		h := &history{seed: seed, stats: &s, maxCuts: maxCuts}
-		err := contain(func() error { return c.Workload(h) })
+		err := catchPanic(func() error { return c.Workload(h) })
 		s.Histories++
 		s.Ops += int(h.ops.Load())
 		if err != nil {
-			f := where(fmt.Sprintf("history of %d operations", h.ops.Load()), seed, err)
+			f := failureAt(fmt.Sprintf("history of %d operations", h.ops.Load()), seed, err)
 			if h.failed != nil {
 				f.setImage(saveImage(c.Images, h.failed.disk, imageFile{Crash: h.failed}))
 			}

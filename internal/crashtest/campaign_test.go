@@ -15,20 +15,21 @@ var (
 		"share of a script's operations after which its disk is cut at three levels; 1: all")
 )
 
-// D1, D3, D4, D5, B2: whichever operation of the disk a stop comes after, and whatever of the unsynced is lost, a
-// transaction in three partitions is seen as a whole or not at all, as it was acknowledged, and a group's offsets move
-// with it; readers of committed records come to the end of the log, and every id goes on.
+// A transaction over three partitions is atomic and matches its acknowledgement after a crash at any disk operation,
+// whichever unsynced writes are lost. A group's offsets move with it, read-committed consumers reach the log end, and
+// every transactional id can continue. (D1, D3, D4, D5, B2)
 func TestTransactionsSurviveEveryCut(t *testing.T) {
 	runCampaign(t, Campaign{Workload: TxnWorkload(*txnShare), Histories: *txnSeeds})
 }
 
-// A1 to A7, C1, C2: whatever the log has acknowledged is there after a kill or a loss of power at any operation.
+// Everything that the log acknowledged survives a kill or power cut at any operation. This includes a cut that zeroes
+// partition.metadata, and a Close right after recovery, which must sync the recovered data. (A1 to A7, C1, C2)
 func TestLogSurvivesEveryCut(t *testing.T) {
 	runCampaign(t, Campaign{Workload: LogWorkload, Cuts: *cuts})
 }
 
-// A1 to A7, A9, A10, C1, E3: whatever the engine has acknowledged, topics, records, offsets and sequences, is there
-// after a kill or a loss of power at any operation.
+// Acknowledged topics, records, offsets and sequences survive a kill or power cut at any operation. A reader that
+// retention overtakes must not report corruption. (A1 to A7, A9, A10, C1, E3)
 func TestEngineSurvivesEveryCut(t *testing.T) {
 	runCampaign(t, Campaign{Workload: EngineWorkload, Cuts: *engineCuts})
 }

@@ -7,7 +7,7 @@ import (
 	"github.com/runnelmq/runnel/log"
 )
 
-// marks is what a log keeps outside of its files. Exported fields, because images are written with gob.
+// marks is what a log keeps outside of its files. The fields are exported because images are written with gob.
 type marks struct {
 	Dirty         bool
 	Epoch         int32
@@ -107,14 +107,14 @@ func (s *store) DropTxnIndexes(base int64) error {
 	return s.write(m, false, "drop transaction indexes")
 }
 
-// closed records that the log was closed in order, as the broker does.
+// closed records that the log was closed cleanly, as the broker does.
 func (s *store) closed(end int64, sync bool) error {
 	m := s.now()
 	m.Dirty, m.RecoveryPoint = false, end
 	return s.write(m, sync, "mark clean")
 }
 
-// image is the store after a stop that keeps this share of the pending writes; a negative share is drawn.
+// image is the store after a crash that keeps this share of the pending writes; a negative share is drawn.
 func (s *store) image(r *rand.Rand, keep float64) *store {
 	n := len(s.Pending)
 	if keep < 0 {

@@ -42,7 +42,7 @@ func RunChild(work ChildWorkload, dir string, seed uint64, round int, in io.Read
 	dead := make(chan struct{})
 	c := &child{dir: dir, round: round, dead: dead}
 	c.out.w = out
-	go func() { c.complain(work(c, random(seed, uint64(round)))) }()
+	go func() { c.reportError(work(c, random(seed, uint64(round)))) }()
 	if _, err := bufio.NewReader(in).ReadString('\n'); err == nil {
 		close(dead)
 		io.Copy(io.Discard, in)
@@ -55,7 +55,7 @@ func (c *child) line(format string, args ...any) {
 	fmt.Fprintf(c.out.w, format+"\n", args...)
 }
 
-func (c *child) complain(err error) {
+func (c *child) reportError(err error) {
 	if err != nil {
 		c.line("error %v", strings.ReplaceAll(err.Error(), "\n", "; "))
 	}
@@ -85,7 +85,7 @@ func readChildLines(r io.Reader, f func(childLine) error) error {
 	for {
 		s, err := b.ReadString('\n')
 		if err == io.EOF {
-			return nil // what there is of a line was not written whole
+			return nil // ignore a partial last line
 		}
 		if err != nil {
 			return err

@@ -63,7 +63,7 @@ func (c *childProducers) runWorkers(ctx context.Context, r *rand.Rand, count int
 	return errors.Join(errs...)
 }
 
-// record is the next record of a worker, to a partition that is drawn.
+// record returns a worker's next record, for a random partition.
 func (c *childProducers) record(r *rand.Rand, worker string, acks stream.Acks) *stream.Record {
 	i := int32(r.IntN(len(c.tps)))
 	c.numbers[worker][i]++
@@ -75,7 +75,7 @@ func (c *childProducers) recordFor(id recordID, acks stream.Acks) *stream.Record
 	return &stream.Record{Topic: tp.Topic, Partition: tp.Partition, Key: []byte(id.worker), Value: id.value(), Acks: acks}
 }
 
-// mostlyWritten is the level of a record among many: one synced record makes the others durable too.
+// mostlyWritten rarely picks AcksSynced, because one synced record makes the others durable too.
 func mostlyWritten(r *rand.Rand) stream.Acks {
 	if chance(r, 0.05) {
 		return stream.AcksSynced
@@ -149,7 +149,7 @@ func (c *childProducers) all(ctx context.Context, r *rand.Rand, count int) error
 	})
 }
 
-// async sends without waiting; the promises tell.
+// async sends without waiting and reports from the callbacks.
 func (c *childProducers) async(ctx context.Context, r *rand.Rand, count int) error {
 	return c.produce(ctx, "", func(p stream.Producer) error {
 		var mu sync.Mutex
@@ -178,7 +178,7 @@ func (c *childProducers) async(ctx context.Context, r *rand.Rand, count int) err
 	})
 }
 
-// named goes on where the log ends, after it has sent again what is the last there. (C1)
+// named resends its last record in each partition, expecting a duplicate, and continues from there. (C1)
 func (c *childProducers) named(ctx context.Context, r *rand.Rand, count int, name string, acks stream.Acks) error {
 	return c.produce(ctx, name, func(p stream.Producer) error {
 		send := func(i int32, sequence int64) (*stream.Record, stream.Receipt, error) {
@@ -221,9 +221,9 @@ func (c *childProducers) named(ctx context.Context, r *rand.Rand, count int, nam
 // asyncFlushEvery is how many records the child gives to an asynchronous producer between two flushes.
 const asyncFlushEvery = 20
 
-// A recordID says who sent a record: worker w of round n its number i to partition p. The value begins with it and
-// follows from it, so that whoever reads a record knows what it has to be. A named worker has one life in all rounds:
-// its round is 0 and its number the sequence in the partition.
+// A recordID identifies a record by worker, round, number and partition. The value starts with the id and is derived
+// from it, so any reader can verify it. A named worker continues across rounds: its round is 0, and its number is the
+// sequence in the partition.
 type recordID struct {
 	worker    string
 	round     int
@@ -267,7 +267,7 @@ func parseRecordID(value []byte) (id recordID, err error) {
 	return id, nil
 }
 
-// hashRecord is what the child tells of a record and the parent compares.
+// hashRecord returns the hash that the child reports and the parent compares.
 func hashRecord(key, value []byte) uint64 {
 	h := fnv.New64a()
 	fmt.Fprintf(h, "%d:", len(key))

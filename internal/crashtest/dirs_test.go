@@ -73,9 +73,8 @@ func oldTPs() []stream.TopicPartition {
 	return append(viewTPs(), part(oldNamed, 0), part(oldPacked, 0), part(viewEmpty, 2))
 }
 
-// F15: directories that earlier versions have left, whatever way they ended, open: read only, and for writing. Records,
-// log starts, committed offsets and sequences are those that were there when they were made, and everything goes on
-// behind them.
+// Directories of earlier versions open read-only and for writing, after any kind of shutdown. Records, log starts,
+// committed offsets and sequences are unchanged, and writing continues after them. (F15)
 func TestOldDirectories(t *testing.T) {
 	if *newDirs != "" {
 		makeOldDirs(t, filepath.Join(oldDirs, *newDirs+archiveExt))
@@ -112,7 +111,7 @@ func openOld(t *testing.T, dir string, want map[string]oldPart) {
 		if err != nil {
 			t.Fatalf("F15: open, read only %t: %v", o.ReadOnly, err)
 		}
-		got, err := oldParts(atOnce(t), eng)
+		got, err := oldParts(hangContext(t), eng)
 		if err != nil {
 			t.Errorf("F15: read only %t: %v", o.ReadOnly, err)
 		}
@@ -131,7 +130,7 @@ func openOld(t *testing.T, dir string, want map[string]oldPart) {
 		}
 	}
 	eng := openAt(t, dir, stream.Options{MinFree: -1})
-	goOnInOld(t, eng, want)
+	appendToOld(t, eng, want)
 	if err := eng.Close(); err != nil {
 		t.Error(err)
 	}
@@ -139,7 +138,7 @@ func openOld(t *testing.T, dir string, want map[string]oldPart) {
 
 func wantCommit(t *testing.T, eng *stream.Engine) {
 	t.Helper()
-	ctx, tp := atOnce(t), part(viewKept, 0)
+	ctx, tp := hangContext(t), part(viewKept, 0)
 	c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{Group: viewGroup, ManualCommit: true, MaxWait: -1})
 	if err != nil {
 		t.Fatal(err)
@@ -153,9 +152,9 @@ func wantCommit(t *testing.T, eng *stream.Engine) {
 	}
 }
 
-// goOnInOld appends to each partition, and to the named producer's what is there already, and what is not.
-func goOnInOld(t *testing.T, eng *stream.Engine, want map[string]oldPart) {
-	ctx := atOnce(t)
+// appendToOld appends to each partition. The named producer sends both a duplicate and a new record.
+func appendToOld(t *testing.T, eng *stream.Engine, want map[string]oldPart) {
+	ctx := hangContext(t)
 	named, err := eng.NewProducer(ctx, stream.ProducerConfig{Name: oldName, Partitioner: stream.ManualPartitioner()})
 	if err != nil {
 		t.Fatal(err)
@@ -187,7 +186,7 @@ func goOnInOld(t *testing.T, eng *stream.Engine, want map[string]oldPart) {
 		}
 		rs, err := readFrom(ctx, eng, tp, next)
 		if err != nil || len(rs) != 1 || string(rs[0].Value) != "new" {
-			t.Errorf("F15: behind the old records of %v: %v, %v", tp, rs, err)
+			t.Errorf("F15: after the old records of %v: %v, %v", tp, rs, err)
 		}
 	}
 	if err := p.Close(ctx); err != nil {
@@ -233,12 +232,12 @@ func oldParts(ctx context.Context, eng *stream.Engine) (map[string]oldPart, erro
 	return all, nil
 }
 
-// makeOldDirs makes directories, and an archive of them and of what they hold.
+// makeOldDirs creates directories, and an archive of them and of what they hold.
 func makeOldDirs(t *testing.T, archive string) {
 	home := t.TempDir()
 	want := map[string]map[string]oldPart{}
 	for how, dir := range viewDirs(t, home, fillOld) {
-		if how == "short" { // not of an engine's making
+		if how == "short" { // not created by an engine
 			if err := os.RemoveAll(dir); err != nil {
 				t.Fatal(err)
 			}
@@ -251,7 +250,7 @@ func makeOldDirs(t *testing.T, archive string) {
 		if _, err := viewOf(t, eng); err != nil {
 			t.Fatal(err)
 		}
-		got, err := oldParts(atOnce(t), eng)
+		got, err := oldParts(hangContext(t), eng)
 		if err := errors.Join(err, eng.Close()); err != nil {
 			t.Fatal(err)
 		}
@@ -277,9 +276,9 @@ func makeOldDirs(t *testing.T, archive string) {
 
 var oldCodecs = []batch.Codec{batch.Gzip, batch.Snappy, batch.LZ4, batch.Zstd}
 
-// fillOld makes what is not in every view: records of a named producer, and compressed batches.
+// fillOld creates what is not in every view: records of a named producer, and compressed batches.
 func fillOld(t *testing.T, eng *stream.Engine) {
-	ctx := atOnce(t)
+	ctx := hangContext(t)
 	createTopic(t, eng, oldNamed, stream.TopicConfig{})
 	createTopic(t, eng, oldPacked, stream.TopicConfig{})
 	p, err := eng.NewProducer(ctx, stream.ProducerConfig{Name: oldName})
@@ -373,7 +372,7 @@ func pack(dir, archive string) (err error) {
 	return errors.Join(err, w.Close(), z.Close())
 }
 
-// unpack makes what pack has packed.
+// unpack extracts an archive that pack wrote.
 func unpack(archive, dir string) (err error) {
 	f, err := os.Open(archive)
 	if err != nil {

@@ -1,29 +1,34 @@
-// Package crashtest attacks Runnel from outside and holds what is left against what was promised: simulated losses of
-// power and ends of the process after every storage operation, real kills of a child process, real losses of power on
-// file systems of its own, operations, disks and devices that fail, damage to every kind of file, and concurrent
-// histories that have to be linearizable. It knows the engine by its documentation only.
+// Package crashtest tests Runnel's guarantees from outside. It simulates power cuts and kills after every storage
+// operation, kills real child processes, cuts the power of real file systems, makes operations and devices fail,
+// damages every kind of file, and checks concurrent histories for linearizability. It relies on documented behaviour
+// only.
+//
+// # Structure
+//
+// A workload (*_workload.go) derives its calls from a seed. Its model (*_model.go) records what was sent and
+// acknowledged. A mismatch is a *Failure that names the seed and the invariant. Tests run a short form; flags make them
+// long.
+//
+//   - Campaign (campaign.go) runs LogWorkload, EngineWorkload or TxnWorkload on a simulated disk. It takes images
+//     (image.go) and recovers from each (*_recovery.go). The two workloads with an engine share driver.go.
+//   - Loop (loop.go) kills a child process (child.go) or cuts its power. The child runs KillWorkload, PowerCutWorkload
+//     or BankWorkload.
+//   - MutationCampaign and HintCampaign (mutate*.go) damage the directory of an engine or a log.
+//   - Separate tests interrupt recovery, inject faults, clean under readers, run concurrent histories across crashes,
+//     and compare disk operations with golden traces. The soak test combines all features.
 //
 // # What is checked
-//
-// Drivers (LogCampaign, EngineCampaign, TxnCampaign, KillLoop, BankLoop, PowerCutLoop) run histories that follow from a
-// seed, keep beside the engine a model of what was sent and what was acknowledged, and return a *Failure that names the
-// seed and the invariant. Tests run them in a short form; flags make them long. Recovery is stopped inside, operations
-// of the disk fail, and concurrent histories go on across stops in tests of their own. Transactions have a campaign
-// (TxnCampaign), a bank whose money is counted (BankLoop, and PowerCutLoop with Bank), and runs with failing
-// operations. Old records are removed and compacted in the histories, under readers and beside failing operations;
-// golden traces hold the order of what the disk is asked for; a soak does everything at once. MutationCampaign and
-// HintCampaign damage directories that an engine or a log has left.
 //
 //	A1  acknowledged as written: there after the end of the process      log, engine, kill, faults, linear
 //	A2  acknowledged as synced: there after a loss of power              log, engine, power, faults, linear
 //	A3  what is lost is a suffix of what was sent                        log, engine, kill, power, faults, linear
 //	A4  no half batch, every byte as it was sent                         log, engine, kill, power, faults, linear
-//	A5  offsets are dense; the epoch rises after an unclean stop         log, engine, kill, power, faults
-//	A6  nothing behind the recovered end comes back                      log, engine, power, recovery (stop, recover, append, stop)
+//	A5  offsets are dense; the epoch rises after an unclean shutdown     log, engine, kill, power, faults
+//	A6  nothing after the recovered end comes back                       log, engine, power, recovery
 //	A7  recovery interrupted gives the same result                       recovery (every operation, three deep), log, engine
 //	A8  damage below the recovery point is reported, its bytes stay      damage, environment
 //	A9  the clean mark is gone before anything is appended               engine
-//	A10 topics are made and deleted whole or not at all; so are rolls,
+//	A10 topics are created and deleted atomically; so are rolls,
 //	    swaps and removals, and no file is left behind                   log, engine, power, faults, traces, recovery, soak
 //	A11 the log start never goes back; it is durable before files go     log, engine, power, faults, traces, soak
 //	A12 compaction keeps the last value of each key, and what it must    log, engine, power, faults, soak
@@ -38,7 +43,7 @@
 //	D1  a transaction is seen as a whole or not at all, as answered      txn, bank, power, faults
 //	D2  records are durable, then the decision, then come the markers    traces
 //	D3  what is decided comes to its end; readers reach the log end      txn, bank, power, faults
-//	D4  an id goes on after a stop, with an epoch that nobody has had    txn, faults
+//	D4  an id continues after a crash, with a new epoch                  txn, faults
 //	D5  a group's offsets move with the transaction they are part of     txn, bank, power, faults
 //	E3  a committed offset survives and is covered by a durable log      engine, kill, power, faults
 //	E5  each record is given; with a transaction it has its effect once  kill, bank, power
@@ -63,8 +68,8 @@
 //  2. The log or engine is opened on the image. Its end must lie between what was acknowledged and what was sent; every
 //     record up to there is compared byte for byte.
 //  3. Retries, gaps and old epochs are tried.
-//  4. Some images live on: lost batches are sent again, or others of the same sizes; then the disk is imaged again,
-//     also while recovery is running, up to three deep.
+//  4. Some images are used further: lost batches are sent again, or others of the same sizes; then the disk is imaged
+//     again, also while recovery is running, up to three deep.
 //
 // # How to run it
 //

@@ -12,12 +12,12 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// An engineModel is the model W of a workload that runs on a whole engine.
-type engineModel[W any] interface {
+// A driverModel is the model W of a workload that runs on a whole engine.
+type driverModel[W any] interface {
 	*W
 	imageModel
-	// image returns an independent copy.
-	image() W
+	// clone returns an independent copy.
+	clone() W
 	// merge combines what was acknowledged before an image was taken (the receiver) with what was requested until after.
 	merge(after *W) W
 	// verify compares eng with the model, and reduces the model to what it finds. cut is true after a power cut.
@@ -27,7 +27,7 @@ type engineModel[W any] interface {
 // A driver runs an engine on a simulated disk, keeps its model and takes images. One goroutine calls it. The engine's
 // own goroutines write concurrently, so a seed repeats the calls but not always the order of disk operations. The
 // image of a failure repeats exactly.
-type driver[W any, M engineModel[W]] struct {
+type driver[W any, M driverModel[W]] struct {
 	*history
 	r     *rand.Rand
 	shape engineShape
@@ -60,7 +60,7 @@ func (d *driver[W, M]) update(f func(w *W)) {
 func (d *driver[W, M]) model() W {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return M(&d.mu.want).image()
+	return M(&d.mu.want).clone()
 }
 
 func (d *driver[W, M]) setStep(step string) {
@@ -133,7 +133,7 @@ func (d *driver[W, M]) onOp(disk *vfs.Sim, op vfs.Op) {
 }
 
 // newEngineImage takes an image of a running engine. It calls want before and after it copies the disk.
-func newEngineImage[W any, M engineModel[W]](
+func newEngineImage[W any, M driverModel[W]](
 	disk *vfs.Sim, want func() W, s engineShape, keep float64, r *rand.Rand, depth int, place string,
 ) *image {
 	before := want()
@@ -165,7 +165,7 @@ func (d *driver[W, M]) crash(keep float64) error {
 	return nil
 }
 
-// An engineShape is what a history has drawn once for the whole of it.
+// An engineShape holds the random settings of a history.
 type engineShape struct {
 	SyncInterval, CleanInterval time.Duration
 	SyncBytes, CleanMemory      int64

@@ -11,11 +11,11 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-func (h *engineHistory) create(ctx context.Context, w *engineWant) error {
+func (h *engineHistory) create(ctx context.Context, w *engineModel) error {
 	return h.createNamed(ctx, w, fmt.Sprintf("topic-%d", h.r.IntN(4)))
 }
 
-func (h *engineHistory) createNamed(ctx context.Context, w *engineWant, name string) error {
+func (h *engineHistory) createNamed(ctx context.Context, w *engineModel, name string) error {
 	n := between(h.r, 1, 3)
 	config := maps.Clone(policies[h.r.IntN(len(policies))])
 	config["segment.bytes"] = fmt.Sprint(between(h.r, 1, 8) << 10)
@@ -27,24 +27,24 @@ func (h *engineHistory) createNamed(ctx context.Context, w *engineWant, name str
 		return nil
 	}
 	h.topics++
-	t := topicWant{Life: h.topics, Asked: n, Parts: newParts(n)}
-	t.follow(config)
-	h.update(func(w *engineWant) { w.Topics[name] = t })
+	t := topicModel{Incarnation: h.topics, Asked: n, Parts: newParts(n)}
+	t.allowConfig(config)
+	h.update(func(w *engineModel) { w.Topics[name] = t })
 	if err := h.eng.Admin().CreateTopic(ctx, name, c); err != nil {
 		return err
 	}
 	t.Partitions, t.Asked = n, 0
-	h.update(func(w *engineWant) { w.Topics[name] = t })
+	h.update(func(w *engineModel) { w.Topics[name] = t })
 	return nil
 }
 
-func (h *engineHistory) delete(ctx context.Context, w *engineWant) error {
+func (h *engineHistory) delete(ctx context.Context, w *engineModel) error {
 	names := w.names()
 	return h.deleteNamed(ctx, names[h.r.IntN(len(names))])
 }
 
 func (h *engineHistory) deleteNamed(ctx context.Context, name string) error {
-	h.update(func(w *engineWant) {
+	h.update(func(w *engineModel) {
 		t := w.Topics[name]
 		t.Deleting = true
 		w.Topics[name] = t
@@ -52,12 +52,12 @@ func (h *engineHistory) deleteNamed(ctx context.Context, name string) error {
 	if err := h.eng.Admin().DeleteTopic(ctx, name); err != nil {
 		return err
 	}
-	h.update(func(w *engineWant) { delete(w.Topics, name) })
+	h.update(func(w *engineModel) { delete(w.Topics, name) })
 	return nil
 }
 
-// again deletes a topic and makes another one with its name.
-func (h *engineHistory) again(ctx context.Context, w *engineWant) error {
+// recreate deletes a topic and creates another one with its name.
+func (h *engineHistory) recreate(ctx context.Context, w *engineModel) error {
 	names := w.names()
 	name := names[h.r.IntN(len(names))]
 	if err := h.deleteNamed(ctx, name); err != nil {
@@ -67,7 +67,7 @@ func (h *engineHistory) again(ctx context.Context, w *engineWant) error {
 	return h.createNamed(ctx, &now, name)
 }
 
-func (h *engineHistory) grow(ctx context.Context, w *engineWant) error {
+func (h *engineHistory) grow(ctx context.Context, w *engineModel) error {
 	names := w.names()
 	name := names[h.r.IntN(len(names))]
 	t := w.Topics[name]
@@ -77,19 +77,19 @@ func (h *engineHistory) grow(ctx context.Context, w *engineWant) error {
 	}
 	t.Asked = n
 	t.Parts = append(t.Parts, newParts(1)...)
-	h.update(func(w *engineWant) { w.Topics[name] = t })
+	h.update(func(w *engineModel) { w.Topics[name] = t })
 	if err := h.eng.Admin().AddPartitions(ctx, name, n); err != nil {
 		return err
 	}
 	t.Partitions, t.Asked = n, 0
-	h.update(func(w *engineWant) { w.Topics[name] = t })
+	h.update(func(w *engineModel) { w.Topics[name] = t })
 	return nil
 }
 
-// sending adds records that are about to be sent, and returns the offsets that they have to get.
+// sending adds records that are about to be sent, and returns the offsets that they must get.
 func (h *engineHistory) sending(tps []stream.TopicPartition, ss []sentRecord) (offsets []int64) {
 	h.stats.Records += len(ss)
-	h.update(func(w *engineWant) {
+	h.update(func(w *engineModel) {
 		for i, tp := range tps {
 			p := w.part(tp)
 			offsets = append(offsets, int64(len(p.Sent)))
@@ -100,15 +100,15 @@ func (h *engineHistory) sending(tps []stream.TopicPartition, ss []sentRecord) (o
 }
 
 func (h *engineHistory) received(tp stream.TopicPartition, offset int64, acks stream.Acks, rc stream.Receipt) (err error) {
-	h.update(func(w *engineWant) {
-		if err = w.receipt(tp, offset, acks, rc); err == nil {
+	h.update(func(w *engineModel) {
+		if err = w.checkReceipt(tp, offset, acks, rc); err == nil {
 			w.ack(tp, rc)
 		}
 	})
 	return err
 }
 
-// draw makes a record for a partition. Keys are few, so that they come again.
+// draw returns a random record for a partition. There are few keys, so they repeat.
 func (h *engineHistory) draw(tp stream.TopicPartition, largest int) sentRecord {
 	s := sentRecord{}
 	if chance(h.r, 0.85) {
@@ -139,7 +139,7 @@ func (h *engineHistory) orNone(a stream.Acks) stream.Acks {
 }
 
 func (h *engineHistory) produce(ctx context.Context, tp stream.TopicPartition) error {
-	p, err := h.life.producer(ctx, "")
+	p, err := h.client.producer(ctx, "")
 	if err != nil {
 		return err
 	}
@@ -169,7 +169,7 @@ func (h *engineHistory) several(
 }
 
 func (h *engineHistory) produceAll(ctx context.Context, tps []stream.TopicPartition) error {
-	p, err := h.life.producer(ctx, "")
+	p, err := h.client.producer(ctx, "")
 	if err != nil {
 		return err
 	}
@@ -187,7 +187,7 @@ func (h *engineHistory) produceAll(ctx context.Context, tps []stream.TopicPartit
 }
 
 func (h *engineHistory) produceAsync(ctx context.Context, tps []stream.TopicPartition) error {
-	p, err := h.life.producer(ctx, "")
+	p, err := h.client.producer(ctx, "")
 	if err != nil {
 		return err
 	}
@@ -220,7 +220,7 @@ func (h *engineHistory) produceAsync(ctx context.Context, tps []stream.TopicPart
 // produceNamed sends a few records of a named producer, and some of them again. (C1)
 func (h *engineHistory) produceNamed(ctx context.Context, tp stream.TopicPartition) error {
 	name := producerNames[h.r.IntN(len(producerNames))]
-	p, err := h.life.producer(ctx, name)
+	p, err := h.client.producer(ctx, name)
 	if err != nil {
 		return err
 	}
@@ -240,8 +240,8 @@ func (h *engineHistory) produceNamed(ctx context.Context, tp stream.TopicPartiti
 					s.Sequence, name, tp, last, rc, err)
 			}
 			if acks == stream.AcksSynced {
-				// The answer that it is there already has the strength of an acknowledgement.
-				h.update(func(w *engineWant) {
+				// A duplicate receipt counts as an acknowledgement.
+				h.update(func(w *engineModel) {
 					p := w.part(tp)
 					for i, o := range p.Sent {
 						if o.Name == name && o.Sequence >= s.Sequence {
@@ -314,7 +314,7 @@ func (h *engineHistory) consume(ctx context.Context, tps []stream.TopicPartition
 				o[tp] = stream.OffsetMetadata{Offset: at}
 			}
 		}
-		h.update(func(w *engineWant) {
+		h.update(func(w *engineModel) {
 			for tp, at := range o {
 				w.part(tp).Asked = at.Offset
 			}
@@ -338,7 +338,7 @@ func (h *engineHistory) consume(ctx context.Context, tps []stream.TopicPartition
 				delete(o, tp)
 			}
 		}
-		h.update(func(w *engineWant) {
+		h.update(func(w *engineModel) {
 			for tp, at := range o {
 				p := w.part(tp)
 				p.Commit, p.Asked = at.Offset, -1

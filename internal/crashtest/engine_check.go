@@ -9,8 +9,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// verify checks everything that the engine shows against what it has to hold, and reduces the latter to what is there.
-func (w *engineWant) verify(ctx context.Context, eng *stream.Engine, cut bool) error {
+// verify checks everything that the engine shows against what it must hold, and reduces the latter to what is there.
+func (w *engineModel) verify(ctx context.Context, eng *stream.Engine, cut bool) error {
 	infos, err := eng.Admin().Topics(ctx)
 	if err != nil {
 		return fmt.Errorf("A10: topics: %w", err)
@@ -68,7 +68,7 @@ func (w *engineWant) verify(ctx context.Context, eng *stream.Engine, cut bool) e
 	return nil
 }
 
-func (w *engineWant) partitions() []stream.TopicPartition {
+func (w *engineModel) partitions() []stream.TopicPartition {
 	var tps []stream.TopicPartition
 	for _, name := range w.names() {
 		for i := range w.Topics[name].Partitions {
@@ -78,7 +78,7 @@ func (w *engineWant) partitions() []stream.TopicPartition {
 	return tps
 }
 
-func (w *engineWant) verifyRecords(
+func (w *engineModel) verifyRecords(
 	ctx context.Context, eng *stream.Engine, tps []stream.TopicPartition, cut bool,
 ) (err error) {
 	ends, err := eng.Admin().EndOffsets(ctx, tps...)
@@ -107,10 +107,10 @@ func (w *engineWant) verifyRecords(
 		p, start, end := w.part(tp), starts[tp].Offset, ends[tp].Offset
 		p.Sent = p.Sent[:end:end]
 		p.Written, p.Synced = end, min(p.Synced, end)
-		if err := w.starts(tp, start); err != nil {
+		if err := w.checkStart(tp, start); err != nil {
 			return err
 		}
-		if err := p.holds(tp, got[tp], start, end, w.Topics[tp.Topic].Compacts); err != nil {
+		if err := p.checkRecords(tp, got[tp], start, end, w.Topics[tp.Topic].Compacts); err != nil {
 			return err
 		}
 		epoch := int32(0)
@@ -161,7 +161,7 @@ func readAll(
 }
 
 // verifyOffsets checks the group's offsets. (E3)
-func (w *engineWant) verifyOffsets(ctx context.Context, eng *stream.Engine, tps []stream.TopicPartition) (err error) {
+func (w *engineModel) verifyOffsets(ctx context.Context, eng *stream.Engine, tps []stream.TopicPartition) (err error) {
 	c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{Group: engineGroup, ManualCommit: true, MaxWait: -1})
 	if err != nil {
 		return fmt.Errorf("E3: consumer: %w", err)
@@ -185,7 +185,7 @@ func (w *engineWant) verifyOffsets(ctx context.Context, eng *stream.Engine, tps 
 			return fmt.Errorf("E3: %v has committed offset %d, acknowledged was %d, in flight %v", tp, is, p.Commit, p.May)
 		}
 		if is > int64(len(p.Sent)) {
-			return fmt.Errorf("E3: %v has committed offset %d behind its end %d", tp, is, len(p.Sent))
+			return fmt.Errorf("E3: %v has committed offset %d beyond its end %d", tp, is, len(p.Sent))
 		}
 		p.Commit, p.Asked, p.May = is, -1, nil
 		p.Synced = max(p.Synced, is)
@@ -194,7 +194,7 @@ func (w *engineWant) verifyOffsets(ctx context.Context, eng *stream.Engine, tps 
 }
 
 // verifySequences checks that a named producer's state is that of the log.
-func (w *engineWant) verifySequences(
+func (w *engineModel) verifySequences(
 	ctx context.Context, eng *stream.Engine, name string, tps []stream.TopicPartition,
 ) (err error) {
 	p, err := eng.NewProducer(ctx, stream.ProducerConfig{Name: name})

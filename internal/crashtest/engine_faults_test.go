@@ -24,9 +24,9 @@ var (
 	loadFaults = testkit.SizeFlag("loadfaults", 15, 1000, "the same with five clients at once")
 )
 
-// F2 to F4, A1 to A5, A10, C1, E3: every operation of an engine's history fails, in its metadata store alone and
-// anywhere, once and for ever. Nothing that was acknowledged is lost, errors are those that a program can decide on,
-// and when the disk works again so does the engine, in the same process and by itself.
+// The engine survives the failure of any disk operation, once or permanently, in the metadata store or anywhere.
+// Nothing acknowledged is lost, errors are typed, and the engine recovers by itself when the disk does. Open must not
+// assume that the directory entries of an interrupted Open are durable. (F2 to F4, A1 to A5, A10, C1, E3)
 func TestEngineSurvivesFailingOperations(t *testing.T) {
 	runEngineFaults(t, *engineFaults, false)
 }
@@ -116,9 +116,9 @@ const (
 
 var faultParts = []stream.TopicPartition{{Topic: faultTopicA}, {Topic: faultTopicA, Partition: 1}, {Topic: faultTopicB}}
 
-// bubble runs the history in virtual time: probes, retries and background syncs happen when everybody waits.
+// bubble runs the history in virtual time: probes, retries and background syncs happen when all goroutines are blocked.
 func (x *engineFaultRun) bubble(t *testing.T) (err error) {
-	synctest.Test(t, func(t *testing.T) { err = contain(func() error { return x.play(t.Context()) }) })
+	synctest.Test(t, func(t *testing.T) { err = catchPanic(func() error { return x.play(t.Context()) }) })
 	return err
 }
 
@@ -141,7 +141,7 @@ func (x *engineFaultRun) play(ctx context.Context) (err error) {
 	}
 	defer func() {
 		if x.eng != nil {
-			err = errors.Join(err, x.closed())
+			err = errors.Join(err, x.closeEngine())
 		}
 	}()
 	if err := x.open(ctx); err != nil {
@@ -162,7 +162,7 @@ func (x *engineFaultRun) play(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	return errors.Join(x.healed(ctx), x.led.err())
+	return errors.Join(x.checkAfterFault(ctx), x.led.err())
 }
 
 func inMeta(name string) bool { return (&fault{Path: "/meta/"}).matches(name) }
@@ -208,8 +208,8 @@ func (x *engineFaultRun) isClean() bool {
 	return x.mu.clean
 }
 
-// told checks the error of a call.
-func (x *engineFaultRun) told(what string, err error) error {
+// checkError checks the error of a call.
+func (x *engineFaultRun) checkError(what string, err error) error {
 	if err == nil {
 		return nil
 	}
@@ -223,15 +223,15 @@ func (x *engineFaultRun) told(what string, err error) error {
 	return fmt.Errorf("F2/F4: %s: unexpected error: %w", what, err)
 }
 
-// opening is told for Open, whose errors may be those of the file system.
-func (x *engineFaultRun) opening(err error) error {
+// checkOpenError is checkError for Open, which may also return errors of the file system.
+func (x *engineFaultRun) checkOpenError(err error) error {
 	if x.fault.hit() && !x.isClean() && x.fault.caused(err) && !errors.Is(err, stream.ErrCorrupt) {
 		return nil
 	}
-	return x.told("open", err)
+	return x.checkError("open", err)
 }
 
-// open opens the engine. If the disk keeps it from that, the disk works from then on.
+// open opens the engine. If the fault prevents that, it ends the fault.
 func (x *engineFaultRun) open(ctx context.Context) error {
 	x.names, x.plain = map[string]stream.Producer{}, nil
 	x.meta(false)
@@ -241,24 +241,24 @@ func (x *engineFaultRun) open(ctx context.Context) error {
 			return nil
 		}
 		x.eng = nil
-		if err := x.opening(err); err != nil {
+		if err := x.checkOpenError(err); err != nil {
 			return err
 		}
 		if x.fault.Mode != faultOnce && x.fault.Mode != faultTorn {
-			x.fault.heal()
+			x.fault.disable()
 		}
 	}
 	return fmt.Errorf("F2/F4: the disk works again: %w", err)
 }
 
-// closed closes the engine.
-func (x *engineFaultRun) closed() error {
+// closeEngine closes the engine.
+func (x *engineFaultRun) closeEngine() error {
 	err := x.eng.Close()
 	x.eng = nil
-	return x.told("close", err)
+	return x.checkError("close", err)
 }
 
-// topics makes the topics that the history uses. While the disk fails it is not said whether they are there.
+// topics creates the history's topics. While the disk fails, it is unknown whether they exist.
 func (x *engineFaultRun) topics(ctx context.Context) error {
 	x.step = "create"
 	for i, name := range []string{faultTopicA, faultTopicB} {
@@ -275,20 +275,20 @@ func (x *engineFaultRun) create(ctx context.Context, name string, n int) (err er
 		if err == nil || errors.Is(err, stream.ErrTopicExists) && x.fault.hit() {
 			return nil
 		}
-		if err := x.told("create topic", err); err != nil {
+		if err := x.checkError("create topic", err); err != nil {
 			return err
 		}
 		if x.fault.Mode != faultOnce && x.fault.Mode != faultTorn {
-			x.fault.heal()
+			x.fault.disable()
 		}
-		if err := x.well(ctx); err != nil {
+		if err := x.awaitRecovery(ctx); err != nil {
 			return err
 		}
 	}
 	return fmt.Errorf("F4: the disk works again: %w", err)
 }
 
-// act does the next thing.
+// act performs the next random action.
 func (x *engineFaultRun) act(ctx context.Context) error {
 	tp := faultParts[x.r.IntN(len(faultParts))]
 	switch n := x.r.IntN(100); {
@@ -314,7 +314,7 @@ func (x *engineFaultRun) act(ctx context.Context) error {
 			return nil
 		}
 		x.grown = true
-		return x.told(x.step, x.eng.Admin().AddPartitions(ctx, faultTopicB, 2))
+		return x.checkError(x.step, x.eng.Admin().AddPartitions(ctx, faultTopicB, 2))
 	case n < 97:
 		x.step = "create another topic"
 		if x.third > 0 {
@@ -325,10 +325,10 @@ func (x *engineFaultRun) act(ctx context.Context) error {
 		if err == nil {
 			x.third = 2
 		}
-		return x.told(x.step, err)
+		return x.checkError(x.step, err)
 	default:
 		x.step = "close and open"
-		return errors.Join(x.closed(), x.open(ctx))
+		return errors.Join(x.closeEngine(), x.open(ctx))
 	}
 }
 
@@ -336,11 +336,11 @@ func (x *engineFaultRun) act(ctx context.Context) error {
 func (x *engineFaultRun) clients(ctx context.Context) error {
 	x.step = "clients"
 	if _, err := x.producer(ctx); err != nil {
-		if err := x.told("producer", err); err != nil {
+		if err := x.checkError("producer", err); err != nil {
 			return err
 		}
-		x.fault.heal()
-		if err := x.well(ctx); err != nil {
+		x.fault.disable()
+		if err := x.awaitRecovery(ctx); err != nil {
 			return err
 		}
 		if _, err := x.producer(ctx); err != nil {
@@ -349,7 +349,7 @@ func (x *engineFaultRun) clients(ctx context.Context) error {
 	}
 	for _, name := range producerNames {
 		if _, err := x.named(ctx, name); err != nil {
-			if err := x.told("producer by name", err); err != nil {
+			if err := x.checkError("producer by name", err); err != nil {
 				return err
 			}
 		}
@@ -384,8 +384,8 @@ func (x *engineFaultRun) clients(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// well waits until the engine says that it has recovered.
-func (x *engineFaultRun) well(ctx context.Context) error {
+// awaitRecovery waits until the engine says that it has recovered.
+func (x *engineFaultRun) awaitRecovery(ctx context.Context) error {
 	var hs []stream.PartitionHealth
 	for range faultPatience / (50 * time.Millisecond) {
 		time.Sleep(50 * time.Millisecond)
@@ -406,12 +406,12 @@ func (x *engineFaultRun) well(ctx context.Context) error {
 	return fmt.Errorf("F4: the disk has worked for %v, but (metadata store down: %t) %+v", faultPatience, x.mu.metaDown, hs)
 }
 
-// healed has the disk work again: so does the engine, and everything is there, now, after a loss of power, and after
+// checkAfterFault ends the fault and checks that the engine works and has all data: now, after a power cut, and after
 // Close and Open.
-func (x *engineFaultRun) healed(ctx context.Context) error {
-	x.fault.heal()
+func (x *engineFaultRun) checkAfterFault(ctx context.Context) error {
+	x.fault.disable()
 	x.step = "healed"
-	if err := x.well(ctx); err != nil {
+	if err := x.awaitRecovery(ctx); err != nil {
 		return err
 	}
 	x.mu.Lock()
@@ -426,11 +426,11 @@ func (x *engineFaultRun) healed(ctx context.Context) error {
 	x.step = "healed, power cut"
 	cut := x.disk.Cut(vfs.Cut{Seed: x.seed, Keep: float64(x.seed%3) / 2})
 	disk := x.disk
-	if err := x.closed(); err != nil {
+	if err := x.closeEngine(); err != nil {
 		return err
 	}
 	x.disk = cut
-	if err := errors.Join(x.open(ctx), x.check(ctx, true), x.closed()); err != nil {
+	if err := errors.Join(x.open(ctx), x.check(ctx, true), x.closeEngine()); err != nil {
 		return err
 	}
 	x.step = "healed, close and open"
@@ -472,7 +472,7 @@ func (x *engineFaultRun) named(ctx context.Context, name string) (stream.Produce
 func (x *engineFaultRun) produce(ctx context.Context, client int, r *rand.Rand, tp stream.TopicPartition) error {
 	p, err := x.producer(ctx)
 	if err != nil {
-		return x.told("producer", err)
+		return x.checkError("producer", err)
 	}
 	return x.send(ctx, p, x.led.sending(client, "", tp, x.drawAcks(r)), 0)
 }
@@ -485,17 +485,17 @@ func (x *engineFaultRun) send(ctx context.Context, p stream.Producer, rec *ledge
 	})
 	x.led.answered(rec, rc, err)
 	if sequence != 0 && errors.Is(err, stream.ErrPartitionFailed) && !errors.Is(err, stream.ErrOutcomeUnknown) {
-		// An earlier record of the name may have been lost with its partition: to ask is to give it up.
+		// An earlier record of this producer may have been lost with its partition. Asking for the sequence abandons it.
 		_, err = p.LastSequence(ctx, rec.tp)
-		return x.told("last sequence", err)
+		return x.checkError("last sequence", err)
 	}
-	return x.told("produce", err)
+	return x.checkError("produce", err)
 }
 
 func (x *engineFaultRun) produceAll(ctx context.Context) error {
 	p, err := x.producer(ctx)
 	if err != nil {
-		return x.told("producer", err)
+		return x.checkError("producer", err)
 	}
 	var recs []*ledgerRecord
 	var rs []stream.Record
@@ -512,21 +512,21 @@ func (x *engineFaultRun) produceAll(ctx context.Context) error {
 	}
 	for i, res := range out {
 		x.led.answered(recs[i], res.Receipt, res.Err)
-		if err := x.told("produce all", res.Err); err != nil {
+		if err := x.checkError("produce all", res.Err); err != nil {
 			return err
 		}
 	}
-	return x.told("produce all", err)
+	return x.checkError("produce all", err)
 }
 
-// produceNamed sends a record with a sequence. One that was not acknowledged has to be sent again before the next of
-// its name, or to be given up. (C1)
+// produceNamed sends a record with a sequence. One that was not acknowledged must be sent again before the next of its
+// name, or to be given up. (C1)
 func (x *engineFaultRun) produceNamed(
 	ctx context.Context, client int, r *rand.Rand, tp stream.TopicPartition, name string,
 ) error {
 	p, err := x.named(ctx, name)
 	if err != nil {
-		return x.told("producer by name", err)
+		return x.checkError("producer by name", err)
 	}
 	k := ledgerName{name, tp}
 	x.mu.Lock()
@@ -534,7 +534,7 @@ func (x *engineFaultRun) produceNamed(
 	x.mu.Unlock()
 	if again && chance(r, 0.3) {
 		if _, err := p.LastSequence(ctx, tp); err != nil {
-			return x.told("last sequence", err)
+			return x.checkError("last sequence", err)
 		}
 		again = false
 	}
@@ -571,27 +571,27 @@ func (x *engineFaultRun) consume(ctx context.Context, r *rand.Rand) (err error) 
 		Group: faultGroup, ManualCommit: true, Reset: stream.ResetEarliest, MaxWait: -1,
 	})
 	if err != nil {
-		return x.told("consumer", err)
+		return x.checkError("consumer", err)
 	}
-	defer func() { err = errors.Join(err, x.told("close of a consumer", c.Close(ctx))) }()
+	defer func() { err = errors.Join(err, x.checkError("close of a consumer", c.Close(ctx))) }()
 	if err := c.Assign(faultParts...); err != nil {
-		return x.told("assign", err)
+		return x.checkError("assign", err)
 	}
 	for range between(r, 1, 3) {
 		if _, err := c.Poll(ctx, between(r, 1, 20)); err != nil {
-			return x.told("poll", err)
+			return x.checkError("poll", err)
 		}
 		o := stream.Offsets{}
 		for _, tp := range faultParts {
 			if at, err := c.Position(tp); err == nil {
 				o[tp] = stream.OffsetMetadata{Offset: at}
-			} else if err := x.told("position", err); err != nil && !errors.Is(err, stream.ErrNoOffset) {
+			} else if err := x.checkError("position", err); err != nil && !errors.Is(err, stream.ErrNoOffset) {
 				return err
 			}
 		}
 		x.led.committing(o)
 		if err := c.Commit(ctx); err != nil {
-			return x.told("commit", err)
+			return x.checkError("commit", err)
 		}
 		x.led.committed(o)
 	}
@@ -701,12 +701,14 @@ func (x *engineFaultRun) checkState(
 	return nil
 }
 
-// A5, F4: partitions that have failed together are opened again together, each with a greater leader epoch, and after
-// Close and Open what they wrote then can be read.
+// Partitions that have failed together are opened again together, each with a greater leader epoch, and after Close and
+// Open what they wrote then can be read. (A5, F4)
 func TestPartitionsThatFailedTogether(t *testing.T) {
 	for round := range testkit.Size(30, 300) {
 		var err error
-		synctest.Test(t, func(t *testing.T) { err = contain(func() error { return failTogether(t.Context(), uint64(round)) }) })
+		synctest.Test(t, func(t *testing.T) {
+			err = catchPanic(func() error { return failTogether(t.Context(), uint64(round)) })
+		})
 		if err != nil {
 			t.Fatalf("round %d: %v", round, err)
 		}

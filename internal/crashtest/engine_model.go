@@ -12,7 +12,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A sentRecord is what was given to a producer for one partition. Exported fields, because images are written with gob.
+// A sentRecord is what was given to a producer for one partition. The fields are exported because images are written
+// with gob.
 type sentRecord struct {
 	Name     string // of a named producer
 	Sequence int64
@@ -20,8 +21,8 @@ type sentRecord struct {
 	Value    []byte
 }
 
-// A partitionWant is what a partition has to hold. Slices of Sent are only ever appended to.
-type partitionWant struct {
+// A partitionModel is what a partition must hold. Slices of Sent are only ever appended to.
+type partitionModel struct {
 	Sent    []sentRecord // in the order of their offsets, those in flight included
 	Written int64        // what has been acknowledged
 	Synced  int64
@@ -32,27 +33,27 @@ type partitionWant struct {
 	Trim    int64   // the greatest that was ever asked for
 }
 
-// A topicWant is one life of a topic.
-type topicWant struct {
-	Life       int // tells topics of one name apart
-	Partitions int // acknowledged; 0 while it is being made
-	Asked      int // while more are being made
-	Deleting   bool
-	Configs    []string        // what its configuration may be
-	Expires    bool            // it has, or had, a retention
-	Compacts   bool            // it is, or was, compacted: not every record stays, and each that is sent has a key
-	Parts      []partitionWant // as many as may be there
+// A topicModel is one incarnation of a topic.
+type topicModel struct {
+	Incarnation int // tells topics of one name apart
+	Partitions  int // acknowledged; 0 while it is being created
+	Asked       int // while more are being created
+	Deleting    bool
+	Configs     []string         // what its configuration may be
+	Expires     bool             // it has, or had, a retention
+	Compacts    bool             // it is, or was, compacted: not every record stays, and each that is sent has a key
+	Parts       []partitionModel // as many as may exist
 }
 
-// An engineWant is what a directory has to hold.
-type engineWant struct {
-	Topics map[string]topicWant
+// An engineModel is what a directory must hold.
+type engineModel struct {
+	Topics map[string]topicModel
 	Epoch  int32 // the greatest seen in receipts and records
 	Used   bool  // something was written since the engine was opened
 	Must   int32 // the least that new records may have
 }
 
-func (w *engineWant) image() engineWant {
+func (w *engineModel) clone() engineModel {
 	c := *w
 	c.Topics = maps.Clone(w.Topics)
 	for name, t := range c.Topics {
@@ -66,17 +67,17 @@ func (w *engineWant) image() engineWant {
 	return c
 }
 
-func (w *engineWant) part(tp stream.TopicPartition) *partitionWant {
+func (w *engineModel) part(tp stream.TopicPartition) *partitionModel {
 	return &w.Topics[tp.Topic].Parts[tp.Partition]
 }
 
 // names returns the topics in order.
-func (w *engineWant) names() []string { return slices.Sorted(maps.Keys(w.Topics)) }
+func (w *engineModel) names() []string { return slices.Sorted(maps.Keys(w.Topics)) }
 
-func newParts(n int) []partitionWant {
-	ps := make([]partitionWant, n)
+func newParts(n int) []partitionModel {
+	ps := make([]partitionModel, n)
 	for i := range ps {
-		ps[i] = partitionWant{Commit: -1, Asked: -1}
+		ps[i] = partitionModel{Commit: -1, Asked: -1}
 	}
 	return ps
 }
@@ -84,7 +85,7 @@ func newParts(n int) []partitionWant {
 // sequenceHeader is the header in which a named record carries its sequence.
 const sequenceHeader = "runnel.seq"
 
-// matches says whether a record is the one that was sent, byte for byte.
+// matches reports whether a record is the one that was sent, byte for byte.
 func (s *sentRecord) matches(r *stream.Record) error {
 	if !bytes.Equal(r.Key, s.Key) || !bytes.Equal(r.Value, s.Value) || (r.Key == nil) != (s.Key == nil) ||
 		(r.Value == nil) != (s.Value == nil) {
@@ -114,7 +115,7 @@ func sequenceOf(r *stream.Record) (int64, error) {
 }
 
 // last returns the greatest sequence of a name among the first n records.
-func (p *partitionWant) last(name string, n int64) int64 {
+func (p *partitionModel) last(name string, n int64) int64 {
 	var last int64
 	for _, s := range p.Sent[:n] {
 		if s.Name == name {
@@ -124,7 +125,7 @@ func (p *partitionWant) last(name string, n int64) int64 {
 	return last
 }
 
-func (w *engineWant) String() string {
+func (w *engineModel) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "epoch %d used %t", w.Epoch, w.Used)
 	for _, name := range w.names() {
@@ -140,14 +141,14 @@ func (w *engineWant) String() string {
 	return b.String()
 }
 
-func (w *engineWant) merge(after *engineWant) engineWant {
-	c := after.image()
+func (w *engineModel) merge(after *engineModel) engineModel {
+	c := after.clone()
 	for name, old := range w.Topics {
 		t, there := c.Topics[name]
-		if there && t.Life == old.Life {
+		if there && t.Incarnation == old.Incarnation {
 			continue
 		}
-		// It has been deleted meanwhile, and what may be of its name again is empty.
+		// The topic was deleted meanwhile. A new topic with its name, if any, is empty.
 		old.Deleting = true
 		old.Asked = max(old.Asked, t.Asked)
 		old.Configs = append(slices.Clone(old.Configs), t.Configs...)
@@ -165,7 +166,7 @@ func (w *engineWant) merge(after *engineWant) engineWant {
 		}
 		for i := range t.Parts {
 			p := &t.Parts[i]
-			o := partitionWant{Commit: -1, Asked: -1}
+			o := partitionModel{Commit: -1, Asked: -1}
 			if i < len(old.Parts) {
 				o = old.Parts[i]
 			}

@@ -17,14 +17,14 @@ const (
 // producerNames are the names of the named producers that histories use.
 var producerNames = []string{"source-a", "source-b"}
 
-func (w *engineWant) checkRecovery(im *image, inner *[]*image) (err error) {
+func (w *engineModel) checkRecovery(im *image, inner *[]*image) (err error) {
 	ctx := context.Background()
 	r := random(im.Seed, 1)
 	eng, ev, err := im.Shape.open(im.disk)
 	if err != nil {
 		return fmt.Errorf("A1/A2: open: %now", err)
 	}
-	now := w.image()
+	now := w.clone()
 	defer func() {
 		err = errors.Join(err, eng.Close(), ev.err())
 	}()
@@ -35,10 +35,9 @@ func (w *engineWant) checkRecovery(im *image, inner *[]*image) (err error) {
 		return nil
 	}
 
-	// The engine lives on, and stops again. Everything is the driver's own here: no image is taken in the middle of a
-	// call.
-	e := &engineLife{eng: eng, w: &now, names: map[string]stream.Producer{}}
-	if err := e.resend(ctx, w.image(), r); err != nil {
+	// Continue and crash again. No image is taken during a call, so the model needs no lock.
+	e := &engineClient{eng: eng, w: &now, names: map[string]stream.Producer{}}
+	if err := e.resend(ctx, w.clone(), r); err != nil {
 		return err
 	}
 	if chance(r, 0.5) {
@@ -58,20 +57,20 @@ func (w *engineWant) checkRecovery(im *image, inner *[]*image) (err error) {
 			return err
 		}
 	}
-	*inner = append(*inner, newEngineImage(im.disk, now.image, im.Shape, drawKeep(r), r, im.Depth+1, "after recovery"))
+	*inner = append(*inner, newEngineImage(im.disk, now.clone, im.Shape, drawKeep(r), r, im.Depth+1, "after recovery"))
 	if chance(r, 0.3) {
 		if err := eng.Close(); err != nil {
 			return fmt.Errorf("F1: close: %now", err)
 		}
 		now.closed()
-		in := newEngineImage(im.disk, now.image, im.Shape, drawKeep(r), r, im.Depth+1, "after close")
+		in := newEngineImage(im.disk, now.clone, im.Shape, drawKeep(r), r, im.Depth+1, "after close")
 		*inner = append(*inner, in)
 	}
 	return nil
 }
 
-// opened records a new life: after one that had written and was not closed in order the epoch rises. (A5, A9)
-func (w *engineWant) opened() {
+// opened records an Open. The epoch must rise if the previous engine wrote and shut down uncleanly. (A5, A9)
+func (w *engineModel) opened() {
 	w.Must = w.Epoch
 	if w.Used {
 		w.Must++
@@ -79,8 +78,8 @@ func (w *engineWant) opened() {
 	w.Used = false
 }
 
-// closed records that the engine was closed in order: everything is durable, and the epoch need not rise.
-func (w *engineWant) closed() {
+// closed records that the engine was closed cleanly: everything is durable, and the epoch need not rise.
+func (w *engineModel) closed() {
 	w.Used = false
 	for _, tp := range w.partitions() {
 		p := w.part(tp)
@@ -89,14 +88,14 @@ func (w *engineWant) closed() {
 	}
 }
 
-// An engineLife is an engine that is driven by one goroutine with nothing in flight between calls.
-type engineLife struct {
+// An engineClient is an engine that is driven by one goroutine with nothing in flight between calls.
+type engineClient struct {
 	eng   *stream.Engine
-	w     *engineWant
+	w     *engineModel
 	names map[string]stream.Producer
 }
 
-func (e *engineLife) producer(ctx context.Context, name string) (stream.Producer, error) {
+func (e *engineClient) producer(ctx context.Context, name string) (stream.Producer, error) {
 	p := e.names[name]
 	if p != nil {
 		return p, nil
@@ -109,8 +108,8 @@ func (e *engineLife) producer(ctx context.Context, name string) (stream.Producer
 	return p, nil
 }
 
-// receipt checks a receipt for a record that was expected at an offset.
-func (w *engineWant) receipt(tp stream.TopicPartition, offset int64, acks stream.Acks, rc stream.Receipt) error {
+// checkReceipt checks a receipt for a record that was expected at an offset.
+func (w *engineModel) checkReceipt(tp stream.TopicPartition, offset int64, acks stream.Acks, rc stream.Receipt) error {
 	if acks == stream.AcksNone {
 		// Nothing is promised, but it is in its place if it is there.
 		if rc.Topic != tp.Topic || rc.Partition != tp.Partition || rc.Offset != -1 || rc.Acks != acks {
@@ -128,7 +127,7 @@ func (w *engineWant) receipt(tp stream.TopicPartition, offset int64, acks stream
 }
 
 // ack records a receipt.
-func (w *engineWant) ack(tp stream.TopicPartition, rc stream.Receipt) {
+func (w *engineModel) ack(tp stream.TopicPartition, rc stream.Receipt) {
 	w.Epoch, w.Used = max(w.Epoch, rc.LeaderEpoch), true
 	if rc.Acks == stream.AcksNone {
 		return
@@ -141,12 +140,12 @@ func (w *engineWant) ack(tp stream.TopicPartition, rc stream.Receipt) {
 }
 
 // produce sends one record without a name.
-func (e *engineLife) produce(ctx context.Context, tp stream.TopicPartition, acks stream.Acks, r *rand.Rand) error {
+func (e *engineClient) produce(ctx context.Context, tp stream.TopicPartition, acks stream.Acks, r *rand.Rand) error {
 	s := sentRecord{Key: fill(r, 1+r.IntN(4)), Value: fill(r, r.IntN(600))}
 	return e.send(ctx, tp, s, acks)
 }
 
-func (e *engineLife) send(ctx context.Context, tp stream.TopicPartition, s sentRecord, acks stream.Acks) error {
+func (e *engineClient) send(ctx context.Context, tp stream.TopicPartition, s sentRecord, acks stream.Acks) error {
 	p, err := e.producer(ctx, s.Name)
 	if err != nil {
 		return err
@@ -157,7 +156,7 @@ func (e *engineLife) send(ctx context.Context, tp stream.TopicPartition, s sentR
 	if err != nil {
 		return fmt.Errorf("A1: produce to %v: %w", tp, err)
 	}
-	if err := e.w.receipt(tp, int64(len(pw.Sent)-1), acks, rc); err != nil {
+	if err := e.w.checkReceipt(tp, int64(len(pw.Sent)-1), acks, rc); err != nil {
 		return err
 	}
 	e.w.ack(tp, rc)
@@ -170,8 +169,8 @@ func (s *sentRecord) record(tp stream.TopicPartition, acks stream.Acks) *stream.
 	}
 }
 
-// resend does what a source does after a crash: it sends again what lies above LastSequence, and gets it in once. (C1)
-func (e *engineLife) resend(ctx context.Context, before engineWant, r *rand.Rand) error {
+// resend acts like a source after a crash: it resends the records above LastSequence, and each is stored once. (C1)
+func (e *engineClient) resend(ctx context.Context, before engineModel, r *rand.Rand) error {
 	for _, tp := range e.w.partitions() {
 		p := e.w.part(tp)
 		n := len(p.Sent)
@@ -203,9 +202,9 @@ func (e *engineLife) resend(ctx context.Context, before engineWant, r *rand.Rand
 	return nil
 }
 
-// commit commits the end of some partitions: what was recovered may not have been acknowledged as synced, but has to be
+// commit commits the end of some partitions: what was recovered may not have been acknowledged as synced, but must be
 // from now on. (E3)
-func (e *engineLife) commit(ctx context.Context, r *rand.Rand) (err error) {
+func (e *engineClient) commit(ctx context.Context, r *rand.Rand) (err error) {
 	c, err := e.eng.NewConsumer(ctx, stream.ConsumerConfig{Group: engineGroup, ManualCommit: true, MaxWait: -1})
 	if err != nil {
 		return fmt.Errorf("E3: consumer: %w", err)

@@ -10,8 +10,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// Settings with which old records go, by a topic's configuration. Segments are small, passes are made whatever there is
-// to do.
+// Topic settings that remove old records. Segments are small, and passes run however little there is to do.
 var policies = []map[string]string{
 	{},
 	{},
@@ -27,8 +26,8 @@ var policyNames = []string{
 	"retention.bytes", "retention.ms", "cleanup.policy", "min.cleanable.dirty.ratio", "delete.retention.ms",
 }
 
-// follow notes a configuration that a topic may have from now on.
-func (t *topicWant) follow(config map[string]string) {
+// allowConfig notes a configuration that a topic may have from now on.
+func (t *topicModel) allowConfig(config map[string]string) {
 	policy := config["cleanup.policy"]
 	t.Compacts = t.Compacts || strings.Contains(policy, "compact")
 	t.Expires = t.Expires || (policy == "" || strings.Contains(policy, "delete")) &&
@@ -39,7 +38,7 @@ func (t *topicWant) follow(config map[string]string) {
 }
 
 // alter gives a topic another policy.
-func (h *engineHistory) alter(ctx context.Context, w *engineWant) error {
+func (h *engineHistory) alter(ctx context.Context, w *engineModel) error {
 	names := w.names()
 	name := names[h.r.IntN(len(names))]
 	infos, err := h.eng.Admin().Topics(ctx, name)
@@ -57,15 +56,15 @@ func (h *engineHistory) alter(ctx context.Context, w *engineWant) error {
 			delete(config, n)
 		}
 	}
-	h.update(func(w *engineWant) {
+	h.update(func(w *engineModel) {
 		t := w.Topics[name]
-		t.follow(config)
+		t.allowConfig(config)
 		w.Topics[name] = t
 	})
 	if err := h.eng.Admin().AlterTopic(ctx, name, set, unset...); err != nil {
 		return err
 	}
-	h.update(func(w *engineWant) {
+	h.update(func(w *engineModel) {
 		t := w.Topics[name]
 		t.Configs = []string{fmt.Sprint(config)}
 		w.Topics[name] = t
@@ -76,7 +75,7 @@ func (h *engineHistory) alter(ctx context.Context, w *engineWant) error {
 // trim deletes records. (A11)
 func (h *engineHistory) trim(ctx context.Context, tps []stream.TopicPartition) error {
 	before := map[stream.TopicPartition]int64{}
-	h.update(func(w *engineWant) {
+	h.update(func(w *engineModel) {
 		for range between(h.r, 1, 2) {
 			tp := tps[h.r.IntN(len(tps))]
 			p := w.part(tp)
@@ -90,7 +89,7 @@ func (h *engineHistory) trim(ctx context.Context, tps []stream.TopicPartition) e
 	if err := h.eng.Admin().DeleteRecords(ctx, before); err != nil {
 		return fmt.Errorf("A11: delete records %v: %w", before, err)
 	}
-	h.update(func(w *engineWant) {
+	h.update(func(w *engineModel) {
 		for tp, at := range before {
 			p := w.part(tp)
 			if at < 0 {
@@ -100,18 +99,18 @@ func (h *engineHistory) trim(ctx context.Context, tps []stream.TopicPartition) e
 			p.Synced = max(p.Synced, at) // the log start never leads the log
 		}
 	})
-	return h.look(ctx, tps)
+	return h.checkStartOffsets(ctx, tps)
 }
 
-// look asks where logs start: what has been seen once holds for ever. (A11)
-func (h *engineHistory) look(ctx context.Context, tps []stream.TopicPartition) (err error) {
+// checkStartOffsets reads the log start offsets, which must never go back. (A11)
+func (h *engineHistory) checkStartOffsets(ctx context.Context, tps []stream.TopicPartition) (err error) {
 	starts, serr := h.eng.Admin().StartOffsets(ctx, tps...)
 	if serr != nil {
 		return fmt.Errorf("A11: start offsets: %w", serr)
 	}
-	h.update(func(w *engineWant) {
+	h.update(func(w *engineModel) {
 		for tp, at := range starts {
-			if err = w.starts(tp, at.Offset); err != nil {
+			if err = w.checkStart(tp, at.Offset); err != nil {
 				return
 			}
 		}
@@ -119,8 +118,8 @@ func (h *engineHistory) look(ctx context.Context, tps []stream.TopicPartition) (
 	return err
 }
 
-// starts holds a log start offset against what it may be, and keeps it.
-func (w *engineWant) starts(tp stream.TopicPartition, at int64) error {
+// checkStart checks a log start offset against its bounds and records it.
+func (w *engineModel) checkStart(tp stream.TopicPartition, at int64) error {
 	t, p := w.Topics[tp.Topic], w.part(tp)
 	most := max(p.Start, p.Trim)
 	if t.Expires {
@@ -141,9 +140,9 @@ func (s sentRecord) keyed() sentRecord {
 	return s
 }
 
-// holds checks the records that a reader has seen of a partition, from its start to its end. The log starts at start,
-// perhaps since the reader began.
-func (p *partitionWant) holds(tp stream.TopicPartition, rs []stream.Record, start, end int64, compacts bool) error {
+// checkRecords checks the records that a reader has seen of a partition, from its start to its end. The log starts at
+// start, perhaps since the reader began.
+func (p *partitionModel) checkRecords(tp stream.TopicPartition, rs []stream.Record, start, end int64, compacts bool) error {
 	next := int64(0)
 	for i := range rs {
 		r := &rs[i]
@@ -162,13 +161,13 @@ func (p *partitionWant) holds(tp stream.TopicPartition, rs []stream.Record, star
 		return fmt.Errorf("A3: the records of %v end at %d, the log at %d", tp, next, end)
 	}
 	if compacts {
-		return p.holdsKeys(tp, rs, start, end)
+		return p.checkKeys(tp, rs, start, end)
 	}
 	return nil
 }
 
-// holdsKeys checks that the last value of each key is there, and of a key that was deleted none. (A12)
-func (p *partitionWant) holdsKeys(tp stream.TopicPartition, rs []stream.Record, start, end int64) error {
+// checkKeys checks that the last value of each key is there, and of a key that was deleted none. (A12)
+func (p *partitionModel) checkKeys(tp stream.TopicPartition, rs []stream.Record, start, end int64) error {
 	want, is := map[string]int64{}, map[string]int64{}
 	for o := range end {
 		if k := p.Sent[o].Key; k != nil {
@@ -194,7 +193,7 @@ func (p *partitionWant) holdsKeys(tp stream.TopicPartition, rs []stream.Record, 
 	return nil
 }
 
-// readToEnds reads partitions to their ends. Where the log start moves meanwhile it goes on from there.
+// readToEnds reads partitions to their ends. Where the log start moves meanwhile it continues from there.
 func readToEnds(
 	ctx context.Context, eng *stream.Engine, tps []stream.TopicPartition, ends stream.Offsets,
 ) (got map[stream.TopicPartition][]stream.Record, err error) {

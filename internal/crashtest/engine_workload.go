@@ -13,9 +13,9 @@ import (
 
 // An engineHistory is one run of EngineWorkload.
 type engineHistory struct {
-	driver[engineWant, *engineWant]
+	driver[engineModel, *engineModel]
 	topics int // created so far
-	life   *engineLife
+	client *engineClient
 }
 
 // EngineWorkload runs a whole engine with its metadata store: topics, producers, consumers and the cleaner.
@@ -45,7 +45,7 @@ func newEngineHistory(base *history, r *rand.Rand) *engineHistory {
 	h := &engineHistory{}
 	h.history, h.r = base, r
 	h.mu.r = random(h.r.Uint64(), 3)
-	h.mu.want.Topics = map[string]topicWant{}
+	h.mu.want.Topics = map[string]topicModel{}
 	h.shape = engineShape{
 		SyncInterval:  []time.Duration{0, time.Millisecond}[h.r.IntN(2)],
 		SyncBytes:     []int64{0, 4 << 10}[h.r.IntN(2)],
@@ -63,7 +63,7 @@ func (h *engineHistory) open(rate float64) error {
 	if err := h.openEngine(); err != nil {
 		return err
 	}
-	h.life = &engineLife{eng: h.eng, names: map[string]stream.Producer{}}
+	h.client = &engineClient{eng: h.eng, names: map[string]stream.Producer{}}
 	return h.verifyEngine()
 }
 
@@ -82,7 +82,7 @@ func (h *engineHistory) act(rate float64) error {
 		return h.delete(ctx, &w)
 	case n < 6:
 		h.setStep("delete topic and make it again")
-		return h.again(ctx, &w)
+		return h.recreate(ctx, &w)
 	case n < 8:
 		h.setStep("add partitions")
 		return h.grow(ctx, &w)
@@ -94,7 +94,7 @@ func (h *engineHistory) act(rate float64) error {
 		return h.trim(ctx, tps)
 	case n < 16:
 		h.setStep("start offsets")
-		return h.look(ctx, tps)
+		return h.checkStartOffsets(ctx, tps)
 	case n < 32:
 		h.setStep("produce")
 		return h.produce(ctx, tps[r.IntN(len(tps))])
@@ -115,20 +115,20 @@ func (h *engineHistory) act(rate float64) error {
 		return h.reopen(rate)
 	case n < 97:
 		h.setStep("kill and open")
-		return h.stop(keepKilled, rate)
+		return h.crashAndOpen(keepKilled, rate)
 	default:
 		h.setStep("power cut and open")
-		return h.stop(keepRandom, rate)
+		return h.crashAndOpen(keepRandom, rate)
 	}
 }
 
-// reopen closes the engine in order and opens it again.
+// reopen closes the engine cleanly and opens it again.
 func (h *engineHistory) reopen(rate float64) error {
-	h.update(func(w *engineWant) { w.Used = false }) // a stop while it closes may come after the clean mark
+	h.update(func(w *engineModel) { w.Used = false }) // a crash while it closes may come after the clean mark
 	if err := h.closeEngine(); err != nil {
 		return err
 	}
-	h.update((*engineWant).closed)
+	h.update((*engineModel).closed)
 	return h.open(rate)
 }
 
@@ -137,13 +137,13 @@ func (h *engineHistory) partitions() []stream.TopicPartition {
 	return w.partitions()
 }
 
-// stop crashes the engine and opens it on what is left.
-func (h *engineHistory) stop(keep, rate float64) error {
+// crashAndOpen crashes the engine and opens it on what is left.
+func (h *engineHistory) crashAndOpen(keep, rate float64) error {
 	if err := h.crash(keep); err != nil {
 		return err
 	}
 	if keep != keepKilled {
-		h.update(func(w *engineWant) {
+		h.update(func(w *engineModel) {
 			for _, tp := range w.partitions() {
 				w.part(tp).Written = w.part(tp).Synced
 			}

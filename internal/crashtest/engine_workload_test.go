@@ -13,8 +13,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A9: an engine that was closed in order says so until it is opened, and no longer when it appends. The trace shows a
-// synced write of the metadata store before the first operation on a partition.
+// The clean-shutdown mark is removed before the first append. The trace shows a synced write of the metadata store
+// before the first operation on a partition. (A9)
 func TestCleanMarkGoesBeforeTheFirstAppend(t *testing.T) {
 	ctx := t.Context()
 	disk := vfs.NewSim(1)
@@ -43,7 +43,7 @@ func TestCleanMarkGoesBeforeTheFirstAppend(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	// In front of everything that is done to partitions, and before Open has returned.
+	// Before everything that is done to partitions, and before Open has returned.
 	touches := func(op string) bool { return strings.Contains(op, engineDir+"/topics/") }
 	if !slices.ContainsFunc(trace, touches) {
 		t.Fatalf("no operation on a partition:\n%s", strings.Join(trace, "\n"))
@@ -76,8 +76,8 @@ func produceTo(t *testing.T, eng *stream.Engine, value string) {
 	}
 }
 
-// E3, A2: what was only written and has survived a kill may be committed afterwards, and then survives a loss of power
-// too, also where the batch fills its segment to the last byte and recovery has nothing to cut.
+// What was only written and has survived a kill may be committed afterwards, and then survives a power cut too, also
+// where the batch fills its segment to the last byte and recovery has nothing to cut. (E3, A2)
 func TestCommitAfterKillIsDurable(t *testing.T) {
 	ctx := t.Context()
 	for _, size := range []int{10, 900, 3000} {
@@ -137,7 +137,8 @@ func TestCommitAfterKillIsDurable(t *testing.T) {
 	}
 }
 
-// A1 to A3, A5, A9, A10, C1, E3: a short life with everything in it, stopped in two ways after every operation.
+// A short script with every kind of call survives a kill and a power cut after every operation. (A1 to A3, A5, A9, A10,
+// C1, E3)
 func TestEngineScriptSurvivesEveryCut(t *testing.T) {
 	testkit.LongOnly(t, "recovers an engine after every operation of a script")
 	start := testkit.Seed(t)
@@ -147,7 +148,7 @@ func TestEngineScriptSurvivesEveryCut(t *testing.T) {
 			h := newEngineHistory(base, random(start, 8))
 			h.keeps, h.depth = []float64{keep}, 1
 			if err := script(t.Context(), h); err != nil {
-				return where(h.mu.step, start, err)
+				return failureAt(h.mu.step, start, err)
 			}
 			return nil
 		}}.Run()
@@ -172,10 +173,10 @@ func script(ctx context.Context, h *engineHistory) (err error) {
 		func() error { h.setStep("consume"); return h.consume(ctx, h.partitions()) },
 		func() error { h.setStep("close and open"); return h.reopen(1) },
 		func() error { h.setStep("named after close"); return h.produceNamed(ctx, h.partitions()[1]) },
-		func() error { h.setStep("kill and open"); return h.stop(keepKilled, 1) },
+		func() error { h.setStep("kill and open"); return h.crashAndOpen(keepKilled, 1) },
 		func() error { h.setStep("produce after kill"); return h.produce(ctx, h.partitions()[0]) },
 		func() error { h.setStep("consume after kill"); return h.consume(ctx, h.partitions()) },
-		func() error { h.setStep("power cut and open"); return h.stop(keepRandom, 1) },
+		func() error { h.setStep("power cut and open"); return h.crashAndOpen(keepRandom, 1) },
 		func() error { h.setStep("async after power cut"); return h.produceAsync(ctx, h.partitions()) },
 		func() error { h.setStep("delete"); w := h.model(); return h.delete(ctx, &w) },
 		func() error { h.setStep("create again"); w := h.model(); return h.create(ctx, &w) },

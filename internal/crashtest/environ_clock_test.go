@@ -12,7 +12,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A wallClock is one that anybody may set.
+// A wallClock is a clock that the test can set.
 type wallClock struct{ ms atomic.Int64 }
 
 func newWallClock() *wallClock {
@@ -25,8 +25,8 @@ func (c *wallClock) now() time.Time { return time.UnixMilli(c.ms.Load()) }
 
 const hour = int64(time.Hour / time.Millisecond)
 
-// F8, A13: while the wall clock steps back and forth, timestamps follow it, offsets and their order stay, and a lookup
-// by time finds what a scan finds, also among timestamps of clients that lie in the far future.
+// While the wall clock steps back and forth, timestamps follow it, offsets and their order stay, and a lookup by time
+// finds what a scan finds, also among timestamps of clients that lie in the far future. (F8, A13)
 func TestClockSteps(t *testing.T) {
 	r := random(testkit.Seed(t), 20)
 	dir, tp, clock := t.TempDir(), part("t", 0), newWallClock()
@@ -40,7 +40,7 @@ func TestClockSteps(t *testing.T) {
 		if life > 0 {
 			eng = openAt(t, dir, o)
 		}
-		p, err := eng.NewProducer(atOnce(t), stream.ProducerConfig{Acks: stream.AcksWritten})
+		p, err := eng.NewProducer(hangContext(t), stream.ProducerConfig{Acks: stream.AcksWritten})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -52,7 +52,7 @@ func TestClockSteps(t *testing.T) {
 				at = []int64{0, at + 1000*24*hour, 253402300799999, math.MaxInt64 - r.Int64N(3)}[r.IntN(4)]
 				rec.Timestamp = time.UnixMilli(at)
 			}
-			rc, err := p.ProduceSync(atOnce(t), &rec)
+			rc, err := p.ProduceSync(hangContext(t), &rec)
 			if err != nil {
 				t.Fatalf("F8: a record of time %d: %v", at, err)
 			}
@@ -70,7 +70,7 @@ func TestClockSteps(t *testing.T) {
 
 func checkTimes(t *testing.T, r *rand.Rand, eng *stream.Engine, tp stream.TopicPartition, want []int64) {
 	t.Helper()
-	got, err := readFrom(atOnce(t), eng, tp, 0)
+	got, err := readFrom(hangContext(t), eng, tp, 0)
 	if err != nil || len(got) != len(want) {
 		t.Fatalf("F8: %d records of %d, %v", len(got), len(want), err)
 	}
@@ -91,7 +91,7 @@ func checkTimes(t *testing.T, r *rand.Rand, eng *stream.Engine, tp stream.TopicP
 				break
 			}
 		}
-		found, err := eng.Admin().OffsetsForTime(atOnce(t), time.UnixMilli(at), tp)
+		found, err := eng.Admin().OffsetsForTime(hangContext(t), time.UnixMilli(at), tp)
 		if err != nil {
 			t.Fatalf("A13: the offset for time %d: %v", at, err)
 		}
@@ -102,13 +102,13 @@ func checkTimes(t *testing.T, r *rand.Rand, eng *stream.Engine, tp stream.TopicP
 	}
 }
 
-// F8: a clock that swings by an hour with every record, and a client whose clock is a year ahead, do not roll a segment
-// for each record.
+// A clock that swings by an hour with every record, and a client whose clock is a year ahead, do not roll a segment for
+// each record. (F8)
 func TestClockSwingsRollNoSegmentPerRecord(t *testing.T) {
 	dir, clock := t.TempDir(), newWallClock()
 	eng := openAt(t, dir, stream.Options{WallClock: clock.now, MinFree: -1})
 	createTopic(t, eng, "t", stream.TopicConfig{Partitions: 2, Config: map[string]string{"segment.ms": "60000"}})
-	p, err := eng.NewProducer(atOnce(t), stream.ProducerConfig{
+	p, err := eng.NewProducer(hangContext(t), stream.ProducerConfig{
 		Acks: stream.AcksWritten, Partitioner: stream.ManualPartitioner(),
 	})
 	if err != nil {
@@ -121,7 +121,7 @@ func TestClockSwingsRollNoSegmentPerRecord(t *testing.T) {
 			ahead.Timestamp = clock.now().AddDate(1, 0, 0)
 		}
 		for _, rec := range []stream.Record{{Topic: "t"}, ahead} {
-			if _, err := p.ProduceSync(atOnce(t), &rec); err != nil {
+			if _, err := p.ProduceSync(hangContext(t), &rec); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -137,14 +137,14 @@ func TestClockSwingsRollNoSegmentPerRecord(t *testing.T) {
 	}
 }
 
-// F8: timers do not look at the wall clock: polls end, and the background sync comes, while it goes back an hour with
-// every reading.
+// Timers do not look at the wall clock: polls end, and the background sync comes, while it goes back an hour with every
+// reading. (F8)
 func TestTimersDoNotFollowTheWallClock(t *testing.T) {
 	clock := newWallClock()
 	back := func() time.Time { return time.UnixMilli(clock.ms.Add(-hour) + 100_000*hour) }
 	eng := openAt(t, t.TempDir(), stream.Options{WallClock: back, MinFree: -1})
 	createTopic(t, eng, "t", stream.TopicConfig{})
-	c, err := eng.NewConsumer(atOnce(t), stream.ConsumerConfig{
+	c, err := eng.NewConsumer(hangContext(t), stream.ConsumerConfig{
 		Topics: []string{"t"}, Reset: stream.ResetEarliest, Visibility: stream.Durable, MaxWait: 5 * time.Millisecond,
 	})
 	if err != nil {
@@ -153,11 +153,11 @@ func TestTimersDoNotFollowTheWallClock(t *testing.T) {
 	book := newLedger()
 	s := book.sender(t, eng, "clock", stream.AcksWritten)
 	for range 20 {
-		if rs, err := c.Poll(atOnce(t), 1); err != nil || len(rs) != 0 {
+		if rs, err := c.Poll(hangContext(t), 1); err != nil || len(rs) != 0 {
 			t.Fatalf("F8: a poll of an empty log: %d records, %v", len(rs), err)
 		}
 		s.sendAll(t, part("t", 0), 1)
-		for n, ctx := 0, atOnce(t); n == 0; {
+		for n, ctx := 0, hangContext(t); n == 0; {
 			rs, err := c.Poll(ctx, 1)
 			if err != nil {
 				t.Fatalf("F8: the background sync has not come: %v", err)

@@ -22,8 +22,9 @@ func firstSegment(dir string, tp stream.TopicPartition) string {
 	return filepath.Join(dir, "topics", tp.String(), "00000000000000000000.log")
 }
 
-// B1, A8: somebody shortens a live segment file under readers of owned records and a writer. No signal and no wrong
-// byte reaches anybody; errors are typed; the other partition goes on; the next Open says what is damaged, and works.
+// Truncating a live segment file under a writer and readers of owned records causes no signal and no wrong byte, even
+// between the check of a batch and its copy. Errors are typed, the other partition continues, and the next Open
+// succeeds and reports the damage. (B1, A8)
 func TestTruncatedSegment(t *testing.T) {
 	for _, reopened := range []bool{false, true} {
 		for _, half := range []bool{false, true} {
@@ -32,7 +33,7 @@ func TestTruncatedSegment(t *testing.T) {
 					truncateUnderReaders(t, args[0], reopened, half)
 					return
 				}
-				alive(t, t.TempDir())
+				runInChild(t, t.TempDir())
 			})
 		}
 	}
@@ -55,7 +56,7 @@ func truncateUnderReaders(t *testing.T, dir string, reopened, half bool) {
 		eng = openAt(t, dir, stream.Options{MinFree: -1})
 	}
 	size := func() int64 {
-		got, err := readFrom(atOnce(t), eng, victim, 0)
+		got, err := readFrom(hangContext(t), eng, victim, 0)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -188,12 +189,12 @@ func readPass(ctx context.Context, c stream.Consumer, tp stream.TopicPartition) 
 	}
 }
 
-// F1: the directory is removed under a running engine. Everything ends, with an error where there has to be one, that
-// of the metadata store's next write-ahead log included; the place can be used again.
+// Removing the directory under a running engine does not end the process, even when the metadata store needs a new
+// write-ahead log. Every call returns, with an error where one is due, and the path can be used again. (F1)
 func TestRemovedDirectory(t *testing.T) {
 	args := childArgs()
 	if args == nil {
-		alive(t, filepath.Join(t.TempDir(), "data"))
+		runInChild(t, filepath.Join(t.TempDir(), "data"))
 		return
 	}
 	dir := args[0]
@@ -203,7 +204,7 @@ func TestRemovedDirectory(t *testing.T) {
 	s := book.sender(t, eng, "fill", stream.AcksSynced)
 	s.sendAll(t, part("t", 0), 300)
 	s.sendAll(t, part("t", 1), 1)
-	c, err := eng.NewConsumer(atOnce(t), stream.ConsumerConfig{Group: "g", ManualCommit: true, MaxWait: -1})
+	c, err := eng.NewConsumer(hangContext(t), stream.ConsumerConfig{Group: "g", ManualCommit: true, MaxWait: -1})
 	if err == nil {
 		err = c.Assign(part("t", 0))
 	}
@@ -217,7 +218,7 @@ func TestRemovedDirectory(t *testing.T) {
 		}
 	}
 
-	ctx := atOnce(t)
+	ctx := hangContext(t)
 	count := map[string]int{}
 	try := func(what string, f func() error) {
 		err := f()

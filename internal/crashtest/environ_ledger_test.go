@@ -12,15 +12,15 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// An entry is what an acknowledgement said of a record. Exported fields, because ledgers are written with gob.
+// An entry is what an acknowledgement said of a record. The fields are exported because ledgers are written with gob.
 type entry struct {
 	Hash   uint64
 	Epoch  int32
 	Synced bool
 }
 
-// A ledger holds what was sent and what the answers were, against what is there. Values are those of a recordID, so that
-// whoever reads a record knows what it has to be. Safe for concurrent use.
+// A ledger records what was sent and the results, and compares them with the log. Values derive from a recordID, so any
+// reader can verify them. Safe for concurrent use.
 type ledger struct {
 	mu      sync.Mutex
 	Acked   map[stream.TopicPartition]map[int64]entry
@@ -42,7 +42,7 @@ type sender struct {
 
 func (l *ledger) sender(t *testing.T, eng *stream.Engine, name string, acks stream.Acks) *sender {
 	t.Helper()
-	p, err := eng.NewProducer(atOnce(t), stream.ProducerConfig{Partitioner: stream.ManualPartitioner()})
+	p, err := eng.NewProducer(hangContext(t), stream.ProducerConfig{Partitioner: stream.ManualPartitioner()})
 	if err != nil {
 		t.Fatalf("producer: %v", err)
 	}
@@ -77,7 +77,7 @@ func (s *sender) send(ctx context.Context, tp stream.TopicPartition) (stream.Rec
 // sendAll sends n records.
 func (s *sender) sendAll(t *testing.T, tp stream.TopicPartition, n int) {
 	t.Helper()
-	ctx := atOnce(t)
+	ctx := hangContext(t)
 	for range n {
 		if _, err := s.send(ctx, tp); err != nil {
 			t.Fatalf("%s to %v: %v", s.name, tp, err)
@@ -85,8 +85,8 @@ func (s *sender) sendAll(t *testing.T, tp stream.TopicPartition, n int) {
 	}
 }
 
-// claim enters records that the engine shows as durable: they are as good as acknowledged.
-func (l *ledger) claim(t *testing.T, rs []stream.Record) {
+// markDurable enters records that the engine shows as durable: they are as good as acknowledged.
+func (l *ledger) markDurable(t *testing.T, rs []stream.Record) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for i := range rs {
@@ -108,7 +108,7 @@ func (l *ledger) claim(t *testing.T, rs []stream.Record) {
 func (l *ledger) verify(t *testing.T, eng *stream.Engine, lossy bool, tps ...stream.TopicPartition) {
 	t.Helper()
 	for _, tp := range tps {
-		got, err := readFrom(atOnce(t), eng, tp, 0)
+		got, err := readFrom(hangContext(t), eng, tp, 0)
 		if err != nil && !(lossy && errors.Is(err, stream.ErrPartitionFailed)) {
 			t.Errorf("A1/A2: %v, after %d records: %v", tp, len(got), err)
 			continue

@@ -9,12 +9,12 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// F13: a limit on the size of files (ulimit -f) is a full disk and no signal: reads, commits and the other partition go
-// on, and appends too when the limit is raised.
+// A limit on the size of files (ulimit -f) is a full disk and no signal: reads, commits and the other partition
+// continue, and appends too when the limit is raised. (F13)
 func TestFileSizeLimit(t *testing.T) {
 	args := childArgs()
 	if args == nil {
-		alive(t, t.TempDir())
+		runInChild(t, t.TempDir())
 		return
 	}
 	var limit unix.Rlimit
@@ -26,7 +26,7 @@ func TestFileSizeLimit(t *testing.T) {
 	if err := unix.Setrlimit(unix.RLIMIT_FSIZE, &limit); err != nil {
 		t.Fatal(err)
 	}
-	ctx := atOnce(t)
+	ctx := hangContext(t)
 	eng := openAt(t, args[0], stream.Options{MinFree: -1})
 	createTopic(t, eng, "t", stream.TopicConfig{Partitions: 2})
 	book := newLedger()

@@ -13,18 +13,18 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// F6: whoever holds the directory in another process keeps everybody out, with its process id, at once; so also when
-// somebody empties, removes or replaces the file LOCK. When the holder is killed, the directory is free.
+// While another process holds the directory, Open fails at once with ErrLocked and that process's id. It also fails if
+// the file LOCK is emptied, removed or replaced. Killing the holder frees the directory. (F6)
 func TestLockOfAnotherProcess(t *testing.T) {
 	for _, tc := range []struct {
-		name   string
-		harm   func(lock string) error
-		nobody bool // the process id cannot be known
+		name  string
+		harm  func(lock string) error
+		noPID bool // the process id cannot be known
 	}{
 		{name: "untouched", harm: func(string) error { return nil }},
-		{name: "emptied", harm: func(lock string) error { return os.Truncate(lock, 0) }, nobody: true},
-		{name: "removed", harm: os.Remove, nobody: true},
-		{name: "replaced", nobody: true, harm: func(lock string) error {
+		{name: "emptied", harm: func(lock string) error { return os.Truncate(lock, 0) }, noPID: true},
+		{name: "removed", harm: os.Remove, noPID: true},
+		{name: "replaced", noPID: true, harm: func(lock string) error {
 			return errors.Join(os.WriteFile(lock+".new", []byte("1\n"), 0o644), os.Rename(lock+".new", lock))
 		}},
 	} {
@@ -46,7 +46,7 @@ func TestLockOfAnotherProcess(t *testing.T) {
 					break
 				}
 				var facts *vfs.LockedError
-				if !errors.Is(err, stream.ErrLocked) || !tc.nobody && !(errors.As(err, &facts) && facts.PID == pid) {
+				if !errors.Is(err, stream.ErrLocked) || !tc.noPID && !(errors.As(err, &facts) && facts.PID == pid) {
 					t.Errorf("F6: process %d holds the directory, and the error is %v", pid, err)
 				}
 			}
@@ -54,7 +54,7 @@ func TestLockOfAnotherProcess(t *testing.T) {
 			eng := openAt(t, dir, stream.Options{})
 			book := newLedger()
 			book.sender(t, eng, "next", stream.AcksSynced).sendAll(t, part("t", 0), 1)
-			if got, err := readFrom(atOnce(t), eng, part("t", 0), 0); err != nil || len(got) != 2 {
+			if got, err := readFrom(hangContext(t), eng, part("t", 0), 0); err != nil || len(got) != 2 {
 				t.Errorf("A1: %d records, %v", len(got), err)
 			}
 			if err := eng.Close(); err != nil {
@@ -110,8 +110,8 @@ func startHolder(t *testing.T, dir string) (pid int, kill func()) {
 	return 0, nil
 }
 
-// F6: a second opener in the same process is kept out too, whatever the path to the directory is called and even if
-// LOCK was removed, and the first engine does not notice.
+// A second opener in the same process is kept out too, whatever the path to the directory is called and even if LOCK
+// was removed, and the first engine does not notice. (F6)
 func TestLockInThisProcess(t *testing.T) {
 	dir := t.TempDir()
 	link := filepath.Join(t.TempDir(), "link")

@@ -17,8 +17,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// F3, B1: where the device cannot be read, the fetch fails and says where; no other partition notices, and no signal
-// ends the process, although readers look at mapped files.
+// Where the device cannot be read, the fetch fails and says where; no other partition notices, and no signal ends the
+// process, although readers look at mapped files. (F3, B1)
 func TestUnreadableDevice(t *testing.T) {
 	testkit.LongOnly(t, "mounts file systems")
 	const partitions = 4
@@ -32,18 +32,18 @@ func TestUnreadableDevice(t *testing.T) {
 	}
 	m := NewMount(t, fastDir(), FileSystems()[0])
 	dir, book := filepath.Join(m.Dir, "data"), filepath.Join(t.TempDir(), "book")
-	alive(t, "fill", dir, book)
+	runInChild(t, "fill", dir, book)
 	if err := errors.Join(m.Unmount(), m.Mount()); err != nil { // nothing is cached any more
 		t.Fatal(err)
 	}
-	alive(t, "read", dir, book, m.Image)
+	runInChild(t, "read", dir, book, m.Image)
 }
 
 func fillDevice(t *testing.T, dir, name string, partitions int32) {
 	eng := openAt(t, dir, stream.Options{})
 	createTopic(t, eng, "t", stream.TopicConfig{Partitions: int(partitions), SegmentBytes: 512 << 10})
 	book := newLedger()
-	for p := range partitions { // one behind the other, so that they lie so
+	for p := range partitions { // one after the other, to get this order on the device
 		book.sender(t, eng, "fill", stream.AcksWritten).sendAll(t, part("t", p), 4000)
 		book.sender(t, eng, "synced", stream.AcksSynced).sendAll(t, part("t", p), 1)
 	}
@@ -73,7 +73,7 @@ func readCutDevice(t *testing.T, dir, name, image string) {
 		if _, err := fmt.Sscanf(filepath.Base(files[last]), "%d.log", &base); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := readFrom(atOnce(t), eng, tp, base); err != nil {
+		if _, err := readFrom(hangContext(t), eng, tp, base); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -86,7 +86,7 @@ func readCutDevice(t *testing.T, dir, name, image string) {
 	}
 
 	for range 2 {
-		got, err := readFrom(atOnce(t), eng, victim, 0)
+		got, err := readFrom(hangContext(t), eng, victim, 0)
 		var where *stream.PartitionError
 		if !errors.Is(err, stream.ErrStorage) || !errors.As(err, &where) || where.TopicPartition != victim ||
 			!strings.Contains(err.Error(), ".log") {
@@ -99,7 +99,7 @@ func readCutDevice(t *testing.T, dir, name, image string) {
 		}
 	}
 	for _, tp := range others {
-		got, err := readFrom(atOnce(t), eng, tp, 0)
+		got, err := readFrom(hangContext(t), eng, tp, 0)
 		if err == nil {
 			err = book.compare(tp, got, false)
 		}

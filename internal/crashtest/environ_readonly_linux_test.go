@@ -12,8 +12,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// F5: a directory that cannot be written to, be it there or still to be made, is a clear error of Open, and a good
-// directory again when it can be.
+// Open returns a clear error for an unwritable directory, existing or not, and succeeds once it is writable. (F5)
 func TestReadOnlyDirectory(t *testing.T) {
 	testkit.LongOnly(t, "mounts file systems")
 	m := NewMount(t, fastDir(), FileSystems()[0])
@@ -66,8 +65,9 @@ func TestReadOnlyDirectory(t *testing.T) {
 	opens("third")
 }
 
-// F5, F4: a file system that turns read-only under a running engine: appends and commits fail, with typed errors; reads
-// go on; the process lives, Close returns, and what was acknowledged is there when the file system is mounted again.
+// A file system that turns read-only under a running engine: appends and commits fail, with typed errors; reads
+// continue; the process survives, Close returns, and what was acknowledged is there when the file system is mounted
+// again. (F5, F4)
 func TestFileSystemTurnsReadOnly(t *testing.T) {
 	testkit.LongOnly(t, "mounts file systems")
 	if args := childArgs(); args != nil {
@@ -86,11 +86,11 @@ func TestFileSystemTurnsReadOnly(t *testing.T) {
 		t.Skip(err)
 	}
 	dir, book := filepath.Join(m.Dir, "data"), filepath.Join(t.TempDir(), "book")
-	alive(t, "fail", dir, book, trigger)
+	runInChild(t, "fail", dir, book, trigger)
 	if err := errors.Join(m.Unmount(), m.Mount()); err != nil {
 		t.Fatal(err)
 	}
-	alive(t, "after", dir, book)
+	runInChild(t, "after", dir, book)
 }
 
 func turnReadOnly(t *testing.T, dir, name, trigger string) {
@@ -120,7 +120,7 @@ func turnReadOnly(t *testing.T, dir, name, trigger string) {
 	}
 	failed := []error{stream.ErrPartitionFailed, stream.ErrMetaFailed}
 	for i, s := range senders {
-		// Nobody hears of what is only written before the background sync does.
+		// For records that are only written, the background sync is the first to see the failure.
 		eventually(t, "the failure of "+s.name, func() error {
 			if _, err := s.send(ctx, tps[i]); !oneOf(err, failed...) {
 				return errors.Join(errors.New("not a failure"), err)
@@ -142,7 +142,7 @@ func turnReadOnly(t *testing.T, dir, name, trigger string) {
 }
 
 // afterFailure opens what a failed file system has left, when that works again: everything that was durable is there,
-// and everything goes on.
+// and everything continues.
 func afterFailure(t *testing.T, dir, name string) {
 	book := loadLedger(t, name)
 	eng := openAt(t, dir, stream.Options{})

@@ -11,8 +11,9 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// F4: syncs of one partition's file fail, from the first one on: nothing of it is acknowledged as synced, its error
-// says so, and the other partition goes on. When syncs work again, everything from before is there.
+// If every sync of one partition's file fails, none of its records is acknowledged as synced, and the error says why.
+// It stays readable up to its durable end, and the other partition continues. When syncs work again, all earlier data
+// is there. (F4)
 func TestSyncsOfAPartitionFail(t *testing.T) {
 	testkit.LongOnly(t, "needs strace")
 	if args := childArgs(); args != nil {
@@ -38,16 +39,16 @@ func TestSyncsOfAPartitionFail(t *testing.T) {
 	}
 	strace := findStrace(t)
 	dir, book := filepath.Join(t.TempDir(), "data"), filepath.Join(t.TempDir(), "book")
-	alive(t, "fill", dir, book)
+	runInChild(t, "fill", dir, book)
 	inject := append(strace, "-P", firstSegment(dir, part("t", 0)), "-e", "inject=fdatasync:error=EIO")
-	aliveUnder(t, inject, "fail", dir, book)
-	alive(t, "after", dir, book)
+	runInChildUnder(t, inject, "fail", dir, book)
+	runInChild(t, "after", dir, book)
 }
 
 func failSyncs(t *testing.T, dir, name string) {
 	book := loadLedger(t, name)
 	eng := openAt(t, dir, stream.Options{})
-	ctx := atOnce(t)
+	ctx := hangContext(t)
 	synced := book.sender(t, eng, "synced", stream.AcksSynced)
 	written := book.sender(t, eng, "written", stream.AcksWritten)
 	for range 50 {
@@ -67,8 +68,8 @@ func failSyncs(t *testing.T, dir, name string) {
 	book.save(t, name)
 }
 
-// F4: every sync fails from some moment on, those of the metadata store and of directories too, and while opening and
-// closing: errors are typed, the process lives, and what was acknowledged before is there afterwards.
+// Every sync fails from some moment on, those of the metadata store and of directories too, and while opening and
+// closing: errors are typed, the process survives, and what was acknowledged before is there afterwards. (F4)
 func TestAllSyncsFail(t *testing.T) {
 	testkit.LongOnly(t, "needs strace")
 	if args := childArgs(); args != nil {
@@ -86,8 +87,8 @@ func TestAllSyncsFail(t *testing.T) {
 		t.Logf("from %s on", when)
 		dir, book := filepath.Join(t.TempDir(), "data"), filepath.Join(t.TempDir(), "book")
 		inject := append(strace, "-e", "inject=fdatasync,fsync:error=EIO:when="+when)
-		aliveUnder(t, inject, "fail", dir, book)
-		alive(t, "after", dir, book)
+		runInChildUnder(t, inject, "fail", dir, book)
+		runInChild(t, "after", dir, book)
 	}
 }
 
@@ -99,7 +100,7 @@ func workWithoutSyncs(t *testing.T, dir, name string) {
 		t.Logf("open: %v", err)
 		return
 	}
-	ctx := atOnce(t)
+	ctx := hangContext(t)
 	if err := eng.Admin().CreateTopic(ctx, "t", stream.TopicConfig{Partitions: 2, SegmentBytes: 32 << 10}); !isTyped(err) {
 		t.Errorf("F4: create topic: %v", err)
 	}

@@ -22,7 +22,7 @@ var environ = flag.Int("environ", 1, "rounds of full and failing disks; NIGHT: 5
 // environEnv makes this binary the child of a test of the environment: it holds the arguments, one a line.
 const environEnv = "RUNNEL_CRASHTEST_ENVIRON"
 
-// hang is how long something may take that has no reason to take long: what takes longer is reported as hanging.
+// hang is the time after which a quick operation is reported as hanging.
 const hang = 60 * time.Second
 
 // childArgs returns the arguments of a child; nil in the process that the tests run in.
@@ -33,8 +33,8 @@ func childArgs() []string {
 	return nil
 }
 
-// childCommand is the command of a child that runs the calling test again with arguments. wrap is what stands in front
-// of it.
+// childCommand is the command of a child that runs the calling test again with arguments. wrap is what stands before
+// it.
 func childCommand(t *testing.T, wrap []string, args ...string) *exec.Cmd {
 	t.Helper()
 	self, err := os.Executable()
@@ -53,12 +53,12 @@ func childCommand(t *testing.T, wrap []string, args ...string) *exec.Cmd {
 	return cmd
 }
 
-// alive runs the calling test again in a process of its own, where childArgs returns args, and fails unless that
+// runInChild runs the calling test again in a process of its own, where childArgs returns args, and fails unless that
 // process lives to its end and the test succeeds there: no environment may end the host of an engine.
-func alive(t *testing.T, args ...string) { aliveUnder(t, nil, args...) }
+func runInChild(t *testing.T, args ...string) { runInChildUnder(t, nil, args...) }
 
-// aliveUnder is alive with something in front of the child's command.
-func aliveUnder(t *testing.T, wrap []string, args ...string) {
+// runInChildUnder is alive with something before the child's command.
+func runInChildUnder(t *testing.T, wrap []string, args ...string) {
 	t.Helper()
 	out, err := childCommand(t, wrap, args...).CombinedOutput()
 	if err != nil {
@@ -67,17 +67,17 @@ func aliveUnder(t *testing.T, wrap []string, args ...string) {
 	t.Logf("%s", out)
 }
 
-// atOnce is a context for what must not hang.
-func atOnce(t *testing.T) context.Context {
+// hangContext is a context for what must not hang.
+func hangContext(t *testing.T) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), hang)
 	t.Cleanup(cancel)
 	return ctx
 }
 
-// eventually calls try until it succeeds: for what comes back by itself, after a time that nobody promises.
+// eventually calls try until it succeeds. It is for automatic recovery, which has no deadline.
 func eventually(t *testing.T, what string, try func() error) {
 	t.Helper()
-	ctx, begin := atOnce(t), time.Now()
+	ctx, begin := hangContext(t), time.Now()
 	again := time.NewTicker(20 * time.Millisecond)
 	defer again.Stop()
 	for tries := 0; ; tries++ {
@@ -106,7 +106,7 @@ func oneOf(err error, kinds ...error) bool {
 	return false
 }
 
-// isTyped reports whether a program can decide on err: nil, or something that matches a kind of package stream.
+// isTyped reports whether err is nil or matches an error of package stream.
 func isTyped(err error) bool {
 	var kind *kafka.Error
 	return err == nil || errors.As(err, &kind)
@@ -125,10 +125,10 @@ func openAt(t *testing.T, dir string, o stream.Options) *stream.Engine {
 	return eng
 }
 
-// createTopic makes a topic.
+// createTopic creates a topic.
 func createTopic(t *testing.T, eng *stream.Engine, name string, c stream.TopicConfig) {
 	t.Helper()
-	if err := eng.Admin().CreateTopic(atOnce(t), name, c); err != nil {
+	if err := eng.Admin().CreateTopic(hangContext(t), name, c); err != nil {
 		t.Fatalf("create topic %s: %v", name, err)
 	}
 }
@@ -136,7 +136,7 @@ func createTopic(t *testing.T, eng *stream.Engine, name string, c stream.TopicCo
 // wantState checks what the engine says of partitions.
 func wantState(t *testing.T, eng *stream.Engine, want stream.PartitionState, tps ...stream.TopicPartition) {
 	t.Helper()
-	hs, err := eng.Admin().Health(atOnce(t), tps...)
+	hs, err := eng.Admin().Health(hangContext(t), tps...)
 	if err != nil {
 		t.Fatalf("health: %v", err)
 	}

@@ -17,14 +17,13 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A device of a file system is a file that has room for so many bytes, and later for these.
+// The capacity in bytes of the file that backs the device, at first and after it has grown.
 const smallDevice, grownDevice = 12 << 20, 192 << 20
 
-// F4, A2: a file system whose device has no room for what was promised: syncs fail, and a sync that is tried again may
-// say nil although bytes are lost. Nothing is acknowledged then that is not on the device, nothing is shown as durable,
-// errors are typed, and the process lives. When the device has grown, the engine comes back by itself or, at the
-// latest, when the file system has been mounted and the directory opened again, with everything that was acknowledged
-// as synced, byte for byte.
+// On an overcommitted device, syncs fail, and a retried sync may succeed although bytes are lost. Nothing that is
+// missing from the device is acknowledged or shown as durable, not even pages that a reader has mapped. Errors are
+// typed and the process survives. Once the device has grown, the engine recovers by itself, or at the latest after a
+// remount and Open, with every byte that was acknowledged as synced. (F4, A2)
 func TestFailingDevice(t *testing.T) {
 	testkit.LongOnly(t, "mounts file systems")
 	for _, fs := range []FileSystem{
@@ -59,13 +58,13 @@ func failDevice(t *testing.T, fs FileSystem, seed uint64) {
 		var m *Mount
 		if m, err = OpenMount(ground.Dir, fs); err == nil {
 			defer closeMount(t, m)
-			honest(t, m.Device)
+			limitToOnePage(t, m.Device)
 			dir, book := filepath.Join(m.Dir, "data"), filepath.Join(t.TempDir(), "book")
-			alive(t, "fail", dir, book, ground.Dir, strconv.FormatUint(seed, 10))
+			runInChild(t, "fail", dir, book, ground.Dir, strconv.FormatUint(seed, 10))
 			if err := errors.Join(m.Unmount(), m.Mount()); err != nil {
 				t.Fatal(err)
 			}
-			alive(t, "after", dir, book)
+			runInChild(t, "after", dir, book)
 		}
 	}
 	if errors.Is(err, ErrNoMount) {
@@ -76,9 +75,9 @@ func failDevice(t *testing.T, fs FileSystem, seed uint64) {
 	}
 }
 
-// honest makes a loop device ask for one page at a time. Of a longer write it reports success when its file has taken
-// the beginning and is full then, and the sync behind it says nil although the rest is lost.
-func honest(t *testing.T, device string) {
+// limitToOnePage limits a loop device to one page per request. Otherwise it reports success for a longer write of which
+// only the start fits, and the next sync succeeds although the rest is lost.
+func limitToOnePage(t *testing.T, device string) {
 	name := filepath.Join("/sys/block", filepath.Base(device), "queue", "max_sectors_kb")
 	old, err := os.ReadFile(name)
 	if err == nil {
@@ -96,7 +95,7 @@ func closeMount(t *testing.T, m *Mount) {
 	}
 }
 
-// exhaustDevice writes until the device is full, goes on for a while, lets it grow and sees what comes back.
+// exhaustDevice writes until the device is full, continues for a while, lets it grow and sees what comes back.
 func exhaustDevice(t *testing.T, dir, name, ground string, r *rand.Rand) {
 	ctx := t.Context()
 	eng := openAt(t, dir, stream.Options{SyncInterval: time.Duration(between(r, 1, 50)) * time.Millisecond})
@@ -150,7 +149,7 @@ func exhaustDevice(t *testing.T, dir, name, ground string, r *rand.Rand) {
 				}
 				break
 			}
-			book.claim(t, rs)
+			book.markDurable(t, rs)
 		}
 		return failed
 	}

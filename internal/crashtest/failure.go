@@ -7,7 +7,7 @@ import (
 	"runtime/debug"
 )
 
-// A Failure is a promise that was broken, with what it takes to see that again.
+// A Failure is a broken guarantee, with what is needed to reproduce it.
 type Failure struct {
 	Seed  uint64 // of the history: a campaign that begins with it fails in its first history
 	Where string // which operation, and what was cut how
@@ -34,8 +34,8 @@ func (f *Failure) setImage(name string, err error) {
 	}
 }
 
-// contain turns a panic of the code under test into an error, so that it is reported with its seed.
-func contain(f func() error) (err error) {
+// catchPanic turns a panic of the code under test into an error, so that it is reported with its seed.
+func catchPanic(f func() error) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			err = fmt.Errorf("panic: %v\n%s", p, debug.Stack())
@@ -44,8 +44,8 @@ func contain(f func() error) (err error) {
 	return f()
 }
 
-// where puts a place before the place of a failure inside an image, so that the way there reads from the outside in.
-func where(place string, seed uint64, err error) *Failure {
+// failureAt wraps err in a Failure and prepends place, so that nested images read from the outside in.
+func failureAt(place string, seed uint64, err error) *Failure {
 	var f *Failure
 	if errors.As(err, &f) {
 		return &Failure{Seed: seed, Where: place + "; then " + f.Where, Image: f.Image, Err: f.Err}
@@ -62,7 +62,7 @@ func chance(r *rand.Rand, p float64) bool { return r.Float64() < p }
 // between returns a number from lo to hi, both included.
 func between(r *rand.Rand, lo, hi int) int { return lo + r.IntN(hi-lo+1) }
 
-// fill returns n bytes: mostly noise, now and then zeros, which a lost sector looks like too.
+// fill returns n bytes: mostly noise, sometimes zeros, which a lost sector looks like too.
 func fill(r *rand.Rand, n int) []byte {
 	p := make([]byte, n)
 	if chance(r, 0.05) {

@@ -62,8 +62,8 @@ func (f *fault) install(disk *vfs.Sim) {
 	disk.Inject(f.rule)
 }
 
-// heal ends it.
-func (f *fault) heal() {
+// disable ends the fault.
+func (f *fault) disable() {
 	f.mu.Lock()
 	f.mu.healed = true
 	f.mu.Unlock()
@@ -164,13 +164,13 @@ func isSegment(name string) bool {
 	return strings.HasSuffix(name, ".log") && !strings.Contains(name, "/meta/")
 }
 
-// A fate is what has been answered for a record.
-type fate uint8
+// A sendResult is the reported result of sending a record.
+type sendResult uint8
 
 const (
-	fatePending fate = iota // nothing yet, or that nobody knows: it may be there
-	fateFailed              // it has not been appended
-	fateKept                // it is at its offset
+	fatePending sendResult = iota // no result yet, or an unknown outcome: the record may exist
+	fateFailed                    // it has not been appended
+	fateKept                      // it is at its offset
 )
 
 // A ledgerRecord is a record that was sent once, and perhaps again with the same name and sequence.
@@ -179,7 +179,7 @@ type ledgerRecord struct {
 	client int
 	tp     stream.TopicPartition
 	name   string // of a named producer
-	fate   fate
+	fate   sendResult
 	acks   stream.Acks
 	offset int64 // -1 if it is not known
 	fails  int   // of the partition before the record was sent
@@ -187,8 +187,8 @@ type ledgerRecord struct {
 	doubt  bool  // an earlier answer left it open
 }
 
-// A faultLedger is what some clients were told of an engine whose disk fails now and then. Partitions that fail may
-// lose what was not synced, so that offsets are given again: it goes by what is in the records.
+// A faultLedger records the results that clients got from an engine with a failing disk. A failed partition may lose
+// unsynced records and reuse their offsets, so the ledger identifies records by their contents.
 type faultLedger struct {
 	mu struct {
 		sync.Mutex
@@ -278,7 +278,7 @@ func (l *faultLedger) nameOf(r *stream.Record) string {
 	return l.mu.records[binary.BigEndian.Uint64(r.Value)].name
 }
 
-// next returns a sequence for a name, behind all that it has sent.
+// next returns a sequence for a name, after all that it has sent.
 func (l *faultLedger) next(name string, tp stream.TopicPartition) int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -287,7 +287,7 @@ func (l *faultLedger) next(name string, tp stream.TopicPartition) int64 {
 	return l.mu.last[k]
 }
 
-// committing and committed enter offsets before and after a commit.
+// committing and committed record offsets before and after a commit.
 func (l *faultLedger) committing(o stream.Offsets) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -322,14 +322,14 @@ func (l *faultLedger) checkCommits(got stream.Offsets, ends stream.Offsets) erro
 			return fmt.Errorf("E3: %v has committed offset %d, acknowledged was %d, without an answer %d", tp, is, c.acked, c.may)
 		}
 		if end, ok := ends[tp]; ok && is > end.Offset {
-			return fmt.Errorf("E3: %v has committed offset %d behind its end %d", tp, is, end.Offset)
+			return fmt.Errorf("E3: %v has committed offset %d beyond its end %d", tp, is, end.Offset)
 		}
 	}
 	return nil
 }
 
-// checkRecords compares what is in partitions with what was acknowledged; after a loss of power what was only written
-// may be gone.
+// checkRecords compares what is in partitions with what was acknowledged; after a power cut what was only written may
+// be gone.
 func (l *faultLedger) checkRecords(got map[stream.TopicPartition][]stream.Record, cut bool) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()

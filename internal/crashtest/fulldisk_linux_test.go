@@ -19,10 +19,10 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// F2: while something fills and frees the disk at random, appends are refused before there is damage, reads, commits,
-// new and deleted topics go on, appends succeed again by themselves, and nothing that was acknowledged is lost. Without
+// While something fills and frees the disk at random, appends are refused before there is damage, reads, commits, new
+// and deleted topics continue, appends succeed again by themselves, and nothing that was acknowledged is lost. Without
 // a reserve (MinFree negative) the disk is full to its last block: then also the metadata store may fail, and comes
-// back by itself.
+// back by itself. (F2)
 func TestFullDisk(t *testing.T) {
 	testkit.LongOnly(t, "mounts file systems")
 	ext4 := FileSystems()[0]
@@ -41,7 +41,7 @@ func TestFullDisk(t *testing.T) {
 				m := NewMount(t, fastDir(), fs)
 				for round := range *environ {
 					dir := filepath.Join(m.Dir, strconv.Itoa(round))
-					alive(t, dir, strconv.FormatUint(first+uint64(round), 10))
+					runInChild(t, dir, strconv.FormatUint(first+uint64(round), 10))
 					if err := os.RemoveAll(dir); err != nil {
 						t.Fatal(err)
 					}
@@ -53,7 +53,7 @@ func TestFullDisk(t *testing.T) {
 
 const fullDiskPartitions = 3
 
-// A fullDisk is an engine on a disk that somebody else fills.
+// A fullDisk is an engine on a disk that a filler fills.
 type fullDisk struct {
 	t       *testing.T
 	dir     string
@@ -87,13 +87,13 @@ func fillAtRandom(t *testing.T, dir string, r *rand.Rand, reserve bool) {
 		filler.move(r)
 		d.step(r, filler)
 	}
-	filler.leave(1 << 40)
+	filler.leaveFree(1 << 40)
 	t.Logf("%d appends met a full disk, %d calls a failed metadata store", d.full.Load(), d.failed.Load())
 	if d.full.Load() == 0 {
 		t.Error("F2: the disk was never full")
 	}
 
-	d.goOn()
+	d.checkResumed()
 	wantState(t, d.eng, stream.PartitionOK, d.tps...)
 	d.book.verify(t, d.eng, false, d.tps...)
 	if err := d.eng.Close(); err != nil {
@@ -103,7 +103,7 @@ func fillAtRandom(t *testing.T, dir string, r *rand.Rand, reserve bool) {
 	d.book.verify(t, d.eng, false, d.tps...)
 	d.start("second")
 	d.checkCommits()
-	d.goOn()
+	d.checkResumed()
 	if err := d.eng.Close(); err != nil {
 		t.Errorf("F2: close: %v", err)
 	}
@@ -117,7 +117,7 @@ func (d *fullDisk) open() {
 	d.eng = openAt(d.t, d.dir, o)
 }
 
-// start makes what uses the engine.
+// start creates what uses the engine.
 func (d *fullDisk) start(life string) {
 	d.senders = nil
 	for i, acks := range []stream.Acks{stream.AcksSynced, stream.AcksWritten, stream.AcksSynced, stream.AcksWritten} {
@@ -148,7 +148,7 @@ func (d *fullDisk) allowed(what string, err error) {
 
 // step lets everything work at once, with the disk as it is and while that changes.
 func (d *fullDisk) step(r *rand.Rand, filler *filler) {
-	ctx := atOnce(d.t)
+	ctx := hangContext(d.t)
 	var wg sync.WaitGroup
 	beside := func(work func(r *rand.Rand)) {
 		own := random(r.Uint64(), 22)
@@ -175,7 +175,7 @@ func (d *fullDisk) step(r *rand.Rand, filler *filler) {
 	wg.Wait()
 }
 
-// commitSome commits the ends of partitions, with much text, so that the store has to flush.
+// commitSome commits the ends of partitions, with much text, so that the store must flush.
 func (d *fullDisk) commitSome(ctx context.Context, r *rand.Rand) {
 	for range 30 {
 		tp := d.tps[r.IntN(len(d.tps))]
@@ -195,7 +195,7 @@ func (d *fullDisk) commitSome(ctx context.Context, r *rand.Rand) {
 	}
 }
 
-// churn makes a topic, writes to it and deletes it.
+// churn creates a topic, writes to it and deletes it.
 func (d *fullDisk) churn(ctx context.Context, r *rand.Rand) {
 	d.topics++
 	name := "u" + strconv.Itoa(d.topics)
@@ -231,10 +231,10 @@ func (d *fullDisk) readSome(ctx context.Context, r *rand.Rand) {
 	}
 }
 
-// goOn checks that everything works again: with a reserve at the first call, without one as soon as the store has come
-// back.
-func (d *fullDisk) goOn() {
-	ctx := atOnce(d.t)
+// checkResumed checks that everything works again: with a reserve at the first call, without one as soon as the store
+// has come back.
+func (d *fullDisk) checkResumed() {
+	ctx := hangContext(d.t)
 	works := func(what string, try func() error) {
 		if !d.reserve {
 			eventually(d.t, what+" on a disk with space", try)
@@ -264,7 +264,7 @@ func (d *fullDisk) goOn() {
 // checkCommits compares what the group has committed. (E3)
 func (d *fullDisk) checkCommits() {
 	d.t.Helper()
-	got, err := d.group.Committed(atOnce(d.t), d.tps...)
+	got, err := d.group.Committed(hangContext(d.t), d.tps...)
 	if err != nil {
 		d.t.Fatalf("E3: committed: %v", err)
 	}
@@ -275,7 +275,7 @@ func (d *fullDisk) checkCommits() {
 	}
 }
 
-// A filler is a file of somebody else's that grows and shrinks.
+// A filler is an unrelated file that grows and shrinks.
 type filler struct {
 	t       *testing.T
 	f       *os.File
@@ -312,16 +312,16 @@ func (x *filler) move(r *rand.Rand) {
 	}
 	switch {
 	case chance(r, 0.5):
-		x.leave(least)
+		x.leaveFree(least)
 	case chance(r, 0.5):
-		x.leave(least + r.Int64N(1<<20))
+		x.leaveFree(least + r.Int64N(1<<20))
 	default:
-		x.leave(least + r.Int64N(x.total/2))
+		x.leaveFree(least + r.Int64N(x.total/2))
 	}
 }
 
-// leave makes so much space free as there is, or takes all but so much. What cannot be had is not taken.
-func (x *filler) leave(want int64) {
+// leaveFree resizes the file to leave the given space free, as far as possible.
+func (x *filler) leaveFree(want int64) {
 	free, _ := x.free()
 	size := max(x.size+free-want, 0)
 	if size < x.size || want == 0 {

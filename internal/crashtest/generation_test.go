@@ -9,7 +9,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// E2: a member of an old generation can neither commit nor send heartbeats, whatever it was told before.
+// A member of an old generation can neither commit nor send heartbeats, whatever it was told before. (E2)
 func TestOldGenerationsAreRefused(t *testing.T) {
 	eng, err := stream.OpenMemory(nil)
 	if err != nil {
@@ -28,7 +28,7 @@ func TestOldGenerationsAreRefused(t *testing.T) {
 		return c
 	}
 	poll := func(cs ...stream.Consumer) {
-		for range 4 { // each takes up what the others have brought about
+		for range 4 { // each member handles the rebalances that the others caused
 			for _, c := range cs {
 				if _, err := c.Poll(ctx, 1); err != nil {
 					t.Fatal(err)
@@ -64,6 +64,6 @@ func TestOldGenerationsAreRefused(t *testing.T) {
 	}
 	id.MemberID = second.Group().MemberID
 	if err := b.Heartbeat(id); !errors.Is(err, stream.ErrUnknownMember) {
-		t.Errorf("E2: a heartbeat of nobody: %v", err)
+		t.Errorf("E2: a heartbeat of an unknown member: %v", err)
 	}
 }

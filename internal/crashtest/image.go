@@ -63,12 +63,12 @@ func newImage(disk *vfs.Sim, keep float64, r *rand.Rand, depth int, place string
 func (im *image) check(count *int) error {
 	*count++
 	var inner []*image
-	err := contain(func() error { return im.Want.checkRecovery(im, &inner) })
+	err := catchPanic(func() error { return im.Want.checkRecovery(im, &inner) })
 	for i := 0; err == nil && i < len(inner); i++ {
 		err = inner[i].check(count)
 	}
 	if err != nil {
-		return where(im.place, im.Seed, err)
+		return failureAt(im.place, im.Seed, err)
 	}
 	return nil
 }

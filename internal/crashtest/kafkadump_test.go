@@ -37,7 +37,7 @@ type dumpTopic struct {
 	compacted bool    // offsets may be missing
 }
 
-// smallSegments makes many files.
+// smallSegments creates many files.
 func smallSegments(partitions int, more map[string]string) stream.TopicConfig {
 	c := map[string]string{"segment.bytes": "4096", "index.interval.bytes": "512"}
 	maps.Copy(c, more)
@@ -111,20 +111,21 @@ func randomBytes(r *rand.Rand, n int) []byte {
 	return b
 }
 
-// FORMAT.md, "Kafka's and ours": what is Kafka's in the format is read by Kafka: segments, indexes and producer state
-// after a close in order.
+// Kafka's tool reads the parts of the format that are Kafka's after a clean shutdown: segments, indexes (also with
+// index.interval.bytes=0) and producer state. See docs/format.md.
 func TestKafkaDump(t *testing.T) {
 	needKafkaDump(t)
 	r := random(testkit.Seed(t), 77)
 	dir := dumpDir(t, "written")
-	// The engine is opened again with half of the records written: segments and snapshots go on where they ended.
+	// The engine is opened again with half of the records written: segments and snapshots continue where they ended.
 	for part := range 2 {
 		writeDumpTopics(t, r, dir, part, dumpTopics...)
 	}
 	runKafkaDump(t, dir, 0)
 }
 
-// FORMAT.md: what recovery has cut, rebuilt and written on is read by Kafka too.
+// Kafka's tool also reads what recovery truncated, rebuilt and appended to. A clean shutdown must seal a recovered
+// partition, leaving no zeros after its end.
 func TestKafkaDumpAfterKills(t *testing.T) {
 	needKafkaDump(t)
 	dir := dumpDir(t, "killed")
@@ -148,7 +149,7 @@ func TestKafkaDumpNoticesDamage(t *testing.T) {
 		{"record", ".log", "isvalid: false", flip(62)},
 		{"base offset", ".log", "was to come", flip(7)},
 		{"length", ".log", "WRONG: log:", flip(10)},
-		{"zeros behind the end", ".log", "WRONG: log: exit status", func(b []byte) []byte {
+		{"zeros after the end", ".log", "WRONG: log: exit status", func(b []byte) []byte {
 			return append(b, make([]byte, 512)...)
 		}},
 		{"offset in an index", ".index", "Mismatches in", flip(3)},
@@ -286,7 +287,7 @@ func (d dumpTopic) write(ctx context.Context, r *rand.Rand, eng *stream.Engine, 
 		producers[i] = p
 	}
 	for i := from; i < to; {
-		who := r.IntN(len(producers))
+		pick := r.IntN(len(producers))
 		n := 1
 		if r.Float64() >= d.single {
 			n = min(1+r.IntN(60), to-i)
@@ -295,16 +296,16 @@ func (d dumpTopic) write(ctx context.Context, r *rand.Rand, eng *stream.Engine, 
 		for k := range rs {
 			rs[k] = d.record(r, i)
 			rs[k].Topic = d.name
-			if who == 0 {
+			if pick == 0 {
 				rs[k].Sequence = int64(i + 1)
 			}
 			i++
 		}
 		var err error
 		if n == 1 {
-			_, err = producers[who].ProduceSync(ctx, &rs[0])
+			_, err = producers[pick].ProduceSync(ctx, &rs[0])
 		} else {
-			_, err = producers[who].ProduceAll(ctx, rs, nil)
+			_, err = producers[pick].ProduceAll(ctx, rs, nil)
 		}
 		if err != nil {
 			return err

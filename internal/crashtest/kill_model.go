@@ -18,15 +18,15 @@ type killPartition struct {
 	last      map[string]recordID
 }
 
-// A killWant is the childModel of KillWorkload.
-type killWant struct {
+// A killModel is the childModel of KillWorkload.
+type killModel struct {
 	parts [killPartitions]killPartition
 	stats *LoopStats
 	made  bool // a child was ready, so the topic exists
 }
 
-func newKillWant(stats *LoopStats) *killWant {
-	s := &killWant{stats: stats}
+func newKillModel(stats *LoopStats) *killModel {
+	s := &killModel{stats: stats}
 	for i := range s.parts {
 		s.parts[i].acked = map[int64]uint64{}
 		s.parts[i].last = map[string]recordID{}
@@ -34,11 +34,11 @@ func newKillWant(stats *LoopStats) *killWant {
 	return s
 }
 
-// cut does nothing: this model allows no loss.
-func (s *killWant) cut() {}
+// onPowerCut does nothing: this model allows no loss.
+func (s *killModel) onPowerCut() {}
 
-// heard takes down a line of the child.
-func (s *killWant) heard(l childLine) error {
+// onLine records a line of the child.
+func (s *killModel) onLine(l childLine) error {
 	switch l.kind {
 	case "ready":
 		s.made = true
@@ -51,7 +51,7 @@ func (s *killWant) heard(l childLine) error {
 		p.acked[l.offset] = l.hash
 	case "read":
 		s.stats.Delivered += int(l.to - l.offset)
-		if err := s.parts[l.partition].given(l.offset, l.to); err != nil {
+		if err := s.parts[l.partition].checkDelivered(l.offset, l.to); err != nil {
 			return fmt.Errorf("partition %d, records %d to %d: %w", l.partition, l.offset, l.to, err)
 		}
 	case "commit":
@@ -64,7 +64,7 @@ func (s *killWant) heard(l childLine) error {
 
 // check opens the directory and compares. Unless it is a full one, records that earlier checks have seen are only read
 // again where something was acknowledged since.
-func (s *killWant) check(dir string, _ *rand.Rand, full bool) (err error) {
+func (s *killModel) check(dir string, _ *rand.Rand, full bool) (err error) {
 	ctx := context.Background()
 	s.stats.Checks++
 	eng, err := openKill(dir)
@@ -97,7 +97,7 @@ func (s *killWant) check(dir string, _ *rand.Rand, full bool) (err error) {
 	return nil
 }
 
-func (s *killWant) checkPartition(ctx context.Context, eng *stream.Engine, c stream.Consumer, i int32, full bool) error {
+func (s *killModel) checkPartition(ctx context.Context, eng *stream.Engine, c stream.Consumer, i int32, full bool) error {
 	p := &s.parts[i]
 	tp := stream.TopicPartition{Topic: killTopic, Partition: i}
 	ends, err := eng.Admin().EndOffsets(ctx, tp)
@@ -132,7 +132,7 @@ func (s *killWant) checkPartition(ctx context.Context, eng *stream.Engine, c str
 			return fmt.Errorf("A3: nothing at %d, the log ends at %d", at, end)
 		}
 		for j := range rs {
-			if err := p.seen(&rs[j], at); err != nil {
+			if err := p.checkRecord(&rs[j], at); err != nil {
 				return fmt.Errorf("offset %d: %w", at, err)
 			}
 			at++
@@ -157,7 +157,7 @@ func (s *killWant) checkPartition(ctx context.Context, eng *stream.Engine, c str
 	return nil
 }
 
-// checkKillSequence checks that a named producer knows the last record of its in the log. (C1)
+// checkKillSequence checks that LastSequence matches a named producer's last record in the log. (C1)
 func checkKillSequence(
 	ctx context.Context, eng *stream.Engine, name string, tp stream.TopicPartition, want int64,
 ) (err error) {
@@ -173,8 +173,8 @@ func checkKillSequence(
 	return nil
 }
 
-// seen checks one record.
-func (p *killPartition) seen(r *stream.Record, at int64) error {
+// checkRecord checks one record.
+func (p *killPartition) checkRecord(r *stream.Record, at int64) error {
 	if r.Offset != at {
 		return fmt.Errorf("A5: the record is at offset %d", r.Offset)
 	}
@@ -212,11 +212,11 @@ func (p *killPartition) seen(r *stream.Record, at int64) error {
 	return nil
 }
 
-// given checks that the group's members are given every record, and again only those that were not known to be
+// checkDelivered checks that the group's members are given every record, and again only those that were not known to be
 // committed.
-func (p *killPartition) given(from, to int64) error {
+func (p *killPartition) checkDelivered(from, to int64) error {
 	if from > p.delivered {
-		return fmt.Errorf("E5: nobody was given the records from %d to %d", p.delivered, from)
+		return fmt.Errorf("E5: no member received the records from %d to %d", p.delivered, from)
 	}
 	if from < p.commit {
 		return errors.New("E5: a record was given again that had been committed")

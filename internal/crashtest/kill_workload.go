@@ -54,7 +54,7 @@ func openKill(dir string) (*stream.Engine, error) {
 // killMembers is how many members of the group a child has.
 const killMembers = 3
 
-// consume is a member that reads and commits; now and then it leaves, and comes back as another one. (E3, E5)
+// consume is a member that reads and commits; sometimes it leaves, and comes back as another one. (E3, E5)
 func (c *killChild) consume(ctx context.Context, r *rand.Rand, count int) (err error) {
 	var co stream.Consumer
 	var manual bool // else its polls commit what earlier ones have returned
@@ -73,7 +73,7 @@ func (c *killChild) consume(ctx context.Context, r *rand.Rand, count int) (err e
 		if err != nil {
 			return fmt.Errorf("E5: poll: %w", err)
 		}
-		if err := c.given(rs); err != nil {
+		if err := c.reportDelivered(rs); err != nil {
 			return err
 		}
 		if chance(r, 0.2) {
@@ -94,8 +94,8 @@ func (c *killChild) consume(ctx context.Context, r *rand.Rand, count int) (err e
 	return nil
 }
 
-// given tells what a poll has returned.
-func (c *killChild) given(rs []stream.Record) error {
+// reportDelivered reports what a poll returned.
+func (c *killChild) reportDelivered(rs []stream.Record) error {
 	for len(rs) > 0 {
 		n := 1
 		for n < len(rs) && rs[n].Partition == rs[0].Partition && rs[n].Offset == rs[n-1].Offset+1 {
@@ -112,7 +112,7 @@ func (c *killChild) given(rs []stream.Record) error {
 	return nil
 }
 
-// commit commits where a member stands, and tells.
+// commit commits a member's positions and reports them.
 func (c *killChild) commit(ctx context.Context, co stream.Consumer) error {
 	o := stream.Offsets{}
 	for _, tp := range co.Assignment() {

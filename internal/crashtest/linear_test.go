@@ -36,7 +36,7 @@ const (
 	linearRead                     // at offset there is id, or nothing (0)
 	linearEnd                      // the end is offset
 	linearKill                     // the process ends; after it there are the records below offset
-	linearCut                      // the power goes; after it there are the records below offset
+	linearCut                      // the power is cut; after it there are the records below offset
 )
 
 type linearInput struct {
@@ -53,15 +53,15 @@ type linearOutput struct {
 	maybe  bool   // an append without an answer: if it has happened, it is at offset
 }
 
-// A linearState is what a partition is to those who use it.
+// A linearState is a partition as its clients see it.
 type linearState struct {
 	ids    []uint32
-	synced int64 // what a loss of power cannot take
+	synced int64 // what a power cut cannot take
 	life   int
 }
 
-// appendOnlyList allows a loss of power to take a suffix that was not acknowledged as synced, and the end of a process
-// nothing. An append without an answer has happened if it comes before the stop of its life, and never will if it comes
+// appendOnlyList allows a power cut to take a suffix that was not acknowledged as synced, and the end of a process
+// nothing. An append without an answer has happened if it comes before the crash of its run, and never will if it comes
 // after.
 var appendOnlyList = porcupine.Model{
 	Init: func() any { return linearState{} },
@@ -126,7 +126,7 @@ type linearHistory struct {
 	ids     atomic.Uint32
 	end     atomic.Int64 // about where the log ends: where it is worth reading
 	life    int
-	stopped atomic.Bool // this life is over: what is done from here on does not count
+	stopped atomic.Bool // this run is over: what is done from here on does not count
 	mu      struct {
 		sync.Mutex
 		ops []porcupine.Operation
@@ -140,7 +140,7 @@ func (h *linearHistory) add(client int, call int64, in linearInput, out linearOu
 	h.mu.ops = append(h.mu.ops, op)
 }
 
-// B3, A4: append, read and end offset of a partition are linearizable, and no reader sees half a batch.
+// Append, read and end offset of a partition are linearizable, and no reader sees half a batch. (B3, A4)
 func TestPartitionIsLinearizable(t *testing.T) {
 	start := testkit.Seed(t)
 	ops := 0
@@ -184,7 +184,7 @@ func runLinear(ctx context.Context, seed uint64) (h *linearHistory, err error) {
 	return h, h.clients(ctx, seed, linearOps)
 }
 
-// clients run until each has done some operations, or until this life is over.
+// clients run until each has done some operations, or until this run is over.
 func (h *linearHistory) clients(ctx context.Context, seed uint64, ops int) error {
 	shared, err := h.eng.NewProducer(ctx, stream.ProducerConfig{})
 	if err != nil {
@@ -304,7 +304,7 @@ func (h *linearHistory) read(ctx context.Context, client int, c stream.Consumer,
 	call := h.clock.Add(1)
 	rs, err := c.Poll(ctx, 1)
 	switch {
-	case errors.Is(err, stream.ErrOffsetOutOfRange): // behind the end
+	case errors.Is(err, stream.ErrOffsetOutOfRange): // after the end
 	case err != nil:
 		return fmt.Errorf("read at %d: %w", offset, err)
 	case len(rs) > 0:
@@ -323,19 +323,19 @@ func (h *linearHistory) read(ctx context.Context, client int, c stream.Consumer,
 var crashHistories = testkit.SizeFlag("crashhistories", 10, 1000,
 	"histories of concurrent operations with stops and recoveries in them")
 
-// linearLives is how often the engine is opened in a history with stops.
-const linearLives = 4
+// linearRuns is how often the engine is opened in a history with stops.
+const linearRuns = 4
 
-// B3, A1 to A4: append, read and end offset of a partition are linearizable also if the process ends or the power goes
-// in between: an operation without an answer may have happened, and a loss of power may take a suffix of what was not
-// acknowledged as synced.
+// Append, read and end offset of a partition are linearizable also if the process ends or the power is cut in between:
+// an operation without an answer may have happened, and a power cut may take a suffix of what was not acknowledged as
+// synced. (B3, A1 to A4)
 func TestPartitionIsLinearizableAcrossStops(t *testing.T) {
 	start := testkit.Seed(t)
 	begin := time.Now()
 	ops, open := 0, 0
 	for s := start; s < start+uint64(*crashHistories); s++ {
 		h := &linearHistory{tp: stream.TopicPartition{Topic: "t"}}
-		if err := contain(func() error { return h.lives(t.Context(), s) }); err != nil {
+		if err := catchPanic(func() error { return h.runWithCrashes(t.Context(), s) }); err != nil {
 			t.Fatalf("seed %d: %v", s, err)
 		}
 		ops += len(h.mu.ops)
@@ -350,22 +350,22 @@ func TestPartitionIsLinearizableAcrossStops(t *testing.T) {
 		*crashHistories, ops, open, time.Since(begin).Seconds())
 }
 
-// A linearStop is how a life ends.
+// A linearStop is the crash that ends a run of the engine.
 type linearStop struct {
 	kind        linearKind
 	disk        *vfs.Sim
 	call, until int64 // of the image
 }
 
-// lives runs the clients on a disk, stops it after one of its operations, and goes on with what is left.
-func (h *linearHistory) lives(ctx context.Context, seed uint64) (err error) {
+// runWithCrashes runs the clients on a disk, stops it after one of its operations, and continues with what is left.
+func (h *linearHistory) runWithCrashes(ctx context.Context, seed uint64) (err error) {
 	r := random(seed, 13)
 	disk := vfs.NewSim(seed)
 	segment := int64(between(r, 1, 16)) << 10
 	o := &stream.Options{MinFree: -1, SyncInterval: time.Millisecond}
-	for h.life = range linearLives {
+	for h.life = range linearRuns {
 		disk.SetWriteBack([]float64{0, 0.1, 0.4}[r.IntN(3)])
-		// Others get to run when a sync is done and has not returned: what they do then it does not cover.
+		// Yield between the end of a sync and its return. The sync does not cover what other goroutines do then.
 		var syncing atomic.Bool
 		o.FS = syncFS{disk, func(name string, done bool) {
 			syncing.Store(isSegment(name))
@@ -385,7 +385,7 @@ func (h *linearHistory) lives(ctx context.Context, seed uint64) (err error) {
 		if err != nil {
 			return errors.Join(err, h.eng.Close())
 		}
-		if h.life == linearLives-1 {
+		if h.life == linearRuns-1 {
 			return errors.Join(h.readEverything(ctx), h.eng.Close())
 		}
 		// About as many operations of the disk as the clients do, metadata included.
@@ -416,7 +416,7 @@ func (h *linearHistory) lives(ctx context.Context, seed uint64) (err error) {
 				image()
 			}
 		})
-		err = h.clients(ctx, seed+uint64(h.life)<<32, linearOps/(linearLives-1))
+		err = h.clients(ctx, seed+uint64(h.life)<<32, linearOps/(linearRuns-1))
 		disk.OnOp(nil)
 		if stop.disk == nil && err == nil {
 			image()
@@ -424,14 +424,14 @@ func (h *linearHistory) lives(ctx context.Context, seed uint64) (err error) {
 		if err = errors.Join(err, h.eng.Close()); err != nil {
 			return err
 		}
-		h.cut(stop)
+		h.discardAfterCrash(stop)
 		disk = stop.disk
 	}
 	return nil
 }
 
-// cut takes back what was done after a stop. What was running has no answer any more.
-func (h *linearHistory) cut(stop linearStop) {
+// discardAfterCrash takes back what was done after a crash. What was running has no answer any more.
+func (h *linearHistory) discardAfterCrash(stop linearStop) {
 	var kept []porcupine.Operation
 	for _, op := range h.mu.ops {
 		in := op.Input.(linearInput)
@@ -439,7 +439,7 @@ func (h *linearHistory) cut(stop linearStop) {
 		case op.Return < stop.call:
 			kept = append(kept, op)
 		case op.Call < stop.until && in.kind == linearAppend:
-			// The engine that lived on has told where it is, if it is.
+			// The original engine kept running and reported the offset that the record has if it exists.
 			op.Output = linearOutput{offset: op.Output.(linearOutput).offset, maybe: true}
 			op.Return = stop.until + 1
 			kept = append(kept, op)
@@ -451,7 +451,7 @@ func (h *linearHistory) cut(stop linearStop) {
 	h.clock.Store(stop.until + 1)
 }
 
-// recovered completes the stop before this life with what it has left.
+// recovered completes the crash before this run with what it has left.
 func (h *linearHistory) recovered(ctx context.Context) error {
 	ends, err := h.eng.Admin().EndOffsets(ctx, h.tp)
 	if errors.Is(err, stream.ErrUnknownTopic) {

@@ -18,9 +18,9 @@ import (
 var cleanFaults = testkit.SizeFlag("cleanfaults", 1, 4,
 	"seeds of the logs of whose retention, trimming and compaction every operation fails")
 
-// A10 to A12, F2 to F4: every operation of disk and checkpoints that compaction, trimming or retention asks for fails,
-// once and for ever, with an I/O error and for want of space. Nothing that was acknowledged is lost, the error says
-// what it is, and when the log is opened again, everything is as it was or as it should be.
+// Compaction, trimming and retention survive the failure of any disk or checkpoint operation, once or permanently, with
+// an I/O error or a full disk. Nothing acknowledged is lost, errors are typed, and a reopened log is in the old state
+// or the new one. A segment that was unreadable once must not bring a deleted value back. (A10 to A12, F2 to F4)
 func TestCleaningSurvivesFailingOperations(t *testing.T) {
 	start := testkit.Seed(t)
 	begin := time.Now()
@@ -61,7 +61,7 @@ type cleanPlan struct {
 	shape shape
 	disk  *vfs.Sim
 	marks marks
-	want  logWant
+	want  logModel
 	half  *vfs.Sim // as disk, with a compaction that was stopped in the middle
 }
 
@@ -85,15 +85,15 @@ func prepareCleaning(seed uint64) (*cleanPlan, error) {
 	}
 	more(20)
 	if err == nil {
-		w.begin(activeBase(p.disk, partitionDir(0)), earliest, 0)
+		w.beginPass(activeBase(p.disk, partitionDir(0)), earliest, 0)
 		var done log.Compacted
 		if done, err = l.Compact(context.Background(), log.Compaction{Now: earliest, MapBytes: 1 << 20}); err == nil {
-			err = w.ended(done)
+			err = w.endPass(done)
 		}
 	}
 	more(12)
 	err = errors.Join(err, l.WaitDurable(context.Background(), w.Written))
-	w.claim(w.Written)
+	w.markDurable(w.Written)
 	w.Passes = w.Passes[:len(w.Passes):len(w.Passes)]
 	l.Abandon()
 	p.marks = st.now()
@@ -103,7 +103,7 @@ func prepareCleaning(seed uint64) (*cleanPlan, error) {
 	return p, p.stopHalfway(r)
 }
 
-// stopHalfway compacts a copy of the log, and ends its process somewhere behind the first rename.
+// stopHalfway compacts a copy of the log, and ends its process somewhere after the first rename.
 func (p *cleanPlan) stopHalfway(r *rand.Rand) error {
 	disk := p.disk.Crash()
 	m := p.marks
@@ -140,7 +140,7 @@ type cleanFaultRun struct {
 	r     *rand.Rand
 	disk  *vfs.Sim
 	st    *store
-	want  logWant
+	want  logModel
 	log   *log.Log
 	step  string
 	ops   int
@@ -148,12 +148,12 @@ type cleanFaultRun struct {
 
 func (p *cleanPlan) run(what string, at int, mode faultMode, errno syscall.Errno) *cleanFaultRun {
 	x := &cleanFaultRun{
-		cleanPlan: p, what: what, r: random(p.seed, uint64(21+at)), disk: p.disk.Crash(), want: p.want.image(),
+		cleanPlan: p, what: what, r: random(p.seed, uint64(21+at)), disk: p.disk.Crash(), want: p.want.clone(),
 	}
 	x.fault = fault{At: at, Mode: mode, Err: errno, Free: int64(at * 97 % 3000)}
 	if what == "open" {
 		x.disk = p.half.Crash()
-		x.want.begin(activeBase(p.disk, partitionDir(0)), earliest+1000, time.Hour)
+		x.want.beginPass(activeBase(p.disk, partitionDir(0)), earliest+1000, time.Hour)
 	}
 	return x
 }
@@ -161,7 +161,7 @@ func (p *cleanPlan) run(what string, at int, mode faultMode, errno syscall.Errno
 // contained runs it and reports one that does not end, or panics.
 func (x *cleanFaultRun) contained() error {
 	done := make(chan error, 1)
-	go func() { done <- contain(x.play) }()
+	go func() { done <- catchPanic(x.play) }()
 	select {
 	case err := <-done:
 		return err
@@ -197,30 +197,30 @@ func (x *cleanFaultRun) play() error {
 	}
 	x.ops = x.fault.count()
 	if err != nil {
-		if err := x.told(err); err != nil {
+		if err := x.checkError(err); err != nil {
 			return err
 		}
 	}
 	keep := []float64{0, 1, -1}[x.r.IntN(3)]
-	cut := left{x.disk.Cut(vfs.Cut{Seed: x.r.Uint64(), Keep: keep}), x.st.image(x.r, keep).now(), x.want.image()}
+	cut := crashState{x.disk.Cut(vfs.Cut{Seed: x.r.Uint64(), Keep: keep}), x.st.image(x.r, keep).now(), x.want.clone()}
 	cut.want.Written = cut.want.Synced
-	x.fault.heal()
-	if err := x.live(); err != nil {
+	x.fault.disable()
+	if err := x.readAndRetry(); err != nil {
 		return err
 	}
 	x.step = "open again"
-	if err := x.reopened(left{x.disk, x.st.now(), x.want.image()}); err != nil {
+	if err := x.reopened(crashState{x.disk, x.st.now(), x.want.clone()}); err != nil {
 		return err
 	}
 	x.step = "open after a loss of power"
 	return x.reopened(cut)
 }
 
-// left is what a stop leaves.
-type left struct {
+// crashState is what a crash leaves.
+type crashState struct {
 	disk  *vfs.Sim
 	marks marks
-	want  logWant
+	want  logModel
 }
 
 func (x *cleanFaultRun) open() error {
@@ -240,7 +240,7 @@ func (x *cleanFaultRun) clean() error {
 	ctx, w := context.Background(), &x.want
 	switch x.what {
 	case "compact":
-		w.begin(activeBase(x.disk, partitionDir(0)), earliest+1000, time.Second)
+		w.beginPass(activeBase(x.disk, partitionDir(0)), earliest+1000, time.Second)
 		done, err := x.log.Compact(ctx, log.Compaction{Now: earliest + 1000, DeleteRetention: time.Second, MapBytes: 1 << 20})
 		if err != nil {
 			return err
@@ -252,7 +252,7 @@ func (x *cleanFaultRun) clean() error {
 			}
 		}
 		if len(done.Damaged) == 0 {
-			return w.ended(done)
+			return w.endPass(done)
 		}
 		return nil
 	case "trim":
@@ -271,8 +271,8 @@ func (x *cleanFaultRun) clean() error {
 	return nil
 }
 
-// told checks an error: the disk has failed, and it says so; that the disk is full it says by its name.
-func (x *cleanFaultRun) told(err error) error {
+// checkError checks that an error comes from the fault and has the right type, also for a full disk.
+func (x *cleanFaultRun) checkError(err error) error {
 	if !x.fault.hit() || !x.fault.caused(err) || errors.Is(err, kafka.ErrCorrupt) {
 		return fmt.Errorf("F2/F4: unexpected error: %w", err)
 	}
@@ -287,8 +287,8 @@ func (x *cleanFaultRun) told(err error) error {
 	return nil
 }
 
-// live reads the log as it is, and tries once more what failed.
-func (x *cleanFaultRun) live() error {
+// readAndRetry reads the log as it is, and tries once more what failed.
+func (x *cleanFaultRun) readAndRetry() error {
 	if x.log == nil {
 		return nil
 	}
@@ -323,7 +323,7 @@ func (x *cleanFaultRun) live() error {
 }
 
 // reopened opens what was left.
-func (x *cleanFaultRun) reopened(is left) error {
+func (x *cleanFaultRun) reopened(is crashState) error {
 	m, w := is.marks, is.want
 	m.Dirty = true
 	m.Epoch += 2
@@ -340,15 +340,15 @@ func (x *cleanFaultRun) reopened(is left) error {
 	if err != nil {
 		return err
 	}
-	w = w.cut(n)
+	w = w.truncated(n)
 	if err := errors.Join(checkFiles(is.disk, partitionDir(0), w.Start), w.checkProducers(l, producerIDs)); err != nil {
 		return err
 	}
 	return x.expire(&w, l, is.disk, m.Epoch)
 }
 
-// expire goes on until every tombstone's time is over: no older value comes back. (A12)
-func (x *cleanFaultRun) expire(w *logWant, l *log.Log, disk *vfs.Sim, epoch int32) error {
+// expire continues until every tombstone's time is over: no older value comes back. (A12)
+func (x *cleanFaultRun) expire(w *logModel, l *log.Log, disk *vfs.Sim, epoch int32) error {
 	for i := range int64(3) {
 		before := activeBase(disk, partitionDir(0))
 		for activeBase(disk, partitionDir(0)) == before {
@@ -358,10 +358,10 @@ func (x *cleanFaultRun) expire(w *logWant, l *log.Log, disk *vfs.Sim, epoch int3
 		}
 		now := earliest + (i+2)*10_000_000
 		active := activeBase(disk, partitionDir(0))
-		w.begin(active, now, time.Second)
+		w.beginPass(active, now, time.Second)
 		done, err := l.Compact(context.Background(), log.Compaction{Now: now, DeleteRetention: time.Second, MapBytes: 1 << 20})
 		if err == nil {
-			err = w.ended(done)
+			err = w.endPass(done)
 		}
 		if err == nil {
 			_, err = w.verify(l, w.Written, w.Written)

@@ -20,7 +20,7 @@ import (
 // earliest is the least timestamp of a record; all lie within a second.
 const earliest = 1_700_000_000_000
 
-// A logPass is a compaction that has begun. Exported fields, because images are written with gob.
+// A logPass is a compaction that has begun. The fields are exported because images are written with gob.
 type logPass struct {
 	To      int64 // it looks at the keys below
 	Now     int64 // ms
@@ -41,14 +41,14 @@ const (
 	isTombstone = -2
 )
 
-// begin notes that a pass over the offsets below to begins.
-func (w *logWant) begin(to, now int64, retention time.Duration) {
+// beginPass notes that a pass over the offsets below to begins.
+func (w *logModel) beginPass(to, now int64, retention time.Duration) {
 	w.Passes = append(slices.Clip(w.Passes), logPass{To: to, Now: now, Horizon: now + retention.Milliseconds()})
 	w.known = nil
 }
 
-// ended notes that it has ended: what it looked at is as it should be. One that found nothing to do was none.
-func (w *logWant) ended(done log.Compacted) error {
+// endPass records that the pass has ended, so its range must be compacted. A pass with nothing to do does not count.
+func (w *logModel) endPass(done log.Compacted) error {
 	w.Passes = slices.Clone(w.Passes)
 	last := len(w.Passes) - 1
 	p := &w.Passes[last]
@@ -65,15 +65,15 @@ func (w *logWant) ended(done log.Compacted) error {
 }
 
 // compact makes a pass, and reads the log.
-func (w *logWant) compact(l *log.Log, r *rand.Rand, to int64) error {
+func (w *logModel) compact(l *log.Log, r *rand.Rand, to int64) error {
 	now := earliest + 1000 + int64(len(w.Passes))*1000
 	retention := time.Duration(r.IntN(3)) * time.Second
-	w.begin(to, now, retention)
+	w.beginPass(to, now, retention)
 	done, err := l.Compact(context.Background(), log.Compaction{Now: now, DeleteRetention: retention, MapBytes: 1 << 20})
 	if err != nil {
 		return fmt.Errorf("A12: compact: %w", err)
 	}
-	if err := w.ended(done); err != nil {
+	if err := w.endPass(done); err != nil {
 		return err
 	}
 	_, err = w.verify(l, w.Written, w.Written)
@@ -81,25 +81,25 @@ func (w *logWant) compact(l *log.Log, r *rand.Rand, to int64) error {
 }
 
 // trim makes an offset the log start.
-func (w *logWant) trim(l *log.Log, r *rand.Rand) error {
+func (w *logModel) trim(l *log.Log, r *rand.Rand) error {
 	at := w.Start + r.Int64N(w.Written-w.Start+1)
 	if err := l.TrimTo(context.Background(), at); err != nil {
 		return fmt.Errorf("A11: trim to %d: %w", at, err)
 	}
 	w.Start = max(w.Start, at)
-	w.claim(at)
+	w.markDurable(at)
 	_, err := w.verify(l, w.Written, w.Written)
 	return err
 }
 
 // retain removes what is too much or too old.
-func (w *logWant) retain(l *log.Log, r *rand.Rand) error {
+func (w *logModel) retain(l *log.Log, r *rand.Rand) error {
 	c := log.Retention{Now: earliest + 1000, Age: -1, Bytes: -1, Most: 10}
 	switch r.IntN(4) {
 	case 0:
 		c.Age = time.Duration(r.Int64N(1200)) * time.Millisecond
 	case 1:
-		c.Now += 8 * 24 * 3_600_000 // all have come of age
+		c.Now += 8 * 24 * 3_600_000 // all are old enough
 	default:
 		c.Bytes = r.Int64N(20_000)
 	}
@@ -111,13 +111,13 @@ func (w *logWant) retain(l *log.Log, r *rand.Rand) error {
 		return fmt.Errorf("A11: retain %+v moved the log start from %d to %d of %d", c, w.Start, gone.LogStart, w.Written)
 	}
 	w.Start = gone.LogStart
-	w.claim(gone.LogStart)
+	w.markDurable(gone.LogStart)
 	_, err = w.verify(l, w.Written, w.Written)
 	return err
 }
 
-// tidy takes something away that the log need not keep; the last segment begins at active.
-func (w *logWant) tidy(l *log.Log, r *rand.Rand, active int64) error {
+// cleanUp takes something away that the log need not keep; the last segment begins at active.
+func (w *logModel) cleanUp(l *log.Log, r *rand.Rand, active int64) error {
 	switch n := r.IntN(10); {
 	case n < 6 && active > w.Start:
 		return w.compact(l, r, active)
@@ -129,7 +129,7 @@ func (w *logWant) tidy(l *log.Log, r *rand.Rand, active int64) error {
 }
 
 // looked is the offset below which some pass has begun to look at keys, and below which one has ended.
-func (w *logWant) looked() (begun, ended int64) {
+func (w *logModel) looked() (begun, ended int64) {
 	for _, p := range w.Passes {
 		begun = max(begun, p.To)
 		if p.Done {
@@ -140,7 +140,7 @@ func (w *logWant) looked() (begun, ended int64) {
 }
 
 // successors returns what is known of the records that passes have looked at.
-func (w *logWant) successors() *successors {
+func (w *logModel) successors() *successors {
 	to, _ := w.looked()
 	if w.known != nil && w.known.to == to {
 		return w.known
@@ -165,8 +165,8 @@ func (w *logWant) successors() *successors {
 	return s
 }
 
-// records calls fn with the records of the batches that begin at from and behind it, below to.
-func (w *logWant) records(from, to int64, fn func(r *batch.Record)) {
+// records calls fn with the records of the batches that begin at from and after it, below to.
+func (w *logModel) records(from, to int64, fn func(r *batch.Record)) {
 	for _, b := range w.Sent {
 		if b.BaseOffset() < from || b.BaseOffset() >= to {
 			continue
@@ -178,8 +178,8 @@ func (w *logWant) records(from, to int64, fn func(r *batch.Record)) {
 	}
 }
 
-// fate says whether a record may be gone, and whether it has to be.
-func (w *logWant) fate(offset int64) (may, must bool) {
+// removable reports whether a record may be gone, and whether it must be.
+func (w *logModel) removable(offset int64) (may, must bool) {
 	begun, ended := w.looked()
 	if offset < w.Start {
 		return true, false
@@ -199,7 +199,7 @@ func (w *logWant) fate(offset int64) (may, must bool) {
 }
 
 // expired reports whether a tombstone has met a pass after its time; of passes that have ended only, if done is set.
-func (w *logWant) expired(offset int64, done bool) bool {
+func (w *logModel) expired(offset int64, done bool) bool {
 	horizon := int64(-1)
 	for _, p := range w.Passes {
 		if p.To <= offset || done && !p.Done {
@@ -217,13 +217,14 @@ func (w *logWant) expired(offset int64, done bool) bool {
 
 // A cleanScan reads a log that may have been compacted.
 type cleanScan struct {
-	w *logWant
+	w *logModel
 	// found are the offsets of the keys that have been read, as far as passes have looked.
 	found map[string]int64
 }
 
-// take compares a batch of the log with what was sent from Sent[i] on, and returns for how many of those it stands.
-func (c *cleanScan) take(b batch.Batch, i int) (n int, err error) {
+// checkBatch compares a batch of the log with what was sent from Sent[i] on, and returns for how many of those it
+// stands.
+func (c *cleanScan) checkBatch(b batch.Batch, i int) (n int, err error) {
 	w := c.w
 	if i >= len(w.Sent) {
 		return 0, fmt.Errorf("A4/A6: %s is not what was sent", describe(b))
@@ -288,7 +289,7 @@ func (c *cleanScan) records(b batch.Batch, sent []batch.Batch) error {
 }
 
 func (c *cleanScan) present(r *batch.Record) error {
-	if _, must := c.w.fate(r.Offset); must {
+	if _, must := c.w.removable(r.Offset); must {
 		return fmt.Errorf("A12: record %d of %s is there, though passes %+v took it",
 			r.Offset, strconv.Quote(string(r.Key)), c.w.Passes)
 	}
@@ -299,7 +300,7 @@ func (c *cleanScan) present(r *batch.Record) error {
 }
 
 func (c *cleanScan) absent(r *batch.Record) error {
-	if may, _ := c.w.fate(r.Offset); !may {
+	if may, _ := c.w.removable(r.Offset); !may {
 		return fmt.Errorf("A12: record %d of %s is gone, with the log start at %d and passes %+v",
 			r.Offset, strconv.Quote(string(r.Key)), c.w.Start, c.w.Passes)
 	}

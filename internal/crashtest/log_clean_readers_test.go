@@ -22,7 +22,7 @@ import (
 )
 
 var readerRounds = testkit.SizeFlag("readerrounds", 1, 2,
-	"lives of a log whose segments are taken away under its readers")
+	"runs of a log whose segments are taken away under its readers")
 
 const (
 	readers     = 8
@@ -65,7 +65,7 @@ func (s *lockedStore) DropTxnIndexes(base int64) error {
 	return s.do(func(st *store) error { return st.DropTxnIndexes(base) })
 }
 
-// ownRecord is the record of an offset: whoever reads it knows what it has to be.
+// ownRecord derives a record from its offset, so any reader can verify it.
 func ownRecord(o int64) record {
 	r := record{key: strconv.AppendInt(nil, o*o%61, 10), timestamp: earliest + o}
 	if o%13 > 0 {
@@ -75,8 +75,8 @@ func ownRecord(o int64) record {
 	return r
 }
 
-// B1: readers of a log whose segments are compacted, retained, trimmed and closed under them meet no fault and no wrong
-// byte: on a real disk, where what is gone is unmapped, and in memory, which the race detector sees.
+// Readers of a log whose segments are compacted, retained, trimmed and closed under them meet no fault and no wrong
+// byte: on a real disk, where what is gone is unmapped, and in memory, which the race detector sees. (B1)
 func TestReadersOfSegmentsThatAreTakenAway(t *testing.T) {
 	start := testkit.Seed(t)
 	for _, ground := range []struct {
@@ -102,7 +102,7 @@ func TestReadersOfSegmentsThatAreTakenAway(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				x := &takenAway{log: l, batches: ground.batches, read: &read}
+				x := &removalRun{log: l, batches: ground.batches, read: &read}
 				if err := x.run(start + uint64(round)); err != nil {
 					t.Fatalf("seed %d, round %d: B1: %v", start, round, err)
 				}
@@ -112,7 +112,7 @@ func TestReadersOfSegmentsThatAreTakenAway(t *testing.T) {
 	}
 }
 
-type takenAway struct {
+type removalRun struct {
 	log     *log.Log
 	batches int // to append
 	read    *atomic.Int64
@@ -120,7 +120,7 @@ type takenAway struct {
 	closed  atomic.Bool
 }
 
-func (x *takenAway) run(seed uint64) error {
+func (x *removalRun) run(seed uint64) error {
 	actors := []func(r *rand.Rand) error{x.append, x.compact, x.remove}
 	for range readers {
 		actors = append(actors, x.follow)
@@ -134,7 +134,7 @@ func (x *takenAway) run(seed uint64) error {
 		}
 		go func() {
 			defer wg.Done()
-			errs[i] = contain(func() error { return act(random(seed, uint64(i))) })
+			errs[i] = catchPanic(func() error { return act(random(seed, uint64(i))) })
 			if i == 0 {
 				x.done.Store(true)
 			}
@@ -144,7 +144,7 @@ func (x *takenAway) run(seed uint64) error {
 		}()
 	}
 	busy.Wait()
-	// Under the readers, which keep what they stand in.
+	// The readers are still running, and hold on to their current segments.
 	var closed error
 	if seed%2 == 0 {
 		_, closed = x.log.Close()
@@ -156,7 +156,7 @@ func (x *takenAway) run(seed uint64) error {
 	return errors.Join(append(errs, closed)...)
 }
 
-func (x *takenAway) append(r *rand.Rand) error {
+func (x *removalRun) append(r *rand.Rand) error {
 	pack := batch.NewCompressor(batch.LZ4, 0)
 	for i := range x.batches {
 		var rs []record
@@ -177,7 +177,7 @@ func (x *takenAway) append(r *rand.Rand) error {
 	return nil
 }
 
-func (x *takenAway) compact(*rand.Rand) error {
+func (x *removalRun) compact(*rand.Rand) error {
 	for now := int64(earliest); !x.done.Load(); now += 1000 {
 		done, err := x.log.Compact(context.Background(), log.Compaction{Now: now, MapBytes: 1 << 20})
 		if err != nil || len(done.Damaged) > 0 {
@@ -187,7 +187,7 @@ func (x *takenAway) compact(*rand.Rand) error {
 	return nil
 }
 
-func (x *takenAway) remove(r *rand.Rand) error {
+func (x *removalRun) remove(r *rand.Rand) error {
 	for !x.done.Load() {
 		from, end := x.log.StartOffset(), x.log.DurableEnd()
 		var err error
@@ -204,7 +204,7 @@ func (x *takenAway) remove(r *rand.Rand) error {
 }
 
 // follow reads from random offsets on until the log is closed.
-func (x *takenAway) follow(r *rand.Rand) error {
+func (x *removalRun) follow(r *rand.Rand) error {
 	c := x.log.NewCursor(0)
 	defer c.Close()
 	for left := readerReads; left > 0 || !x.closed.Load(); left-- {
@@ -234,7 +234,7 @@ func (x *takenAway) follow(r *rand.Rand) error {
 	return nil
 }
 
-func (x *takenAway) readOne(c *log.Cursor, r *rand.Rand) (err error) {
+func (x *removalRun) readOne(c *log.Cursor, r *rand.Rand) (err error) {
 	want := c.Offset()
 	b, err := c.Next(x.log.EndOffset())
 	if err != nil {
@@ -273,7 +273,7 @@ func (x *takenAway) readOne(c *log.Cursor, r *rand.Rand) (err error) {
 }
 
 // find looks for a time, which loads indexes.
-func (x *takenAway) find(r *rand.Rand) error {
+func (x *removalRun) find(r *rand.Rand) error {
 	end := x.log.EndOffset()
 	at := earliest + r.Int64N(end+1)
 	found, ok, err := x.log.OffsetForTime(at, end)

@@ -19,7 +19,7 @@ import (
 
 var rewrite = flag.Bool("rewrite", false, "write the golden files anew")
 
-// A tracer writes down what a log asks of the disk and of its checkpoints.
+// A tracer records what a log asks of the disk and of its checkpoints.
 type tracer struct {
 	disk  *vfs.Sim
 	st    *store
@@ -58,7 +58,7 @@ func (x *tracer) append(t *testing.T, n int) {
 	}
 }
 
-// trace writes down what fn does.
+// trace records what fn does.
 func (x *tracer) trace(t *testing.T, fn func() error) {
 	x.lines = nil
 	x.disk.OnOp(func(op vfs.Op) { x.lines = append(x.lines, op.String()) })
@@ -81,8 +81,7 @@ func (x *tracer) trace(t *testing.T, fn func() error) {
 	}
 }
 
-// A10: the order in which the disk is asked for things, step by step: what makes a change durable stands between the
-// change and what relies on it.
+// Disk operations keep their order: a change is synced before anything relies on it. (A10)
 func TestTraces(t *testing.T) {
 	ctx := context.Background()
 	for name, play := range map[string]func(t *testing.T, x *tracer){
@@ -145,7 +144,7 @@ func (x *tracer) compact() error {
 	return err
 }
 
-// stopAt compacts, and ends the process behind an operation.
+// stopAt compacts, and ends the process after an operation.
 func (x *tracer) stopAt(t *testing.T, op string) {
 	var left *vfs.Sim
 	x.disk.OnOp(func(o vfs.Op) {
@@ -195,8 +194,8 @@ func goldenTrace(t *testing.T, name string, lines []string) {
 	t.Fatalf("A10: the trace ends before %s:\n%s", file, got)
 }
 
-// A10: a topic's deletion is durable in the metadata store before the first of its files goes, and its directories are
-// gone when it returns.
+// A topic's deletion is durable in the metadata store before the first of its files goes, and its directories are gone
+// when it returns. (A10)
 func TestTraceOfADeletion(t *testing.T) {
 	ctx := t.Context()
 	disk := vfs.NewSim(1)

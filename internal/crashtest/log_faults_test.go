@@ -19,9 +19,9 @@ import (
 var logFaults = testkit.SizeFlag("logfaults", 1, 30,
 	"seeds of the histories of a log of which every operation fails")
 
-// F2 to F4, A1 to A5, C1: every operation of a log's history fails, once and for ever, with an I/O error and for want
-// of space. An append that fails has no effect unless it says that nobody knows, what was acknowledged is there
-// afterwards, and a sync that failed is not believed.
+// The log survives the failure of any operation, once or permanently, with an I/O error or a full disk. A failed append
+// has no effect unless it reports an unknown outcome. Acknowledged data survives, and a failed sync is never trusted.
+// (F2 to F4, A1 to A5, C1)
 func TestLogSurvivesFailingOperations(t *testing.T) {
 	start := testkit.Seed(t)
 	begin := time.Now()
@@ -50,7 +50,7 @@ func TestLogSurvivesFailingOperations(t *testing.T) {
 	t.Logf("%d histories, %d runs in %.1f s", *logFaults, runs, time.Since(begin).Seconds())
 }
 
-// A logFaultRun is a short history of one log that goes on whatever fails.
+// A logFaultRun is a short history of one log that continues whatever fails.
 type logFaultRun struct {
 	seed  uint64
 	fault fault
@@ -60,7 +60,7 @@ type logFaultRun struct {
 	st    *store
 	log   *log.Log
 	epoch int32
-	want  logWant
+	want  logModel
 	step  string
 	seen  bool // an image of the moment of the first failure has been taken
 	late  []*recoveryImage
@@ -78,7 +78,7 @@ func (x *logFaultRun) watched() error {
 	}
 }
 
-func (x *logFaultRun) run() error { return contain(x.play) }
+func (x *logFaultRun) run() error { return catchPanic(x.play) }
 
 func (x *logFaultRun) play() error {
 	x.r = random(x.seed, 10)
@@ -88,14 +88,14 @@ func (x *logFaultRun) play() error {
 	if err := errors.Join(x.disk.Mkdir(root), x.disk.SyncDir(".")); err != nil {
 		return err
 	}
-	x.st = &store{claimed: x.want.claim}
+	x.st = &store{claimed: x.want.markDurable}
 	x.st.failing = func(op string) error {
 		if err := x.fault.rule(vfs.Op{Name: op}); err != nil {
 			return fmt.Errorf("%w: %w", kafka.ErrMetaFailed, err)
 		}
 		return nil
 	}
-	x.use(x.disk)
+	x.setDisk(x.disk)
 	defer func() {
 		if x.log != nil {
 			x.log.Abandon()
@@ -106,42 +106,42 @@ func (x *logFaultRun) play() error {
 			return err
 		}
 		if x.log != nil {
-			x.want.claim(x.log.DurableEnd())
+			x.want.markDurable(x.log.DurableEnd())
 		}
 		if x.fault.hit() && chance(x.r, 0.1) {
-			if err := x.image(); err != nil {
+			if err := x.checkPowerCut(); err != nil {
 				return err
 			}
 		}
 	}
-	return x.healed()
+	return x.checkAfterFault()
 }
 
-// use makes a disk the one that fails.
-func (x *logFaultRun) use(disk *vfs.Sim) {
+// setDisk makes a disk the one that fails.
+func (x *logFaultRun) setDisk(disk *vfs.Sim) {
 	x.disk = disk
 	x.fault.install(disk)
 	disk.OnOp(func(op vfs.Op) {
 		if x.fault.hit() && !x.seen {
 			x.seen = true
-			x.late = append(x.late, x.take(fmt.Sprintf("%s, after %v", x.step, op)))
+			x.late = append(x.late, x.cutImage(fmt.Sprintf("%s, after %v", x.step, op)))
 		}
 	})
 }
 
-// take makes an image of a loss of power now.
-func (x *logFaultRun) take(place string) *recoveryImage {
+// cutImage makes an image of a power cut now.
+func (x *logFaultRun) cutImage(place string) *recoveryImage {
 	keep := []float64{0, 1, -1}[x.r.IntN(3)]
 	return &recoveryImage{
 		disk:  x.disk.Cut(vfs.Cut{Seed: x.r.Uint64(), Keep: keep}),
-		logs:  []recoveryLog{{x.st.image(x.r, keep).now(), x.want.image()}},
+		logs:  []recoveryLog{{x.st.image(x.r, keep).now(), x.want.clone()}},
 		place: fmt.Sprintf("%s, power cut keeping %g", place, keep),
 	}
 }
 
-// image loses the power now and checks what is left.
-func (x *logFaultRun) image() error {
-	for _, im := range append(x.late, x.take(x.step)) {
+// checkPowerCut cuts the power now and checks what is left.
+func (x *logFaultRun) checkPowerCut() error {
+	for _, im := range append(x.late, x.cutImage(x.step)) {
 		m, w := im.logs[0].Marks, im.logs[0].Want
 		m.Epoch++
 		im.disk.SetFree(-1)
@@ -151,7 +151,7 @@ func (x *logFaultRun) image() error {
 		}
 		n, err := w.verify(l, w.Synced, w.end())
 		if err == nil {
-			w = w.cut(n)
+			w = w.truncated(n)
 			err = w.checkProducers(l, producerIDs)
 		}
 		l.Abandon()
@@ -191,17 +191,17 @@ func (x *logFaultRun) act() error {
 		return nil
 	default:
 		x.step = "power cut"
-		im := x.take(x.step)
+		im := x.cutImage(x.step)
 		x.abandon()
 		x.st.Durable, x.st.Pending = im.logs[0].Marks, nil
 		x.want.Written = x.want.Synced
-		x.use(im.disk)
+		x.setDisk(im.disk)
 		return nil
 	}
 }
 
-// told checks the error of an operation: it must be one that a program can decide on, and the disk must have failed.
-func (x *logFaultRun) told(err error, kinds ...error) error {
+// checkError checks that an operation's error is typed and that the disk has failed.
+func (x *logFaultRun) checkError(err error, kinds ...error) error {
 	for _, k := range kinds {
 		if errors.Is(err, k) && (x.fault.hit() && x.fault.caused(err) || x.log != nil && x.log.Err() != nil) {
 			return nil
@@ -224,7 +224,7 @@ func (x *logFaultRun) open() error {
 	o.MinFree = int64(x.seed % 2)
 	lost := x.fault.syncLost()
 	if lost {
-		x.want.Written = x.want.Synced // what the page cache still shows the disk does not have
+		x.want.Written = x.want.Synced // the page cache shows data that the disk does not have
 	}
 	l, err := log.Open(o)
 	if err != nil {
@@ -239,8 +239,8 @@ func (x *logFaultRun) open() error {
 		return err
 	}
 	if err == nil {
-		x.want = x.want.cut(n)
-		x.want.claim(l.DurableEnd())
+		x.want = x.want.truncated(n)
+		x.want.markDurable(l.DurableEnd())
 		return nil
 	}
 	// It cannot be read now: only its end says how much of it there is.
@@ -248,10 +248,10 @@ func (x *logFaultRun) open() error {
 		return fmt.Errorf("A1/A3: the log ends at %d, acknowledged is %d, sent is %d", end, x.want.Written, x.want.end())
 	}
 	for len(x.want.Sent) > 0 && x.want.end() > l.EndOffset() {
-		x.want = x.want.cut(len(x.want.Sent) - 1)
+		x.want = x.want.truncated(len(x.want.Sent) - 1)
 	}
 	x.want.Written = x.want.end()
-	x.want.claim(l.DurableEnd())
+	x.want.markDurable(l.DurableEnd())
 	return nil
 }
 
@@ -290,7 +290,7 @@ func (x *logFaultRun) append() error {
 	if x.fault.Mode == faultFull && !errors.Is(err, kafka.ErrDiskFull) {
 		return fmt.Errorf("F2: the disk is full: %w", err)
 	}
-	return x.told(err, storageErrors...)
+	return x.checkError(err, storageErrors...)
 }
 
 func (x *logFaultRun) wait() error {
@@ -298,9 +298,9 @@ func (x *logFaultRun) wait() error {
 	upto := x.want.Written
 	err := x.log.WaitDurable(context.Background(), upto)
 	if err != nil {
-		return x.told(err, storageErrors...)
+		return x.checkError(err, storageErrors...)
 	}
-	x.want.claim(upto)
+	x.want.markDurable(upto)
 	return nil
 }
 
@@ -308,9 +308,9 @@ func (x *logFaultRun) flush() error {
 	x.step = "flush"
 	upto := x.want.Written
 	if err := x.log.Flush(context.Background()); err != nil {
-		return x.told(err, storageErrors...)
+		return x.checkError(err, storageErrors...)
 	}
-	x.want.claim(upto)
+	x.want.markDurable(upto)
 	return nil
 }
 
@@ -363,9 +363,9 @@ func firstAt(bs []batch.Batch, at int64) int64 {
 func (x *logFaultRun) close() error {
 	x.step = "close"
 	end, err := x.log.Close()
-	x.want.claim(x.log.DurableEnd())
+	x.want.markDurable(x.log.DurableEnd())
 	if err != nil {
-		err = x.told(err, storageErrors...)
+		err = x.checkError(err, storageErrors...)
 		x.log = nil
 		return err
 	}
@@ -373,17 +373,17 @@ func (x *logFaultRun) close() error {
 	if end != x.want.Written {
 		return fmt.Errorf("A2: closed at %d of %d", end, x.want.Written)
 	}
-	x.want.claim(end)
+	x.want.markDurable(end)
 	if err := x.st.closed(end, chance(x.r, 0.5)); err != nil && !x.fault.hit() {
 		return err
 	}
 	return nil
 }
 
-// healed ends the fault: the log is read as it is, opened again after the end of the process and of the power, and
-// appended to.
-func (x *logFaultRun) healed() error {
-	x.fault.heal()
+// checkAfterFault ends the fault: the log is read as it is, opened again after the end of the process and of the power,
+// and appended to.
+func (x *logFaultRun) checkAfterFault() error {
+	x.fault.disable()
 	if x.log != nil {
 		x.step = "healed"
 		if _, err := x.want.verify(x.log, x.want.Written, x.want.end()); err != nil && !x.unreadable(err) {
@@ -394,13 +394,13 @@ func (x *logFaultRun) healed() error {
 				return fmt.Errorf("F4: what is durable is read: %w", err)
 			}
 		}
-		// What failed for want of space alone goes on by itself.
+		// What failed for lack of space alone continues by itself.
 		if x.fault.Mode == faultFull {
 			if err := errors.Join(x.append(), x.wait()); err != nil || x.log.Err() != nil {
 				return fmt.Errorf("F2: there is space again: %w", errors.Join(err, x.log.Err()))
 			}
 		}
-		if err := x.image(); err != nil {
+		if err := x.checkPowerCut(); err != nil {
 			return err
 		}
 		x.abandon()
@@ -412,7 +412,7 @@ func (x *logFaultRun) healed() error {
 	if err := x.want.checkProducers(x.log, producerIDs); err != nil {
 		return err
 	}
-	if err := errors.Join(x.append(), x.wait(), x.image()); err != nil {
+	if err := errors.Join(x.append(), x.wait(), x.checkPowerCut()); err != nil {
 		return err
 	}
 	if x.want.Synced != x.want.Written {

@@ -13,10 +13,10 @@ import (
 	"github.com/runnelmq/runnel/log"
 )
 
-// A logWant is what a partition's log has to hold. Slices of Sent are only ever appended to, so that images can share
+// A logModel is what a partition's log must hold. Slices of Sent are only ever appended to, so that images can share
 // them.
-type logWant struct {
-	Sent    []batch.Batch // as the log has to hold them, in the order of their offsets, the one in flight included
+type logModel struct {
+	Sent    []batch.Batch // as the log must hold them, in the order of their offsets, the one in flight included
 	Written int64         // the end of what Append has acknowledged
 	Synced  int64         // the end of what the log has called durable
 	Start   int64         // the log start that has been acknowledged
@@ -25,22 +25,22 @@ type logWant struct {
 	known *successors // follows from the rest
 }
 
-func (w *logWant) end() int64 {
+func (w *logModel) end() int64 {
 	if len(w.Sent) == 0 {
 		return 0
 	}
 	return w.Sent[len(w.Sent)-1].LastOffset() + 1
 }
 
-// image returns a copy whose Sent can be appended to without disturbing w.
-func (w *logWant) image() logWant {
+// clone returns a copy whose Sent can be appended to without disturbing w.
+func (w *logModel) clone() logModel {
 	c := *w
 	c.Sent = c.Sent[:len(c.Sent):len(c.Sent)]
 	return c
 }
 
-// cut returns what is left after recovery has found n batches.
-func (w *logWant) cut(n int) logWant {
+// truncated returns what is left after recovery has found n batches.
+func (w *logModel) truncated(n int) logModel {
 	c := *w
 	c.Sent = w.Sent[:n:n]
 	c.Written = c.end()
@@ -48,11 +48,11 @@ func (w *logWant) cut(n int) logWant {
 	return c
 }
 
-func (w *logWant) claim(durable int64) { w.Synced = max(w.Synced, durable) }
+func (w *logModel) markDurable(durable int64) { w.Synced = max(w.Synced, durable) }
 
 // verify reads the whole log, compares it with what was sent, and returns how many batches, from the first offset on,
 // it holds or has held.
-func (w *logWant) verify(l *log.Log, lower, upper int64) (n int, err error) {
+func (w *logModel) verify(l *log.Log, lower, upper int64) (n int, err error) {
 	start, end := l.StartOffset(), l.EndOffset()
 	if start < w.Start || start > w.end() {
 		return 0, fmt.Errorf("A11: the log starts at %d, acknowledged is %d", start, w.Start)
@@ -65,7 +65,7 @@ func (w *logWant) verify(l *log.Log, lower, upper int64) (n int, err error) {
 		return 0, fmt.Errorf("A3/A6: the log ends at %d, sent is %d", end, upper)
 	}
 	if d := l.DurableEnd(); d > end {
-		return 0, fmt.Errorf("A3: durable end %d behind log end %d", d, end)
+		return 0, fmt.Errorf("A3: durable end %d beyond log end %d", d, end)
 	}
 	c := l.NewCursor(start)
 	defer c.Close()
@@ -85,7 +85,7 @@ func (w *logWant) verify(l *log.Log, lower, upper int64) (n int, err error) {
 		if at == start {
 			n = w.index(b.BaseOffset()) // compaction may have made one of it and those before it
 		}
-		took, err := scan.take(b, n)
+		took, err := scan.checkBatch(b, n)
 		if err != nil {
 			return n, err
 		}
@@ -101,13 +101,13 @@ func (w *logWant) verify(l *log.Log, lower, upper int64) (n int, err error) {
 	if b, err := c.Next(end + 1); err != nil {
 		return n, fmt.Errorf("A4: reading at the end %d: %w", end, err)
 	} else if b != nil {
-		return n, fmt.Errorf("A4: behind the end %d there is %s", end, describe(b))
+		return n, fmt.Errorf("A4: after the end %d there is %s", end, describe(b))
 	}
 	return n, nil
 }
 
 // index is the number of the batch that holds an offset; at the end, how many there are.
-func (w *logWant) index(offset int64) int {
+func (w *logModel) index(offset int64) int {
 	i, _ := slices.BinarySearchFunc(w.Sent, offset, func(b batch.Batch, o int64) int {
 		return cmp.Compare(b.LastOffset(), o)
 	})
@@ -115,7 +115,7 @@ func (w *logWant) index(offset int64) int {
 }
 
 // probe reads one batch in the middle through the indexes.
-func (w *logWant) probe(l *log.Log, offset int64) error {
+func (w *logModel) probe(l *log.Log, offset int64) error {
 	if offset < w.Start {
 		return nil
 	}
@@ -129,7 +129,7 @@ func (w *logWant) probe(l *log.Log, offset int64) error {
 		return fmt.Errorf("A14: looking for offset %d found %s", offset, describe(b))
 	}
 	scan := cleanScan{w: w, found: map[string]int64{}}
-	if _, err := scan.take(b, w.index(b.BaseOffset())); err != nil {
+	if _, err := scan.checkBatch(b, w.index(b.BaseOffset())); err != nil {
 		return fmt.Errorf("looking for offset %d: %w", offset, err)
 	}
 	return nil
@@ -143,7 +143,7 @@ func describe(b batch.Batch) string {
 		b.BaseOffset(), b.LastOffset(), b.LeaderEpoch(), b.ProducerID(), b.ProducerEpoch(), b.BaseSequence(), len(b), b.CRC())
 }
 
-// remembered is how many batches of each producer the log knows again.
+// remembered is how many batches of each producer the log recognizes as duplicates.
 const remembered = 5
 
 // A producer is the state of one producer id, as it follows from the batches.
@@ -155,7 +155,7 @@ type producer struct {
 }
 
 // producer derives the state of a producer id; nil if there are no batches of it.
-func (w *logWant) producer(id int64) *producer {
+func (w *logModel) producer(id int64) *producer {
 	var p *producer
 	for _, b := range w.Sent {
 		if b.ProducerID() != id {
@@ -174,7 +174,7 @@ func (w *logWant) producer(id int64) *producer {
 func after(seq int32, n int) int32 { return int32((int64(seq) + int64(n)) & 0x7fffffff) }
 
 // next draws the next batch, of one of the producers or of none, about as large as one of sizes.
-func (w *logWant) next(r *rand.Rand, sizes ...int) batch.Batch {
+func (w *logModel) next(r *rand.Rand, sizes ...int) batch.Batch {
 	stamp := batch.NoProducer()
 	if i := r.IntN(len(producerIDs) + 1); i < len(producerIDs) {
 		stamp.ProducerID = producerIDs[i]
@@ -209,15 +209,15 @@ func (w *logWant) next(r *rand.Rand, sizes ...int) batch.Batch {
 	return buildAll(rs, stamp)
 }
 
-// again returns the bytes of a batch as a client sends them: without what the log has filled in.
-func again(b batch.Batch) batch.Batch {
+// asSent returns the bytes of a batch as a client sends them: without what the log has filled in.
+func asSent(b batch.Batch) batch.Batch {
 	c := bytes.Clone(b)
 	batch.Batch(c).SetOffset(-7, -7)
 	return c
 }
 
 // checkProducers retries, skips and goes back in time with every known producer. (C1, C2)
-func (w *logWant) checkProducers(l *log.Log, ids []int64) error {
+func (w *logModel) checkProducers(l *log.Log, ids []int64) error {
 	end := l.EndOffset()
 	for _, id := range ids {
 		p := w.producer(id)
@@ -228,7 +228,7 @@ func (w *logWant) checkProducers(l *log.Log, ids []int64) error {
 			if b.LastOffset() < w.Start {
 				continue
 			}
-			a, err := l.Append(again(b))
+			a, err := l.Append(asSent(b))
 			switch recent := i >= len(p.last)-remembered; {
 			case recent && (err != nil || !a.Duplicate || a.Base != b.BaseOffset() || a.Last != b.LastOffset()):
 				return fmt.Errorf("C1: the retry of %s, number %d of %d, was answered %+v, error %v",
@@ -278,8 +278,8 @@ func buildAll(rs []record, s batch.Stamp) batch.Batch {
 	return b.Seal(s)
 }
 
-// twin returns a batch of the same size, count and producer fields with other contents.
-func twin(b batch.Batch, noise func(n int) []byte) (batch.Batch, error) {
+// sameSizeBatch returns a batch of the same size, count and producer fields with other contents.
+func sameSizeBatch(b batch.Batch, noise func(n int) []byte) (batch.Batch, error) {
 	var rs []record
 	it := b.Iter()
 	for r := (batch.Record{}); it.Next(&r); {

@@ -20,7 +20,7 @@ const (
 	quarantine = "d/q"
 )
 
-// shape is what a history has drawn once for the whole of it.
+// shape holds the random settings of a history.
 type shape struct {
 	SegmentBytes  int64
 	IndexBytes    int
@@ -30,7 +30,7 @@ type shape struct {
 
 func (s *shape) options(fs vfs.FS, st *store, m marks) log.Options { return s.of(0, fs, st, m) }
 
-// of are the options of the log of partition i.
+// of returns the log options of partition i.
 func (s *shape) of(i int, fs vfs.FS, st *store, m marks) log.Options {
 	return log.Options{
 		FS: fs, Dir: partitionDir(i), Quarantine: quarantine, Checkpoints: st,
@@ -48,7 +48,7 @@ func partitionDir(i int) string { return fmt.Sprintf("d/t-%d", i) }
 type logState struct {
 	Shape shape
 	Marks marks
-	Want  logWant
+	Want  logModel
 	Exact int64 // the end offset that recovery must find, or -1 if unknown
 }
 
@@ -57,25 +57,25 @@ const maxDepth = 3
 
 // newLogImage takes an image of a log's disk and checkpoint store.
 func newLogImage(
-	disk *vfs.Sim, st *store, w *logWant, s shape, keep float64, r *rand.Rand, depth int, place string,
+	disk *vfs.Sim, st *store, w *logModel, s shape, keep float64, r *rand.Rand, depth int, place string,
 ) *image {
 	im := newImage(disk, keep, r, depth, place)
 	m := st.image(r, min(keep, 1)).now()
 	if im.Cut && chance(r, 0.5) {
 		m = st.image(r, keepRandom).now()
 	}
-	im.Want = &logState{Shape: s, Marks: m, Want: w.image(), Exact: -1}
+	im.Want = &logState{Shape: s, Marks: m, Want: w.clone(), Exact: -1}
 	return im
 }
 
 func (s *logState) checkRecovery(im *image, inner *[]*image) error {
 	r := random(im.Seed, 1)
-	w := s.Want.image()
-	st := &store{Durable: s.Marks, claimed: w.claim}
+	w := s.Want.clone()
+	st := &store{Durable: s.Marks, claimed: w.markDurable}
 	m := s.Marks
 	m.Epoch++
 	if !m.Dirty && chance(r, 0.3) {
-		m.Dirty = true // recovering what was closed in order changes nothing
+		m.Dirty = true // recovering what was closed cleanly changes nothing
 	}
 
 	rate := 0.0 // of operations after which an image is taken
@@ -89,7 +89,7 @@ func (s *logState) checkRecovery(im *image, inner *[]*image) error {
 	im.disk.OnOp(func(op vfs.Op) { reached(op.String()) })
 	st.reached = reached
 
-	// A7: a stop in the middle of recovery, after one that kept only what was durable, changes nothing.
+	// A crash in the middle of recovery, after one that kept only what was durable, changes nothing. (A7)
 	if im.Depth < maxDepth && chance(r, 0.4) {
 		rate, phase = 0.5, "recovering: "
 		if im.Cut {
@@ -129,8 +129,8 @@ func (s *logState) checkRecovery(im *image, inner *[]*image) error {
 		}
 	}
 	lost := s.Want.Sent[n:]
-	w = w.cut(n)
-	w.claim(l.DurableEnd())
+	w = w.truncated(n)
+	w.markDurable(l.DurableEnd())
 	if end > 0 {
 		if err := w.probe(l, r.Int64N(end)); err != nil {
 			return err
@@ -140,10 +140,10 @@ func (s *logState) checkRecovery(im *image, inner *[]*image) error {
 		return w.checkProducers(l, producerIDs)
 	}
 
-	// A6: the space of what was lost is filled by batches of the same sizes, and then the power goes again.
+	// The space of what was lost is filled by batches of the same sizes, and then the power is cut again. (A6)
 	rate, phase = 0.04, "after recovery: "
 	if s.Shape.Clean && chance(r, 0.3) {
-		if err := w.tidy(l, r, activeBase(im.disk, partitionDir(0))); err != nil {
+		if err := w.cleanUp(l, r, activeBase(im.disk, partitionDir(0))); err != nil {
 			return err
 		}
 	}
@@ -161,9 +161,9 @@ func (s *logState) checkRecovery(im *image, inner *[]*image) error {
 		case i >= len(lost):
 			b = build(record{value: fill(r, r.IntN(2000))}, batch.NoProducer())
 		case same:
-			b = again(lost[i])
+			b = asSent(lost[i])
 		default:
-			if b, err = twin(lost[i], noise); err != nil {
+			if b, err = sameSizeBatch(lost[i], noise); err != nil {
 				return err
 			}
 		}
@@ -174,21 +174,21 @@ func (s *logState) checkRecovery(im *image, inner *[]*image) error {
 			if err := l.WaitDurable(context.Background(), w.Written); err != nil {
 				return fmt.Errorf("A2: wait: %w", err)
 			}
-			w.claim(w.Written)
+			w.markDurable(w.Written)
 		}
 		if chance(r, 0.1) {
 			if err := l.Flush(context.Background()); err != nil {
 				return fmt.Errorf("A2: flush: %w", err)
 			}
 		}
-		w.claim(l.DurableEnd())
+		w.markDurable(l.DurableEnd())
 	}
 	if chance(r, 0.2) {
 		end, err := l.Close()
 		if err != nil || end != w.Written {
 			return fmt.Errorf("A2: closed at %d of %d, error %v", end, w.Written, err)
 		}
-		w.claim(end)
+		w.markDurable(end)
 		if err := st.closed(end, true); err != nil {
 			return err
 		}
@@ -211,7 +211,7 @@ func (s *logState) checkRecovery(im *image, inner *[]*image) error {
 }
 
 // appendTo appends a batch and checks the answer.
-func appendTo(l *log.Log, w *logWant, b batch.Batch, epoch int32) error {
+func appendTo(l *log.Log, w *logModel, b batch.Batch, epoch int32) error {
 	want := bytes.Clone(b)
 	batch.Batch(want).SetOffset(w.end(), epoch)
 	w.Sent = append(w.Sent, want)

@@ -22,7 +22,7 @@ type logTxns struct {
 }
 
 // append sends a batch of a transaction of producer i.
-func (x *logTxns) append(l *log.Log, w *logWant, i int, rs []record) error {
+func (x *logTxns) append(l *log.Log, w *logModel, i int, rs []record) error {
 	stamp := batch.Stamp{
 		ProducerID: txnProducers[i], ProducerEpoch: x.epochs[i], BaseSequence: x.sequences[i],
 		Attributes: batch.AttrTransactional,
@@ -33,7 +33,7 @@ func (x *logTxns) append(l *log.Log, w *logWant, i int, rs []record) error {
 }
 
 // mark ends the transaction of producer i.
-func (x *logTxns) mark(l *log.Log, w *logWant, i int, commit bool) error {
+func (x *logTxns) mark(l *log.Log, w *logModel, i int, commit bool) error {
 	e := log.TxnEnd{
 		ProducerID: txnProducers[i], Epoch: x.epochs[i], MarkerEpoch: x.epochs[i] + 1, Marker: batch.Marker{Commit: commit},
 	}
@@ -60,7 +60,7 @@ func (x *logTxns) mark(l *log.Log, w *logWant, i int, commit bool) error {
 
 // aborted are the aborted transactions, in the order of their markers, and the last stable offset, as they follow from
 // the batches.
-func (w *logWant) aborted() (all []index.AbortedTxn, stable int64) {
+func (w *logModel) aborted() (all []index.AbortedTxn, stable int64) {
 	open := map[int64]int64{}
 	for _, b := range w.Sent {
 		id := b.ProducerID()
@@ -84,7 +84,7 @@ func (w *logWant) aborted() (all []index.AbortedTxn, stable int64) {
 }
 
 // probeAborted asks which transactions have been aborted somewhere. (B2)
-func (w *logWant) probeAborted(l *log.Log, r *rand.Rand) error {
+func (w *logModel) probeAborted(l *log.Log, r *rand.Rand) error {
 	all, stable := w.aborted()
 	if is := l.LastStableOffset(); is != stable {
 		return fmt.Errorf("B2: the last stable offset is %d, it was %d", is, stable)

@@ -24,7 +24,7 @@ type logHistory struct {
 	st    *store
 	log   *log.Log
 	epoch int32
-	want  logWant
+	want  logModel
 	step  string
 
 	images bool // taken after each operation
@@ -77,7 +77,7 @@ func (h *logHistory) runSteps() error {
 		if err := h.act(); err != nil {
 			return fmt.Errorf("%s: %w", h.step, err)
 		}
-		h.want.claim(h.log.DurableEnd())
+		h.want.markDurable(h.log.DurableEnd())
 	}
 	return h.err
 }
@@ -85,9 +85,9 @@ func (h *logHistory) runSteps() error {
 // open opens the log on what the disk and the store hold now.
 func (h *logHistory) open() error {
 	h.stats.Opens++
-	h.disk.OnOp(func(op vfs.Op) { h.reached(op.String()) })
-	h.st.reached = h.reached
-	h.st.claimed = h.want.claim
+	h.disk.OnOp(func(op vfs.Op) { h.onOp(op.String()) })
+	h.st.reached = h.onOp
+	h.st.claimed = h.want.markDurable
 	m := h.st.now()
 	if m.Dirty {
 		m.Epoch++
@@ -95,7 +95,7 @@ func (h *logHistory) open() error {
 	h.epoch = m.Epoch
 	h.images = true
 	var err error
-	h.log, err = log.Open(h.shape.options(syncFS{h.disk, h.around}, h.st, m))
+	h.log, err = log.Open(h.shape.options(syncFS{h.disk, h.appendDuringSync}, h.st, m))
 	if err != nil {
 		h.log = nil
 		return fmt.Errorf("open (%+v): %w", m, err)
@@ -108,13 +108,13 @@ func (h *logHistory) open() error {
 		return err
 	}
 	// In place: the store's claimed refers to h.want.
-	h.want = h.want.cut(n)
-	h.want.claim(h.log.DurableEnd())
+	h.want = h.want.truncated(n)
+	h.want.markDurable(h.log.DurableEnd())
 	return nil
 }
 
-// reached takes and checks images. The disk waits meanwhile.
-func (h *logHistory) reached(op string) {
+// onOp takes and checks images. The disk waits meanwhile.
+func (h *logHistory) onOp(op string) {
 	n := h.ops.Add(1)
 	if !h.images || h.done() {
 		return
@@ -125,7 +125,7 @@ func (h *logHistory) reached(op string) {
 		h.checkCrash(place, keepKilled)
 	}
 	if n <= firstOps {
-		// What happens once in the life of a partition happens here.
+		// These operations happen only once for each partition.
 		for range 3 {
 			h.checkCrash(place, drawKeep(h.r))
 		}
@@ -142,8 +142,8 @@ func (h *logHistory) checkCrash(place string, keep float64) {
 	h.err = h.checkImages(newLogImage(h.disk, h.st, &h.want, h.shape, keep, h.r, 0, place))
 }
 
-// around appends while the disk is writing: such a batch is not covered by the sync that is running.
-func (h *logHistory) around(string, bool) {
+// appendDuringSync appends while the disk is writing: such a batch is not covered by the sync that is running.
+func (h *logHistory) appendDuringSync(string, bool) {
 	if !h.nested || h.inside || !chance(h.r, 0.5) {
 		return
 	}
@@ -160,7 +160,7 @@ func (h *logHistory) around(string, bool) {
 	h.step, h.inside = step, false
 }
 
-// fits says whether a batch of this size leaves the active segment with room to spare.
+// fits reports whether a batch of this size leaves the active segment with room to spare.
 func (h *logHistory) fits(size int) bool {
 	if h.shape.IndexBytes > 0 {
 		return false
@@ -172,13 +172,13 @@ func (h *logHistory) fits(size int) bool {
 	return base >= 0 && int64(size) < h.shape.SegmentBytes
 }
 
-// act does the next thing.
+// act performs the next random action.
 func (h *logHistory) act() error {
 	r := h.r
 	ctx := context.Background()
 	if h.shape.Clean && chance(r, 0.25) {
 		h.step = "tidy"
-		return h.tidy()
+		return h.cleanUp()
 	}
 	switch n := r.IntN(100); {
 	case n < 55:
@@ -196,7 +196,7 @@ func (h *logHistory) act() error {
 		if err != nil {
 			return err
 		}
-		h.want.claim(upto)
+		h.want.markDurable(upto)
 	case n < 75:
 		h.step = "flush"
 		h.nested = true
@@ -206,7 +206,7 @@ func (h *logHistory) act() error {
 		if err != nil {
 			return err
 		}
-		h.want.claim(upto)
+		h.want.markDurable(upto)
 	case n < 82:
 		h.step = "retry"
 		return h.retry()
@@ -220,33 +220,33 @@ func (h *logHistory) act() error {
 			return fmt.Errorf("A2: closed at %d of %d, error %v", end, h.want.Written, err)
 		}
 		h.log = nil
-		h.want.claim(end)
+		h.want.markDurable(end)
 		if err := h.st.closed(end, chance(r, 0.5)); err != nil {
 			return err
 		}
 		return h.open()
 	case n < 96:
 		h.step = "kill and open"
-		return h.stop(keepKilled)
+		return h.crashAndOpen(keepKilled)
 	default:
 		h.step = "power cut and open"
-		return h.stop(keepRandom)
+		return h.crashAndOpen(keepRandom)
 	}
 	return nil
 }
 
-// tidy takes away what the log need not keep.
-func (h *logHistory) tidy() error {
+// cleanUp takes away what the log need not keep.
+func (h *logHistory) cleanUp() error {
 	h.stats.Cleanups++
-	if err := h.want.tidy(h.log, h.r, activeBase(h.disk, partitionDir(0))); err != nil {
+	if err := h.want.cleanUp(h.log, h.r, activeBase(h.disk, partitionDir(0))); err != nil {
 		return err
 	}
-	// A segment that was the last one when the log start moved behind it goes with the next retention.
+	// A segment that was the last one when the log start moved after it goes with the next retention.
 	return checkFiles(h.disk, partitionDir(0), 0)
 }
 
-// stop ends the process or the power and goes on with what is left.
-func (h *logHistory) stop(keep float64) error {
+// crashAndOpen kills the process or cuts the power, and continues with what is left.
+func (h *logHistory) crashAndOpen(keep float64) error {
 	h.images = false
 	im := newLogImage(h.disk, h.st, &h.want, h.shape, keep, h.r, 0, h.step)
 	h.log.Abandon()
@@ -282,7 +282,7 @@ func (h *logHistory) retry() error {
 	if b.LastOffset() < h.want.Start {
 		return nil // it may be forgotten
 	}
-	a, err := h.log.Append(again(b))
+	a, err := h.log.Append(asSent(b))
 	if err != nil || !a.Duplicate || a.Base != b.BaseOffset() || a.Last != b.LastOffset() {
 		return fmt.Errorf("C1: the retry of %s was answered %+v, error %v", describe(b), a, err)
 	}

@@ -40,8 +40,8 @@ type LoopStats struct {
 
 // A childModel is what a directory must hold, according to the child's lines.
 type childModel interface {
-	heard(childLine) error                           // records a line
-	cut()                                            // records a power cut
+	onLine(childLine) error                          // records a line
+	onPowerCut()                                     // records a power cut
 	check(dir string, r *rand.Rand, full bool) error // opens the directory and compares
 }
 
@@ -61,9 +61,9 @@ type loopRun struct {
 func (l *loopRun) runRounds(first, n int, crash func(round int) error) (int, error) {
 	for i := 1; i <= n; i++ {
 		round := first + i - 1
-		err := contain(func() error { return crash(round) })
+		err := catchPanic(func() error { return crash(round) })
 		if err == nil && (chance(l.r, l.checkRate) || i == n) {
-			err = contain(func() error { return l.want.check(l.dir, l.r, i%l.fullEvery == 0 || i == n) })
+			err = catchPanic(func() error { return l.want.check(l.dir, l.r, i%l.fullEvery == 0 || i == n) })
 		}
 		if err != nil {
 			return round, err
@@ -131,10 +131,10 @@ func afterOrNever(d time.Duration) <-chan time.Time {
 func (l Loop) Kill(dir string) (LoopStats, error) {
 	var stats LoopStats
 	r := random(l.Seed, 5)
-	run := &loopRun{Loop: l, r: r, stats: &stats, dir: dir, want: newKillWant(&stats), checkRate: 0.6, fullEvery: 25}
+	run := &loopRun{Loop: l, r: r, stats: &stats, dir: dir, want: newKillModel(&stats), checkRate: 0.6, fullEvery: 25}
 	maxLines := 2000
 	if l.Bank {
-		run.want, maxLines = &bankWant{stats: &stats}, 80
+		run.want, maxLines = &bankModel{stats: &stats}, 80
 	}
 	round, err := run.runRounds(1, l.Rounds, func(round int) error {
 		at := crashPoint{lines: between(r, 1, maxLines)}
@@ -147,7 +147,7 @@ func (l Loop) Kill(dir string) (LoopStats, error) {
 		return err
 	})
 	if err != nil {
-		return stats, where(fmt.Sprintf("kill %d of %d, directory %s", round, l.Rounds, dir), l.Seed, err)
+		return stats, failureAt(fmt.Sprintf("kill %d of %d, directory %s", round, l.Rounds, dir), l.Seed, err)
 	}
 	return stats, nil
 }
@@ -193,7 +193,7 @@ func (l *childListener) listen(r io.Reader) {
 			return errors.New(k.text)
 		}
 		l.ready = l.ready || k.kind == "ready"
-		return l.want.heard(k)
+		return l.want.onLine(k)
 	})
 	if l.err != nil {
 		if l.lines > 0 {

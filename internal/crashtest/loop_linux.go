@@ -11,9 +11,9 @@ import (
 )
 
 const (
-	// cutsPerDisk is after how many cuts a new file system is made.
+	// cutsPerDisk is the number of cuts on one file system.
 	cutsPerDisk = 25
-	// cutHang is how long a child may take to where it is cut before it counts as hanging.
+	// cutHang is how long a child may take to reach its crash point.
 	cutHang = 30 * time.Second
 )
 
@@ -43,16 +43,16 @@ func (l Loop) PowerCut(fs FileSystem, dir, images string) (LoopStats, error) {
 // runOn runs the rounds of one file system, starting with first, and closes it.
 func (s *cutState) runOn(m *Mount, first int, images string) (err error) {
 	defer func() { err = errors.Join(err, m.Close()) }()
-	s.mount, s.dir, s.want = m, filepath.Join(m.Dir, "data"), newCutWant(s.stats)
+	s.mount, s.dir, s.want = m, filepath.Join(m.Dir, "data"), newCutModel(s.stats)
 	if s.Bank {
-		s.want = &bankWant{stats: s.stats}
+		s.want = &bankModel{stats: s.stats}
 	}
 	round, err := s.runRounds(first, min(cutsPerDisk, s.Rounds-first+1), s.round)
 	if err == nil || errors.Is(err, ErrNoMount) {
 		return err
 	}
 	place := fmt.Sprintf("cut %d of %d, number %d on this %s, %s", round, s.Rounds, round-first+1, m.fs.Name, s.did)
-	f := where(place, s.Seed, err)
+	f := failureAt(place, s.Seed, err)
 	f.setImage(m.saveSnapshot(images))
 	return f
 }
@@ -69,7 +69,7 @@ type cutPlan struct {
 	crashPoint
 	ranges int // how often files are written back before
 	kind   CutKind
-	linger time.Duration // for which the child goes on without a disk
+	linger time.Duration // for which the child continues without a disk
 }
 
 func (s *cutState) plan() cutPlan {
@@ -97,7 +97,7 @@ func (s *cutState) round(round int) error {
 	plan := s.plan()
 	s.did = "before it"
 	exit, err := s.runChild(round, plan.crashPoint, func(l *childListener, stdin io.Writer) error {
-		return s.cut(plan, l, stdin)
+		return s.cutPower(plan, l, stdin)
 	})
 	if exit != nil && exit.Sys().(syscall.WaitStatus).Signal() != syscall.SIGKILL {
 		// Storage errors must not end the host process.
@@ -106,12 +106,12 @@ func (s *cutState) round(round int) error {
 	if err != nil {
 		return err
 	}
-	s.want.cut()
+	s.want.onPowerCut()
 	return s.mount.Reboot()
 }
 
-// cut writes something back and cuts the power, and then tells the child that it has no disk.
-func (s *cutState) cut(plan cutPlan, l *childListener, stdin io.Writer) error {
+// cutPower writes something back and cuts the power, and then tells the child that it has no disk.
+func (s *cutState) cutPower(plan cutPlan, l *childListener, stdin io.Writer) error {
 	ranges := 0
 	for range plan.ranges {
 		n, err := s.mount.writeBack(s.r)
@@ -123,7 +123,7 @@ func (s *cutState) cut(plan cutPlan, l *childListener, stdin io.Writer) error {
 	s.stats.Ranges += ranges
 	s.did = fmt.Sprintf("%+v, %d ranges written back", plan, ranges)
 	// From here on a line counts only if it reports a false acknowledgement or weakens the model.
-	l.setFilter(func(k childLine) bool { return strings.HasPrefix(k.text, cutLie) || relaxes(k) })
+	l.setFilter(func(k childLine) bool { return strings.HasPrefix(k.text, falseAckPrefix) || relaxes(k) })
 	if err := s.mount.Cut(plan.kind); err != nil {
 		return err
 	}

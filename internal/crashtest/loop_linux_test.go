@@ -18,14 +18,14 @@ var (
 // powerCutChildEnv makes TestPowerCutChild the child of a loop: seed, round and directory.
 const powerCutChildEnv = "RUNNEL_POWERCUT_CHILD"
 
-// A2 to A6, A10, C1, E3: what was acknowledged as synced is there after a loss of power at any moment, and what is lost
-// is a suffix: on ext4 in each of its ways, and on XFS.
+// Records acknowledged as synced survive a power cut at any moment, and only a suffix is lost, on ext4 in each mode and
+// on XFS. The process survives the loss of its disk, also while the metadata store opens. (A2 to A6, A10, C1, E3)
 func TestPowerCut(t *testing.T) {
 	testkit.LongOnly(t, "mounts file systems")
 	powerCutLoop(t, *powerCuts, powerCutChildEnv)
 }
 
-// D1, D5, E5: neither money nor a transfer is lost or made by a loss of power at any moment.
+// A power cut at any moment neither loses nor duplicates money or transfers. (D1, D5, E5)
 func TestBankPowerCut(t *testing.T) {
 	testkit.LongOnly(t, "mounts file systems")
 	powerCutLoop(t, *bankPowerCuts, bankChildEnv)

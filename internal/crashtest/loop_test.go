@@ -13,13 +13,12 @@ import (
 	"github.com/runnelmq/runnel/internal/testkit"
 )
 
-// A1, A3 to A5, C1, E3: what was acknowledged is there after kill -9 at any moment, on a real disk.
+// What was acknowledged is there after kill -9 at any moment, on a real disk. (A1, A3 to A5, C1, E3)
 func TestKill(t *testing.T) {
 	runKills(t, killChildEnv, *kills, killDir(t))
 }
 
-// D1, D5, E5: money that is moved between accounts in transactions is neither lost nor made by kill -9 at any moment,
-// and every transfer is made once.
+// Transactional transfers keep the total and are applied exactly once, with kill -9 at any moment. (D1, D5, E5)
 func TestBankKill(t *testing.T) {
 	runKills(t, bankChildEnv, *bankKills, killDir(t))
 }

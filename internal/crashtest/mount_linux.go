@@ -16,7 +16,7 @@ import (
 	"github.com/runnelmq/runnel/internal/testkit"
 )
 
-// ErrNoMount is what this machine cannot do: no root, no loop device, no mkfs, no such file system. A test skips then.
+// ErrNoMount means that root, a loop device, mkfs or the file system is unavailable. Tests skip on it.
 var ErrNoMount = errors.New("file systems cannot be mounted here")
 
 // A FileSystem says what to make and how to mount it.
@@ -26,9 +26,9 @@ type FileSystem struct {
 	Bytes   int64    // size; XFS takes no less than 300 MiB. The image is sparse
 	Make    []string // options of mkfs
 	Options string   // of the mount, as after -o
-	// Repair makes Mount run e2fsck -fy first: there is no journal to replay. Of such a file system a cut loses data and
-	// no metadata, since that is in buffers of the device, which unmounting writes. Nor could one live on what is left
-	// without them: a synced directory may name inodes that have never been written, or are something else by now.
+	// Repair makes Mount run e2fsck -fy first, since there is no journal to replay. A cut of such a file system loses
+	// data but no metadata: that is in the device's buffers, which unmounting writes. Without them the rest would be
+	// unusable, because a synced directory may name inodes that were never written or have been reused.
 	Repair bool
 }
 
@@ -47,7 +47,7 @@ func FileSystems() []FileSystem {
 // Tmpfs is a file system in memory that is full at this many bytes.
 func Tmpfs(bytes int64) FileSystem { return FileSystem{Name: "tmpfs", Type: "tmpfs", Bytes: bytes} }
 
-// A Mount is a file system of its own, in an image file behind a loop device or in memory. Not for concurrent use.
+// A Mount is a private file system, on a loop device or in memory. Not for concurrent use.
 type Mount struct {
 	Dir    string // where it is mounted
 	Image  string // the file that holds it; "" for a tmpfs
@@ -58,7 +58,7 @@ type Mount struct {
 	mounted bool
 }
 
-// NewMount makes a file system, with its image in dir ("": the system's temporary directory), and mounts it. The test
+// NewMount creates a file system, with its image in dir ("": the system's temporary directory), and mounts it. The test
 // is skipped without -long, or if that is impossible here. Nothing is left when the test has ended; files of it must be
 // closed by then.
 func NewMount(t testing.TB, dir string, fs FileSystem) *Mount {
@@ -79,7 +79,7 @@ func NewMount(t testing.TB, dir string, fs FileSystem) *Mount {
 	return m
 }
 
-// OpenMount is NewMount for those who call Close. Its errors match ErrNoMount if the machine is the reason.
+// OpenMount is like NewMount, but the caller must call Close. Its errors match ErrNoMount if the machine is the reason.
 func OpenMount(dir string, fs FileSystem) (_ *Mount, err error) {
 	if os.Geteuid() != 0 {
 		return nil, fmt.Errorf("%w: not root", ErrNoMount)
@@ -119,7 +119,7 @@ func OpenMount(dir string, fs FileSystem) (_ *Mount, err error) {
 	return m, m.Mount()
 }
 
-// Format makes the file system anew. It must not be mounted, nor be a tmpfs.
+// Format creates the file system anew. It must not be mounted, nor be a tmpfs.
 func (m *Mount) Format() error {
 	force := map[string]string{"ext4": "-F", "xfs": "-f"}[m.fs.Type]
 	_, err := run("mkfs."+m.fs.Type, append([]string{"-q", force}, append(m.fs.Make, m.Device)...)...)
@@ -194,11 +194,11 @@ func (m *Mount) Close() error {
 	return errors.Join(append(errs, os.RemoveAll(m.home))...)
 }
 
-// repair brings an ext4 without journal into order.
+// repair runs e2fsck on an ext4 without a journal.
 func (m *Mount) repair() error {
 	_, err := run("e2fsck", "-fy", m.Device)
 	if exit := (*exec.ExitError)(nil); errors.As(err, &exit) && exit.ExitCode() == 1 {
-		return nil // there was something to correct, and it is
+		return nil // errors were found and corrected
 	}
 	return err
 }

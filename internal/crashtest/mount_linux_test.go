@@ -13,8 +13,8 @@ import (
 	"github.com/runnelmq/runnel/internal/testkit"
 )
 
-// Every file system keeps its files over an unmount in order, loses what was not synced in a loss of power, and keeps
-// what was. Nothing of it is left afterwards.
+// Every file system keeps its files over a clean unmount, loses what was not synced in a power cut, and keeps what was.
+// Nothing of it is left afterwards.
 func TestMountsLoseWhatIsNotSynced(t *testing.T) {
 	testkit.LongOnly(t, "mounts file systems")
 	for _, fs := range FileSystems() {
@@ -58,7 +58,7 @@ func checkCut(t *testing.T, m *Mount) {
 	}
 	got, err := os.ReadFile(name)
 	if err != nil || !bytes.Equal(got, one) {
-		t.Errorf("after an unmount in order: %d bytes, %v", len(got), err)
+		t.Errorf("after a clean unmount: %d bytes, %v", len(got), err)
 	}
 	for _, synced := range []bool{false, true} {
 		f, err := os.OpenFile(name, os.O_RDWR, 0)

@@ -13,8 +13,8 @@ import (
 )
 
 // A mutation is damage to one file, or to one name, of a directory. It follows from its fields and from what the disk
-// holds, so that an image of a failure needs no more than the disk before it. Exported fields, because images are
-// written with gob.
+// holds, so that an image of a failure needs no more than the disk before it. The fields are exported because images
+// are written with gob.
 type mutation struct {
 	Op    mutationOp
 	Name  string // path of the file or directory

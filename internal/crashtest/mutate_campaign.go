@@ -12,8 +12,8 @@ import (
 	"time"
 )
 
-// A MutationCampaign damages files of directories that an engine has left, one at a time, and holds what the engine
-// makes of them against what they held.
+// A MutationCampaign damages one file at a time in an engine's directory, and compares what the engine then returns
+// with the original contents.
 type MutationCampaign struct {
 	Seed      uint64
 	Mutations int    // how many directories to damage
@@ -28,11 +28,11 @@ type MutationStats struct {
 	Notes     map[string]map[string]int
 }
 
-// hangs is how long one mutation may take before it counts as hanging: it takes some 20 ms.
-const hangs = 2 * time.Minute
+// mutationTimeout is how long one mutation may take before it counts as hanging: it takes some 20 ms.
+const mutationTimeout = 2 * time.Minute
 
-// hoards is how much one mutation may allocate, in bytes: it allocates some 20 MB.
-const hoards = 512 << 20
+// mutationAllocLimit is how much one mutation may allocate, in bytes: it allocates some 20 MB.
+const mutationAllocLimit = 512 << 20
 
 // mutationsPerGolden is how many mutations are done before new directories are made.
 const mutationsPerGolden = 1000
@@ -43,14 +43,14 @@ func (c MutationCampaign) Run(ctx context.Context) (MutationStats, error) {
 	for seed := c.Seed; s.Mutations < c.Mutations; seed++ {
 		goldens, err := makeGoldens(ctx, seed)
 		if err != nil {
-			return s, where("making the directories", seed, err)
+			return s, failureAt("making the directories", seed, err)
 		}
 		r := random(seed, 21)
 		for i := 0; i < mutationsPerGolden && s.Mutations < c.Mutations; i++ {
 			g := goldens[r.IntN(len(goldens))]
 			im := &mutationImage{Golden: g, Mutation: drawMutation(r, g.tree, g.draw(r)), Seed: r.Uint64(), disk: g.disk}
 			if err := c.try(ctx, &s, im); err != nil {
-				return s, where(fmt.Sprintf("mutation %d", i), seed, err)
+				return s, failureAt(fmt.Sprintf("mutation %d", i), seed, err)
 			}
 		}
 	}
@@ -62,7 +62,7 @@ func (c MutationCampaign) try(ctx context.Context, s *MutationStats, im *mutatio
 	s.Mutations++
 	t, err := im.guarded(ctx)
 	if err != nil {
-		f := where(fmt.Sprintf("directory that was %s, %v", im.Golden.Name, im.Mutation), im.Seed, err)
+		f := failureAt(fmt.Sprintf("directory that was %s, %v", im.Golden.Name, im.Mutation), im.Seed, err)
 		f.setImage(im.save(c.Images))
 		return f
 	}
@@ -88,15 +88,15 @@ func (im *mutationImage) guarded(ctx context.Context) (t *mutationTrial, err err
 		defer close(done)
 		t, err = im.check(ctx)
 	}()
-	timer := time.NewTimer(hangs)
+	timer := time.NewTimer(mutationTimeout)
 	defer timer.Stop()
 	select {
 	case <-done:
 	case <-timer.C:
 		buf := make([]byte, 1<<20)
-		return nil, fmt.Errorf("F7: nothing has come back after %v\n%s", hangs, buf[:runtime.Stack(buf, true)])
+		return nil, fmt.Errorf("F7: nothing has come back after %v\n%s", mutationTimeout, buf[:runtime.Stack(buf, true)])
 	}
-	if n := allocated() - before; err == nil && n > hoards {
+	if n := allocated() - before; err == nil && n > mutationAllocLimit {
 		err = fmt.Errorf("F7: %d MB were allocated", n>>20)
 	}
 	return t, err
@@ -131,7 +131,7 @@ func (s MutationStats) String() string {
 	fmt.Fprintf(&b, "%d mutations", s.Mutations)
 	for _, kind := range slices.Sorted(maps.Keys(s.Outcomes)) {
 		fmt.Fprintf(&b, "\n  %-20s", kind)
-		for _, o := range []outcome{outSame, outError, outPrefix, outForeign, outMeta} {
+		for _, o := range []outcome{outSame, outError, outPrefix, outSwapped, outMeta} {
 			fmt.Fprintf(&b, " %s %-5d", o, s.Outcomes[kind][string(o)])
 		}
 		for _, n := range slices.Sorted(maps.Keys(s.Notes[kind])) {

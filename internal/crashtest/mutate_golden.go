@@ -17,13 +17,13 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A golden is a directory before it is damaged, and what it holds. Exported fields, because images are written with
-// gob.
+// A golden is a directory before it is damaged, and what it holds. The fields are exported because images are written
+// with gob.
 type golden struct {
 	Name  string
-	Clean bool // the engine had been closed in order
+	Clean bool // the engine had been closed cleanly
 	Cut   bool
-	Want  engineWant
+	Want  engineModel
 	Parts map[stream.TopicPartition]*goldenPart
 
 	disk    *vfs.Sim
@@ -49,13 +49,13 @@ type goldenBatch struct {
 	Base, Next int64
 }
 
-// goldenDisk is the size of a disk: one that ends has a ballast, of a sixteenth of it.
+// goldenDisk is the size of the disk. A finite disk gets a ballast of a sixteenth of its size.
 const goldenDisk = 4 << 20
 
 // goldenTime is the first record's, and about the time at which directories are made and looked at.
 const goldenTime = 1_700_000_000_000
 
-// openQuiet opens an engine that writes nothing by itself: its compaction stops to leave the disk to others, for ever.
+// openQuiet opens an engine that writes nothing by itself: its compaction is throttled indefinitely.
 func openQuiet(disk *vfs.Sim, ev stream.Events) (*stream.Engine, error) {
 	return openAtRate(disk, 1, ev)
 }
@@ -65,11 +65,11 @@ func openAtRate(disk *vfs.Sim, rate int64, ev stream.Events) (*stream.Engine, er
 		WallClock: func() time.Time { return time.UnixMilli(goldenTime) }})
 }
 
-// A goldenMaker drives an engine through three lives: closed in order, killed, and one that is still running.
+// A goldenMaker drives an engine through three runs: closed cleanly, killed, and one that is still running.
 type goldenMaker struct {
 	r       *rand.Rand
 	disk    *vfs.Sim
-	want    engineWant
+	want    engineModel
 	commits map[stream.TopicPartition][]int64
 	times   int64
 	lives   int
@@ -82,28 +82,28 @@ const (
 	trimmedTopic = "events"
 )
 
-// makeGoldens makes the directories of a seed: closed in order, killed, cut off its power, and killed in the middle of
+// makeGoldens creates the directories of a seed: closed cleanly, killed, cut off its power, and killed in the middle of
 // a compaction, before and after its segment is complete.
 func makeGoldens(ctx context.Context, seed uint64) ([]*golden, error) {
 	g := &goldenMaker{r: random(seed, 20), commits: map[stream.TopicPartition][]int64{}, times: goldenTime}
 	g.disk = vfs.NewSim(g.r.Uint64())
 	g.disk.SetFree(goldenDisk)
-	g.want.Topics = map[string]topicWant{}
-	if err := g.life(ctx, func(*stream.Engine) error { return nil }); err != nil {
+	g.want.Topics = map[string]topicModel{}
+	if err := g.runEngine(ctx, func(*stream.Engine) error { return nil }); err != nil {
 		return nil, err
 	}
 	g.want.closed()
 	var killed *vfs.Sim
-	if err := g.life(ctx, func(*stream.Engine) error { killed = g.disk.Crash(); return nil }); err != nil {
+	if err := g.runEngine(ctx, func(*stream.Engine) error { killed = g.disk.Crash(); return nil }); err != nil {
 		return nil, err
 	}
 	g.disk = killed
 	var goldens []*golden
 	add := func(name string, disk *vfs.Sim) {
-		gd := &golden{Name: name, Clean: name == "closed", Cut: name == "cut", Want: g.want.image(), disk: disk}
+		gd := &golden{Name: name, Clean: name == "closed", Cut: name == "cut", Want: g.want.clone(), disk: disk}
 		goldens = append(goldens, gd)
 	}
-	if err := g.life(ctx, func(eng *stream.Engine) error {
+	if err := g.runEngine(ctx, func(eng *stream.Engine) error {
 		for _, tp := range g.want.partitions() {
 			if tp.Topic == trimmedTopic {
 				if err := g.trim(ctx, eng, tp); err != nil {
@@ -132,8 +132,8 @@ func makeGoldens(ctx context.Context, seed uint64) ([]*golden, error) {
 	return goldens, nil
 }
 
-// life opens the engine, writes, calls stop and closes the engine.
-func (g *goldenMaker) life(ctx context.Context, stop func(*stream.Engine) error) error {
+// runEngine opens the engine, writes, calls stop and closes the engine.
+func (g *goldenMaker) runEngine(ctx context.Context, stop func(*stream.Engine) error) error {
 	g.passed = make(chan struct{}, 100)
 	eng, err := openAtRate(g.disk, -1, stream.Events{
 		Compacted: func(stream.TopicPartition, int64, int64, int64, int64) { g.passed <- struct{}{} },
@@ -143,15 +143,15 @@ func (g *goldenMaker) life(ctx context.Context, stop func(*stream.Engine) error)
 	}
 	g.want.opened()
 	g.lives++
-	err = g.act(ctx, &engineLife{eng: eng, w: &g.want, names: map[string]stream.Producer{}})
+	err = g.act(ctx, &engineClient{eng: eng, w: &g.want, names: map[string]stream.Producer{}})
 	if err == nil {
 		err = stop(eng)
 	}
 	return errors.Join(err, eng.Close())
 }
 
-func (g *goldenMaker) act(ctx context.Context, e *engineLife) error {
-	// The last life has a topic and a name of its own: the store has them in its log only.
+func (g *goldenMaker) act(ctx context.Context, e *engineClient) error {
+	// The last run has a topic and a name of its own: the store has them in its log only.
 	for i, name := range []string{"orders", trimmedTopic, keyedTopic, "late", ledgerTopic} {
 		if _, there := g.want.Topics[name]; there || name == "late" && g.lives < 3 {
 			continue
@@ -163,8 +163,8 @@ func (g *goldenMaker) act(ctx context.Context, e *engineLife) error {
 		if err := e.eng.Admin().CreateTopic(ctx, name, c); err != nil {
 			return err
 		}
-		t := topicWant{Life: len(g.want.Topics) + 1, Partitions: n, Parts: newParts(n)}
-		t.follow(c.Config)
+		t := topicModel{Incarnation: len(g.want.Topics) + 1, Partitions: n, Parts: newParts(n)}
+		t.allowConfig(c.Config)
 		t.Compacts = name == ledgerTopic // as there, not every offset has a record
 		g.want.Topics[name] = t
 	}
@@ -197,7 +197,7 @@ func (g *goldenMaker) plain() []stream.TopicPartition {
 }
 
 // write sends a few records to a partition, of a named producer or in one batch.
-func (g *goldenMaker) write(ctx context.Context, e *engineLife, tp stream.TopicPartition) error {
+func (g *goldenMaker) write(ctx context.Context, e *engineClient, tp stream.TopicPartition) error {
 	name, n := "", between(g.r, 1, 5)
 	if chance(g.r, 0.4) {
 		names := producerNames
@@ -238,7 +238,7 @@ func (g *goldenMaker) write(ctx context.Context, e *engineLife, tp stream.TopicP
 	out, err := p.ProduceAll(ctx, rs, nil)
 	for i, o := range out {
 		if o.Err == nil {
-			o.Err = g.want.receipt(tp, base+int64(i), acks, o.Receipt)
+			o.Err = g.want.checkReceipt(tp, base+int64(i), acks, o.Receipt)
 		}
 		if o.Err != nil {
 			return o.Err
@@ -266,7 +266,7 @@ func (g *goldenMaker) compact(ctx context.Context, eng *stream.Engine) (cleaned,
 	config := map[string]string{
 		"segment.bytes": "2048", "index.interval.bytes": "256", "cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0",
 	}
-	t.follow(config)
+	t.allowConfig(config)
 	g.want.Topics[keyedTopic] = t
 	g.disk.OnOp(func(op vfs.Op) {
 		switch {
@@ -287,12 +287,12 @@ func (g *goldenMaker) compact(ctx context.Context, eng *stream.Engine) (cleaned,
 		return cleaned, swapped, nil
 	case <-ctx.Done():
 		return nil, nil, ctx.Err()
-	case <-time.After(hangs):
+	case <-time.After(mutationTimeout):
 		return nil, nil, errors.New("no pass of compaction has ended")
 	}
 }
 
-func (g *goldenMaker) commit(ctx context.Context, e *engineLife, tp stream.TopicPartition) (err error) {
+func (g *goldenMaker) commit(ctx context.Context, e *engineClient, tp stream.TopicPartition) (err error) {
 	c, err := e.eng.NewConsumer(ctx, stream.ConsumerConfig{Group: engineGroup, ManualCommit: true, MaxWait: -1})
 	if err != nil {
 		return err
@@ -312,7 +312,7 @@ func (g *goldenMaker) commit(ctx context.Context, e *engineLife, tp stream.Topic
 	return nil
 }
 
-// explore opens a copy and notes what is there, which has to be what was acknowledged.
+// explore opens a copy and notes what is there, which must be what was acknowledged.
 func (g *golden) explore(ctx context.Context, commits map[stream.TopicPartition][]int64) (err error) {
 	g.Parts = map[stream.TopicPartition]*goldenPart{}
 	if g.tree, g.content, err = readTree(g.disk, engineDir); err != nil {

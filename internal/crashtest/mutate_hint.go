@@ -13,7 +13,7 @@ import (
 	"github.com/runnelmq/runnel/log"
 )
 
-// A HintCampaign damages index files and producer snapshots of one log, one at a time. They are hints: the log has to
+// A HintCampaign damages index files and producer snapshots of one log, one at a time. They are hints: the log must
 // give the same answers as without the damage. (A14, B2, C3)
 type HintCampaign struct {
 	Seed      uint64
@@ -36,7 +36,7 @@ func (c HintCampaign) Run() (HintStats, error) {
 		r := random(seed, 50)
 		logs, err := makeLogs(r)
 		if err != nil {
-			return s, where("making the log", seed, err)
+			return s, failureAt("making the log", seed, err)
 		}
 		s.Logs += len(logs)
 		for i := 0; i < mutationsPerLog && s.Mutations < c.Mutations; i++ {
@@ -44,8 +44,8 @@ func (c HintCampaign) Run() (HintStats, error) {
 			im := *g
 			im.Mutation, im.Seed = drawMutation(r, g.tree, g.hints[r.IntN(len(g.hints))]), r.Uint64()
 			s.Mutations++
-			if err := contain(im.check); err != nil {
-				f := where(fmt.Sprintf("mutation %d: log that was closed %t, %v", i, !im.Marks.Dirty, im.Mutation), seed, err)
+			if err := catchPanic(im.check); err != nil {
+				f := failureAt(fmt.Sprintf("mutation %d: log that was closed %t, %v", i, !im.Marks.Dirty, im.Mutation), seed, err)
 				f.setImage(saveImage(c.Images, im.disk, imageFile{Hint: &im}))
 				return s, f
 			}
@@ -58,7 +58,7 @@ func (c HintCampaign) Run() (HintStats, error) {
 type hintImage struct {
 	Shape    shape
 	Marks    marks
-	Want     logWant
+	Want     logModel
 	Mutation mutation
 	Seed     uint64 // decides what is asked
 
@@ -67,7 +67,7 @@ type hintImage struct {
 	hints []treeFile // what may be damaged
 }
 
-// makeLogs makes a log of several segments, killed and closed in order.
+// makeLogs creates a log of several segments, killed and closed cleanly.
 func makeLogs(r *rand.Rand) ([]*hintImage, error) {
 	s := shape{SegmentBytes: int64(between(r, 1, 4)) << 10, IndexInterval: int64(between(r, 1, 4)) << 7}
 	disk := vfs.NewSim(r.Uint64())
@@ -75,7 +75,7 @@ func makeLogs(r *rand.Rand) ([]*hintImage, error) {
 		return nil, err
 	}
 	st := &store{}
-	var w logWant
+	var w logModel
 	l, err := log.Open(s.options(disk, st, st.now()))
 	if err != nil {
 		return nil, err
@@ -116,7 +116,7 @@ func makeLogs(r *rand.Rand) ([]*hintImage, error) {
 	}
 	var logs []*hintImage
 	add := func(disk *vfs.Sim) error {
-		im := &hintImage{Shape: s, Marks: st.now(), Want: w.image(), disk: disk}
+		im := &hintImage{Shape: s, Marks: st.now(), Want: w.clone(), disk: disk}
 		var err error
 		if im.tree, _, err = readTree(disk, s.options(disk, st, im.Marks).Dir); err != nil {
 			return err
@@ -150,7 +150,7 @@ func (im *hintImage) check() error {
 	}
 	r := random(im.Seed, 51)
 	st := &store{Durable: im.Marks}
-	w := im.Want.image()
+	w := im.Want.clone()
 	w.Written = w.end()
 	m := im.Marks
 	for range 2 {
@@ -175,7 +175,7 @@ func (im *hintImage) check() error {
 }
 
 // ask asks for offsets and times before and after the whole log has been read, and retries what producers have sent.
-func (im *hintImage) ask(l *log.Log, w *logWant, r *rand.Rand) error {
+func (im *hintImage) ask(l *log.Log, w *logModel, r *rand.Rand) error {
 	for range 2 {
 		for range 3 {
 			if err := errors.Join(w.probe(l, r.Int64N(w.Written)), w.probeTime(l, r), w.probeAborted(l, r)); err != nil {
@@ -193,7 +193,7 @@ func (im *hintImage) ask(l *log.Log, w *logWant, r *rand.Rand) error {
 }
 
 // probeTime looks for a time that a record has, or nearly. (A13)
-func (w *logWant) probeTime(l *log.Log, r *rand.Rand) error {
+func (w *logModel) probeTime(l *log.Log, r *rand.Rand) error {
 	times := w.times()
 	t := times[r.IntN(len(times))] + r.Int64N(3) - 1
 	want := int64(slices.IndexFunc(times, func(is int64) bool { return is >= t }))
@@ -211,7 +211,7 @@ func (w *logWant) probeTime(l *log.Log, r *rand.Rand) error {
 }
 
 // times returns the timestamps of all records by offset.
-func (w *logWant) times() (ts []int64) {
+func (w *logModel) times() (ts []int64) {
 	for _, b := range w.Sent {
 		it := b.Iter()
 		for r := (batch.Record{}); it.Next(&r); {

@@ -90,7 +90,7 @@ func ofMeta(kind string) bool { return strings.HasPrefix(kind, "meta") }
 // dirOf is the directory of a partition.
 func dirOf(tp stream.TopicPartition) string { return path.Join(engineDir, "topics", tp.String()) }
 
-// touches says whether damage to a path is damage to a partition's directory.
+// touches reports whether damage to a path is damage to a partition's directory.
 func touches(name, dir string) bool {
 	return name == dir || strings.HasPrefix(name, dir+"/") || strings.HasPrefix(dir, name+"/")
 }

@@ -15,9 +15,9 @@ const ledgerTopic = "ledger"
 
 var ledgerTP = stream.TopicPartition{Topic: ledgerTopic}
 
-// transact runs a few transactions in the ledger, two at a time, and ends them all, so that every directory holds
-// markers of which nobody is in doubt. The last record makes everything durable.
-func (g *goldenMaker) transact(ctx context.Context, e *engineLife) error {
+// transact runs a few transactions in the ledger, two at a time, and ends them all, so that no marker is in doubt in
+// any directory. The last record makes everything durable.
+func (g *goldenMaker) transact(ctx context.Context, e *engineClient) error {
 	p := g.want.part(ledgerTP)
 	var producers [2]stream.Producer
 	for i := range producers {
@@ -76,7 +76,7 @@ func (g *goldenMaker) transact(ctx context.Context, e *engineLife) error {
 	return e.send(ctx, ledgerTP, sentRecord{Key: []byte("2"), Value: []byte("outside of transactions")}, stream.AcksSynced)
 }
 
-// readLedger reads what a reader of committed records is shown of a partition, over all damage that it is told of.
+// readLedger reads what a reader of committed records is shown of a partition, over all damage that it is notified of.
 func (v *partView) readLedger(ctx context.Context, eng *stream.Engine, end int64) (offsets []int64, err error) {
 	c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{
 		Reset: stream.ResetNone, Isolation: stream.ReadCommitted, MaxWait: -1,
@@ -130,7 +130,7 @@ func (v *partView) askLedger(ctx context.Context, eng *stream.Engine, end int64)
 	return nil
 }
 
-// askDamagedLedger is ask for a ledger whose logs are damaged: its transactions may have been ended again, behind what
+// askDamagedLedger is ask for a ledger whose logs are damaged: its transactions may have been ended again, after what
 // is left.
 func (v *partView) askDamagedLedger(ctx context.Context, eng *stream.Engine, a *partAnswer) error {
 	a.Foreign = true // nothing else is asked
@@ -141,10 +141,10 @@ func (v *partView) askDamagedLedger(ctx context.Context, eng *stream.Engine, a *
 	}
 	a.End = ends[v.tp].Offset
 	if a.End != v.end() {
-		v.t.worse(outPrefix)
+		v.t.raiseOutcome(outPrefix)
 	}
 	if v.loose {
-		return nil // whose records they are now nobody knows
+		return nil // it is unknown which partition the records came from
 	}
 	return v.askLedger(ctx, eng, a.End)
 }

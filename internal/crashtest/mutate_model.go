@@ -15,7 +15,7 @@ import (
 type partView struct {
 	t    *mutationTrial
 	tp   stream.TopicPartition
-	want *partitionWant
+	want *partitionModel
 	part *goldenPart
 
 	hit   bool // the damage is in files that its records depend on
@@ -44,7 +44,7 @@ func (t *mutationTrial) view(tp stream.TopicPartition) *partView {
 	return v
 }
 
-// short says whether the last batch below the recovery point is damaged: then nothing shows that the log went on to
+// short reports whether the last batch below the recovery point is damaged: then nothing shows that the log went on to
 // there.
 func (v *partView) short() bool {
 	for _, b := range v.harm {
@@ -80,7 +80,7 @@ func (a partAnswer) String() string {
 // damaged is nil if err may come of the damage: it is explicit, and the damage is in this partition.
 func (v *partView) damaged(what string, err error) error {
 	if v.hit && errors.Is(err, stream.ErrCorrupt) {
-		v.t.worse(outError)
+		v.t.raiseOutcome(outError)
 		v.t.note(what + ": ErrCorrupt")
 		return nil
 	}
@@ -144,11 +144,11 @@ func (v *partView) askStart(ctx context.Context, eng *stream.Engine, a *partAnsw
 	return nil
 }
 
-// compacts says whether records may be missing, and others there that had been superseded.
+// compacts reports whether records may be missing, and others there that had been superseded.
 func (v *partView) compacts() bool { return v.t.Golden.Want.Topics[v.tp.Topic].Compacts }
 
-// holed says whether files have changed places with those of a compacted topic, or of one with markers, or were made of
-// them: then holes are anywhere.
+// holed reports whether files have changed places with those of a compacted topic, or of one with markers, or were made
+// of them: then holes are anywhere.
 func (v *partView) holed() bool {
 	m := v.t.Mutation
 	if m.Op != opSwap && m.Op != opCopy {
@@ -159,7 +159,7 @@ func (v *partView) holed() bool {
 	})
 }
 
-// due is the first record at or behind an offset that has to be there, the end if there is none.
+// due is the first record at or after an offset that must exist, the end if there is none.
 func (v *partView) due(at, end int64) int64 {
 	i, _ := slices.BinarySearch(v.part.Offsets, at)
 	if i == len(v.part.Offsets) {
@@ -168,7 +168,7 @@ func (v *partView) due(at, end int64) int64 {
 	return min(v.part.Offsets[i], end)
 }
 
-// askRecords reads the partition from its start to its end, over all damage that it is told of.
+// askRecords reads the partition from its start to its end, over all damage that it is notified of.
 func (v *partView) askRecords(ctx context.Context, eng *stream.Engine, a *partAnswer) (err error) {
 	c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{Reset: stream.ResetNone, MaxWait: -1})
 	if err != nil {
@@ -188,7 +188,7 @@ func (v *partView) askRecords(ctx context.Context, eng *stream.Engine, a *partAn
 			return nil
 		}
 		if a.Foreign && errors.Is(err, stream.ErrOffsetOutOfRange) {
-			return nil // the other's records go on behind this one's end
+			return nil // the other's records continue after this one's end
 		}
 		if err != nil {
 			s, err := v.hole(err, at, a.End)
@@ -215,8 +215,7 @@ func (v *partView) askRecords(ctx context.Context, eng *stream.Engine, a *partAn
 	return errors.New("F7: a thousand polls did not come to the end")
 }
 
-// hole reads out of an error which offsets are lost. They have to begin where reading stopped, and cover damage only.
-// (A8)
+// hole reads out of an error which offsets are lost. They must begin where reading stopped, and cover damage only. (A8)
 func (v *partView) hole(err error, at, end int64) (span, error) {
 	var where *stream.CorruptError
 	if !errors.As(err, &where) || !errors.Is(err, stream.ErrCorrupt) {
@@ -260,28 +259,28 @@ func (v *partView) matches(r *stream.Record, a *partAnswer) error {
 		o := v.t.Golden.Want.part(tp)
 		if tp != v.tp && r.Offset < int64(len(o.Sent)) && o.Sent[r.Offset].matches(r) == nil {
 			a.Foreign = true
-			v.t.worse(outForeign)
+			v.t.raiseOutcome(outSwapped)
 			return nil
 		}
 	}
 	return err
 }
 
-// checkEnd says whether the log may end where it does.
+// checkEnd reports whether the log may end where it does.
 func (v *partView) checkEnd(a *partAnswer) error {
 	if a.Foreign || a.End == v.end() {
 		return nil
 	}
 	if a.End > v.end() && v.holed() { // the other's batches may be empty
 		a.Foreign = true
-		v.t.worse(outForeign)
+		v.t.raiseOutcome(outSwapped)
 		return nil
 	}
 	if a.End > v.end() || !v.hit || v.t.Golden.Clean || a.End < v.part.RecoveryPoint {
 		return fmt.Errorf("A3: the log ends at %d, it ended at %d and its recovery point is %d",
 			a.End, v.end(), v.part.RecoveryPoint)
 	}
-	v.t.worse(outPrefix)
+	v.t.raiseOutcome(outPrefix)
 	if v.loose {
 		return nil
 	}
@@ -312,7 +311,7 @@ func (v *partView) checkTail(b goldenBatch) error {
 			return nil
 		}
 	}
-	return fmt.Errorf("A8: %d bytes behind offset %d were cut, and no event names a file that has them", len(tail), b.Base)
+	return fmt.Errorf("A8: %d bytes after offset %d were cut, and no event names a file that has them", len(tail), b.Base)
 }
 
 // askTime looks a time up. The answer is the first record that is there, or an earlier one. (A13, A14)

@@ -65,7 +65,7 @@ func (v *partView) askSequence(ctx context.Context, p stream.Producer, name stri
 	return last, nil
 }
 
-// shows says whether the log has a record of a named producer.
+// shows reports whether the log has a record of a named producer.
 func (v *partView) shows(name string, a *partAnswer) bool {
 	return slices.ContainsFunc(v.want.Sent[a.Start:a.End], func(s sentRecord) bool { return s.Name == name })
 }

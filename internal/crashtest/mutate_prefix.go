@@ -9,9 +9,9 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// lookAtPrefix is look for a metadata store that has lost its end without a word. What it still knows is what it once
-// knew; no record that can be read is wrong; and what it does not know any more is set aside and not deleted.
-func (t *mutationTrial) lookAtPrefix(ctx context.Context) (err error) {
+// inspectPrefix is inspect for a metadata store that silently lost its latest writes. Its state must be an earlier one,
+// no readable record may be wrong, and data that it no longer knows must be set aside, not deleted.
+func (t *mutationTrial) inspectPrefix(ctx context.Context) (err error) {
 	eng, err := t.open()
 	if err != nil {
 		return fmt.Errorf("F7: open: %w", err)

@@ -10,8 +10,13 @@ import (
 	"github.com/runnelmq/runnel/internal/testkit"
 )
 
-// F7, A3, A8, A14, C3: whatever is done to one file or name of a closed engine's directory, there is the same data, or
-// a part of it and an explicit error.
+// Any damage to one file or name in a closed engine's directory yields the same data, or part of it and an explicit
+// error. (F7, A3, A8, A14, C3)
+//
+// In particular: a lookup by time does not skip lost records silently; a missing segment is reported with its own range
+// only; a second Open gives the same error; a named producer's sequence follows a truncated log; a truncated .swap file
+// replaces nothing; a stray directory is left untouched; aborted records stay hidden when their marker or metadata is
+// lost; and a slow flush does not move the recovery point back.
 func TestMutations(t *testing.T) {
 	c := MutationCampaign{Seed: testkit.Seed(t), Mutations: *mutations, Images: *images}
 	begin := time.Now()
@@ -22,7 +27,8 @@ func TestMutations(t *testing.T) {
 	}
 }
 
-// A13, A14, C1, C3: whatever is done to an index or a snapshot, every answer of the log is the same.
+// Damage to an index or snapshot changes no answer of the log. This includes a snapshot under another snapshot's name.
+// (A13, A14, C1, C3)
 func TestHintMutations(t *testing.T) {
 	c := HintCampaign{Seed: testkit.Seed(t), Mutations: *hints, Images: *images}
 	begin := time.Now()
@@ -33,8 +39,8 @@ func TestHintMutations(t *testing.T) {
 	}
 }
 
-// A8, A3: every byte of a batch's header is told from what was written, or changes nothing that anybody reads: of a
-// batch below the recovery point, of one above it, and of one in a directory that was closed in order.
+// A change to any byte of a batch header is detected or invisible to readers: below the recovery point, above it, and
+// after a clean shutdown. (A8, A3)
 func TestEveryHeaderByte(t *testing.T) {
 	start := testkit.Seed(t)
 	goldens, err := makeGoldens(t.Context(), start)
@@ -53,7 +59,7 @@ func TestEveryHeaderByte(t *testing.T) {
 				m := mutation{Op: opFlipBit, Name: b.File, Off: b.Pos + at, Len: r.Int64N(8)}
 				if err := c.try(t.Context(), &s,
 					&mutationImage{Golden: g, Mutation: m, Seed: r.Uint64(), disk: g.disk}); err != nil {
-					t.Errorf("header byte %d: %v", at, where("header", start, err))
+					t.Errorf("header byte %d: %v", at, failureAt("header", start, err))
 				}
 			}
 		}
@@ -77,7 +83,7 @@ func TestMutationImageReplays(t *testing.T) {
 			}
 		}
 		if wrong {
-			w := g.Want.image()
+			w := g.Want.clone()
 			w.part(w.partitions()[0]).Sent = w.part(w.partitions()[0]).Sent[1:]
 			g.Want = w
 		}

@@ -21,9 +21,9 @@ type outcome string
 const (
 	outSame    outcome = "same"    // everything is as it was
 	outError   outcome = "error"   // an explicit error says what cannot be read
-	outPrefix  outcome = "prefix"  // a log above its recovery point was cut, as after a loss of power
-	outForeign outcome = "foreign" // files of two partitions changed places, and what one holds now was sent to the other
-	outMeta    outcome = "meta"    // the metadata store has lost its end without a word
+	outPrefix  outcome = "prefix"  // a log above its recovery point was cut, as after a power cut
+	outSwapped outcome = "foreign" // files of two partitions changed places, and what one holds now was sent to the other
+	outMeta    outcome = "meta"    // the metadata store has lost its end silently
 )
 
 // A mutationImage is a golden directory and damage that is done to it.
@@ -61,16 +61,16 @@ type tailCut struct {
 	file   string
 }
 
-// check damages the directory and holds what the engine makes of it against what it held before.
+// check damages the directory and compares what the engine returns with the original contents.
 func (im *mutationImage) check(ctx context.Context) (t *mutationTrial, err error) {
-	err = contain(func() error {
-		t, err = im.try(ctx, (*mutationTrial).look)
+	err = catchPanic(func() error {
+		t, err = im.try(ctx, (*mutationTrial).inspect)
 		return err
 	})
 	if err != nil && t != nil && t.mayForget() {
 		lost := err
-		err = contain(func() error {
-			t, err = im.try(ctx, (*mutationTrial).lookAtPrefix)
+		err = catchPanic(func() error {
+			t, err = im.try(ctx, (*mutationTrial).inspectPrefix)
 			return err
 		})
 		if err == nil {
@@ -107,9 +107,9 @@ func (t *mutationTrial) note(s string) {
 	}
 }
 
-// worse raises the outcome; an error outranks what is the same.
-func (t *mutationTrial) worse(o outcome) {
-	if t.out == outSame || o == outForeign || t.out == outError && o == outPrefix {
+// raiseOutcome raises the outcome; an error outranks what is the same.
+func (t *mutationTrial) raiseOutcome(o outcome) {
+	if t.out == outSame || o == outSwapped || t.out == outError && o == outPrefix {
 		t.out = o
 	}
 }
@@ -134,9 +134,9 @@ func (t *mutationTrial) open() (*stream.Engine, error) {
 	})
 }
 
-// look opens the engine twice. The first time it only reads, and no byte of a log may change; the second time has to
+// inspect opens the engine twice. The first time it only reads, and no byte of a log may change; the second time must
 // give the same answers, and then takes records. (F7)
-func (t *mutationTrial) look(ctx context.Context) error {
+func (t *mutationTrial) inspect(ctx context.Context) error {
 	first, err := t.visit(ctx, nil)
 	if err != nil {
 		return fmt.Errorf("%w (first open)", err)
@@ -165,7 +165,7 @@ func (t *mutationTrial) visit(ctx context.Context, before *answers) (_ *answers,
 		if !t.mayRefuse() || a.refused == "" || before != nil && before.refused == "" {
 			return nil, fmt.Errorf("F7: open: %w", err)
 		}
-		t.worse(outError)
+		t.raiseOutcome(outError)
 		t.note("open: " + a.refused)
 		return a, nil
 	}
@@ -210,13 +210,13 @@ func (t *mutationTrial) visit(ctx context.Context, before *answers) (_ *answers,
 	return a, nil
 }
 
-// mayForget says whether the metadata store may have lost its end without a word. Damage to the end of its log is to
-// the store what a torn tail is; and an older list of its tables under the name of the newest is a list of its tables.
+// mayForget reports whether the metadata store may have silently lost its latest writes. The store treats damage at the
+// end of its log as a torn tail, and accepts an older manifest under the name of the newest.
 func (t *mutationTrial) mayForget() bool {
 	return t.kind == kindWAL || t.kind == kindManifest && (t.Mutation.Op == opSwap || t.Mutation.Op == opCopy)
 }
 
-// mayRefuse says whether Open may fail: the damage is not in one partition.
+// mayRefuse reports whether Open may fail: the damage is not in one partition.
 func (t *mutationTrial) mayRefuse() bool {
 	return ofMeta(t.kind) && t.kind != kindLockFile || t.kind == kindRunnel
 }
@@ -235,7 +235,7 @@ func errorKind(err error) string {
 }
 
 // checkBytes compares the logs with what they were before the engine came: they are as they were, but for what was cut
-// off behind the end, which was zero or lies in the quarantine, and for what moved there, or aside, as a whole. (A8)
+// off after the end, which was zero or lies in the quarantine, and for what moved there, or aside, as a whole. (A8)
 func (t *mutationTrial) checkBytes() error {
 	_, now, err := readTree(t.disk, engineDir)
 	if err != nil {
@@ -270,7 +270,7 @@ func (t *mutationTrial) checkBytes() error {
 	return nil
 }
 
-// endsAgain says whether markers may have been appended to the logs of a directory: it has damaged segments of the
+// endsAgain reports whether markers may have been appended to the logs of a directory: it has damaged segments of the
 // ledger, its own or ones that have changed places with its own, in which transactions seem to be open.
 func (t *mutationTrial) endsAgain(dir string) bool {
 	return t.view(ledgerTP).hit && slices.ContainsFunc(t.Mutation.names(), func(name string) bool {
@@ -278,7 +278,7 @@ func (t *mutationTrial) endsAgain(dir string) bool {
 	})
 }
 
-// replaced says whether a segment is one that may go: a complete .swap file takes its place, or its name lies before
+// replaced reports whether a segment is one that may go: a complete .swap file takes its place, or its name lies before
 // the log start.
 func (g *golden) replaced(name string) bool {
 	for tp, p := range g.Parts {
@@ -301,7 +301,7 @@ func (g *golden) replaced(name string) bool {
 	return false
 }
 
-// quarantined says whether bytes lie in the quarantine; zeros at the end do not count.
+// quarantined reports whether bytes lie in the quarantine; zeros at the end do not count.
 func quarantined(now map[string][]byte, b []byte) bool {
 	b = bytes.TrimRight(b, "\x00")
 	for name, q := range now {

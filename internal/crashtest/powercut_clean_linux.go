@@ -82,7 +82,7 @@ func (id cutID) record(i int) *stream.Record {
 	return r
 }
 
-// cleanID reads a record and compares it with what it has to be.
+// cleanID reads a record and compares it with what it must be.
 func cleanID(r *stream.Record, i int) (id cutID, err error) {
 	if len(r.Headers) == 1 {
 		id, err = parseCutID(string(r.Headers[0].Value))
@@ -95,7 +95,7 @@ func cleanID(r *stream.Record, i int) (id cutID, err error) {
 	return id, nil
 }
 
-// openClean makes the topics that are not there, and says where their logs begin and end:
+// openClean creates the topics that are not there, and says where their logs begin and end:
 //
 //	done clean bounds START END...
 func (c *cutChild) openClean(ctx context.Context) error {
@@ -160,8 +160,8 @@ type cleanPart struct {
 	start    int64 // the greatest log start that was seen
 	trimming int64 // the greatest that was asked for by deleting records
 	durable  int64
-	end      int64           // behind the greatest offset that was heard of
-	most     int64           // the same, of lives before the last loss too
+	end      int64           // after the greatest offset that was reported
+	most     int64           // the same, of runs before the last loss too
 	known    map[int64]cutID // what was acknowledged, or seen by the last check
 }
 
@@ -173,8 +173,8 @@ func newCleanParts() []cleanPart {
 	return ps
 }
 
-// heardClean takes down what the child says of cleaning.
-func (w *cutWant) heardClean(text string) error {
+// onCleanLine records what the child says of cleaning.
+func (w *cutModel) onCleanLine(text string) error {
 	what, rest, _ := strings.Cut(text, " ")
 	switch what {
 	case "bounds":
@@ -229,7 +229,7 @@ func (w *cutWant) heardClean(text string) error {
 	return nil
 }
 
-// opened takes down where the log begins and ends when the engine has been opened.
+// opened records where the log begins and ends when the engine has been opened.
 func (p *cleanPart) opened(i int, start, end int64) error {
 	switch {
 	case end < p.durable:
@@ -253,7 +253,7 @@ func (p *cleanPart) opened(i int, start, end int64) error {
 
 // checkClean reads the partitions that are cleaned: what was acknowledged as durable is there, unless a later record of
 // its key, retention or a deletion has taken its place.
-func (w *cutWant) checkClean(ctx context.Context, eng *stream.Engine, c stream.Consumer) error {
+func (w *cutModel) checkClean(ctx context.Context, eng *stream.Engine, c stream.Consumer) error {
 	for i := range w.clean {
 		if err := w.checkCleanPart(ctx, eng, c, i); err != nil {
 			return fmt.Errorf("partition %v: %w", cutCleanTP(i), err)
@@ -262,7 +262,7 @@ func (w *cutWant) checkClean(ctx context.Context, eng *stream.Engine, c stream.C
 	return nil
 }
 
-func (w *cutWant) checkCleanPart(ctx context.Context, eng *stream.Engine, c stream.Consumer, i int) error {
+func (w *cutModel) checkCleanPart(ctx context.Context, eng *stream.Engine, c stream.Consumer, i int) error {
 	p, tp := &w.clean[i], cutCleanTP(i)
 	if _, err := eng.Admin().Topics(ctx, tp.Topic); errors.Is(err, stream.ErrUnknownTopic) && !w.made {
 		return nil // the child had not come so far

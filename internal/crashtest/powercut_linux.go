@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A CutKind says what a loss of power leaves of the journal. The values are those of the ioctl.
+// A CutKind says what a power cut leaves of the journal. The values are those of the ioctl.
 type CutKind uint32
 
 const (
@@ -25,8 +25,8 @@ const (
 // ioctlShutdown is EXT4_IOC_SHUTDOWN and XFS_IOC_GOINGDOWN, which are one number.
 const ioctlShutdown = 0x8004587d
 
-// Cut stops the file system where it stands, as a loss of power does: nothing that is not on the device gets there any
-// more, and whoever tries gets an error. Reboot makes it usable again.
+// Cut shuts the file system down like a power cut: nothing more reaches the device, and further writes fail. Reboot
+// makes it usable again.
 func (m *Mount) Cut(kind CutKind) error {
 	d, err := os.Open(m.Dir)
 	if err != nil {

@@ -22,10 +22,10 @@ type cutAck struct {
 type cutPart struct {
 	acked   map[int64]cutAck
 	start   int64 // where the log ended when the engine was opened
-	durable int64 // what is below it was promised to survive a loss of power
-	end     int64 // behind the greatest offset that was acknowledged
+	durable int64 // what is below it was promised to survive a power cut
+	end     int64 // after the greatest offset that was acknowledged
 	commit  int64 // the greatest offset that a commit has been acknowledged for
-	epoch   int32 // the greatest that was heard of
+	epoch   int32 // the greatest that was reported
 	must    int32 // the least that new records may have
 	used    bool  // something was acknowledged, and the engine has not begun to close since
 
@@ -35,8 +35,8 @@ type cutPart struct {
 	readEpoch int32
 }
 
-// A cutWant is what a directory has to hold.
-type cutWant struct {
+// A cutModel is what a directory must hold.
+type cutModel struct {
 	stats *LoopStats
 	made  bool // a child has been ready, so that the topics are there
 	parts [cutPartitions]cutPart
@@ -45,8 +45,8 @@ type cutWant struct {
 	clean  []cleanPart         // of cutCleaned
 }
 
-func newCutWant(stats *LoopStats) *cutWant {
-	w := &cutWant{stats: stats, topics: map[string]cutTopic{}, clean: newCleanParts()}
+func newCutModel(stats *LoopStats) *cutModel {
+	w := &cutModel{stats: stats, topics: map[string]cutTopic{}, clean: newCleanParts()}
 	for i := range w.parts {
 		w.parts[i].acked = map[int64]cutAck{}
 		w.parts[i].last = map[string]recordID{}
@@ -54,8 +54,8 @@ func newCutWant(stats *LoopStats) *cutWant {
 	return w
 }
 
-// heard takes down a line of the child.
-func (w *cutWant) heard(k childLine) error {
+// onLine records a line of the child.
+func (w *cutModel) onLine(k childLine) error {
 	switch k.kind {
 	case "ready":
 		w.made = true
@@ -90,13 +90,13 @@ func (w *cutWant) heard(k childLine) error {
 		p.commit = max(p.commit, k.offset)
 		p.durable = max(p.durable, k.offset) // E3
 	case "done":
-		return w.heardDone(k.text)
+		return w.onDoneLine(k.text)
 	}
 	return nil
 }
 
-// heardDone takes down what the child has done to the engine as a whole, or to a topic.
-func (w *cutWant) heardDone(text string) error {
+// onDoneLine records what the child has done to the engine as a whole, or to a topic.
+func (w *cutModel) onDoneLine(text string) error {
 	switch what, list, _ := strings.Cut(text, " "); what {
 	case "closing", "closed":
 		for i := range w.parts {
@@ -113,7 +113,7 @@ func (w *cutWant) heardDone(text string) error {
 		}
 		return nil
 	case "clean":
-		return w.heardClean(list)
+		return w.onCleanLine(list)
 	case "topics":
 		parts := map[string]int{}
 		for _, f := range strings.Fields(list) {
@@ -122,19 +122,19 @@ func (w *cutWant) heardDone(text string) error {
 		}
 		return w.found(parts)
 	}
-	return w.heardTopic(text)
+	return w.onTopicLine(text)
 }
 
-// relaxes says whether a line makes less certain what must be there. Such a line counts also when the power is failing.
+// relaxes reports whether a line makes less certain what must exist. Such a line counts also when the power is failing.
 func relaxes(k childLine) bool {
 	what, _, _ := strings.Cut(k.text, " ")
 	return k.kind == "done" && (what == "closing" || what == "making" || what == "deleting" ||
 		strings.HasPrefix(k.text, "clean trimming "))
 }
 
-// opened takes down where the log of a partition ends when the engine has been opened. What is left of it has survived
-// a loss of power, so another cannot take it.
-func (w *cutWant) opened(i int32, end int64) error {
+// opened records where the log of a partition ends when the engine has been opened. What is left of it has survived a
+// power cut, so another cannot take it.
+func (w *cutModel) opened(i int32, end int64) error {
 	p := &w.parts[i]
 	if end < p.durable {
 		return fmt.Errorf("A2: the log ends at %d, durable was %d", end, p.durable)
@@ -150,7 +150,7 @@ func (w *cutWant) opened(i int32, end int64) error {
 	return nil
 }
 
-// ack takes down that a new record is at an offset. Acknowledgements come in any order.
+// ack records that a new record is at an offset. Acknowledgements come in any order.
 func (p *cutPart) ack(offset int64, a cutAck, synced bool) error {
 	if old, again := p.acked[offset]; again || offset < p.start {
 		return fmt.Errorf("A5: it was given to %x in epoch %d, and now to %x in epoch %d; the log began to grow at %d",
@@ -169,8 +169,8 @@ func (p *cutPart) ack(offset int64, a cutAck, synced bool) error {
 	return nil
 }
 
-// cut takes down that the power has failed.
-func (w *cutWant) cut() {
+// onPowerCut records that the power has failed.
+func (w *cutModel) onPowerCut() {
 	for i := range w.parts {
 		p := &w.parts[i]
 		if p.used {
@@ -181,7 +181,7 @@ func (w *cutWant) cut() {
 }
 
 // check opens the directory and compares. Unless it is a full one, what earlier checks have seen is only counted.
-func (w *cutWant) check(dir string, r *rand.Rand, full bool) (err error) {
+func (w *cutModel) check(dir string, r *rand.Rand, full bool) (err error) {
 	ctx := context.Background()
 	w.stats.Checks++
 	var clamped atomic.Pointer[error]
@@ -236,7 +236,7 @@ func (w *cutWant) check(dir string, r *rand.Rand, full bool) (err error) {
 	return nil
 }
 
-func (w *cutWant) checkPart(ctx context.Context, eng *stream.Engine, c stream.Consumer, i int32, full bool) error {
+func (w *cutModel) checkPart(ctx context.Context, eng *stream.Engine, c stream.Consumer, i int32, full bool) error {
 	p, tp := &w.parts[i], cutTP(i)
 	ends, err := eng.Admin().EndOffsets(ctx, tp)
 	if err != nil {
@@ -317,7 +317,7 @@ func (p *cutPart) read(r *stream.Record, partition int32, at int64) error {
 	if err != nil {
 		return fmt.Errorf("C1: %w", err)
 	}
-	// A worker's records come whole and in order: the next of the same life, or the first of a later one.
+	// A worker's records come whole and in order: the next of the same run, or the first of a later one.
 	last := p.last[id.worker]
 	want := last.number + 1
 	if id.round > last.round {

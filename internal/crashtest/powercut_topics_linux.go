@@ -46,12 +46,12 @@ func cutIndex(topic string, partition int32) int32 {
 	panic("no such topic")
 }
 
-// cutPassing is how many topics come and go beside those that stay.
-const cutPassing = 3
+// cutTempTopics is how many topics come and go beside those that stay.
+const cutTempTopics = 3
 
-func cutPassingName(i int) string { return fmt.Sprintf("passing-%d", i) }
+func cutTempName(i int) string { return fmt.Sprintf("passing-%d", i) }
 
-// churn makes topics, puts one record into each, and deletes them. It tells of each step before and after:
+// churn creates topics, puts one record into each, and deletes them. It tells of each step before and after:
 //
 //	done topics NAME=PARTITIONS...     these are there; said once an engine is open
 //	done making NAME PARTITIONS MARK   a topic is about to be made, and a record with this value to be put into it
@@ -61,12 +61,12 @@ func cutPassingName(i int) string { return fmt.Sprintf("passing-%d", i) }
 //	done deleted NAME                  it is gone
 func (c *cutChild) churn(ctx context.Context, r *rand.Rand, count int) error {
 	for range 1 + count/20 {
-		name := cutPassingName(r.IntN(cutPassing))
+		name := cutTempName(r.IntN(cutTempTopics))
 		infos, err := c.eng.Admin().Topics(ctx)
 		if err != nil {
 			return fmt.Errorf("A10: topics: %w", err)
 		}
-		if passingTopics(infos)[name] > 0 {
+		if tempTopics(infos)[name] > 0 {
 			c.line("done deleting %s", name)
 			if err := c.eng.Admin().DeleteTopic(ctx, name); err != nil {
 				return fmt.Errorf("A10: delete: %w", err)
@@ -92,8 +92,8 @@ func (c *cutChild) churn(ctx context.Context, r *rand.Rand, count int) error {
 	return nil
 }
 
-// passingTopics returns how many partitions each topic has of those that come and go.
-func passingTopics(infos []stream.TopicInfo) map[string]int {
+// tempTopics returns how many partitions each topic has of those that come and go.
+func tempTopics(infos []stream.TopicInfo) map[string]int {
 	parts := map[string]int{}
 	for _, t := range infos {
 		if strings.HasPrefix(t.Name, "passing-") {
@@ -105,19 +105,20 @@ func passingTopics(infos []stream.TopicInfo) map[string]int {
 
 // A cutTopic is what is known of a topic that comes and goes.
 type cutTopic struct {
-	must  bool      // it is there
-	lives []cutLife // what may be there, as a whole; more than one if the power failed between its end and another beginning
+	must bool // it is there
+	// what may exist, as a whole; more than one if the power failed between its end and another beginning
+	lives []topicIncarnation
 }
 
-// A cutLife is a topic from when it is made until it is deleted.
-type cutLife struct {
+// A topicIncarnation is a topic from its creation to its deletion.
+type topicIncarnation struct {
 	parts  int
 	mark   string // the value of the only record that may be in it
 	filled bool   // which is synced
 }
 
-// heardTopic takes down what the child says of a topic.
-func (w *cutWant) heardTopic(text string) error {
+// onTopicLine records what the child says of a topic.
+func (w *cutModel) onTopicLine(text string) error {
 	what, name, _ := strings.Cut(text, " ")
 	name, _, _ = strings.Cut(name, " ")
 	t := w.topics[name]
@@ -127,7 +128,7 @@ func (w *cutWant) heardTopic(text string) error {
 	}
 	switch what {
 	case "making":
-		var l cutLife
+		var l topicIncarnation
 		if _, err := fmt.Sscanf(text, "making %s %d %s", &name, &l.parts, &l.mark); err != nil {
 			return fmt.Errorf("line %q: %w", text, err)
 		}
@@ -148,16 +149,16 @@ func (w *cutWant) heardTopic(text string) error {
 	return nil
 }
 
-// found holds what is there against what may and must be. (A10)
-func (w *cutWant) found(parts map[string]int) error {
-	for i := range cutPassing {
-		name := cutPassingName(i)
+// found compares the existing topics with those that may and must exist. (A10)
+func (w *cutModel) found(parts map[string]int) error {
+	for i := range cutTempTopics {
+		name := cutTempName(i)
 		t, n := w.topics[name], parts[name]
 		if n == 0 && t.must {
 			return fmt.Errorf("A10: topic %s is gone", name)
 		}
 		had := t.lives
-		t.must, t.lives = n > 0, lives(had, func(l cutLife) bool { return l.parts == n })
+		t.must, t.lives = n > 0, possibleIncarnations(had, func(l topicIncarnation) bool { return l.parts == n })
 		if t.must && len(t.lives) == 0 {
 			return fmt.Errorf("A10: topic %s is there with %d partitions, it may have been one of %+v", name, n, had)
 		}
@@ -166,8 +167,8 @@ func (w *cutWant) found(parts map[string]int) error {
 	return nil
 }
 
-// lives returns those that can be.
-func lives(ls []cutLife, can func(cutLife) bool) (left []cutLife) {
+// possibleIncarnations returns the incarnations that are possible.
+func possibleIncarnations(ls []topicIncarnation, can func(topicIncarnation) bool) (left []topicIncarnation) {
 	for _, l := range ls {
 		if can(l) {
 			left = append(left, l)
@@ -176,9 +177,9 @@ func lives(ls []cutLife, can func(cutLife) bool) (left []cutLife) {
 	return left
 }
 
-// checkTopics reads the topics that come and go: a record that was put in is there, and nothing of an earlier life is.
-func (w *cutWant) checkTopics(ctx context.Context, eng *stream.Engine, c stream.Consumer, infos []stream.TopicInfo) error {
-	parts := passingTopics(infos)
+// checkTopics reads the temporary topics. Each must hold its own record and none of an earlier incarnation.
+func (w *cutModel) checkTopics(ctx context.Context, eng *stream.Engine, c stream.Consumer, infos []stream.TopicInfo) error {
+	parts := tempTopics(infos)
 	if err := w.found(parts); err != nil {
 		return err
 	}
@@ -203,9 +204,9 @@ func (w *cutWant) checkTopics(ctx context.Context, eng *stream.Engine, c stream.
 			}
 			switch {
 			case len(rs) == 1:
-				t.lives = lives(had, func(l cutLife) bool { return l.mark == string(rs[0].Value) })
+				t.lives = possibleIncarnations(had, func(l topicIncarnation) bool { return l.mark == string(rs[0].Value) })
 			case i == 0:
-				t.lives = lives(had, func(l cutLife) bool { return !l.filled })
+				t.lives = possibleIncarnations(had, func(l topicIncarnation) bool { return !l.filled })
 			}
 			if len(t.lives) == 0 {
 				return fmt.Errorf("A2/A10: topic %s has %d records, it may have been one of %+v", name, len(rs), had)

@@ -21,8 +21,8 @@ type cutChild struct {
 	cleaned [3]int64 // records sent to each of cutCleaned
 }
 
-// cutLie begins the complaint about what was acknowledged as synced without a disk.
-const cutLie = "F4: "
+// falseAckPrefix starts the error for an acknowledgement as synced without a disk.
+const falseAckPrefix = "F4: "
 
 // PowerCutWorkload produces, consumes, cleans, and sometimes reopens the engine, until something fails. Once the disk
 // is gone, it checks that nothing is acknowledged as synced.
@@ -32,20 +32,20 @@ func PowerCutWorkload(base *child, r *rand.Rand) error {
 	for err == nil {
 		err = c.phase(r)
 	}
-	c.complain(err)
+	c.reportError(err)
 	if c.eng == nil {
 		return nil
 	}
 	<-c.dead
 	// Again and again, since the engine tries by itself to come back.
 	for err = nil; err == nil; time.Sleep(10 * time.Millisecond) {
-		err = c.afterlife(context.Background())
+		err = c.probeDeadDisk(context.Background())
 	}
 	return err
 }
 
-// afterlife tries what needs a disk when there is none, and returns an error if it works. (F4)
-func (c *cutChild) afterlife(ctx context.Context) error {
+// probeDeadDisk tries what needs a disk when there is none, and returns an error if it works. (F4)
+func (c *cutChild) probeDeadDisk(ctx context.Context) error {
 	p, err := c.eng.NewProducer(ctx, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()})
 	if err != nil {
 		return nil
@@ -53,7 +53,7 @@ func (c *cutChild) afterlife(ctx context.Context) error {
 	defer p.Close(ctx)
 	for i := range int32(cutPartitions) {
 		if rc, err := p.ProduceSync(ctx, c.recordFor(recordID{"dead", c.round, 1, i}, stream.AcksSynced)); err == nil {
-			return fmt.Errorf(cutLie+"without a disk a record got the receipt %+v", rc)
+			return fmt.Errorf(falseAckPrefix+"without a disk a record got the receipt %+v", rc)
 		}
 	}
 	co, err := c.eng.NewConsumer(ctx, stream.ConsumerConfig{Group: "dead", ManualCommit: true, MaxWait: -1})
@@ -66,7 +66,7 @@ func (c *cutChild) afterlife(ctx context.Context) error {
 		return nil
 	}
 	if err := co.CommitOffsets(ctx, stream.Offsets{tp: {Offset: 0, LeaderEpoch: -1}}); err == nil {
-		return errors.New(cutLie + "without a disk an offset was committed")
+		return errors.New(falseAckPrefix + "without a disk an offset was committed")
 	}
 	return nil
 }
@@ -123,7 +123,7 @@ func (c *cutChild) phase(r *rand.Rand) error {
 			return fmt.Errorf("A10: topics: %w", err)
 		}
 		line = "done topics"
-		for name, n := range passingTopics(infos) {
+		for name, n := range tempTopics(infos) {
 			line += fmt.Sprintf(" %s=%d", name, n)
 		}
 		c.line("%s", line)

@@ -16,10 +16,10 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// seen opens a directory read only and returns what it shows; not a byte in it changes, nor a time.
-func seen(t *testing.T, dir string) (v view) {
+// viewReadOnly opens a directory read only and returns what it shows; not a byte in it changes, nor a time.
+func viewReadOnly(t *testing.T, dir string) (v view) {
 	t.Helper()
-	before := everything(t, dir)
+	before := describeTree(t, dir)
 	var damage error
 	eng, err := stream.Open(dir, &stream.Options{ReadOnly: true, Events: stream.Events{
 		Corrupt: func(err *stream.CorruptError) { damage = err },
@@ -29,18 +29,18 @@ func seen(t *testing.T, dir string) (v view) {
 		return v
 	}
 	v, err = viewOf(t, eng)
-	if err := errors.Join(err, eng.Verify(atOnce(t), func(d *stream.CorruptError) {
+	if err := errors.Join(err, eng.Verify(hangContext(t), func(d *stream.CorruptError) {
 		t.Errorf("F5: %s: %v", dir, d)
 	})); err != nil {
 		t.Errorf("F5: %s: %v", dir, err)
 	}
-	if _, err := eng.NewProducer(atOnce(t), stream.ProducerConfig{}); !errors.Is(err, stream.ErrReadOnly) {
+	if _, err := eng.NewProducer(hangContext(t), stream.ProducerConfig{}); !errors.Is(err, stream.ErrReadOnly) {
 		t.Errorf("F5: a producer: %v", err)
 	}
 	if err := errors.Join(damage, eng.Close()); err != nil {
 		t.Errorf("F5: close %s: %v", dir, err)
 	}
-	if after := everything(t, dir); after != before {
+	if after := describeTree(t, dir); after != before {
 		t.Errorf("F5: %s has changed:\n%s\nbefore:\n%s", dir, after, before)
 	}
 	return v
@@ -59,9 +59,9 @@ func asOpened(t *testing.T, dir string, saw view) {
 	}
 }
 
-// F5: on a file system that is mounted read only, a directory shows what Open would find in it, however its engine has
-// ended: closed, killed, killed while compaction swaps files, or by a loss of power that tears its tail. So it does on
-// a disk that is full. Not a byte of it changes, nor a time.
+// On a read-only mount or a full disk, a directory shows what Open would recover: after Close, a kill, a kill during a
+// compaction's swap, or a power cut that tears the tail. No byte or file time changes. Verify accepts the indexes of
+// compacted segments after a power cut. (F5)
 func TestReadOnlyMount(t *testing.T) {
 	testkit.LongOnly(t, "mounts file systems")
 	m := NewMount(t, fastDir(), FileSystems()[0])
@@ -80,7 +80,7 @@ func TestReadOnlyMount(t *testing.T) {
 	}
 	saw := map[string]view{}
 	for _, how := range slices.Sorted(maps.Keys(dirs)) {
-		t.Run(how, func(t *testing.T) { saw[how] = seen(t, dirs[how]) })
+		t.Run(how, func(t *testing.T) { saw[how] = viewReadOnly(t, dirs[how]) })
 	}
 	if err := m.Remount(0); err != nil {
 		t.Fatal(err)
@@ -89,7 +89,7 @@ func TestReadOnlyMount(t *testing.T) {
 		filler := filepath.Join(m.Dir, "filler")
 		fillUp(t, filler)
 		for how, dir := range dirs {
-			if v := seen(t, dir); fmt.Sprint(v) != fmt.Sprint(saw[how]) {
+			if v := viewReadOnly(t, dir); fmt.Sprint(v) != fmt.Sprint(saw[how]) {
 				t.Errorf("F5: %s, on a full disk:\n%v\nbefore:\n%v", how, v, saw[how])
 			}
 		}
@@ -102,11 +102,12 @@ func TestReadOnlyMount(t *testing.T) {
 	}
 }
 
-// F5: a user who may not write sees a directory all the same.
+// A user without write permission can read a directory. Verify does not compare a .swap file with its source's indexes.
+// (F5)
 func TestReadOnlyUser(t *testing.T) {
 	testkit.LongOnly(t, "needs root")
 	if args := childArgs(); args != nil {
-		asNobody(t, args)
+		asUnprivileged(t, args)
 		return
 	}
 	if os.Geteuid() != 0 {
@@ -117,20 +118,20 @@ func TestReadOnlyUser(t *testing.T) {
 	if err := os.Chmod(home, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	alive(t, slices.Collect(maps.Values(dirs))...)
+	runInChild(t, slices.Collect(maps.Values(dirs))...)
 }
 
-// asNobody looks at directories as a user who owns nothing.
-func asNobody(t *testing.T, dirs []string) {
-	const nobody = 65534
-	if err := errors.Join(syscall.Setgid(nobody), syscall.Setuid(nobody)); err != nil {
+// asUnprivileged reads directories as an unprivileged user.
+func asUnprivileged(t *testing.T, dirs []string) {
+	const unprivileged = 65534
+	if err := errors.Join(syscall.Setgid(unprivileged), syscall.Setuid(unprivileged)); err != nil {
 		t.Fatal(err)
 	}
 	for _, dir := range dirs {
 		if err := os.WriteFile(filepath.Join(dir, "file"), nil, 0o644); !errors.Is(err, os.ErrPermission) {
 			t.Fatalf("a file in %s: %v", dir, err)
 		}
-		seen(t, dir)
+		viewReadOnly(t, dir)
 		if _, err := stream.Open(dir, nil); !errors.Is(err, os.ErrPermission) {
 			t.Errorf("F5: open %s for writing: %v", dir, err)
 		}
@@ -145,7 +146,7 @@ func cutForView(t *testing.T, m *Mount) string {
 	dir := filepath.Join(m.Dir, "power-cut")
 	eng := openAt(t, dir, stream.Options{MinFree: -1, SyncInterval: 10 * hang})
 	fillForViews(t, eng)
-	ctx := atOnce(t)
+	ctx := hangContext(t)
 	p, err := eng.NewProducer(ctx, stream.ProducerConfig{Acks: stream.AcksWritten, Partitioner: stream.ManualPartitioner()})
 	if err != nil {
 		t.Fatal(err)
@@ -172,7 +173,7 @@ func cutForView(t *testing.T, m *Mount) string {
 	return dir
 }
 
-// tearTails puts half a batch behind the end of the last segment of each partition, where space is reserved.
+// tearTails puts half a batch after the end of the last segment of each partition, where space is reserved.
 func tearTails(t *testing.T, dir string) {
 	t.Helper()
 	for _, tp := range viewTPs() {

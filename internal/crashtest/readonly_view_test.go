@@ -62,10 +62,10 @@ func viewRecord(tp stream.TopicPartition, offset int64) *stream.Record {
 	}
 }
 
-// fillForViews makes topics and everything in them; what it has made is durable. Nothing is compacted yet.
+// fillForViews creates topics and everything in them; what it has made is durable. Nothing is compacted yet.
 func fillForViews(t *testing.T, eng *stream.Engine) {
 	t.Helper()
-	ctx := atOnce(t)
+	ctx := hangContext(t)
 	for name, partitions := range map[string]int{viewKept: 2, viewMoved: 1, viewCompacted: 1, viewEmpty: 3, "gone": 1} {
 		createTopic(t, eng, name, stream.TopicConfig{Partitions: partitions, SegmentBytes: 2 << 10})
 	}
@@ -97,7 +97,7 @@ func fillForViews(t *testing.T, eng *stream.Engine) {
 // them are.
 func sendView(t *testing.T, eng *stream.Engine, tp stream.TopicPartition, from, to int64) {
 	t.Helper()
-	ctx := atOnce(t)
+	ctx := hangContext(t)
 	p, err := eng.NewProducer(ctx, stream.ProducerConfig{Acks: stream.AcksWritten, Partitioner: stream.ManualPartitioner()})
 	if err != nil {
 		t.Fatal(err)
@@ -119,7 +119,7 @@ func sendView(t *testing.T, eng *stream.Engine, tp stream.TopicPartition, from, 
 // compactForViews compacts viewCompacted, once.
 func compactForViews(t *testing.T, eng *stream.Engine, compacted chan struct{}) {
 	t.Helper()
-	ctx := atOnce(t)
+	ctx := hangContext(t)
 	if err := eng.Admin().AlterTopic(ctx, viewCompacted, map[string]string{
 		"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0",
 	}); err != nil {
@@ -135,26 +135,26 @@ func compactForViews(t *testing.T, eng *stream.Engine, compacted chan struct{}) 
 	}
 }
 
-// A told file system tells of every renaming and removal before it happens.
-type told struct {
+// A notifyFS reports every rename and removal before it happens.
+type notifyFS struct {
 	vfs.FS
 	before func(op, name string)
 }
 
-func (f told) Rename(oldname, newname string) error {
+func (f notifyFS) Rename(oldname, newname string) error {
 	f.before("rename", oldname)
 	return f.FS.Rename(oldname, newname)
 }
 
-func (f told) Remove(name string) error {
+func (f notifyFS) Remove(name string) error {
 	f.before("remove", name)
 	return f.FS.Remove(name)
 }
 
-// viewDirs makes directories below home as engines leave them, by how they have ended: "closed"; "killed"; and killed
-// while compaction swaps files: "written" with a .cleaned file, "swapping" with a .swap file beside its sources,
-// "swapped" with the sources gone, "short" like "swapping" with a .swap file that somebody has cut at the end of its
-// first batch. more puts more into all of them.
+// viewDirs creates directories under home, named after how their engine ended: "closed", "killed", or killed during a
+// compaction's swap. Of those, "written" has a .cleaned file, "swapping" has a .swap file and its sources, "swapped"
+// has lost the sources, and "short" is "swapping" with the .swap file truncated after its first batch. more adds data
+// to all of them.
 func viewDirs(t *testing.T, home string, more ...func(*testing.T, *stream.Engine)) map[string]string {
 	t.Helper()
 	live := filepath.Join(home, "closed")
@@ -188,7 +188,7 @@ func viewDirs(t *testing.T, home string, more ...func(*testing.T, *stream.Engine
 	defer ground.Close()
 	compacted := make(chan struct{}, 1000)
 	eng := openAt(t, live, stream.Options{
-		FS: told{ground, compacting}, MinFree: -1, CleanInterval: time.Millisecond, CleanRate: -1,
+		FS: notifyFS{ground, compacting}, MinFree: -1, CleanInterval: time.Millisecond, CleanRate: -1,
 		Events: stream.Events{Compacted: func(stream.TopicPartition, int64, int64, int64, int64) { compacted <- struct{}{} }},
 	})
 	fillForViews(t, eng)
@@ -224,7 +224,7 @@ func viewDirs(t *testing.T, home string, more ...func(*testing.T, *stream.Engine
 // viewOf reads everything, with owned and with borrowed records, and checks all that holds of every such directory.
 func viewOf(t *testing.T, eng *stream.Engine) (v view, err error) {
 	t.Helper()
-	ctx := atOnce(t)
+	ctx := hangContext(t)
 	tps := append(viewTPs(), part(viewEmpty, 0), part(viewEmpty, 2))
 	if v.starts, err = eng.Admin().StartOffsets(ctx, tps...); err != nil {
 		return v, err
@@ -279,7 +279,7 @@ func viewOf(t *testing.T, eng *stream.Engine) (v view, err error) {
 	return v, errors.Join(err, c.Close(ctx))
 }
 
-// check holds the offsets that were read against what must be there.
+// check compares the offsets that were read with those that must exist.
 func (v view) check(ends stream.Offsets) error {
 	for _, tp := range viewTPs() {
 		got, start, end := v.offsets[tp], v.starts[tp].Offset, ends[tp].Offset
@@ -315,8 +315,8 @@ func (v view) check(ends stream.Offsets) error {
 	return nil
 }
 
-// everything describes each file and directory below dir: name, mode, size, time of last change and content.
-func everything(t *testing.T, dir string) string {
+// describeTree describes each file and directory below dir: name, mode, size, time of last change and content.
+func describeTree(t *testing.T, dir string) string {
 	t.Helper()
 	var b strings.Builder
 	err := filepath.WalkDir(dir, func(name string, d fs.DirEntry, err error) error {

@@ -20,7 +20,7 @@ import (
 var besideFor = flag.Duration("beside", 3*time.Second, "how long engines that are read only look at a writer; NIGHT: 10m")
 
 // besideTopics are what the writer keeps changing: rolled all the time, and expired, compacted, cut by DeleteRecords,
-// or deleted and made again.
+// or deleted and recreated.
 var besideTopics = map[string]stream.TopicConfig{
 	"kept": {Partitions: 2, SegmentBytes: 2 << 10},
 	"aged": {Partitions: 2, SegmentBytes: 2 << 10, RetentionBytes: 6 << 10},
@@ -31,15 +31,15 @@ var besideTopics = map[string]stream.TopicConfig{
 	"passing": {Partitions: 2, SegmentBytes: 2 << 10},
 }
 
-// F5, B1: engines that are read only beside a writer that rolls, expires, compacts, deletes records and topics and
-// makes topics again: owned and borrowed records are always what was written at their offsets, in order, and of one
-// life of their topic. What is gone is ErrOffsetOutOfRange or ErrUnknownTopic; nothing is called damage, and nobody
-// dies.
+// Read-only engines work next to a writer that rolls, expires, compacts, deletes records, and deletes and recreates
+// topics. Owned and borrowed records match their offsets, come in order, and belong to one incarnation of their topic.
+// Missing data is ErrOffsetOutOfRange or ErrUnknownTopic. A file that is renamed, removed or swapped, even for one of
+// the same size, causes no storage error, no report of corruption and no crash. (F5, B1)
 func TestReadOnlyBesideAWriter(t *testing.T) {
 	testkit.LongOnly(t, "needs a quiet machine")
 	args := childArgs()
 	if args == nil {
-		alive(t, fastTempDir(t), besideFor.String())
+		runInChild(t, fastTempDir(t), besideFor.String())
 		return
 	}
 	d, err := time.ParseDuration(args[1])
@@ -49,7 +49,7 @@ func TestReadOnlyBesideAWriter(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), d)
 	defer cancel()
 	eng := openAt(t, args[0], stream.Options{MinFree: -1, CleanInterval: 5 * time.Millisecond, CleanRate: -1})
-	b := &beside{t: t, dir: args[0], eng: eng}
+	b := &sharedDir{t: t, dir: args[0], eng: eng}
 	for name, c := range besideTopics {
 		createTopic(t, eng, name, c)
 		if err := b.first(ctx, name); err != nil {
@@ -66,33 +66,33 @@ func TestReadOnlyBesideAWriter(t *testing.T) {
 		}
 	}
 	for i := range 4 {
-		readers.Go(func() { b.look(ctx, random(start, uint64(i)), i%2 == 1) })
+		readers.Go(func() { b.readRepeatedly(ctx, random(start, uint64(i)), i%2 == 1) })
 	}
 	readers.Wait()
 	writers.Wait()
-	t.Logf("%d records written, %d read in %d lives of engines; ends: %v",
+	t.Logf("%d records written, %d read in %d runs of engines; ends: %v",
 		b.written.Load(), b.read.Load(), b.lives.Load(), b.ends())
 	if err := eng.Close(); err != nil {
 		t.Error(err)
 	}
 	if b.read.Load() == 0 || b.lives.Load() < 5 {
-		t.Error("nobody has looked")
+		t.Error("no reader has run")
 	}
 }
 
-// beside is a writer and those who look at its directory.
-type beside struct {
+// sharedDir is a writer and the read-only engines on its directory.
+type sharedDir struct {
 	t                    *testing.T
 	dir                  string
 	eng                  *stream.Engine
 	written, read, lives atomic.Int64
 	mu                   struct {
 		sync.Mutex
-		ends map[string]int // how often reading has ended how
+		ends map[string]int // counts of the ways in which reading ended
 	}
 }
 
-func (b *beside) ended(how string) {
+func (b *sharedDir) ended(how string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.mu.ends == nil {
@@ -101,21 +101,21 @@ func (b *beside) ended(how string) {
 	b.mu.ends[how]++
 }
 
-func (b *beside) ends() map[string]int {
+func (b *sharedDir) ends() map[string]int {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.mu.ends
 }
 
-// besideValue names the life of its topic and its offset.
+// besideValue encodes the topic's incarnation and the offset.
 func besideValue(tp stream.TopicPartition, life, offset int64) []byte {
 	return fmt.Appendf(nil, "%v/%d/%d/%s", tp, life, offset, strings.Repeat("y", 100))
 }
 
 func besideKey(offset int64) []byte { return strconv.AppendInt(nil, offset%7, 10) }
 
-// besideLife reads a record's value and reports the life of its topic.
-func besideLife(r *stream.Record) (life int64, err error) {
+// besideIncarnation returns the topic's incarnation from a record's value.
+func besideIncarnation(r *stream.Record) (life int64, err error) {
 	tp := part(r.Topic, r.Partition)
 	if f := strings.Split(string(r.Value), "/"); len(f) == 4 {
 		life, err = strconv.ParseInt(f[1], 10, 64)
@@ -128,7 +128,7 @@ func besideLife(r *stream.Record) (life int64, err error) {
 }
 
 // first appends the first records, so that there is something to look at.
-func (b *beside) first(ctx context.Context, topic string) error {
+func (b *sharedDir) first(ctx context.Context, topic string) error {
 	p, err := b.eng.NewProducer(ctx, stream.ProducerConfig{Acks: stream.AcksWritten, Partitioner: stream.ManualPartitioner()})
 	if err != nil {
 		return err
@@ -144,8 +144,8 @@ func (b *beside) first(ctx context.Context, topic string) error {
 	return p.Close(ctx)
 }
 
-// write appends to a partition, and does to its topic what is to be done to it. Offset and life are counted here.
-func (b *beside) write(ctx context.Context, topic string, partition int32) {
+// write appends to a partition and changes its topic. It counts offsets and incarnations.
+func (b *sharedDir) write(ctx context.Context, topic string, partition int32) {
 	p, err := b.eng.NewProducer(ctx, stream.ProducerConfig{Acks: stream.AcksWritten, Partitioner: stream.ManualPartitioner()})
 	if err != nil {
 		b.t.Error(err)
@@ -188,8 +188,8 @@ func (b *beside) write(ctx context.Context, topic string, partition int32) {
 	}
 }
 
-// look opens an engine that is read only again and again, and reads for a while.
-func (b *beside) look(ctx context.Context, r *rand.Rand, borrow bool) {
+// readRepeatedly opens an engine that is read only again and again, and reads for a while.
+func (b *sharedDir) readRepeatedly(ctx context.Context, r *rand.Rand, borrow bool) {
 	for ctx.Err() == nil {
 		eng, err := stream.Open(b.dir, &stream.Options{ReadOnly: true, Events: stream.Events{
 			Corrupt: func(err *stream.CorruptError) { b.t.Errorf("F5: damage: %v", err) },
@@ -214,7 +214,7 @@ func (b *beside) look(ctx context.Context, r *rand.Rand, borrow bool) {
 }
 
 // readFor reads all partitions from their starts, until ctx ends.
-func (b *beside) readFor(ctx context.Context, eng *stream.Engine, borrow bool) {
+func (b *sharedDir) readFor(ctx context.Context, eng *stream.Engine, borrow bool) {
 	c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{Borrow: borrow, Reset: stream.ResetNone, MaxWait: time.Millisecond})
 	if err != nil {
 		b.t.Errorf("F5: consumer: %v", err)
@@ -225,7 +225,7 @@ func (b *beside) readFor(ctx context.Context, eng *stream.Engine, borrow bool) {
 	var tps []stream.TopicPartition
 	for name, config := range besideTopics {
 		for i := range int32(config.Partitions) {
-			if tp := part(name, i); c.Assign(tp) == nil { // a partition that nobody has written to is not known
+			if tp := part(name, i); c.Assign(tp) == nil { // a partition that was never written to is unknown
 				tps = append(tps, tp)
 			}
 		}
@@ -264,12 +264,12 @@ func (b *beside) readFor(ctx context.Context, eng *stream.Engine, borrow bool) {
 		for i := range rs {
 			r := &rs[i]
 			tp := part(r.Topic, r.Partition)
-			life, err := besideLife(r)
+			life, err := besideIncarnation(r)
 			if err == nil && r.Offset < next[tp] {
 				err = fmt.Errorf("A5: %v: offset %d follows %d", tp, r.Offset, next[tp]-1)
 			}
 			if was, ok := lives[tp]; err == nil && ok && was != life {
-				err = fmt.Errorf("%v: offset %d is of life %d of the topic, the one before of %d", tp, r.Offset, life, was)
+				err = fmt.Errorf("%v: offset %d is of incarnation %d of the topic, the one before of %d", tp, r.Offset, life, was)
 			}
 			if err != nil {
 				b.t.Errorf("F5: borrow %t: %v", borrow, err)

@@ -26,8 +26,8 @@ var (
 		"of the stops inside a third recovery one in this many is tried; 1: all of them")
 )
 
-// A recoveryKind says what the stop of the script leaves, and what the stops inside recoveries do. As for take: the
-// share that a loss of power keeps; above 1 the process ends.
+// A recoveryKind says what survives the script's crash and the crashes during recovery. The values are keep of
+// newImage.
 type recoveryKind struct{ first, later float64 }
 
 var recoveryKinds = []recoveryKind{{0, 0}, {0.5, 0.5}, {1, 1}, {2, 2}, {2, 0}, {2, 0.5}}
@@ -35,7 +35,7 @@ var recoveryKinds = []recoveryKind{{0, 0}, {0.5, 0.5}, {1, 1}, {2, 2}, {2, 0}, {
 // exact reports whether nothing can get lost between the first stop and the last recovery.
 func (k recoveryKind) exact() bool { return k.first <= 1 || k.later > 1 }
 
-// A recoveryImage is a disk after a stop with the logs of one or two partitions on it.
+// A recoveryImage is a disk after a crash with the logs of one or two partitions on it.
 type recoveryImage struct {
 	disk  *vfs.Sim
 	logs  []recoveryLog
@@ -45,7 +45,7 @@ type recoveryImage struct {
 // A recoveryLog is what is known of one of them.
 type recoveryLog struct {
 	Marks marks
-	Want  logWant
+	Want  logModel
 }
 
 // after returns the image of disk after one more stop. The marks stay: recovery does not touch them.
@@ -76,9 +76,8 @@ type recoveryRun struct {
 	recoveries *int
 }
 
-// A7: recovery is idempotent and itself crash-safe. It is stopped after every operation, and again after every
-// operation of the recovery from that, and from some of those again: every one of these recoveries gives what an
-// undisturbed one would have given.
+// Recovery is idempotent and crash-safe. It is interrupted after every operation, and so is the next recovery, and
+// sometimes the third. Each must give the result of an undisturbed recovery, including the quarantined files. (A7)
 func TestRecoveryIsIdempotent(t *testing.T) {
 	start := testkit.Seed(t)
 	begin := time.Now()
@@ -115,7 +114,7 @@ func (x *recoveryRun) try(im *recoveryImage) error {
 	return x.explore(im, 1)
 }
 
-// explore recovers from an image, compares the result, and goes on from images taken while it does.
+// explore recovers from an image, compares the result, and continues from images taken while it does.
 func (x *recoveryRun) explore(im *recoveryImage, depth int) error {
 	var inner []*recoveryImage
 	n := 0
@@ -130,7 +129,7 @@ func (x *recoveryRun) explore(im *recoveryImage, depth int) error {
 		err = x.compare(got)
 	}
 	if err == nil && chance(x.r, 0.1) {
-		err = x.live(im, got)
+		err = x.refillAndCut(im, got)
 	}
 	if err != nil {
 		return fmt.Errorf("%s; recovery %d: %w", im.place, depth, err)
@@ -143,8 +142,8 @@ func (x *recoveryRun) explore(im *recoveryImage, depth int) error {
 	return nil
 }
 
-// options are those of one of the logs for recovery number n of an image: each of them is another life, with an epoch
-// of its own.
+// options are those of one of the logs for recovery number n of an image: each of them is another run, with an epoch of
+// its own.
 func (x *recoveryRun) options(im *recoveryImage, i int) (log.Options, *store) {
 	m := im.logs[i].Marks
 	m.Dirty = true
@@ -158,7 +157,7 @@ func (x *recoveryRun) recover(im *recoveryImage, reached func(op string)) (got r
 	*x.recoveries++
 	im.disk.OnOp(func(op vfs.Op) { reached(op.String()) })
 	defer im.disk.OnOp(nil)
-	err = contain(func() error {
+	err = catchPanic(func() error {
 		for i := range im.logs {
 			n, err := x.open(im, i)
 			if err != nil {
@@ -181,7 +180,7 @@ func (x *recoveryRun) open(im *recoveryImage, i int) (batches int, err error) {
 		return 0, fmt.Errorf("A7: open: %w", err)
 	}
 	defer l.Abandon()
-	w := im.logs[i].Want.image()
+	w := im.logs[i].Want.clone()
 	lower := w.Synced
 	switch {
 	case x.damaged:
@@ -197,7 +196,7 @@ func (x *recoveryRun) open(im *recoveryImage, i int) (batches int, err error) {
 	if err := l.WaitDurable(context.Background(), l.EndOffset()); err != nil {
 		return n, fmt.Errorf("A7: sync of what was recovered: %w", err)
 	}
-	w = w.cut(n)
+	w = w.truncated(n)
 	return n, w.checkProducers(l, producerIDs)
 }
 
@@ -278,9 +277,9 @@ func contents(disk *vfs.Sim, name string) ([]byte, error) {
 	return b, cmp.Or(err, f.Close())
 }
 
-// live fills the space of what was lost with batches of the same sizes, after which the power goes: nothing that
-// recovery has cut away comes back. (A6)
-func (x *recoveryRun) live(im *recoveryImage, got recovered) error {
+// refillAndCut fills the space of what was lost with batches of the same sizes, after which the power is cut: nothing
+// that recovery has cut away comes back. (A6)
+func (x *recoveryRun) refillAndCut(im *recoveryImage, got recovered) error {
 	noise := func(n int) []byte { return fill(x.r, n) }
 	for i := range im.logs {
 		o, st := x.options(im, i)
@@ -288,12 +287,12 @@ func (x *recoveryRun) live(im *recoveryImage, got recovered) error {
 		if err != nil {
 			return fmt.Errorf("A7: open again: %w", err)
 		}
-		w := im.logs[i].Want.cut(got.batches[i])
+		w := im.logs[i].Want.truncated(got.batches[i])
 		err = func() error {
 			defer l.Abandon()
 			for _, b := range im.logs[i].Want.Sent[got.batches[i]:] {
 				var t batch.Batch
-				if t, err = twin(b, noise); err != nil {
+				if t, err = sameSizeBatch(b, noise); err != nil {
 					return err
 				}
 				if err := appendTo(l, &w, t, o.Epoch); err != nil {
@@ -327,11 +326,11 @@ func (x *recoveryRun) live(im *recoveryImage, got recovered) error {
 type recoveryStop struct {
 	disk   *vfs.Sim // as it was, with what was pending
 	stores []*store
-	wants  []logWant
+	wants  []logModel
 	place  string
 }
 
-// image is what a stop at that moment leaves.
+// image is what a crash at that moment leaves.
 func (s *recoveryStop) image(r *rand.Rand, keep float64) *recoveryImage {
 	im := (&recoveryImage{}).after(s.disk, keep, r.Uint64(), s.place)
 	for i, st := range s.stores {
@@ -350,7 +349,7 @@ func zeros(disk *vfs.Sim, name string, off int64, n int) error {
 	return cmp.Or(err, f.Sync(), f.Close())
 }
 
-// A recoveryScript is a small history of one or two logs that ends in a stop from which recovery has something to do.
+// A recoveryScript is a small history of one or two logs that ends in a crash from which recovery has something to do.
 type recoveryScript struct {
 	name string
 	logs int
@@ -368,10 +367,10 @@ func (c recoveryScript) stops(seed uint64) (*scripted, error) {
 	for range c.logs {
 		s.logs = append(s.logs, nil)
 		s.stores = append(s.stores, &store{})
-		s.wants = append(s.wants, logWant{})
+		s.wants = append(s.wants, logModel{})
 		s.epochs = append(s.epochs, 0)
 	}
-	err := contain(func() error { return c.play(s) })
+	err := catchPanic(func() error { return c.play(s) })
 	for _, l := range s.logs {
 		if l != nil {
 			l.Abandon()
@@ -390,7 +389,7 @@ type scripted struct {
 	shape   shape
 	logs    []*log.Log
 	stores  []*store
-	wants   []logWant
+	wants   []logModel
 	epochs  []int32
 	stops   []recoveryStop
 	damaged bool
@@ -400,7 +399,7 @@ func (s *scripted) stop(place string) {
 	p := recoveryStop{disk: s.disk.Crash(), place: place}
 	for i, st := range s.stores {
 		p.stores = append(p.stores, &store{Durable: st.Durable, Pending: st.Pending[:len(st.Pending):len(st.Pending)]})
-		p.wants = append(p.wants, s.wants[i].image())
+		p.wants = append(p.wants, s.wants[i].clone())
 	}
 	s.stops = append(s.stops, p)
 }
@@ -414,7 +413,7 @@ func (s *scripted) watch(play func() error) error {
 	}
 	s.disk.OnOp(func(op vfs.Op) { reached(op.String()) })
 	for i, st := range s.stores {
-		st.reached, st.claimed = reached, s.wants[i].claim
+		st.reached, st.claimed = reached, s.wants[i].markDurable
 	}
 	err := play()
 	s.disk.OnOp(nil)
@@ -424,7 +423,7 @@ func (s *scripted) watch(play func() error) error {
 	return err
 }
 
-// open opens log i in a new life.
+// open opens log i in a new run.
 func (s *scripted) open(i int) (err error) {
 	m := s.stores[i].now()
 	m.Epoch++
@@ -433,8 +432,8 @@ func (s *scripted) open(i int) (err error) {
 		return err
 	}
 	n, err := s.wants[i].verify(s.logs[i], s.wants[i].Synced, s.wants[i].end())
-	s.wants[i] = s.wants[i].cut(n)
-	s.wants[i].claim(s.logs[i].DurableEnd())
+	s.wants[i] = s.wants[i].truncated(n)
+	s.wants[i].markDurable(s.logs[i].DurableEnd())
 	return err
 }
 
@@ -444,7 +443,7 @@ func (s *scripted) append(i, n, size int) error {
 		if err := appendTo(s.logs[i], &s.wants[i], s.wants[i].next(s.r, size), s.epochs[i]); err != nil {
 			return err
 		}
-		s.wants[i].claim(s.logs[i].DurableEnd())
+		s.wants[i].markDurable(s.logs[i].DurableEnd())
 	}
 	return nil
 }
@@ -479,7 +478,7 @@ func (s *scripted) compact(i int) error {
 func (s *scripted) wait(i int) error {
 	err := s.logs[i].WaitDurable(context.Background(), s.wants[i].Written)
 	if err == nil {
-		s.wants[i].claim(s.wants[i].Written)
+		s.wants[i].markDurable(s.wants[i].Written)
 	}
 	return err
 }
@@ -489,27 +488,26 @@ func (s *scripted) flush(i int) error {
 	upto := s.wants[i].Written
 	err := s.logs[i].Flush(context.Background())
 	if err == nil {
-		s.wants[i].claim(upto)
+		s.wants[i].markDurable(upto)
 	}
 	return err
 }
 
-// abandon is the end of a process that takes nothing with it but the log's memory.
+// abandon simulates a kill, which loses only the log's memory.
 func (s *scripted) abandon(i int) {
 	s.logs[i].Abandon()
 	s.logs[i] = nil
 }
 
-// close closes a log in order. The marks stay dirty: the stop comes before the clean mark.
+// close closes a log cleanly. The marks stay dirty: the crash comes before the clean mark.
 func (s *scripted) close(i int) error {
 	_, err := s.logs[i].Close()
-	s.wants[i].claim(s.logs[i].DurableEnd())
+	s.wants[i].markDurable(s.logs[i].DurableEnd())
 	s.logs[i] = nil
 	return err
 }
 
-// hole makes up to a sector of what log i has not called durable zero, in a way that leaves something behind it. There
-// is one segment.
+// hole zeroes up to a sector of log i above its durable end, and leaves data after the hole. There is one segment.
 func (s *scripted) hole(i int) error {
 	w := &s.wants[i]
 	var from, end int64

@@ -21,8 +21,8 @@ type imageFile struct {
 // registerModels tells gob the implementations of imageModel.
 func registerModels() {
 	gob.RegisterName("log", &logState{})
-	gob.RegisterName("engine", &engineWant{})
-	gob.RegisterName("txn", &txnWant{})
+	gob.RegisterName("engine", &engineModel{})
+	gob.RegisterName("txn", &txnModel{})
 }
 
 // saveImage writes f and its disk to a new file in dir.

@@ -41,11 +41,10 @@ var catches = map[sabotage.Switch]struct {
 // sabotageSizes are large enough for the seeds above to notice each switch.
 var sabotageSizes = strings.Fields("-cuts 10000 -enginecuts 1000 -logfaults 8 -txnseeds 2 -txnshare 0.1")
 
-// bite is how long a switch may stay unnoticed.
-const bite = time.Minute
+// detectTimeout is how long a switch may stay unnoticed.
+const detectTimeout = time.Minute
 
-// The tests bite: each promise that can be broken on purpose is noticed by its test within a minute, and with nothing
-// broken the same tests pass.
+// Each sabotage switch is detected by its test within a minute, and the same tests pass with no switch on.
 func TestSabotage(t *testing.T) {
 	clean := map[string]bool{}
 	for _, s := range sabotage.All {
@@ -74,7 +73,7 @@ func TestSabotage(t *testing.T) {
 
 // rerun runs this binary with a switch on.
 func rerun(t *testing.T, s string, args []string) (string, error) {
-	ctx, cancel := context.WithTimeout(t.Context(), bite)
+	ctx, cancel := context.WithTimeout(t.Context(), detectTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, os.Args[0], args...)
 	cmd.Env = append(os.Environ(), sabotage.Variable+"="+s)

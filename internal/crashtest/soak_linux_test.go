@@ -20,12 +20,15 @@ import (
 )
 
 var soak = flag.Duration("soak", 0,
-	"how long TestSoak goes on, on each file system; 0: a few lives of the engine; NIGHT: 30m")
+	"how long TestSoak goes on, on each file system; 0: a few runs of the engine; .ci/run -long uses 30m")
 
-// A1 to A5, A10 to A12, B1, C1, E3, F2: an engine that lives for long on a small disk, which somebody else fills and
-// frees, with producers, readers, retention, compaction, deleted records, topics made and deleted, closed and opened
-// again: nothing is lost that no policy takes, everything that goes wrong has an expected kind, the process lives, and
-// a closed engine has no file open and none mapped. What it uses is reported, every minute in the long form.
+// An engine runs for a long time on a small disk that another file fills and frees, with producers, readers, retention,
+// compaction, deleted records, temporary topics and restarts. Only policies remove records, every error has an expected
+// type, the process survives, and a closed engine has no file open or mapped. (A1 to A5, A10 to A12, B1, C1, E3, F2)
+//
+// Retention must remove no record early, and must notice changed settings and appends to a partition that was empty.
+// Compaction must free a full disk. Producer state and snapshots must stay bounded. Resource usage is logged, every
+// minute in the long form.
 func TestSoak(t *testing.T) {
 	testkit.LongOnly(t, "mounts file systems")
 	for _, fs := range []FileSystem{Tmpfs(64 << 20), FileSystems()[0]} {
@@ -81,7 +84,7 @@ const (
 	soakBothAge   = 2 * soakAge            // and of the topic that is compacted too
 	soakRetained  = 1 << 20                // retention by bytes
 	soakTombstone = 300 * time.Millisecond
-	soakHang      = 15 * time.Minute // a life that is longer hangs
+	soakHang      = 15 * time.Minute // a run that is longer hangs
 )
 
 // A soakKind is what is promised of a topic.
@@ -98,7 +101,7 @@ const (
 // dense says that a topic's offsets have no holes.
 func (k soakKind) dense() bool { return k <= soakTrimmed }
 
-// soakTopics are the topics that live as long as the directory, by kind; soakChurn is made and deleted.
+// soakTopics are the permanent topics, by kind; soakChurn is created and deleted.
 var soakTopics = []string{"bytes", "time", "trimmed", "compacted", "both"}
 
 const soakChurn = "churn"
@@ -120,25 +123,25 @@ func soakConfig(k soakKind) stream.TopicConfig {
 	return c
 }
 
-// A soaker is an engine's directory over its lives, and everybody who uses it.
+// A soaker is a directory and its workers, across runs of the engine.
 type soaker struct {
 	t       *testing.T
 	dir     string
 	r       *rand.Rand
 	eng     *stream.Engine
-	book    *soakBook
+	book    *soakModel
 	filler  *filler
-	figures soakFigures
+	figures soakUsage
 
 	written, synced, async, all, named *soakSender
 
 	commits    map[stream.TopicPartition]ledgerCommit // of the group
-	generation atomic.Int64                           // of the topic that is made and deleted
+	generation atomic.Int64                           // of the topic that is created and deleted
 
 	made    bool          // the topics are there
-	under   bool          // the engine is closed while everybody works, in this life
-	closing atomic.Bool   // somebody closes the engine, or has
-	ops     atomic.Int64  // of producers, in this life
+	under   bool          // in this run the engine is closed while the workers are active
+	closing atomic.Bool   // Close has been called
+	ops     atomic.Int64  // of producers, in this run
 	tick    chan struct{} // every soakTick of them
 	dueAt   int64         // at so many of them due is closed
 	due     chan struct{}
@@ -153,7 +156,7 @@ type soakCounts struct {
 
 func soakAt(t *testing.T, dir string, r *rand.Rand) {
 	s := &soaker{
-		t: t, dir: filepath.Join(dir, "data"), r: r, book: newSoakBook(), commits: map[stream.TopicPartition]ledgerCommit{},
+		t: t, dir: filepath.Join(dir, "data"), r: r, book: newSoakModel(), commits: map[stream.TopicPartition]ledgerCommit{},
 		tick: make(chan struct{}, 1),
 	}
 	s.filler = newFiller(t, filepath.Join(dir, "filler"), true)
@@ -167,11 +170,11 @@ func soakAt(t *testing.T, dir string, r *rand.Rand) {
 	for last := false; !last && !t.Failed(); {
 		n := s.counts.lives.Add(1)
 		last = *soak == 0 && n == soakLives || *soak > 0 && time.Since(begin) >= *soak
-		s.life(last)
+		s.runEngine(last)
 	}
 	s.figures.report(t)
 	c := &s.counts
-	t.Logf("%d lives: %d records sent, %d read, %d appends met a full disk, %d commits, %d times segments expired, %d "+
+	t.Logf("%d runs: %d records sent, %d read, %d appends met a full disk, %d commits, %d times segments expired, %d "+
 		"compactions, %d trims, %d topics made, %d indexes rebuilt",
 		c.lives.Load(), c.sent.Load(), c.read.Load(), c.full.Load(), c.commits.Load(), c.expired.Load(), c.compacted.Load(),
 		c.trimmed.Load(), c.made.Load(), c.rebuilt.Load())
@@ -184,9 +187,9 @@ func soakAt(t *testing.T, dir string, r *rand.Rand) {
 	}
 }
 
-// life opens the engine, lets everybody work, compares, and closes it; or it is closed while they work, opened and
-// compared.
-func (s *soaker) life(last bool) {
+// runEngine opens the engine, runs the workers, compares and closes it. Or it closes the engine under the workers,
+// reopens it and compares.
+func (s *soaker) runEngine(last bool) {
 	ctx, cancel := context.WithTimeout(s.t.Context(), soakHang)
 	defer cancel()
 	s.open(ctx)
@@ -196,14 +199,14 @@ func (s *soaker) life(last bool) {
 	}
 	s.under = !last && chance(s.r, 0.4)
 	s.work(ctx)
-	s.filler.leave(1 << 40)
+	s.filler.leaveFree(1 << 40)
 	if s.under {
 		s.open(ctx)
 		s.checkCommits(ctx)
 	}
 	s.check(ctx)
 	if last || chance(s.r, 0.2) {
-		s.settle(ctx)
+		s.awaitPolicies(ctx)
 	}
 	s.figures.open(s)
 	if err := s.eng.Close(); err != nil {
@@ -237,11 +240,11 @@ func (s *soaker) open(ctx context.Context) {
 		return i.Name == soakChurn || slices.Contains(soakTopics, i.Name)
 	})
 	if len(infos) > 0 {
-		s.t.Errorf("A10: topics that nobody has made: %+v", infos)
+		s.t.Errorf("A10: topics that were never created: %+v", infos)
 	}
 }
 
-// events counts what has to happen, and reports what must not.
+// events counts what must happen, and reports what must not.
 func (s *soaker) events() stream.Events {
 	bad := func(format string, args ...any) { s.t.Errorf("event: "+format, args...) }
 	return stream.Events{
@@ -270,8 +273,7 @@ func (s *soaker) events() stream.Events {
 	}
 }
 
-// work lets everybody work at once until each producer has done what it had to do; with under, the engine is closed in
-// the middle.
+// work runs all workers until the producers finish. With under, the engine is closed halfway.
 func (s *soaker) work(ctx context.Context) {
 	n := between(s.r, 200, 1500)
 	if *soak > 0 {
@@ -312,8 +314,8 @@ func (s *soaker) work(ctx context.Context) {
 	others.Wait()
 }
 
-// did counts operations of producers, which are the clock of whoever fills the disk.
-func (s *soaker) did(n int) {
+// countOps counts producer operations, which pace the filler.
+func (s *soaker) countOps(n int) {
 	now := s.ops.Add(int64(n))
 	before := now - int64(n)
 	if before < s.dueAt && now >= s.dueAt {
@@ -330,7 +332,7 @@ func (s *soaker) did(n int) {
 // soakTick is how many operations make a tick.
 const soakTick = 100
 
-// fill is somebody else who fills the disk and frees it.
+// fill fills and frees the disk as another program would.
 func (s *soaker) fill(_ context.Context, r *rand.Rand, done <-chan struct{}) {
 	for {
 		select {
@@ -344,8 +346,8 @@ func (s *soaker) fill(_ context.Context, r *rand.Rand, done <-chan struct{}) {
 	}
 }
 
-// expected sorts an error: it reports whether the caller goes on, which it does after none and after one of these
-// kinds, and ends it without a word when the engine is being closed. Everything else breaks F2.
+// expected reports whether the caller should continue: err is nil or of one of the given kinds. It returns false
+// silently while the engine closes. Any other error breaks F2.
 func (s *soaker) expected(what string, err error, kinds ...error) bool {
 	switch {
 	case err == nil:

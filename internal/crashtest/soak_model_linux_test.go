@@ -15,9 +15,10 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A soakBook is what was sent to the topics that stay, and what the answers were, as far as policies leave it there: it
-// does not grow while they do not. Values are those of a recordID whose worker is "role:topic". Safe for concurrent use.
-type soakBook struct {
+// A soakModel records what was sent to the permanent topics and the results. It forgets what policies remove, so it
+// grows no more than the topics do. Values derive from a recordID whose worker is "role:topic". Safe for concurrent
+// use.
+type soakModel struct {
 	mu    sync.Mutex
 	parts map[stream.TopicPartition]*soakPartition
 }
@@ -46,8 +47,8 @@ type soakKey struct {
 	time      int64
 }
 
-func newSoakBook() *soakBook {
-	b := &soakBook{parts: map[stream.TopicPartition]*soakPartition{}}
+func newSoakModel() *soakModel {
+	b := &soakModel{parts: map[stream.TopicPartition]*soakPartition{}}
 	for k, name := range soakTopics {
 		for i := range int32(2) {
 			b.parts[part(name, i)] = &soakPartition{kind: soakKind(k), keys: map[string]soakKey{}, unknown: map[string]struct{}{}}
@@ -71,7 +72,7 @@ func soakRecord(id recordID, kind soakKind) *stream.Record {
 	return r
 }
 
-// parseSoak is the id of a record that was read, which has to be the one that was sent; ok is false for a tombstone,
+// parseSoak is the id of a record that was read, which must be the one that was sent; ok is false for a tombstone,
 // which has none.
 func parseSoak(r *stream.Record, kind soakKind) (id recordID, ok bool, err error) {
 	if r.Value == nil && !kind.dense() {
@@ -86,7 +87,7 @@ func parseSoak(r *stream.Record, kind soakKind) (id recordID, ok bool, err error
 	return id, true, nil
 }
 
-// at is the entry of an offset of a dense topic, nil if the log began behind it when that was last looked at.
+// at is the entry of an offset of a dense topic, nil if the log began after it when that was last looked at.
 func (p *soakPartition) at(offset int64) (*soakEntry, error) {
 	i := offset - p.start
 	if i < 0 {
@@ -102,7 +103,7 @@ func (p *soakPartition) at(offset int64) (*soakEntry, error) {
 }
 
 // acked enters an acknowledgement.
-func (b *soakBook) acked(r *stream.Record, rc stream.Receipt) error {
+func (b *soakModel) acked(r *stream.Record, rc stream.Receipt) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	p := b.parts[part(r.Topic, r.Partition)]
@@ -133,15 +134,15 @@ func (b *soakBook) acked(r *stream.Record, rc stream.Receipt) error {
 // soakSize is what a record takes in the log at most, alone in its batch.
 func soakSize(r *stream.Record) int64 { return int64(len(r.Key) + len(r.Value) + 61 + 32) }
 
-// doubt enters a record of which nobody knows whether it is there.
-func (b *soakBook) doubt(tp stream.TopicPartition, id recordID) {
+// markUnknown enters a record whose outcome is unknown.
+func (b *soakModel) markUnknown(tp stream.TopicPartition, id recordID) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.parts[tp].unknown[id.String()] = struct{}{}
 }
 
-// saw compares a record that was read.
-func (b *soakBook) saw(r *stream.Record) error {
+// checkRecord compares a record that was read.
+func (b *soakModel) checkRecord(r *stream.Record) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	tp := part(r.Topic, r.Partition)
@@ -169,7 +170,7 @@ func (b *soakBook) saw(r *stream.Record) error {
 }
 
 // started enters a log start offset that was just looked up, and checks that policy allows it.
-func (b *soakBook) started(tp stream.TopicPartition, start int64, now time.Time) error {
+func (b *soakModel) started(tp stream.TopicPartition, start int64, now time.Time) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	p := b.parts[tp]
@@ -212,9 +213,8 @@ func (b *soakBook) started(tp stream.TopicPartition, start int64, now time.Time)
 	return nil
 }
 
-// whole compares everything that is in a partition, read while nobody wrote, with what was acknowledged. What nobody
-// knew of is known then.
-func (b *soakBook) whole(tp stream.TopicPartition, got []stream.Record, end int64) error {
+// checkPartition compares an idle partition's contents with what was acknowledged. That resolves the unknown outcomes.
+func (b *soakModel) checkPartition(tp stream.TopicPartition, got []stream.Record, end int64) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	p := b.parts[tp]
@@ -223,7 +223,7 @@ func (b *soakBook) whole(tp stream.TopicPartition, got []stream.Record, end int6
 	for i := range got {
 		id, ok, err := parseSoak(&got[i], p.kind)
 		if err != nil || !ok {
-			continue // saw has said so
+			continue // already reported by checkRecord
 		}
 		last, before := numbers[id.worker]
 		if before && (id.number <= last || p.kind.dense() && strings.HasPrefix(id.worker, "named:") && id.number != last+1) {
@@ -304,13 +304,13 @@ func (p *soakPartition) wholeKeys(tp stream.TopicPartition, got []stream.Record)
 }
 
 // trimming enters an offset that is about to be given to DeleteRecords.
-func (b *soakBook) trimming(tp stream.TopicPartition, to int64) {
+func (b *soakModel) trimming(tp stream.TopicPartition, to int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.parts[tp].trimmed = max(b.parts[tp].trimmed, to)
 }
 
-func (b *soakBook) kind(tp stream.TopicPartition) soakKind { return b.parts[tp].kind }
+func (b *soakModel) kind(tp stream.TopicPartition) soakKind { return b.parts[tp].kind }
 
 // partitions are those of the topics that stay.
-func (b *soakBook) partitions() []stream.TopicPartition { return slices.Collect(maps.Keys(b.parts)) }
+func (b *soakModel) partitions() []stream.TopicPartition { return slices.Collect(maps.Keys(b.parts)) }

@@ -19,14 +19,14 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// check reads everything, while nobody writes, and compares it with what was acknowledged.
+// check reads everything while the producers are stopped, and compares it with what was acknowledged.
 func (s *soaker) check(ctx context.Context) {
 	for _, tp := range s.book.partitions() {
 		got, end, err := s.readWhole(ctx, tp)
 		if err != nil {
 			s.t.Fatalf("A1: %v: %v", tp, err)
 		}
-		if err := s.book.whole(tp, got, end); err != nil {
+		if err := s.book.checkPartition(tp, got, end); err != nil {
 			s.t.Fatal(err)
 		}
 	}
@@ -73,8 +73,8 @@ func (s *soaker) readWhole(ctx context.Context, tp stream.TopicPartition) (got [
 	return got, end, s.book.started(tp, start, time.Now())
 }
 
-// settle waits until policies have been carried out, now that nobody writes.
-func (s *soaker) settle(ctx context.Context) {
+// awaitPolicies waits for the policies to take effect after the producers have stopped.
+func (s *soaker) awaitPolicies(ctx context.Context) {
 	if err := s.eng.Admin().AlterTopic(ctx, soakTopics[soakBoth],
 		map[string]string{"cleanup.policy": "compact,delete"}); err != nil {
 		s.t.Fatalf("alter topic: %v", err)
@@ -93,7 +93,7 @@ func (s *soaker) settle(ctx context.Context) {
 	}
 }
 
-// shrinks waits until a partition has no more than so many bytes of keys and values. While it goes on being compacted,
+// shrinks waits until a partition has no more than so many bytes of keys and values. While it is still being compacted,
 // it does not hang.
 func (s *soaker) shrinks(ctx context.Context, tp stream.TopicPartition, most int64) {
 	again := time.NewTicker(20 * time.Millisecond)
@@ -121,16 +121,16 @@ func (s *soaker) shrinks(ctx context.Context, tp stream.TopicPartition, most int
 	}
 }
 
-// soakColumns are what is looked at, at rest: the engine is open, nobody uses it, and garbage has been collected. The
-// last one is with the engine closed.
+// soakColumns are the measurements, taken with an open, idle engine after garbage collection. The last is taken after
+// Close.
 var soakColumns = []string{
 	"heap KiB", "anon KiB", "rss KiB", "files", "mappings", "goroutines", "disk KiB", "closed heap KiB",
 }
 
 type soakRow [8]int64
 
-// soakFigures are what the process uses, over the lives of the engine.
-type soakFigures struct {
+// soakUsage are what the process uses, over the runs of the engine.
+type soakUsage struct {
 	begin, shown     time.Time
 	now              soakRow
 	first, last, max soakRow
@@ -146,7 +146,7 @@ func heapNow() int64 {
 }
 
 // open looks at a process whose engine is open and at rest.
-func (f *soakFigures) open(s *soaker) {
+func (f *soakUsage) open(s *soaker) {
 	f.now = soakRow{heapNow(), procStatus(s.t, "RssAnon"), procStatus(s.t, "VmRSS"), int64(len(openFiles(s.t, ""))),
 		int64(len(mappings(s.t, ""))),
 		int64(runtime.NumGoroutine()), diskUse(s.t, s.dir)}
@@ -154,7 +154,7 @@ func (f *soakFigures) open(s *soaker) {
 
 // closed looks at it when the engine is closed, checks that nothing of the directory is in use, and shows a row every
 // minute, in the short form each.
-func (f *soakFigures) closed(s *soaker) {
+func (f *soakUsage) closed(s *soaker) {
 	if left := openFiles(s.t, s.dir); len(left) > 0 {
 		s.t.Errorf("B1: the engine is closed, and these files are open: %v", left)
 	}
@@ -172,12 +172,12 @@ func (f *soakFigures) closed(s *soaker) {
 	f.last = f.now
 	if *soak == 0 || time.Since(f.shown) >= time.Minute {
 		f.shown = time.Now()
-		s.t.Logf("%6.0f s, life %d, %d sent: %v",
+		s.t.Logf("%6.0f s, run %d, %d sent: %v",
 			time.Since(f.begin).Seconds(), s.counts.lives.Load(), s.counts.sent.Load(), f.now)
 	}
 }
 
-func (f *soakFigures) report(t *testing.T) {
+func (f *soakUsage) report(t *testing.T) {
 	for i, name := range soakColumns {
 		t.Logf("%-16s first %7d, last %7d, max %7d", name, f.first[i], f.last[i], f.max[i])
 	}

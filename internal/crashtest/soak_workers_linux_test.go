@@ -47,18 +47,18 @@ func (s *soaker) reads(
 			}
 		}
 		next[tp] = r.Offset + 1
-		if err := s.book.saw(r); err != nil {
+		if err := s.book.checkRecord(r); err != nil {
 			s.t.Error(err)
 		}
 	}
 	return !s.t.Failed()
 }
 
-// borrows says whether a consumer borrows: not in a life in which others close the engine, since that takes the bytes
+// borrows reports whether a consumer borrows: not in a run in which others close the engine, since that takes the bytes
 // away.
 func (s *soaker) borrows(r *rand.Rand) bool { return chance(r, 0.3) && !s.under }
 
-// startsAt checks that a partition's log starts at an offset or behind it: that is why a reader has come there.
+// startsAt checks that a partition's log starts at an offset or after it: that is why a reader has come there.
 func (s *soaker) startsAt(ctx context.Context, tp stream.TopicPartition, offset int64) bool {
 	starts, err := s.eng.Admin().StartOffsets(ctx, tp)
 	if err == nil && starts[tp].Offset < offset {
@@ -248,7 +248,7 @@ func (s *soaker) alter(ctx context.Context, r *rand.Rand, done <-chan struct{}) 
 	}
 }
 
-// churn makes a topic, uses it and deletes it: of an earlier one of the same name nothing is ever seen. (A10)
+// churn creates a topic, uses it and deletes it: of an earlier one of the same name nothing is ever seen. (A10)
 func (s *soaker) churn(ctx context.Context, r *rand.Rand, done <-chan struct{}) {
 	p := s.producer(ctx, "")
 	c, err := s.eng.NewConsumer(ctx, stream.ConsumerConfig{Group: "churn", ManualCommit: true, MaxWait: -1})
@@ -312,21 +312,23 @@ func (s *soaker) churnOne(ctx context.Context, r *rand.Rand, p stream.Producer, 
 	return s.expected("commit", c.CommitOffsets(ctx, stream.Offsets{tp: {Offset: int64(len(kept)), LeaderEpoch: -1}}))
 }
 
-// wrong reports what is not as promised; it is false.
+// wrong reports a broken guarantee and returns false.
 func (s *soaker) wrong(format string, args ...any) bool {
 	s.t.Errorf(format, args...)
 	return false
 }
 
-// A soakSender is a producer over the lives of the engine. Its records are numbered in each partition, from 1 on.
+// A soakSender is a producer over the runs of the engine. Its records are numbered in each partition, from 1 on.
 type soakSender struct {
 	role string
 	last map[stream.TopicPartition]int64 // number of the last record that is kept, or was given to others to keep
 	may  map[stream.TopicPartition]int64 // and of the last that was sent
 }
 
-// record makes the record with a number.
-func (x *soakSender) record(s *soaker, tp stream.TopicPartition, number int64, acks stream.Acks) (recordID, *stream.Record) {
+// record creates the record with a number.
+func (x *soakSender) record(
+	s *soaker, tp stream.TopicPartition, number int64, acks stream.Acks,
+) (recordID, *stream.Record) {
 	x.may[tp] = number
 	id := recordID{x.role + ":" + tp.Topic, 1, number, tp.Partition}
 	r := soakRecord(id, s.book.kind(tp))
@@ -334,9 +336,9 @@ func (x *soakSender) record(s *soaker, tp stream.TopicPartition, number int64, a
 	return id, r
 }
 
-// answered enters what was said of a record, and reports whether its sender goes on.
+// answered enters what was said of a record, and reports whether its sender continues.
 func (s *soaker) answered(id recordID, r *stream.Record, rc stream.Receipt, err error) bool {
-	s.did(1)
+	s.countOps(1)
 	switch {
 	case err == nil:
 		s.counts.sent.Add(1)
@@ -344,7 +346,7 @@ func (s *soaker) answered(id recordID, r *stream.Record, rc stream.Receipt, err 
 			s.t.Error(err)
 		}
 	case errors.Is(err, stream.ErrOutcomeUnknown):
-		s.book.doubt(part(r.Topic, r.Partition), id)
+		s.book.markUnknown(part(r.Topic, r.Partition), id)
 	case errors.Is(err, stream.ErrDiskFull):
 		s.counts.full.Add(1)
 		return true
@@ -391,7 +393,7 @@ func (s *soaker) sendSingly(ctx context.Context, r *rand.Rand, n int, x *soakSen
 	s.closeProducer(ctx, p)
 }
 
-// sendNamed does so by a name, with sequences: in each life it goes on where the log says that it stands. (C1)
+// sendNamed does so by a name, with sequences: in each run it continues where the log says that it stands. (C1)
 func (s *soaker) sendNamed(ctx context.Context, r *rand.Rand, n int) {
 	x := s.named
 	p := s.producer(ctx, "source")
@@ -423,14 +425,14 @@ func (s *soaker) sendNamed(ctx context.Context, r *rand.Rand, n int) {
 	s.closeProducer(ctx, p)
 }
 
-// sendAsync sends without waiting, and now and then waits for all of it.
+// sendAsync sends without waiting, and sometimes waits for all of it.
 func (s *soaker) sendAsync(ctx context.Context, r *rand.Rand, n int) {
 	p := s.producer(ctx, "")
 	if p == nil {
 		return
 	}
 	var promised sync.WaitGroup
-	defer promised.Wait() // each promise is kept, also when the engine is closed
+	defer promised.Wait() // every callback runs, even when the engine is closed
 	for i := range n {
 		tp := s.partition(r)
 		acks := stream.AcksWritten

@@ -15,31 +15,35 @@ type txnAct struct {
 	do   func(ctx context.Context) error
 }
 
-// acts are what a script is made of. Each of them comes twice, in an order that is drawn, so that partitions are
-// written to after they have been idle for some transactions.
+// acts are what a script is made of. Each of them comes twice, in random order, so that partitions are written to after
+// they have been idle for some transactions.
 func (x *txnRun) acts() []txnAct {
 	first, second := txnNames[0], txnNames[1]
 	return []txnAct{
-		{"commit", func(ctx context.Context) error { return x.whole(ctx, first, txnParts, true) }},
-		{"commit in one partition", func(ctx context.Context) error { return x.whole(ctx, first, x.some(1), true) }},
-		{"abort", func(ctx context.Context) error { return x.whole(ctx, first, txnParts, false) }},
-		{"abort in one partition", func(ctx context.Context) error { return x.whole(ctx, second, x.some(1), false) }},
+		{"commit", func(ctx context.Context) error { return x.transact(ctx, first, txnParts, true) }},
+		{"commit in one partition", func(ctx context.Context) error { return x.transact(ctx, first, x.some(1), true) }},
+		{"abort", func(ctx context.Context) error { return x.transact(ctx, first, txnParts, false) }},
+		{"abort in one partition", func(ctx context.Context) error { return x.transact(ctx, second, x.some(1), false) }},
 		{"two at once", x.together},
-		{"left open", func(ctx context.Context) error { return x.leave(ctx, second) }},
+		{"left open", func(ctx context.Context) error { return x.leaveOpen(ctx, second) }},
 		{"taken over", func(ctx context.Context) error { return x.takeOver(ctx, first) }},
-		{"ended by an operator", func(ctx context.Context) error { return x.operator(ctx, second) }},
+		{"ended by an operator", func(ctx context.Context) error { return x.abortByAdmin(ctx, second) }},
 		{"commit with offsets", func(ctx context.Context) error { return x.consume(ctx, first, true) }},
 		{"abort with offsets", func(ctx context.Context) error { return x.consume(ctx, second, false) }},
 		{"process", x.process},
 		{"outside of transactions", x.plain},
 		{"offsets outside of transactions", x.commit},
 		{"close and open", func(ctx context.Context) error { return x.reopen(ctx) }},
-		{"kill and open", func(ctx context.Context) error { return errors.Join(x.leave(ctx, first), x.stop(keepKilled)) }},
-		{"power cut and open", func(ctx context.Context) error { return errors.Join(x.leaveOffsets(ctx, second), x.stop(keepRandom)) }},
+		{"kill and open", func(ctx context.Context) error {
+			return errors.Join(x.leaveOpen(ctx, first), x.crashAndOpen(keepKilled))
+		}},
+		{"power cut and open", func(ctx context.Context) error {
+			return errors.Join(x.leaveOffsets(ctx, second), x.crashAndOpen(keepRandom))
+		}},
 	}
 }
 
-// some are n of the partitions.
+// some returns n of the partitions.
 func (x *txnRun) some(n int) (tps []stream.TopicPartition) {
 	for _, i := range x.r.Perm(len(txnParts))[:n] {
 		tps = append(tps, txnParts[i])
@@ -53,13 +57,13 @@ func (x *txnRun) producer(ctx context.Context, id string, anew bool) (stream.Pro
 	if p := x.ids[id]; p != nil && !anew {
 		return p, nil
 	}
-	x.gone(id)
+	x.expectAbort(id)
 	p, err := x.eng.NewProducer(ctx, txnProducer(id))
 	if err != nil {
 		return nil, fmt.Errorf("D4: producer of %s: %w", id, err)
 	}
 	x.ids[id] = p
-	return p, x.met(ctx, id, true)
+	return p, x.checkEpoch(ctx, id, true)
 }
 
 // txnProducer configures the producer of an id. A machine that stands still for a minute aborts nothing.
@@ -69,17 +73,17 @@ func txnProducer(id string) stream.ProducerConfig {
 	}
 }
 
-// gone says that the open transaction of an id, if there is one, is about to be aborted by others.
-func (x *txnRun) gone(id string) {
+// expectAbort says that the open transaction of an id, if there is one, is about to be aborted by others.
+func (x *txnRun) expectAbort(id string) {
 	if t := x.live[id]; t != nil {
-		x.update(func(w *txnWant) { w.ending(t.n, txnAborted) })
+		x.update(func(w *txnModel) { w.ending(t.n, txnAborted) })
 		x.stats.Undone++
 		delete(x.live, id)
 	}
 }
 
-// met takes down the epoch of an id, which has to be later than the last one.
-func (x *txnRun) met(ctx context.Context, id string, later bool) error {
+// checkEpoch records the epoch of an id, which must be later than the last one.
+func (x *txnRun) checkEpoch(ctx context.Context, id string, later bool) error {
 	all, err := x.eng.Admin().Transactions(ctx)
 	if err != nil {
 		return fmt.Errorf("D4: transactions: %w", err)
@@ -89,7 +93,7 @@ func (x *txnRun) met(ctx context.Context, id string, later bool) error {
 		return fmt.Errorf("D4: id %s is not listed", id)
 	}
 	is := txnID{all[i].ProducerID, all[i].ProducerEpoch}
-	x.update(func(w *txnWant) {
+	x.update(func(w *txnModel) {
 		was, ok := w.IDs[id]
 		if ok && later && is.Producer == was.Producer && is.Epoch <= was.Epoch {
 			err = fmt.Errorf("D4: id %s was at %+v, and got %+v", id, was, is)
@@ -100,7 +104,7 @@ func (x *txnRun) met(ctx context.Context, id string, later bool) error {
 }
 
 // begin begins a transaction.
-func (x *txnRun) begin(ctx context.Context, id string) (*txnLife, error) {
+func (x *txnRun) begin(ctx context.Context, id string) (*openTxn, error) {
 	p, err := x.producer(ctx, id, x.live[id] != nil)
 	if err != nil {
 		return nil, err
@@ -109,8 +113,8 @@ func (x *txnRun) begin(ctx context.Context, id string) (*txnLife, error) {
 	if err != nil {
 		return nil, fmt.Errorf("D1: begin: %w", err)
 	}
-	t := &txnLife{tx: tx}
-	x.update(func(w *txnWant) { t.n = w.begin(txnPast{}) })
+	t := &openTxn{tx: tx}
+	x.update(func(w *txnModel) { t.n = w.begin(txnPast{}) })
 	x.live[id] = t
 	x.stats.Txns++
 	return t, nil
@@ -118,7 +122,7 @@ func (x *txnRun) begin(ctx context.Context, id string) (*txnLife, error) {
 
 // record draws what is sent next in a transaction.
 func (x *txnRun) record(n int, tp stream.TopicPartition) (rec *stream.Record, offset int64) {
-	x.update(func(w *txnWant) {
+	x.update(func(w *txnModel) {
 		value := append(fmt.Appendf(nil, "%d/%d/", n, w.Txns[n].Records), fill(x.r, x.r.IntN(400))...)
 		key := []byte{byte('a' + x.r.IntN(4))}
 		offset = w.sending(n, tp, key, value)
@@ -175,27 +179,27 @@ func (x *txnRun) finish(ctx context.Context, id string, commit bool) (err error)
 	t := x.live[id]
 	delete(x.live, id)
 	if commit {
-		x.update(func(w *txnWant) { w.ending(t.n, txnCommitting) })
+		x.update(func(w *txnModel) { w.ending(t.n, txnCommitting) })
 		if err = t.tx.Commit(ctx); err == nil {
-			x.update(func(w *txnWant) { w.Txns[t.n].State = txnCommitted })
+			x.update(func(w *txnModel) { w.Txns[t.n].State = txnCommitted })
 			x.stats.Commits++
 		}
 	} else {
-		if err = x.ids[id].Flush(ctx); err != nil { // Abort drops what has not been handed over
+		if err = x.ids[id].Flush(ctx); err != nil { // Abort drops records that are still buffered
 			return err
 		}
-		x.update(func(w *txnWant) { w.ending(t.n, txnAborted) })
+		x.update(func(w *txnModel) { w.ending(t.n, txnAborted) })
 		x.stats.Undone++
 		err = t.tx.Abort(ctx)
 	}
 	if err != nil {
 		return fmt.Errorf("D1: end of a transaction, commit %t: %w", commit, err)
 	}
-	return x.met(ctx, id, false)
+	return x.checkEpoch(ctx, id, false)
 }
 
-// whole is a transaction from beginning to end.
-func (x *txnRun) whole(ctx context.Context, id string, tps []stream.TopicPartition, commit bool) error {
+// transact is a transaction from beginning to end.
+func (x *txnRun) transact(ctx context.Context, id string, tps []stream.TopicPartition, commit bool) error {
 	t, err := x.begin(ctx, id)
 	if err != nil {
 		return err
@@ -206,8 +210,8 @@ func (x *txnRun) whole(ctx context.Context, id string, tps []stream.TopicPartiti
 	return x.finish(ctx, id, commit)
 }
 
-// leave leaves a transaction open, with its records in the logs.
-func (x *txnRun) leave(ctx context.Context, id string) error {
+// leaveOpen leaves a transaction open, with its records in the logs.
+func (x *txnRun) leaveOpen(ctx context.Context, id string) error {
 	t, err := x.begin(ctx, id)
 	if err != nil {
 		return err
@@ -244,7 +248,7 @@ func (x *txnRun) together(ctx context.Context) error {
 
 // takeOver has another producer take the id of one with an open transaction, which is told so.
 func (x *txnRun) takeOver(ctx context.Context, id string) error {
-	if err := x.leave(ctx, id); err != nil {
+	if err := x.leaveOpen(ctx, id); err != nil {
 		return err
 	}
 	old := x.live[id].tx
@@ -254,12 +258,12 @@ func (x *txnRun) takeOver(ctx context.Context, id string) error {
 	if err := old.Commit(ctx); !errors.Is(err, stream.ErrFenced) {
 		return fmt.Errorf("D4: the commit of a producer whose id was taken over: %w", err)
 	}
-	return x.whole(ctx, id, x.some(2), true)
+	return x.transact(ctx, id, x.some(2), true)
 }
 
-// operator has an open transaction aborted from outside.
-func (x *txnRun) operator(ctx context.Context, id string) error {
-	if err := x.leave(ctx, id); err != nil {
+// abortByAdmin has an open transaction aborted from outside.
+func (x *txnRun) abortByAdmin(ctx context.Context, id string) error {
+	if err := x.leaveOpen(ctx, id); err != nil {
 		return err
 	}
 	t := x.live[id]
@@ -268,7 +272,7 @@ func (x *txnRun) operator(ctx context.Context, id string) error {
 	for at = range w.Txns[t.n].Marks {
 		break
 	}
-	x.gone(id)
+	x.expectAbort(id)
 	if err := x.eng.Admin().AbortTransaction(ctx, at, w.IDs[id].Producer); err != nil {
 		return fmt.Errorf("D3: abort by an operator: %w", err)
 	}
@@ -298,23 +302,23 @@ func (x *txnRun) plain(ctx context.Context) (err error) {
 
 func (x *txnRun) single(ctx context.Context, p stream.Producer, tp stream.TopicPartition) error {
 	var n int
-	x.update(func(w *txnWant) { n = w.begin(txnPast{Plain: true, State: txnCommitting}) })
+	x.update(func(w *txnModel) { n = w.begin(txnPast{Plain: true, State: txnCommitting}) })
 	rec, offset := x.record(n, tp)
 	rc, err := p.ProduceSync(ctx, rec)
 	if err != nil || rc.Offset != offset {
 		return fmt.Errorf("A5: the record for %v at %d got %+v, error %v", tp, offset, rc, err)
 	}
-	x.update(func(w *txnWant) { w.Txns[n].State = txnCommitted })
+	x.update(func(w *txnModel) { w.Txns[n].State = txnCommitted })
 	return nil
 }
 
 // reopen closes the engine, which aborts what is open, and opens it again.
 func (x *txnRun) reopen(ctx context.Context) error {
-	if err := errors.Join(x.leave(ctx, txnNames[0]), x.leaveOffsets(ctx, txnNames[1])); err != nil {
+	if err := errors.Join(x.leaveOpen(ctx, txnNames[0]), x.leaveOffsets(ctx, txnNames[1])); err != nil {
 		return err
 	}
 	for _, id := range txnNames {
-		x.gone(id)
+		x.expectAbort(id)
 	}
 	if err := x.closeEngine(); err != nil {
 		return err
@@ -322,10 +326,11 @@ func (x *txnRun) reopen(ctx context.Context) error {
 	return x.open()
 }
 
-// goOn has every id, and one that is new, commit and abort after a stop, and a new consumer go on for the group. (D4)
-func (x *txnRun) goOn(ctx context.Context) error {
+// resume checks that after a crash every id and a new one can commit and abort, and a new consumer can resume the
+// group. (D4)
+func (x *txnRun) resume(ctx context.Context) error {
 	for _, id := range txnNames {
-		if err := x.whole(ctx, id, x.some(between(x.r, 1, 2)), chance(x.r, 0.7)); err != nil {
+		if err := x.transact(ctx, id, x.some(between(x.r, 1, 2)), chance(x.r, 0.7)); err != nil {
 			return err
 		}
 	}

@@ -13,8 +13,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// D2: in a commit the logs are durable before the decision is written, and it is durable before any marker is; the
-// markers of one are durable before the next is decided.
+// In a commit the logs are durable before the decision is written, and it is durable before any marker is; the markers
+// of one are durable before the next is decided. (D2)
 func TestOrderOfACommit(t *testing.T) {
 	ctx := t.Context()
 	disk := vfs.NewSim(1)

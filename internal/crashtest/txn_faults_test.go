@@ -23,9 +23,9 @@ var (
 	txnFaultRun = flag.Int("txnfaultrun", 0, "the only run of transactions with failing operations to do; 0: all")
 )
 
-// D1, D3, D5, F4: whichever operation of the disk fails, a sync of one of a transaction's partitions above all, once or
-// for ever: a commit is refused or complete. When the disk works again readers come to the end of every partition, and
-// a transaction is seen as it was answered, in all partitions and with its offsets, now and after a loss of power.
+// A commit is refused or complete whichever disk operation fails, once or permanently, especially a sync of one of its
+// partitions before the marker is durable. When the disk works again, readers reach the end of every partition. Each
+// transaction and its offsets match the reported result, also after a power cut. (D1, D3, D5, F4)
 func TestTransactionsSurviveFailingOperations(t *testing.T) {
 	start := testkit.Seed(t)
 	begin := time.Now()
@@ -85,7 +85,7 @@ type faultTxn struct {
 }
 
 func (x *txnFaultPlay) bubble(t *testing.T) (err error) {
-	synctest.Test(t, func(t *testing.T) { err = contain(func() error { return x.play(t.Context()) }) })
+	synctest.Test(t, func(t *testing.T) { err = catchPanic(func() error { return x.play(t.Context()) }) })
 	return err
 }
 
@@ -123,7 +123,7 @@ func (x *txnFaultPlay) play(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	return errors.Join(x.healed(ctx), x.led.err())
+	return errors.Join(x.checkAfterFault(ctx), x.led.err())
 }
 
 // shut closes the engine, and so ends what is open.
@@ -143,21 +143,21 @@ func (x *txnFaultPlay) allows(what string, err error) error {
 			}
 		}
 	}
-	return x.told(what, err)
+	return x.checkError(what, err)
 }
 
-// rest lets time go by, and has the disk work again when patience is at an end.
-func (x *txnFaultPlay) rest(try int) {
+// backOff lets time pass, and ends the fault after enough attempts.
+func (x *txnFaultPlay) backOff(try int) {
 	if try >= faultTries {
-		x.fault.heal()
+		x.fault.disable()
 	}
 	time.Sleep(min(100*time.Millisecond<<try, 3*time.Second))
 }
 
-// faultPatient is how many tries there are, most of them with a disk that works.
-const faultPatient = 4 * faultTries
+// faultAttempts is how many tries there are, most of them with a disk that works.
+const faultAttempts = 4 * faultTries
 
-// turn does the next thing.
+// turn performs the next random action.
 func (x *txnFaultPlay) turn(ctx context.Context) error {
 	if chance(x.r, 0.1) {
 		x.step = "close and open"
@@ -174,10 +174,10 @@ func (x *txnFaultPlay) turn(ctx context.Context) error {
 			x.ids[id] = p
 			break
 		}
-		if err := x.allows("producer", err); err != nil || try == faultPatient {
+		if err := x.allows("producer", err); err != nil || try == faultAttempts {
 			return fmt.Errorf("D4: no producer of %s, try %d: %w", id, try, errors.Join(err))
 		}
-		x.rest(try)
+		x.backOff(try)
 	}
 	x.step = "begin"
 	tx, err := x.ids[id].Begin(ctx)
@@ -248,7 +248,7 @@ func (x *txnFaultPlay) send(ctx context.Context, tx stream.Txn, t *faultTxn) err
 // commit commits until the answer is certain, or gives the transaction up.
 func (x *txnFaultPlay) commit(ctx context.Context, id string, tx stream.Txn, t *faultTxn) error {
 	doubt := false
-	for try := range faultPatient {
+	for try := range faultAttempts {
 		err := tx.Commit(ctx)
 		if err == nil {
 			if t.broken {
@@ -266,7 +266,7 @@ func (x *txnFaultPlay) commit(ctx context.Context, id string, tx stream.Txn, t *
 			return x.abort(ctx, id, tx, t)
 		}
 		doubt = doubt || errors.Is(err, stream.ErrOutcomeUnknown)
-		if chance(x.r, 0.2) { // nobody asks any more: the id's next producer, or a stop, ends it
+		if chance(x.r, 0.2) { // no more retries: the id's next producer or a shutdown ends it
 			if t.state = txnAborted; doubt {
 				t.state = txnCommitting
 				x.unknown++
@@ -274,14 +274,14 @@ func (x *txnFaultPlay) commit(ctx context.Context, id string, tx stream.Txn, t *
 			delete(x.ids, id)
 			return nil
 		}
-		x.rest(try)
+		x.backOff(try)
 	}
 	return errors.New("D3: the disk works again, and the commit gets no answer")
 }
 
 func (x *txnFaultPlay) abort(ctx context.Context, id string, tx stream.Txn, t *faultTxn) error {
 	t.state = txnAborted
-	for try := range faultPatient {
+	for try := range faultAttempts {
 		err := tx.Abort(ctx)
 		if err == nil {
 			return nil
@@ -293,17 +293,17 @@ func (x *txnFaultPlay) abort(ctx context.Context, id string, tx stream.Txn, t *f
 			delete(x.ids, id)
 			return nil
 		}
-		x.rest(try)
+		x.backOff(try)
 	}
 	return errors.New("D3: the disk works again, and the abort gets no answer")
 }
 
-// healed has the disk work again: so do transactions, and everything is as it was answered, now, after a loss of power,
-// and after Close and Open.
-func (x *txnFaultPlay) healed(ctx context.Context) error {
-	x.fault.heal()
+// checkAfterFault ends the fault and checks that transactions work and match their results: now, after a power cut, and
+// after Close and Open.
+func (x *txnFaultPlay) checkAfterFault(ctx context.Context) error {
+	x.fault.disable()
 	x.step = "healed"
-	if err := x.well(ctx); err != nil {
+	if err := x.awaitRecovery(ctx); err != nil {
 		return err
 	}
 	x.mu.Lock()
@@ -330,11 +330,11 @@ func (x *txnFaultPlay) healed(ctx context.Context) error {
 	return errors.Join(x.check(ctx), x.use(ctx), x.check(ctx))
 }
 
-// use has every id commit once more, as a new producer: nothing of it may fail, but that what its last one has left is
-// still being ended.
+// use commits once more for every id, with a new producer. The only error allowed is that the previous transaction is
+// still ending.
 func (x *txnFaultPlay) use(ctx context.Context) error {
 	for _, id := range txnNames {
-		err := x.settled(func() (err error) {
+		err := x.retryWhileEnding(func() (err error) {
 			x.ids[id], err = x.eng.NewProducer(ctx, stream.ProducerConfig{
 				TransactionalID: id, Partitioner: stream.ManualPartitioner(),
 			})
@@ -351,7 +351,7 @@ func (x *txnFaultPlay) use(ctx context.Context) error {
 		x.txns = append(x.txns, t)
 		err = x.send(ctx, tx, t)
 		if err == nil {
-			err = x.settled(func() error { return tx.Commit(ctx) })
+			err = x.retryWhileEnding(func() error { return tx.Commit(ctx) })
 		}
 		if err != nil || t.broken {
 			return fmt.Errorf("D1: the disk works again, broken %t: %w", t.broken, err)
@@ -361,8 +361,8 @@ func (x *txnFaultPlay) use(ctx context.Context) error {
 	return nil
 }
 
-// settled calls until the transaction before has been ended.
-func (x *txnFaultPlay) settled(call func() error) (err error) {
+// retryWhileEnding calls until the transaction before has been ended.
+func (x *txnFaultPlay) retryWhileEnding(call func() error) (err error) {
 	for range faultTries {
 		if err = call(); !errors.Is(err, stream.ErrConcurrentTransactions) {
 			return err
@@ -441,8 +441,8 @@ func (x *txnFaultPlay) checkMoved(ctx context.Context, n int) (err error) {
 	return nil
 }
 
-// D1: a partition fails and loses a marker that was not durable yet. The id's next transaction writes there before
-// anybody has written that marker again, and ends the other way: each of the two is seen as it was answered.
+// A lost marker does not change a transaction's result. A partition fails before the marker is durable. The id's next
+// transaction writes there before the marker is rewritten, and ends the other way. (D1)
 func TestLostMarkerAndTheNextTransaction(t *testing.T) {
 	for _, commits := range [][]bool{{true, false}, {false, true}} {
 		t.Run(fmt.Sprint(commits), func(t *testing.T) {

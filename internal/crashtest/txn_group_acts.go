@@ -24,7 +24,7 @@ func (x *txnRun) leaveOffsets(ctx context.Context, id string) error {
 }
 
 // offsets reads on for the group, if there is something to be read, and makes where it stands part of a transaction.
-func (x *txnRun) offsets(ctx context.Context, t *txnLife) (err error) {
+func (x *txnRun) offsets(ctx context.Context, t *openTxn) (err error) {
 	c, err := x.eng.NewConsumer(ctx, stream.ConsumerConfig{
 		Group: txnGroup, ManualCommit: true, Reset: stream.ResetEarliest, Isolation: stream.ReadCommitted, MaxWait: -1,
 	})
@@ -40,7 +40,7 @@ func (x *txnRun) offsets(ctx context.Context, t *txnLife) (err error) {
 		return fmt.Errorf("D5: poll: %w", err)
 	}
 	w := x.model()
-	to, err := w.given(txnGroup, rs)
+	to, err := w.checkDelivered(txnGroup, rs)
 	if err != nil {
 		return err
 	}
@@ -54,7 +54,7 @@ func (x *txnRun) offsets(ctx context.Context, t *txnLife) (err error) {
 	for tp, at := range to {
 		o[tp] = stream.OffsetMetadata{Offset: at, LeaderEpoch: -1}
 	}
-	x.update(func(w *txnWant) { w.Txns[t.n].Group, w.Txns[t.n].Moves = txnGroup, to })
+	x.update(func(w *txnModel) { w.Txns[t.n].Group, w.Txns[t.n].Moves = txnGroup, to })
 	if err := t.tx.SendOffsets(ctx, c.Group(), o); err != nil {
 		return fmt.Errorf("D5: offsets: %w", err)
 	}
@@ -62,9 +62,8 @@ func (x *txnRun) offsets(ctx context.Context, t *txnLife) (err error) {
 	return nil
 }
 
-// held reports whether an open transaction has offsets of the group: until it has ended nobody is told where that
-// stands.
-func (x *txnRun) held(w *txnWant) bool {
+// held reports whether an open transaction has offsets of the group. The group's offsets are unavailable until it ends.
+func (x *txnRun) held(w *txnModel) bool {
 	for _, t := range x.live {
 		if w.Txns[t.n].Moves != nil {
 			return true
@@ -73,8 +72,8 @@ func (x *txnRun) held(w *txnWant) bool {
 	return false
 }
 
-// visible says which transactions are, when nothing is in flight.
-func (w *txnWant) visible() []bool {
+// visible returns which transactions are visible when nothing is in flight.
+func (w *txnModel) visible() []bool {
 	v := make([]bool, len(w.Txns))
 	for n, t := range w.Txns {
 		v[n] = t.State == txnCommitted
@@ -83,13 +82,13 @@ func (w *txnWant) visible() []bool {
 }
 
 // waiting reports whether there is something to be read for a group.
-func (w *txnWant) waiting(group string) bool {
+func (w *txnModel) waiting(group string) bool {
 	visible := w.visible()
 	at := w.offsets(group, visible)
 	for tp, p := range w.Parts {
 		for _, s := range p.Sent {
 			if !w.Txns[s.Txn].Plain && w.Txns[s.Txn].State == txnOpen {
-				break // nothing behind it is given
+				break // nothing after it is given
 			}
 			if s.Offset >= at[tp] && visible[s.Txn] {
 				return true
@@ -99,9 +98,9 @@ func (w *txnWant) waiting(group string) bool {
 	return false
 }
 
-// given checks that a reader of committed records has been given those that come next for its group, and returns where
-// it stands then. (D5, E5)
-func (w *txnWant) given(group string, rs []stream.Record) (map[stream.TopicPartition]int64, error) {
+// checkDelivered checks that a reader of committed records has been given those that come next for its group, and
+// returns where it stands then. (D5, E5)
+func (w *txnModel) checkDelivered(group string, rs []stream.Record) (map[stream.TopicPartition]int64, error) {
 	visible := w.visible()
 	at, to := w.offsets(group, visible), map[stream.TopicPartition]int64{}
 	for i := range rs {
@@ -146,7 +145,7 @@ func (x *txnRun) commit(ctx context.Context) (err error) {
 	defer func() { err = errors.Join(err, c.Close(ctx)) }()
 	var n int
 	moves, o := map[stream.TopicPartition]int64{}, stream.Offsets{}
-	x.update(func(w *txnWant) {
+	x.update(func(w *txnModel) {
 		for _, tp := range x.some(2) {
 			moves[tp] = x.r.Int64N(w.Parts[tp].End + 1)
 			o[tp] = stream.OffsetMetadata{Offset: moves[tp], LeaderEpoch: -1}
@@ -157,7 +156,7 @@ func (x *txnRun) commit(ctx context.Context) (err error) {
 	if err := errors.Join(c.Assign(txnParts...), c.CommitOffsets(ctx, o)); err != nil {
 		return fmt.Errorf("E3: commit: %w", err)
 	}
-	x.update(func(w *txnWant) { w.Txns[n].State = txnCommitted })
+	x.update(func(w *txnModel) { w.Txns[n].State = txnCommitted })
 	return nil
 }
 
@@ -189,7 +188,7 @@ func (x *txnRun) process(ctx context.Context) error {
 	last, left := -1, between(x.r, 2, 3)
 	acked := func() {
 		if last >= 0 {
-			x.update(func(w *txnWant) { w.Txns[last].State = txnCommitted })
+			x.update(func(w *txnModel) { w.Txns[last].State = txnCommitted })
 			x.stats.Commits++
 			x.stats.Moved++
 		}
@@ -202,30 +201,30 @@ func (x *txnRun) process(ctx context.Context) error {
 		turns.Lock()
 		defer turns.Unlock()
 		acked()
-		if err := x.met(ctx, id, last < 0); err != nil {
+		if err := x.checkEpoch(ctx, id, last < 0); err != nil {
 			return err
 		}
 		w := x.model()
-		to, err := w.given(txnLoop, rs)
+		to, err := w.checkDelivered(txnLoop, rs)
 		if err != nil {
 			return err
 		}
-		x.update(func(w *txnWant) { last = w.begin(txnPast{Group: txnLoop, Moves: to}) })
+		x.update(func(w *txnModel) { last = w.begin(txnPast{Group: txnLoop, Moves: to}) })
 		x.stats.Txns++
 		if err := x.sendAs(ctx, last, tx, txnParts[:2], sendHow(x.r.IntN(2))); err != nil {
-			// an abort drops what has not been handed over
+			// an abort drops records that are still buffered
 			return err
 		}
 		if left--; left == 0 {
-			x.update(func(w *txnWant) { w.ending(last, txnAborted) })
+			x.update(func(w *txnModel) { w.ending(last, txnAborted) })
 			x.stats.Undone++
 			return errEnough
 		}
-		x.update(func(w *txnWant) { w.ending(last, txnCommitting) })
+		x.update(func(w *txnModel) { w.ending(last, txnCommitting) })
 		return nil
 	})
 	if !errors.Is(err, errEnough) {
 		return fmt.Errorf("E5: process: %w", err)
 	}
-	return x.met(ctx, id, false)
+	return x.checkEpoch(ctx, id, false)
 }

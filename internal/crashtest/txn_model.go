@@ -25,8 +25,8 @@ func (s txnState) String() string {
 
 // A txnRecord is a record that was sent.
 type txnRecord struct {
-	Txn    int   // index in txnWant.Txns
-	Offset int64 // where it has to be
+	Txn    int   // index in txnModel.Txns
+	Offset int64 // where it must be
 	Key    []byte
 	Value  []byte
 }
@@ -42,7 +42,7 @@ type txnPast struct {
 	Plain   bool // outside of any
 	State   txnState
 	Records int
-	// Marks are the partitions that it has written to, with where its marker is expected; -1: nobody has asked for it.
+	// Marks maps each partition that it wrote to the expected offset of its marker, or -1 if none was requested.
 	Marks map[stream.TopicPartition]int64
 	Group string
 	Moves map[stream.TopicPartition]int64 // the group's offsets
@@ -54,16 +54,18 @@ type txnID struct {
 	Epoch    int16
 }
 
-// A txnWant is what a directory has to hold. Exported fields, because images are written with gob.
-type txnWant struct {
+// A txnModel is what a directory must hold. The fields are exported because images are written with gob.
+type txnModel struct {
 	Parts map[stream.TopicPartition]txnPart
 	Txns  []txnPast
 	Order []int // in which transactions were asked to commit
 	IDs   map[string]txnID
 }
 
-func (w *txnWant) image() txnWant {
-	c := txnWant{Parts: maps.Clone(w.Parts), Txns: slices.Clone(w.Txns), Order: slices.Clone(w.Order), IDs: maps.Clone(w.IDs)}
+func (w *txnModel) clone() txnModel {
+	c := txnModel{
+		Parts: maps.Clone(w.Parts), Txns: slices.Clone(w.Txns), Order: slices.Clone(w.Order), IDs: maps.Clone(w.IDs),
+	}
 	for i := range c.Txns {
 		c.Txns[i].Marks, c.Txns[i].Moves = maps.Clone(c.Txns[i].Marks), maps.Clone(c.Txns[i].Moves)
 	}
@@ -71,14 +73,14 @@ func (w *txnWant) image() txnWant {
 }
 
 // begin adds a transaction.
-func (w *txnWant) begin(t txnPast) int {
+func (w *txnModel) begin(t txnPast) int {
 	t.Marks = map[stream.TopicPartition]int64{}
 	w.Txns = append(w.Txns, t)
 	return len(w.Txns) - 1
 }
 
-// sending adds a record that is about to be sent, and returns the offset that it has to get.
-func (w *txnWant) sending(n int, tp stream.TopicPartition, key, value []byte) int64 {
+// sending adds a record that is about to be sent, and returns the offset that it must get.
+func (w *txnModel) sending(n int, tp stream.TopicPartition, key, value []byte) int64 {
 	p := w.Parts[tp]
 	at := p.End
 	p.Sent = append(p.Sent, txnRecord{n, at, key, value})
@@ -93,7 +95,7 @@ func (w *txnWant) sending(n int, tp stream.TopicPartition, key, value []byte) in
 }
 
 // ending says that a transaction is about to be ended, and where its markers will be.
-func (w *txnWant) ending(n int, s txnState) {
+func (w *txnModel) ending(n int, s txnState) {
 	t := &w.Txns[n]
 	t.State = s
 	for tp, at := range t.Marks {
@@ -109,15 +111,15 @@ func (w *txnWant) ending(n int, s txnState) {
 	}
 }
 
-func (w *txnWant) partitions() []stream.TopicPartition {
+func (w *txnModel) partitions() []stream.TopicPartition {
 	return slices.SortedFunc(maps.Keys(w.Parts), func(a, b stream.TopicPartition) int {
 		return bytes.Compare([]byte(a.String()), []byte(b.String()))
 	})
 }
 
-// holds checks what readers see, and says which transactions are visible. Records are those of a reader of everything
-// and of one of committed records. (D1, B2)
-func (w *txnWant) holds(
+// checkRecords checks what readers see, and says which transactions are visible. Records are those of a reader of
+// everything and of one of committed records. (D1, B2)
+func (w *txnModel) checkRecords(
 	all, committed map[stream.TopicPartition][]stream.Record, ends stream.Offsets,
 ) (visible []bool, err error) {
 	there, seen := make([]int, len(w.Txns)), make([]int, len(w.Txns))
@@ -142,7 +144,8 @@ func (w *txnWant) holds(
 				at++
 			}
 			if at == len(rs) || rs[at].Offset != r.Offset {
-				return nil, fmt.Errorf("B2: a reader of committed records sees offset %d of %v twice, or who reads everything does not", r.Offset, tp)
+				return nil, fmt.Errorf("B2: a reader of committed records sees offset %d of %v twice, or a read-uncommitted "+
+					"one does not see it", r.Offset, tp)
 			}
 			if err := p.Sent[at].matches(r); err != nil {
 				return nil, fmt.Errorf("B2: offset %d of %v, committed: %w", r.Offset, tp, err)
@@ -173,9 +176,9 @@ func (w *txnWant) holds(
 	return visible, nil
 }
 
-// endsAt checks the end of a partition that has the first n records: behind them are the markers of those transactions,
+// endsAt checks the end of a partition that has the first n records: after them are the markers of those transactions,
 // each once, and of others that were to write there.
-func (w *txnWant) endsAt(tp stream.TopicPartition, n int, end int64) error {
+func (w *txnModel) endsAt(tp stream.TopicPartition, n int, end int64) error {
 	sent := w.Parts[tp].Sent[:n]
 	last, has := int64(-1), map[int]bool{}
 	for _, r := range sent {
@@ -192,14 +195,14 @@ func (w *txnWant) endsAt(tp stream.TopicPartition, n int, end int64) error {
 		}
 	}
 	if end < least || end > most {
-		return fmt.Errorf("D1/A5: %v ends at %d, its last record is at %d, and behind that are %d to %d markers",
+		return fmt.Errorf("D1/A5: %v ends at %d, its last record is at %d, and after that are %d to %d markers",
 			tp, end, last, least-last-1, most-last-1)
 	}
 	return nil
 }
 
-// takes reduces what has to be there to what is.
-func (w *txnWant) takes(all map[stream.TopicPartition][]stream.Record, ends stream.Offsets, visible []bool) {
+// reduceTo reduces the model to what was found.
+func (w *txnModel) reduceTo(all map[stream.TopicPartition][]stream.Record, ends stream.Offsets, visible []bool) {
 	for i := range w.Txns {
 		w.Txns[i].State = txnAborted
 		if visible[i] {
@@ -231,7 +234,7 @@ func (w *txnWant) takes(all map[stream.TopicPartition][]stream.Record, ends stre
 	}
 }
 
-// matches says whether a record is the one that was sent, in its place.
+// matches reports whether a record is the one that was sent, in its place.
 func (s *txnRecord) matches(r *stream.Record) error {
 	switch {
 	case r.Offset != s.Offset:
@@ -244,7 +247,7 @@ func (s *txnRecord) matches(r *stream.Record) error {
 }
 
 // offsets are what a group has committed if exactly the visible transactions count.
-func (w *txnWant) offsets(group string, visible []bool) map[stream.TopicPartition]int64 {
+func (w *txnModel) offsets(group string, visible []bool) map[stream.TopicPartition]int64 {
 	m := map[stream.TopicPartition]int64{}
 	for _, n := range w.Order {
 		if t := w.Txns[n]; visible[n] && t.Group == group {
@@ -254,8 +257,8 @@ func (w *txnWant) offsets(group string, visible []bool) map[stream.TopicPartitio
 	return m
 }
 
-func (w *txnWant) merge(after *txnWant) txnWant {
-	c := after.image()
+func (w *txnModel) merge(after *txnModel) txnModel {
+	c := after.clone()
 	c.IDs = maps.Clone(w.IDs)
 	for i := range c.Txns {
 		was := txnOpen

@@ -10,12 +10,12 @@ import (
 )
 
 // checkRecovery also checks that every transactional id can continue.
-func (w *txnWant) checkRecovery(im *image, inner *[]*image) (err error) {
+func (w *txnModel) checkRecovery(im *image, inner *[]*image) (err error) {
 	x := &txnRun{}
 	x.history = &history{stats: &CampaignStats{}} // the campaign does not count this work
 	x.disk, x.shape, x.depth = im.disk, im.Shape, im.Depth+1
 	x.r, x.mu.r = random(im.Seed, 1), random(im.Seed, 2)
-	x.mu.want = w.image()
+	x.mu.want = w.clone()
 	if im.Depth == 0 {
 		x.mu.rate = 0.001
 	}
@@ -26,11 +26,11 @@ func (w *txnWant) checkRecovery(im *image, inner *[]*image) (err error) {
 	if err := x.open(); err != nil {
 		return err
 	}
-	return x.goOn(context.Background())
+	return x.resume(context.Background())
 }
 
-// verify checks everything that readers see against what has to be there, and reduces the latter to what is.
-func (w *txnWant) verify(ctx context.Context, eng *stream.Engine, _ bool) error {
+// verify checks everything that readers see against what must exist, and reduces the latter to what is.
+func (w *txnModel) verify(ctx context.Context, eng *stream.Engine, _ bool) error {
 	tps := w.partitions()
 	ends, err := eng.Admin().EndOffsets(ctx, tps...)
 	if err != nil {
@@ -44,18 +44,18 @@ func (w *txnWant) verify(ctx context.Context, eng *stream.Engine, _ bool) error 
 	if err != nil {
 		return err
 	}
-	visible, err := w.holds(all, committed, ends)
+	visible, err := w.checkRecords(all, committed, ends)
 	if err != nil {
 		return err
 	}
 	if err := w.verifyMoves(ctx, eng, visible); err != nil {
 		return err
 	}
-	w.takes(all, ends, visible)
+	w.reduceTo(all, ends, visible)
 	return w.verifyIDs(ctx, eng)
 }
 
-// readAs reads partitions, which have to end where the log does for this reader too: no transaction is open. (D3)
+// readAs reads partitions, which must end where the log does for this reader too: no transaction is open. (D3)
 func readAs(
 	ctx context.Context, eng *stream.Engine, tps []stream.TopicPartition, ends stream.Offsets, as stream.Isolation,
 ) (got map[stream.TopicPartition][]stream.Record, err error) {
@@ -92,7 +92,7 @@ func readAs(
 
 // verifyMoves checks that offsets have moved with the transactions that are visible, and with no others. Of one without
 // records the offsets decide. (D5)
-func (w *txnWant) verifyMoves(ctx context.Context, eng *stream.Engine, visible []bool) error {
+func (w *txnModel) verifyMoves(ctx context.Context, eng *stream.Engine, visible []bool) error {
 	var open []int // that may have happened or not
 	for n, t := range w.Txns {
 		if t.Records > 0 || t.Moves == nil {
@@ -151,7 +151,7 @@ func committedOf(
 }
 
 // verifyIDs checks that ids are there and have not gone back, and that nothing of theirs is open. (D3, D4)
-func (w *txnWant) verifyIDs(ctx context.Context, eng *stream.Engine) error {
+func (w *txnModel) verifyIDs(ctx context.Context, eng *stream.Engine) error {
 	now, err := eng.Admin().Transactions(ctx)
 	if err != nil {
 		return fmt.Errorf("D3: transactions: %w", err)

@@ -34,25 +34,25 @@ var (
 
 // A txnRun is an engine that is driven by one goroutine: a script, or what is done with an image.
 type txnRun struct {
-	driver[txnWant, *txnWant]
+	driver[txnModel, *txnModel]
 	ids  map[string]stream.Producer
-	live map[string]*txnLife // transactions that are open, by id
+	live map[string]*openTxn // transactions that are open, by id
 }
 
-// A txnLife is an open transaction.
-type txnLife struct {
+// An openTxn is an open transaction.
+type openTxn struct {
 	n  int // in the model
 	tx stream.Txn
 }
 
-// script makes an empty disk with topics, and then does all acts in an order that is drawn.
+// script creates an empty disk with topics, and then does all acts in random order.
 func (x *txnRun) script(rate float64) (err error) {
 	x.shape = engineShape{
 		SyncInterval: []time.Duration{0, time.Millisecond}[x.r.IntN(2)],
 		SyncBytes:    []int64{0, 4 << 10}[x.r.IntN(2)],
 	}
 	x.disk = vfs.NewSim(x.r.Uint64())
-	x.mu.want = txnWant{Parts: map[stream.TopicPartition]txnPart{}, IDs: map[string]txnID{}}
+	x.mu.want = txnModel{Parts: map[stream.TopicPartition]txnPart{}, IDs: map[string]txnID{}}
 	defer func() { err = errors.Join(err, x.closeEngine()) }()
 	// No images yet: EngineWorkload covers the creation of topics.
 	if err := x.start(); err != nil {
@@ -65,7 +65,7 @@ func (x *txnRun) script(rate float64) (err error) {
 			return err
 		}
 	}
-	x.update(func(w *txnWant) {
+	x.update(func(w *txnModel) {
 		for _, tp := range txnParts {
 			w.Parts[tp] = txnPart{}
 		}
@@ -87,7 +87,7 @@ func (x *txnRun) script(rate float64) (err error) {
 
 // start opens the engine and forgets the producers of the previous one.
 func (x *txnRun) start() error {
-	x.ids, x.live = map[string]stream.Producer{}, map[string]*txnLife{}
+	x.ids, x.live = map[string]stream.Producer{}, map[string]*openTxn{}
 	return x.openEngine()
 }
 
@@ -99,8 +99,8 @@ func (x *txnRun) open() error {
 	return x.verifyEngine()
 }
 
-// stop crashes the engine and opens it on what is left.
-func (x *txnRun) stop(keep float64) error {
+// crashAndOpen crashes the engine and opens it on what is left.
+func (x *txnRun) crashAndOpen(keep float64) error {
 	if err := x.crash(keep); err != nil {
 		return err
 	}
