@@ -167,7 +167,7 @@ func Open(o Options) (_ *Broker, err error) {
 		return nil, err
 	}
 	if !clean {
-		o.Logger.Info("last stop was not in order, recovering", "dir", o.Dir, "incarnation", epoch)
+		o.Logger.Info("unclean shutdown, recovering", "dir", o.Dir, "incarnation", epoch)
 	}
 	if b.groups, err = b.newCoordinator(); err != nil {
 		return nil, err
@@ -315,7 +315,7 @@ func (b *Broker) recover() error {
 			continue
 		}
 		if _, err := p.opened(); err != nil {
-			b.o.Logger.Error("partition cannot be opened", "partition", p.tp, "error", err)
+			b.o.Logger.Error("cannot open partition", "partition", p.tp, "error", err)
 		}
 	}
 	return nil

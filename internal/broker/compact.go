@@ -95,7 +95,7 @@ func (c *cleaner) report(w soiled, done log.Compacted) {
 	if done.Segments == 0 {
 		return
 	}
-	c.b.o.Logger.Info("compacted", "partition", w.p.tp, "from", done.From, "to", done.To, "before", done.Read, "after",
+	c.b.o.Logger.Info("partition compacted", "partition", w.p.tp, "from", done.From, "to", done.To, "before", done.Read, "after",
 		done.Written, "records", done.Records, "kept", done.Kept)
 	if c.b.o.Events.Compacted != nil {
 		c.b.o.Events.Compacted(w.p.tp, done.From, done.To, done.Read, done.Written)
@@ -107,7 +107,7 @@ func (c *cleaner) failed(w soiled, err error) {
 		return
 	}
 	w.p.clean.rolled.Store(true) // once more, in the next round
-	c.b.o.Logger.Warn("compaction", "partition", w.p.tp, "error", err)
+	c.b.o.Logger.Warn("cannot compact partition; will retry", "partition", w.p.tp, "error", err)
 }
 
 // ready is called before a segment is swapped: the records that go may be the only ones that tell where a named

@@ -20,7 +20,7 @@ func (c *cleaner) loadClock(now int64) {
 	defer c.b.leave()
 	last, err := c.b.meta.Clock()
 	if err != nil {
-		c.b.o.Logger.Warn("retention clock", "error", err)
+		c.b.o.Logger.Warn("cannot read the retention clock", "error", err)
 		return
 	}
 	c.clock.resume(last, now)
@@ -48,7 +48,7 @@ func (c *cleaner) inDoubt(now int64) time.Duration {
 	}
 	doubt := c.clock.doubt(now)
 	if doubt > 0 && !c.jumped {
-		c.b.o.Logger.Warn("wall clock is ahead of the time that has passed: what only it calls too old goes slowly",
+		c.b.o.Logger.Warn("wall clock jumped forward; slowing down time-based retention",
 			"ahead", doubt)
 		if c.b.o.Events.ClockJumped != nil {
 			c.b.o.Events.ClockJumped(doubt)
@@ -57,7 +57,7 @@ func (c *cleaner) inDoubt(now int64) time.Duration {
 	c.jumped = doubt > 0
 	if c.b.enter() == nil {
 		if err := c.b.meta.SetClock(c.clock.Clock); err != nil {
-			c.b.o.Logger.Warn("retention clock", "error", err)
+			c.b.o.Logger.Warn("cannot save the retention clock", "error", err)
 		}
 		c.b.leave()
 	}
@@ -92,13 +92,13 @@ func (c *cleaner) expirePartition(p *Partition, now int64, doubt time.Duration) 
 	gone, err := c.retain(f, r)
 	p.clean.due = min(gone.Next, now+lookAgainAfter.Milliseconds())
 	if gone.Held > 0 {
-		c.b.o.Logger.Warn("segments that only a clock in doubt calls too old are kept for now", "partition", p.tp,
+		c.b.o.Logger.Warn("keeping segments for now that expired only because of a clock jump", "partition", p.tp,
 			"segments", gone.Held, "ahead", doubt)
 	}
 	if err != nil {
 		p.clean.pending.Store(true)
 		if !errors.Is(err, kafka.ErrClosed) {
-			c.b.o.Logger.Warn("retention", "partition", p.tp, "error", err)
+			c.b.o.Logger.Warn("cannot apply retention; will retry", "partition", p.tp, "error", err)
 		}
 	}
 	if gone.Segments > 0 {

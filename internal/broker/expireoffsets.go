@@ -25,7 +25,7 @@ func (c *cleaner) expireOffsets() bool {
 		c.offsets = now
 		if err := c.b.expireOffsets(c.b.clock.millis() - c.b.o.OffsetRetention.Milliseconds()); err != nil &&
 			!errors.Is(err, kafka.ErrClosed) {
-			c.b.o.Logger.Warn("offsets that are too old", "error", err)
+			c.b.o.Logger.Warn("cannot expire committed offsets", "error", err)
 		}
 	}
 	return true

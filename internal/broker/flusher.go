@@ -94,7 +94,7 @@ func (f *flusher) flushAll(queue []*Partition) {
 	// them, and recovery read what is long durable.
 	if moved.Load() {
 		if err := f.b.meta.Sync(); err != nil {
-			f.b.o.Logger.Warn("recovery points", "error", err)
+			f.b.o.Logger.Warn("cannot sync recovery points", "error", err)
 		}
 	}
 }
@@ -109,12 +109,12 @@ func (f *flusher) flush(p *Partition) bool {
 	states := p.named.snapshot(life)
 	if err := life.l.Flush(context.Background()); err != nil {
 		if !p.t.Deleted() {
-			f.b.o.Logger.Warn("background sync", "partition", p.tp, "error", err)
+			f.b.o.Logger.Warn("background sync failed", "partition", p.tp, "error", err)
 		}
 		return false
 	}
 	if err := p.saveNamed(states); err != nil {
-		f.b.o.Logger.Warn("producer checkpoints", "partition", p.tp, "error", err)
+		f.b.o.Logger.Warn("cannot save checkpoints of named producers", "partition", p.tp, "error", err)
 	}
 	p.forget(life)
 	return true

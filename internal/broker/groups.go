@@ -164,7 +164,7 @@ func (c *Commit) enter() error {
 		c.Life = f
 	}
 	if c.Life != f {
-		return fmt.Errorf("%s: %w, and has been opened again", c.Partition.tp, kafka.ErrPartitionFailed)
+		return fmt.Errorf("%s: %w, and has since been reopened", c.Partition.tp, kafka.ErrPartitionFailed)
 	}
 	return nil
 }
@@ -187,7 +187,7 @@ func (c *Commit) check() error {
 	}
 	// Epoch 0 is what those say who do not know it.
 	if kept := c.Life.keptOf(c.LeaderEpoch); !bound && c.LeaderEpoch > 0 && c.Offset > kept {
-		return fmt.Errorf("%s: %w: offset %d of epoch %d, of which %d is the end",
+		return fmt.Errorf("%s: %w: offset %d of epoch %d, which ends at %d",
 			c.Partition.tp, kafka.ErrOffsetOutOfRange, c.Offset, c.LeaderEpoch, kept)
 	}
 	if len(c.Metadata) > MaxMetadata {
@@ -241,7 +241,7 @@ func (p *Partition) clampOffsets(end int64) error {
 // Clamped reports an offset that lay behind the log's end and has been taken as the end.
 func (b *Broker) Clamped(group string, tp kafka.TopicPartition, offset, end int64) {
 	b.clamped.Add(1)
-	b.o.Logger.Warn("offset is behind the log's end", "group", group, "partition", tp, "offset", offset, "end", end)
+	b.o.Logger.Warn("offset is past the log end; using the log end", "group", group, "partition", tp, "offset", offset, "end", end)
 	if b.o.Events.OffsetClamped != nil {
 		b.o.Events.OffsetClamped(group, tp, offset, end)
 	}

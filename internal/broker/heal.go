@@ -93,7 +93,7 @@ func (b *Broker) healMeta() error {
 	}
 	if b.metaFailed {
 		b.metaFailed = false
-		b.o.Logger.Info("metadata store works again")
+		b.o.Logger.Info("metadata store recovered")
 		if b.o.Events.MetaRecovered != nil {
 			b.o.Events.MetaRecovered()
 		}

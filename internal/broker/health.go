@@ -96,9 +96,9 @@ func (p *Partition) become(s kafka.PartitionState, err error) {
 	p.health.err = err
 	lg := p.b.o.Logger
 	if s == kafka.PartitionOK {
-		lg.Info("partition is well again", "partition", p.tp)
+		lg.Info("partition recovered", "partition", p.tp)
 	} else {
-		lg.Error("partition is not well", "partition", p.tp, "state", s, "error", err)
+		lg.Error("partition state changed", "partition", p.tp, "state", s, "error", err)
 	}
 	if p.b.o.Events.PartitionState != nil {
 		p.b.o.Events.PartitionState(p.tp, s, err)

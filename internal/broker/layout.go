@@ -62,7 +62,7 @@ func mkdir(fsys vfs.FS, dir string) error {
 
 func (o *Options) lockDir() (io.Closer, error) {
 	if err := mkdir(o.FS, o.Dir); err != nil {
-		return nil, fmt.Errorf("make directory: %w", err)
+		return nil, fmt.Errorf("create directory: %w", err)
 	}
 	lock, err := o.FS.Lock(path.Join(o.Dir, fileLock))
 	var held *vfs.LockedError

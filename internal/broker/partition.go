@@ -114,7 +114,7 @@ func (p *Partition) forget(f *LogHandle) {
 		return
 	}
 	if err := f.l.ExpireProducers(now, p.settleNames); err != nil {
-		p.b.o.Logger.Warn("producers that are long gone are kept", "partition", p.tp, "error", err)
+		p.b.o.Logger.Warn("cannot expire idle producers", "partition", p.tp, "error", err)
 	}
 }
 

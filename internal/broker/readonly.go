@@ -273,6 +273,6 @@ func (f *LogHandle) refresh() {
 		f.looked.Store(end + max(int64(lookAgain), 9*(end-now)))
 	}()
 	if err := f.l.Refresh(); err != nil {
-		f.p.b.o.Logger.Warn("look at what was appended", "partition", f.p.tp, "error", err)
+		f.p.b.o.Logger.Warn("cannot refresh read-only partition", "partition", f.p.tp, "error", err)
 	}
 }

@@ -16,7 +16,7 @@ import (
 // offsets are not used twice.
 func (p *Partition) SkipCorrupt(from, to int64) error {
 	if from < 0 || to <= from {
-		return fmt.Errorf("%s: %w: [%d,%d) is no range of offsets", p.tp, kafka.ErrOffsetOutOfRange, from, to)
+		return fmt.Errorf("%s: %w: [%d,%d) is not a valid offset range", p.tp, kafka.ErrOffsetOutOfRange, from, to)
 	}
 	if err := p.b.enterToChange(); err != nil {
 		return err

@@ -251,7 +251,7 @@ func (b *Broker) AddPartitions(name string, total int) error {
 func (b *Broker) addPartitions(t *Topic, total int) error {
 	name := t.Name()
 	if have := len(t.Partitions()); total <= have {
-		return fmt.Errorf("%w: topic %s has %d partitions, %d asked for", kafka.ErrInvalidPartitions, name, have, total)
+		return fmt.Errorf("%w: topic %s has %d partitions, %d requested", kafka.ErrInvalidPartitions, name, have, total)
 	}
 	if err := checkPartitions(name, total); err != nil {
 		return err

@@ -97,7 +97,7 @@ func (p *Partition) endStrays(f *LogHandle) {
 				"partition", p.tp, "producer", who, "offset", t.First)
 			continue
 		}
-		p.b.o.Logger.Info("transaction is aborted: its producer is gone", "partition", p.tp, "producer", who, "offset", t.First)
+		p.b.o.Logger.Info("aborting transaction: its producer is gone", "partition", p.tp, "producer", who, "offset", t.First)
 		if _, err := f.mark(txn.Marker{
 			ProducerID: t.ProducerID, Epoch: t.Epoch, MarkerEpoch: t.Epoch, CoordinatorEpoch: p.b.epoch.Load(),
 		}); err != nil {
@@ -273,7 +273,7 @@ func (c *cleaner) expireTxns() bool {
 	c.txns = now
 	var err error
 	if c.txnsLeft, err = c.b.txns.Expire(c.ctx); err != nil && c.ctx.Err() == nil {
-		c.b.o.Logger.Warn("transactional ids that are too old", "error", err)
+		c.b.o.Logger.Warn("cannot expire transactional ids", "error", err)
 	}
 	return c.txnsLeft
 }

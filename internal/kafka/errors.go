@@ -49,10 +49,10 @@ var (
 	ErrRebalance            = &Error{27, retriable, "group is rebalancing"}
 	ErrUnknownMember        = &Error{25, 0, "unknown member"}
 	ErrIllegalGeneration    = &Error{22, 0, "not the group's generation"}
-	ErrInconsistentProtocol = &Error{23, 0, "group protocol that does not fit the other members'"}
+	ErrInconsistentProtocol = &Error{23, 0, "group protocol is incompatible with the other members"}
 	ErrSessionTimeout       = &Error{26, 0, "invalid session timeout"}
 	ErrMemberIDRequired     = &Error{79, retriable, "join again with this member id"}
-	ErrGroupFull            = &Error{81, 0, "group has as many members as it may have"}
+	ErrGroupFull            = &Error{81, 0, "group has reached its maximum size"}
 	ErrFencedInstance       = &Error{82, fatal, "fenced by a newer member with the same instance id"}
 	ErrGroupNotEmpty        = &Error{68, 0, "group has members"}
 	ErrUnknownGroup         = &Error{69, 0, "unknown group"}

@@ -46,7 +46,7 @@ func (b *ballast) fill() error {
 	}
 	if have < size && free+have < 2*size {
 		// To try would take from the store, for a moment, what is left.
-		return fmt.Errorf("%w: %d bytes are free, %d are to be held back", vfs.ErrNoSpace, free, size)
+		return fmt.Errorf("%w: %d bytes are free, the ballast needs %d", vfs.ErrNoSpace, free, size)
 	}
 	f, err := b.fs.Create(b.name, 0)
 	if errors.Is(err, fs.ErrExist) {
