@@ -9,15 +9,15 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// AlterTopic changes settings of a topic, by Kafka's names, durably: those in set get these values, those in unset,
-// which need not be set, their defaults again. They hold from now on. All faults are reported at once, and then nothing
-// changes.
+// AlterTopic durably changes a topic's settings, which have Kafka's names. Those in set get the given values. Those in
+// unset return to their defaults, and need not have been set. The change applies at once. All invalid settings are
+// reported together, and then nothing changes.
 func (b *Broker) AlterTopic(name string, set map[string]string, unset []string) error {
-	return b.change(name, func(t *Topic) error { return b.alterTopic(t, set, unset) })
+	return b.changeTopic(name, func(t *Topic) error { return b.alterTopic(t, set, unset) })
 }
 
 func (b *Broker) alterTopic(t *Topic, set map[string]string, unset []string) error {
-	info := t.described()
+	info := t.toMeta()
 	info.Config = maps.Clone(info.Config)
 	if info.Config == nil {
 		info.Config = map[string]string{}
@@ -41,11 +41,11 @@ func (b *Broker) alterTopic(t *Topic, set map[string]string, unset []string) err
 	if err := t.configure(info.Config); err != nil {
 		return err
 	}
-	b.clean.now()
+	b.cleaner.wake()
 	return nil
 }
 
-// configure makes settings those of the topic and of its open logs.
+// configure applies settings to the topic and its open logs.
 func (t *Topic) configure(given map[string]string) error {
 	if maps.Equal(given, t.Config()) {
 		return nil
@@ -56,16 +56,16 @@ func (t *Topic) configure(given map[string]string) error {
 	}
 	t.config.Store(&topicConfig{given, c})
 	for _, p := range t.Partitions() {
-		if f := p.life.Load(); f != nil {
+		if f := p.handle.Load(); f != nil {
 			f.l.Configure(c.Settings)
 		}
-		p.clean.changed()
+		p.clean.markPending()
 	}
 	return nil
 }
 
-// DeleteRecords makes offset, or the log end if it is -1, the partition's log start offset, durably, and removes what
-// lies before it. See log.Log.TrimTo.
+// DeleteRecords durably moves the log start offset to offset (-1: the log end) and removes the records before it. See
+// log.Log.TrimTo.
 func (p *Partition) DeleteRecords(ctx context.Context, offset int64) error {
 	f, err := p.Log()
 	if err != nil {
@@ -77,16 +77,16 @@ func (p *Partition) DeleteRecords(ctx context.Context, offset int64) error {
 	if offset < 0 || offset > f.l.EndOffset() {
 		return fmt.Errorf("%s: %w: offset %d, the log ends at %d", p.tp, kafka.ErrOffsetOutOfRange, offset, f.l.EndOffset())
 	}
-	if err := f.WaitDurable(ctx, offset); err != nil { // not while the engine is kept open
+	if err := f.WaitDurable(ctx, offset); err != nil { // before beginWriteCall, so that Close does not wait
 		return err
 	}
-	if err := p.b.enterToChange(); err != nil {
+	if err := p.b.beginWriteCall(); err != nil {
 		return err
 	}
-	defer p.b.leave()
-	err = f.explain(f.l.TrimTo(ctx, offset))
+	defer p.b.endCall()
+	err = f.explainClosed(f.l.TrimTo(ctx, offset))
 	p.clean.trimmed.Store(true)
 	p.clean.pending.Store(true)
-	p.b.clean.now()
+	p.b.cleaner.wake()
 	return kafka.Storage(err)
 }

@@ -20,12 +20,12 @@ func TestRepairBacksOff(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			w := wheel.New(wheel.Options{})
 			started, result := make(chan time.Time), make(chan error)
-			h := newHealer(w, func() error {
+			h := newRetrier(w, func() error {
 				started <- time.Now()
 				return <-result
 			})
 			last := time.Now()
-			h.need()
+			h.request()
 			for i, ms := range pauses {
 				now := <-started
 				if got, want := now.Sub(last), ms*time.Millisecond; got < want || got > want+10*time.Millisecond {
@@ -40,9 +40,9 @@ func TestRepairBacksOff(t *testing.T) {
 				case how == "does not last":
 					result <- nil
 					synctest.Wait()
-					h.need()
+					h.request()
 				default:
-					h.need()
+					h.request()
 					result <- nil
 				}
 			}

@@ -1,31 +1,28 @@
-// Package broker is the server half of Runnel, in the process: it plugs logs, groups, transactions and metadata
-// together behind one struct that speaks raw batches. Topics are made and deleted here, appends and reads find their
-// partition here, long polls wait here, and in the background what has been written is synced, and old records are
-// removed and compacted, from here.
+// Package broker is the in-process server half of Runnel. It joins logs, groups, transactions and metadata in one
+// struct that works on raw batches. It creates and deletes topics, routes appends and reads to partitions, and wakes
+// long polls. In the background it syncs logs and runs retention and compaction.
 //
 // Invariants
 //
-//   - One engine owns a directory: LOCK is held from the first byte read to the last byte written. One that is read
-//     only (readonly.go) takes no lock and writes no byte.
-//   - A topic that a call of CreateTopic has reported is there after a crash; one that DeleteTopic has reported is
-//     gone, and so are its records and everybody's offsets in it, also if the same name is made again.
+//   - One engine owns a directory: LOCK is held from the first byte read to the last byte written. A read-only engine
+//     (readonly.go) takes no lock and writes nothing.
+//   - After CreateTopic succeeds, the topic survives a crash. After DeleteTopic succeeds, the topic, its records and
+//     all offsets committed in it are gone, even if the name is reused.
 //   - A directory is removed only for a deletion that the metadata store knows of (delete.go). A directory that cannot
 //     be removed or set aside is reported and retried, and never fails Open.
 //   - A committed offset is durable only after the log is durable up to it.
-//   - A transaction that nobody can decide any more is aborted when its log is opened, before anybody appends.
-//   - A partition that fails, or is damaged, takes no other partition and no host process with it.
-//   - A partition that has failed, and the metadata store, are opened again in the same process, by a repair that is
-//     tried until it succeeds (healer). What was durable is there again. The partition's leader epoch has risen by
-//     then.
-//   - Before records go that may be the only ones to say where a named producer stands, that is checkpointed, durably.
-//   - Whoever appends, waits or reads does so in one Life of a partition, and is never answered by another.
+//   - A transaction that can no longer be decided is aborted when its log is opened, before any append.
+//   - A failed or damaged partition affects neither other partitions nor the host process.
+//   - A failed partition or metadata store is reopened in the same process, with retries until it works (retrier).
+//     Durable data survives, and the partition's leader epoch rises.
+//   - A named producer's sequence is durably checkpointed before the records that carry it are removed.
+//   - An append, wait or read uses one LogHandle, and never gets its result from a later one.
 //
-// What happens at open, in order: lock, RUNNEL, metadata, clean mark removed, interrupted deletions finished, foreign
-// directories set aside, partitions that were not closed in order recovered. Other partitions are opened when they are
-// first used.
+// Open does the following, in order: take the lock, read RUNNEL, open the metadata, remove the clean mark, finish
+// interrupted deletions, set aside stray directories, recover dirty partitions. Other partitions open on first use.
 //
-// Goroutines: the wheel's clock and the workers that it makes for timers and repairs, the flusher and its helpers while
-// several partitions are flushed, the cleaner, and the leaders of syncs whose callers may leave; Close waits for all.
+// Goroutines: the wheel's clock and its workers for timers and repairs, the flusher and its helpers, the cleaner, and
+// the leaders of syncs whose callers may return early. Close waits for all of them.
 package broker
 
 import (
@@ -48,7 +45,7 @@ import (
 	"github.com/runnelmq/runnel/internal/wheel"
 )
 
-// Options configures a broker. All fields are set by the caller, except where zero is said to be good.
+// Options configures a broker. The caller sets all fields, except those with a documented zero value.
 type Options struct {
 	FS           vfs.FS
 	Dir          string
@@ -57,7 +54,7 @@ type Options struct {
 	SyncBytes    int64         // unsynced bytes of a partition that start it earlier
 	MinFree      int64         // bytes of the file system that appends leave free; 0: none
 	Clean        CleanOptions
-	// OffsetRetention is how long committed offsets are kept that nobody needs; 0: for ever.
+	// OffsetRetention is how long unused committed offsets are kept; 0: forever.
 	OffsetRetention time.Duration
 	ReadOnly        bool
 	WallClock       func() time.Time // nil: time.Now
@@ -67,7 +64,7 @@ type Options struct {
 // maxSyncs is how many syncs of an engine run at once: more do not make a disk faster.
 const maxSyncs = 4
 
-// maxFiles is how many segment files are open at once, of a process that may have so many (0: nobody counts).
+// maxFiles returns how many segment files may be open at once, given the limit of the process (0: no limit).
 func maxFiles(process int) int {
 	const most = 1024
 	if process <= 0 {
@@ -84,41 +81,40 @@ type Broker struct {
 	ids   *meta.ProducerIDs
 	wheel *wheel.Wheel
 	epoch atomic.Int32
-	// raising is held to raise the epoch, in meta and here.
-	raising sync.Mutex
-	heal    *healer // of meta
-	// Only heal looks at these: whether the failure of meta has been reported, and whether topics have to be brought in
-	// line with it.
+	// epochMu is held to raise the epoch, in meta and here.
+	epochMu     sync.Mutex
+	metaRetrier *retrier // runs recoverMeta
+	// Only recoverMeta uses these. metaFailed: the failure has been reported. resync: topics must be reloaded from meta.
 	metaFailed, resync bool
 	clock              clock
 	syncs              chan struct{}
 	files              *log.FileBudget
 	logEvents          log.Events
-	flush              flusher
-	clean              cleaner
+	flusher            flusher
+	cleaner            cleaner
 
-	foreign bool // read only, beside somebody who has the directory locked
-	// life is held for reading by every call that uses meta, for writing by Close.
-	life struct {
+	lockedByOther bool // this broker is read-only, and another engine holds the directory lock
+	// lifecycle is held for reading by every call that uses meta, and for writing by Close.
+	lifecycle struct {
 		sync.RWMutex
 		closed bool
 	}
-	closed atomic.Bool // life.closed, for those who only look
+	closed atomic.Bool // copy of lifecycle.closed that is read without the lock
 	// admin is held by calls that change topics, one at a time. Taken before topics.
 	admin  sync.Mutex
 	topics struct {
 		sync.RWMutex
-		byName   map[string]*Topic // exact names
-		byID     map[meta.TopicID]*Topic
-		past     Counts       // of topics that have been deleted
-		changes  atomic.Int64 // raised after a change
-		watchers watchers
+		byName        map[string]*Topic // exact names
+		byID          map[meta.TopicID]*Topic
+		deletedCounts Counts       // of topics that have been deleted
+		changes       atomic.Int64 // raised after a change
+		watchers      watchers
 	}
 	cleanup cleanup
-	names   names
+	names   namedProducers
 	clamped atomic.Int64
 	groups  *group.Coordinator
-	txns    *txn.Coordinator // nil of a broker that is read only
+	txns    *txn.Coordinator // nil in a read-only broker
 }
 
 func newBroker(o Options) *Broker {
@@ -130,7 +126,7 @@ func newBroker(o Options) *Broker {
 	return b
 }
 
-// Open opens the directory, making it if it is missing.
+// Open opens the directory, and creates it if it is missing.
 func Open(o Options) (_ *Broker, err error) {
 	if o.ReadOnly {
 		return openReadOnly(o)
@@ -141,18 +137,18 @@ func Open(o Options) (_ *Broker, err error) {
 	}
 	b := newBroker(o)
 	b.lock = lock
-	b.life.Lock() // timers wait for the end of Open
+	b.lifecycle.Lock() // timers wait for the end of Open
 	defer func() {
-		b.life.closed = err != nil
+		b.lifecycle.closed = err != nil
 		b.closed.Store(err != nil)
-		b.life.Unlock()
+		b.lifecycle.Unlock()
 		if err != nil {
-			err = errors.Join(err, b.abort())
+			err = errors.Join(err, b.undoOpen())
 		}
 	}()
 	b.wheel = wheel.New(wheel.Options{OnPanic: func(v any) { o.Logger.Error("timer panicked", "panic", v) }})
-	b.heal = newHealer(b.wheel, b.healMeta)
-	if b.meta, err = o.openMeta(b.heal.need); err != nil {
+	b.metaRetrier = newRetrier(b.wheel, b.recoverMeta)
+	if b.meta, err = o.openMeta(b.metaRetrier.request); err != nil {
 		return nil, err
 	}
 	clean, epoch, err := b.meta.MarkOpen()
@@ -161,8 +157,8 @@ func Open(o Options) (_ *Broker, err error) {
 	}
 	b.epoch.Store(epoch)
 	b.ids = b.meta.ProducerIDs()
-	b.flush.start(b)
-	b.clean.start(b)
+	b.flusher.start(b)
+	b.cleaner.start(b)
 	if err := b.loadTopics(); err != nil {
 		return nil, err
 	}
@@ -175,8 +171,8 @@ func Open(o Options) (_ *Broker, err error) {
 	if b.txns, err = b.newTxnCoordinator(!clean); err != nil {
 		return nil, err
 	}
-	b.clean.now()
-	if err := b.recover(); err != nil {
+	b.cleaner.wake()
+	if err := b.recoverPartitions(); err != nil {
 		return nil, err
 	}
 	b.reportMissingDirs()
@@ -184,8 +180,8 @@ func Open(o Options) (_ *Broker, err error) {
 	return b, nil
 }
 
-// abort takes back what Open has done.
-func (b *Broker) abort() error {
+// undoOpen releases what Open has acquired, without recording a clean shutdown.
+func (b *Broker) undoOpen() error {
 	for _, t := range b.topics.byName {
 		for _, p := range t.Partitions() {
 			p.abandon()
@@ -201,8 +197,8 @@ func (b *Broker) abort() error {
 
 // stop ends the goroutines.
 func (b *Broker) stop() {
-	b.clean.stop()
-	b.flush.stop()
+	b.cleaner.stop()
+	b.flusher.stop()
 	if b.groups != nil {
 		b.groups.Close()
 	}
@@ -214,34 +210,34 @@ func (b *Broker) stop() {
 	}
 }
 
-// Close makes everything durable and lets go of the directory. It waits for calls that are running; a second one does
-// nothing. An error means that something could not be made durable: the next Open recovers.
+// Close makes everything durable and unlocks the directory. It waits for running calls. A second Close does nothing. An
+// error means that something could not be made durable; the next Open then runs recovery.
 func (b *Broker) Close() error {
-	b.clean.stop() // it may be in the middle of something long
-	b.life.Lock()
-	if b.life.closed {
-		b.life.Unlock()
+	b.cleaner.stop() // first: it may be in a long compaction
+	b.lifecycle.Lock()
+	if b.lifecycle.closed {
+		b.lifecycle.Unlock()
 		return nil
 	}
-	b.life.closed = true
+	b.lifecycle.closed = true
 	b.closed.Store(true)
-	b.life.Unlock()
+	b.lifecycle.Unlock()
 	b.stop()
 	if failed := b.meta.Err(); failed != nil {
 		_ = b.meta.Recover(failed) // the disk may work again
 	}
 	if b.o.ReadOnly {
-		return b.abort()
+		return b.undoOpen()
 	}
 	clean := map[meta.PartitionID]int64{}
 	all := true
 	errs := []error{b.restoreMeta()}
-	var mu sync.Mutex // of the three above
+	var mu sync.Mutex // guards clean, all and errs
 	var ps []*Partition
-	for _, t := range b.list() {
+	for _, t := range b.sortedTopics() {
 		ps = append(ps, t.Partitions()...)
 	}
-	atOnce(ps, func(p *Partition) {
+	forEachParallel(ps, func(p *Partition) {
 		end, dirty, err := p.close()
 		mu.Lock()
 		defer mu.Unlock()
@@ -257,8 +253,8 @@ func (b *Broker) Close() error {
 	return errors.Join(errs...)
 }
 
-// atOnce calls fn with every partition, as many at a time as the disk gains from.
-func atOnce(ps []*Partition, fn func(p *Partition)) {
+// forEachParallel calls fn forevery partition, up to maxSyncs at a time.
+func forEachParallel(ps []*Partition, fn func(p *Partition)) {
 	var next atomic.Int64
 	work := func() {
 		for i := next.Add(1) - 1; i < int64(len(ps)); i = next.Add(1) - 1 {
@@ -273,19 +269,19 @@ func atOnce(ps []*Partition, fn func(p *Partition)) {
 	helpers.Wait()
 }
 
-// enter must succeed before meta is used, and leave follow.
-func (b *Broker) enter() error {
-	b.life.RLock()
-	if b.life.closed {
-		b.life.RUnlock()
+// beginCall keeps the broker open until endCall. It must succeed before meta is used.
+func (b *Broker) beginCall() error {
+	b.lifecycle.RLock()
+	if b.lifecycle.closed {
+		b.lifecycle.RUnlock()
 		return kafka.ErrClosed
 	}
 	return nil
 }
 
-func (b *Broker) leave() { b.life.RUnlock() }
+func (b *Broker) endCall() { b.lifecycle.RUnlock() }
 
-// Wheel carries the timeouts of the engine.
+// Wheel returns the timing wheel for the engine's timeouts.
 func (b *Broker) Wheel() *wheel.Wheel { return b.wheel }
 
 // NowMillis is the wall clock that feeds timestamps, in milliseconds since 1970.
@@ -296,15 +292,15 @@ func (b *Broker) Epoch() int32 { return b.epoch.Load() }
 
 // NewProducerID returns a producer id that was never used.
 func (b *Broker) NewProducerID() (int64, error) {
-	if err := b.enterToChange(); err != nil {
+	if err := b.beginWriteCall(); err != nil {
 		return 0, err
 	}
-	defer b.leave()
+	defer b.endCall()
 	return b.ids.Next()
 }
 
-// recover opens the partitions that were not closed in order. One that cannot be opened is reported when it is used.
-func (b *Broker) recover() error {
+// recoverPartitions opens the dirty partitions. One that cannot be opened returns its error when it is used.
+func (b *Broker) recoverPartitions() error {
 	dirty, err := b.meta.DirtyPartitions()
 	if err != nil {
 		return err
@@ -314,7 +310,7 @@ func (b *Broker) recover() error {
 		if p == nil {
 			continue
 		}
-		if _, err := p.opened(); err != nil {
+		if _, err := p.ensureOpen(); err != nil {
 			b.o.Logger.Error("cannot open partition", "partition", p.tp, "error", err)
 		}
 	}

@@ -63,8 +63,7 @@ func end(t testing.TB, b *Broker, tp kafka.TopicPartition) int64 {
 	return end
 }
 
-// images runs fn and returns what a power cut after each of its storage operations may leave, with how many steps fn
-// had reported.
+// An image is what a power cut after one storage operation may leave, with the number of steps completed by then.
 type image struct {
 	sim  *vfs.Sim
 	op   vfs.Op
@@ -83,7 +82,7 @@ func images(sim *vfs.Sim, fn func(step func())) (all []image) {
 	return all
 }
 
-// A directory that a crash left in the making is made again; a topic that was reported is there.
+// Open completes a directory whose creation a crash interrupted, and an acknowledged topic survives (A10).
 func TestCutAtEveryOperationOfTheFirstLife(t *testing.T) {
 	sim := vfs.NewSim(1)
 	tp := kafka.TopicPartition{Topic: "a"}
@@ -117,7 +116,7 @@ func TestCutAtEveryOperationOfTheFirstLife(t *testing.T) {
 	}
 }
 
-// A10: a topic is there whole, or gone with all that it had, whatever operation of its deletion the power is cut after.
+// After a power cut at any operation of its deletion, a topic is either intact or completely gone (A10).
 func TestCutAtEveryOperationOfADeletion(t *testing.T) {
 	sim := vfs.NewSim(2)
 	b := open(t, sim)
@@ -183,7 +182,7 @@ func TestCutAtEveryOperationOfADeletion(t *testing.T) {
 	}
 }
 
-// What is missing in a directory is said, and never made anew over what is there.
+// Open reports missing parts of a directory, and never recreates them over existing data.
 func TestDirectoryWithoutItsParts(t *testing.T) {
 	build := func(t *testing.T) *vfs.Sim {
 		sim := vfs.NewSim(3)
@@ -242,7 +241,7 @@ func TestDirectoryWithoutItsParts(t *testing.T) {
 	})
 }
 
-// Directories that are no partition's are renamed and reported; nothing in them is used or lost.
+// Directories that belong to no partition are renamed and reported. Nothing in them is used or lost.
 func TestStrayDirectories(t *testing.T) {
 	sim := vfs.NewSim(4)
 	b := open(t, sim)
@@ -292,8 +291,8 @@ func TestStrayDirectories(t *testing.T) {
 	}
 }
 
-// E3: a committed offset that lies behind the log's end when that is opened is taken as the end, and reported, also if
-// the log has grown past it before anybody asks.
+// A committed offset past the log end is clamped and reported when the log opens. It must not become valid because the
+// log grows past it before the offset is fetched (E3).
 func TestCommittedOffsetBehindTheEnd(t *testing.T) {
 	sim := vfs.NewSim(5)
 	b := open(t, sim)
@@ -305,7 +304,7 @@ func TestCommittedOffsetBehindTheEnd(t *testing.T) {
 	testkit.Check(t, b.CommitOffsets(context.Background(), group.Identity{Group: "g", Generation: -1},
 		[]Commit{{Partition: p, Offset: 5, Metadata: "m"}}))
 	testkit.Check(t, b.Close())
-	testkit.Check(t, b2(t, sim, func(b *Broker, p *Partition) error { return b.meta.SetRecoveryPoint(p.id, 0, true) }))
+	testkit.Check(t, editMetadata(t, sim, func(b *Broker, p *Partition) error { return b.meta.SetRecoveryPoint(p.id, 0, true) }))
 	name := path.Join(root, dirTopics, "a-0", strings.Repeat("0", 20)+".log")
 	f, err := sim.Open(name, 0)
 	testkit.Check(t, err)
@@ -328,8 +327,8 @@ func TestCommittedOffsetBehindTheEnd(t *testing.T) {
 	}
 }
 
-// b2 opens the metadata once more, to change what a life has left.
-func b2(t *testing.T, sim *vfs.Sim, fn func(b *Broker, p *Partition) error) error {
+// editMetadata reopens the metadata to change what an earlier run has left.
+func editMetadata(t *testing.T, sim *vfs.Sim, fn func(b *Broker, p *Partition) error) error {
 	t.Helper()
 	b := open(t, sim)
 	p, err := b.Partition(kafka.TopicPartition{Topic: "a"})

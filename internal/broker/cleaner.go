@@ -12,46 +12,45 @@ import (
 
 // CleanOptions says how old records are removed.
 type CleanOptions struct {
-	Interval time.Duration // between two looks (log.retention.check.interval.ms, log.cleaner.backoff.ms)
+	Interval time.Duration // between two rounds (log.retention.check.interval.ms, log.cleaner.backoff.ms)
 	// bytes that compaction reads and writes a second; 0: no limit (log.cleaner.io.max.bytes.per.second)
 	Rate   int64
 	Memory int64 // bytes for the keys of a compaction (log.cleaner.dedupe.buffer.size)
 }
 
-// slowly is the time between two removals of segments that only a clock in doubt calls too old.
-const slowly = 5 * time.Minute
+// doubtfulInterval is the time between two removals of segments that have expired only because of a clock jump.
+const doubtfulInterval = 5 * time.Minute
 
-// cleaner removes and compacts old records in the background: one goroutine, which looks when a segment has been
-// sealed, when settings change, and every Interval while a topic has a policy. Retention goes on in between while it
-// compacts.
+// cleaner runs retention and compaction on one background goroutine. It runs a round when a segment is sealed, when
+// settings change, and every Interval while a topic has a policy. Retention also runs during a compaction.
 type cleaner struct {
-	b     *Broker
-	timer wheel.Timer
-	kick  chan struct{} // has room for one
-	ctx   context.Context
-	end   context.CancelFunc
-	done  chan struct{}
-	once  sync.Once
+	b      *Broker
+	timer  wheel.Timer
+	kick   chan struct{} // capacity 1
+	ctx    context.Context
+	cancel context.CancelFunc
+	done   chan struct{}
+	once   sync.Once
 
-	// Only the goroutine looks at these.
-	txnsLeft      bool
-	offsets, txns time.Time // when it last looked for offsets, and for transactional ids, that are too old
-	clock         clockWatch
-	jumped        bool // the jump has been reported
-	pacer         pacer
+	// Only the cleaner's goroutine uses these.
+	txnsLeft                    bool
+	offsetsChecked, txnsChecked time.Time // last expiry check of offsets and of transactional ids
+	clock                       jumpDetector
+	jumped                      bool // the jump has been reported
+	limiter                     rateLimiter
 }
 
-// cleaning is what the cleaner knows of a partition.
-type cleaning struct {
-	pending atomic.Bool // something has changed since retention looked
-	rolled  atomic.Bool // and since compaction looked
-	trimmed atomic.Bool // its log start is not 0: segments before it are to go, whatever the policy
-	due     int64       // in ms: nothing to do before if nothing changes
-	slow    time.Time   // when segments were last removed that only a clock in doubt calls too old, or it was first in doubt
+// cleanerState is the cleaner's state for one partition.
+type cleanerState struct {
+	pending      atomic.Bool // changed since the last retention check
+	rolled       atomic.Bool // changed since the last compaction check
+	trimmed      atomic.Bool // the log start is above 0: earlier segments are removed under any policy
+	due          int64       // time of the next retention check in ms, unless something changes
+	lastDoubtful time.Time   // when the clock jump was noticed, or when it last caused a removal
 }
 
-// changed makes the cleaner look at the partition when it is woken.
-func (c *cleaning) changed() {
+// markPending makes the cleaner check the partition in its next round.
+func (c *cleanerState) markPending() {
 	c.pending.Store(true)
 	c.rolled.Store(true)
 }
@@ -59,25 +58,25 @@ func (c *cleaning) changed() {
 func (c *cleaner) start(b *Broker) {
 	c.b = b
 	c.kick, c.done = make(chan struct{}, 1), make(chan struct{})
-	c.ctx, c.end = context.WithCancel(context.Background())
-	c.pacer = pacer{rate: b.o.Clean.Rate}
-	c.timer.Init(c.now)
+	c.ctx, c.cancel = context.WithCancel(context.Background())
+	c.limiter = rateLimiter{rate: b.o.Clean.Rate}
+	c.timer.Init(c.wake)
 	go c.run()
 }
 
 // stop ends the goroutine, in the middle of a compaction if need be.
 func (c *cleaner) stop() {
-	if c.end == nil {
+	if c.cancel == nil {
 		return
 	}
 	c.once.Do(func() {
-		c.end()
+		c.cancel()
 		<-c.done
 	})
 }
 
-// now wakes the goroutine, if there is anything that it may do.
-func (c *cleaner) now() {
+// wake requests a round. It does nothing in a read-only broker.
+func (c *cleaner) wake() {
 	if c.b.o.ReadOnly {
 		return
 	}
@@ -87,11 +86,11 @@ func (c *cleaner) now() {
 	}
 }
 
-// rolled hears that a segment of p has been sealed. It is called with the log locked.
-func (c *cleaner) rolled(p *Partition) {
+// onRoll is called, with the log locked, when a segment of p has been sealed.
+func (c *cleaner) onRoll(p *Partition) {
 	if cfg := p.t.config.Load(); cfg.Expires() || cfg.Compact || p.clean.trimmed.Load() {
-		p.clean.changed()
-		c.now()
+		p.clean.markPending()
+		c.wake()
 	}
 }
 
@@ -103,25 +102,25 @@ func (c *cleaner) run() {
 			return
 		case <-c.kick:
 		}
-		if c.look() {
+		if c.runRound() {
 			c.b.wheel.Schedule(&c.timer, max(c.b.o.Clean.Interval, time.Second))
 		}
 	}
 }
 
-// look makes one round and reports whether there will be something to look at later.
-func (c *cleaner) look() bool {
+// runRound runs each task once and reports whether a later round is needed.
+func (c *cleaner) runRound() bool {
 	offsets := c.expireOffsets()
 	txns := c.expireTxns()
-	expires := c.expire()
+	expires := c.applyRetention()
 	compacts := c.ctx.Err() == nil && c.compact()
 	return offsets || txns || expires || compacts
 }
 
-// each calls fn with the partitions of topics that have a policy, until the cleaner is stopped. It reports whether
-// there is something to do later.
-func (c *cleaner) each(policy func(cfg *topicConfig) bool, fn func(p *Partition)) (any bool) {
-	for _, t := range c.b.list() {
+// forEachPartition calls fn for the partitions that match policy or were trimmed, until the cleaner stops. It reports
+// whether a later round is needed.
+func (c *cleaner) forEachPartition(policy func(cfg *topicConfig) bool, fn func(p *Partition)) (any bool) {
+	for _, t := range c.b.sortedTopics() {
 		has := policy(t.config.Load())
 		any = any || has
 		for _, p := range t.Partitions() {
@@ -137,17 +136,17 @@ func (c *cleaner) each(policy func(cfg *topicConfig) bool, fn func(p *Partition)
 	return any
 }
 
-// pacer spreads work over time.
-type pacer struct {
+// rateLimiter limits the I/O rate of compaction.
+type rateLimiter struct {
 	rate  int64     // bytes a second; 0: no limit
-	ready time.Time // when what was allowed so far has been paid for
+	ready time.Time // when the bytes admitted so far are within the rate
 }
 
-// pacing is how far the pacer lets work run ahead: timers are not finer than that.
-const pacing = 20 * time.Millisecond
+// maxBurst is how far work may run ahead of the rate. Timers are not more precise than this.
+const maxBurst = 20 * time.Millisecond
 
-// pace accounts for n bytes and waits if they come too soon.
-func (p *pacer) pace(ctx context.Context, n int) error {
+// wait accounts for n bytes, and sleeps if they exceed the rate.
+func (p *rateLimiter) wait(ctx context.Context, n int) error {
 	if p.rate <= 0 {
 		return nil
 	}
@@ -158,7 +157,7 @@ func (p *pacer) pace(ctx context.Context, n int) error {
 	}
 	p.ready = p.ready.Add(cost)
 	ahead := p.ready.Sub(now)
-	if ahead < pacing {
+	if ahead < maxBurst {
 		return nil
 	}
 	t := time.NewTimer(ahead)

@@ -12,7 +12,7 @@ import (
 // cleanup is the unfinished work in topics/: pending deletions, and strays that could not be set aside. The work is
 // done with Broker.admin held, or in Open, so the set of topics does not change meanwhile.
 type cleanup struct {
-	retry *healer // nil in a read-only broker
+	retry *retrier // nil in a read-only broker
 	// mu is held to write, and to read without Broker.admin. No other lock is taken under it.
 	mu        sync.Mutex
 	deletions []*deletion
@@ -65,7 +65,7 @@ func (b *Broker) startCleanup() {
 		b.reportMissingDirs()
 		return
 	}
-	b.cleanup.retry = newHealer(b.wheel, b.retryCleanup)
+	b.cleanup.retry = newRetrier(b.wheel, b.retryCleanup)
 	b.finishDeletions()
 	b.setAsideStrays(false)
 }
@@ -73,10 +73,10 @@ func (b *Broker) startCleanup() {
 var errCleanupPending = errors.New("cleanup is not finished")
 
 func (b *Broker) retryCleanup() error {
-	if err := b.enter(); err != nil {
+	if err := b.beginCall(); err != nil {
 		return nil // the next Open continues
 	}
-	defer b.leave()
+	defer b.endCall()
 	b.admin.Lock()
 	defer b.admin.Unlock()
 	b.finishDeletions()
@@ -95,7 +95,7 @@ func (b *Broker) Deleting() map[kafka.TopicPartition]error {
 	for _, d := range b.cleanup.pending() {
 		if a := d.last.Load(); a != nil {
 			for n, err := range a.failed {
-				all[d.partition(n)] = errors.Join(all[d.partition(n)], err)
+				all[d.topicPartition(n)] = errors.Join(all[d.topicPartition(n)], err)
 			}
 		}
 	}

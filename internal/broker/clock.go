@@ -5,15 +5,14 @@ import (
 	"time"
 )
 
-// clock gives the wall clock in milliseconds, for timestamps. It reads the monotonic clock, which is half the cost, and
-// the wall clock anew when that has gone on by a millisecond: what it gives is behind a step of the wall clock by no
-// more.
+// clock returns wall time in milliseconds, for timestamps. It reads the monotonic clock, which costs half as much, and
+// rereads the wall clock once per millisecond. So it follows a step of the wall clock within a millisecond.
 type clock struct {
 	wall func() time.Time // nil: time.Now
-	last atomic.Pointer[reading]
+	last atomic.Pointer[clockReading]
 }
 
-type reading struct {
+type clockReading struct {
 	at    time.Time // with its monotonic part
 	nanos int64     // since 1970
 }
@@ -28,6 +27,6 @@ func (c *clock) millis() int64 {
 		}
 	}
 	now := time.Now()
-	c.last.Store(&reading{now, now.UnixNano()})
+	c.last.Store(&clockReading{now, now.UnixNano()})
 	return now.UnixMilli()
 }

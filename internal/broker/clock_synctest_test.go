@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// The clock is the wall clock, to the millisecond, however seldom or often it is asked.
+// The clock matches the wall clock to the millisecond, however often it is read.
 func TestClockFollowsTheWallClock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var c clock

@@ -7,40 +7,39 @@ import (
 )
 
 const (
-	// jump is by how much the wall clock may move ahead of the time that passes before retention doubts it.
-	jump = time.Hour
-	// absence is how long no engine may have been open: nobody can tell a longer time from a clock that has jumped.
-	absence = 7 * 24 * time.Hour
-	// believeAfter is for how long of the engine's time, in all its lives, a clock has to go on as it does to be
-	// believed.
-	believeAfter = 24 * time.Hour
+	// jumpThreshold is how far the wall clock may run ahead of elapsed time before retention distrusts it.
+	jumpThreshold = time.Hour
+	// maxDowntime is the longest trusted gap between two runs. A longer one cannot be told from a clock jump.
+	maxDowntime = 7 * 24 * time.Hour
+	// trustAfter is how much uptime, summed over restarts, a clock must run steadily to be trusted again.
+	trustAfter = 24 * time.Hour
 )
 
-// clockWatch compares the wall clock with the time that passes, so that a clock that jumps forward does not make a
-// year's records too old in a moment. Its state is kept, as of the last look, for the next life of the engine.
-type clockWatch struct {
-	meta.Clock           // Wall 0: nobody has looked yet
-	at         time.Time // of the last look
+// jumpDetector compares the wall clock with elapsed time, so that a forward jump does not expire a year's records at
+// once. Its state as of the last check is stored for the next run of the engine.
+type jumpDetector struct {
+	meta.Clock           // Wall is 0 before the first check
+	at         time.Time // time of the last check
 }
 
-// resume goes on from where an earlier life of the engine, if there was one, has left off. now is the wall clock in ms.
-func (w *clockWatch) resume(last meta.Clock, now int64) {
-	*w = clockWatch{Clock: last, at: time.Now()}
+// resume continues from the state of the previous run, if any. now is the wall clock in ms.
+func (w *jumpDetector) resume(last meta.Clock, now int64) {
+	*w = jumpDetector{Clock: last, at: time.Now()}
 	if last.Wall == 0 {
 		return
 	}
 	switch away := time.Duration(now-last.Wall) * time.Millisecond; {
-	case away > absence:
+	case away > maxDowntime:
 		w.Ahead += away
 		w.Held = 0
-	case away < 0: // it has been put right
+	case away < 0: // the clock has been corrected
 		w.Ahead = max(w.Ahead+away, 0)
 	}
 	w.Wall = now
 }
 
-// doubt returns by how much now, in ms, may be ahead; 0 if it is believed.
-func (w *clockWatch) doubt(now int64) time.Duration {
+// observe takes a reading of the wall clock in ms and returns how far it may be ahead; 0 if it is trusted.
+func (w *jumpDetector) observe(now int64) time.Duration {
 	passed := time.Since(w.at)
 	moved := passed
 	if w.Wall != 0 {
@@ -50,12 +49,12 @@ func (w *clockWatch) doubt(now int64) time.Duration {
 	before := w.Ahead
 	w.Ahead += moved - passed
 	switch {
-	case w.Ahead <= jump:
+	case w.Ahead <= jumpThreshold:
 		w.Ahead, w.Held = 0, 0
-	case before <= jump || moved-passed > jump:
+	case before <= jumpThreshold || moved-passed > jumpThreshold:
 		w.Held = 0
 	default:
-		if w.Held += passed; w.Held > believeAfter {
+		if w.Held += passed; w.Held > trustAfter {
 			w.Ahead, w.Held = 0, 0
 		}
 	}

@@ -11,31 +11,30 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// errUnwanted ends a pass over a topic that is not compacted any more.
-var errUnwanted = errors.New("the topic is not compacted any more")
+// errCompactionOff ends a pass when compaction has been turned off for the topic.
+var errCompactionOff = errors.New("the topic is not compacted any more")
 
-// soiled is a partition that is worth a pass.
-type soiled struct {
+// dirtyPartition is a partition that is due for compaction.
+type dirtyPartition struct {
 	p     *Partition
 	f     *LogHandle
 	ratio float64
 }
 
-// compact makes a pass over every partition that is worth one, the dirtiest first, and reports whether any topic is
-// compacted.
+// compact compacts the partitions that are due, dirtiest first. It reports whether any topic is compacted.
 func (c *cleaner) compact() bool {
-	var work []soiled
-	now := c.surely()
-	any := c.each(func(cfg *topicConfig) bool { return cfg.Compact }, func(p *Partition) {
+	var work []dirtyPartition
+	now := c.trustedNow()
+	any := c.forEachPartition(func(cfg *topicConfig) bool { return cfg.Compact }, func(p *Partition) {
 		rolled := p.clean.rolled.Swap(false)
-		cfg := p.t.config.Load() // now: who changes it says so afterwards
+		cfg := p.t.config.Load() // after the swap: configure stores the settings, then sets the flag
 		timed := cfg.MinLag > 0 || cfg.MaxLag < forever
 		if !cfg.Compact || !rolled && !timed {
 			return
 		}
 		f, err := p.Log()
 		if err != nil || f.l.Err() != nil {
-			p.clean.rolled.Store(true) // when it is open again
+			p.clean.rolled.Store(true) // retry after it is reopened
 			return
 		}
 		d := f.l.Uncompacted(now, cfg.MinLag)
@@ -45,10 +44,10 @@ func (c *cleaner) compact() bool {
 		ratio := float64(d.Dirty) / float64(d.Clean+d.Dirty)
 		late := d.Oldest >= 0 && time.Duration(now-d.Oldest)*time.Millisecond > cfg.MaxLag
 		if ratio > cfg.DirtyRatio || late {
-			work = append(work, soiled{p, f, ratio})
+			work = append(work, dirtyPartition{p, f, ratio})
 		}
 	})
-	slices.SortStableFunc(work, func(a, b soiled) int { return cmp.Compare(b.ratio, a.ratio) })
+	slices.SortStableFunc(work, func(a, b dirtyPartition) int { return cmp.Compare(b.ratio, a.ratio) })
 	for _, w := range work {
 		if c.ctx.Err() != nil {
 			break
@@ -58,33 +57,33 @@ func (c *cleaner) compact() bool {
 	return any
 }
 
-func (c *cleaner) compactPartition(w soiled) {
+func (c *cleaner) compactPartition(w dirtyPartition) {
 	for more := true; more; {
 		cfg := w.p.t.config.Load()
 		if !cfg.Compact {
 			return
 		}
 		done, err := w.f.l.Compact(c.ctx, log.Compaction{
-			Now:             c.surely(),
+			Now:             c.trustedNow(),
 			DeleteRetention: cfg.DeleteRetention,
 			MinLag:          cfg.MinLag,
 			MapBytes:        c.b.o.Clean.Memory,
-			Pace:            c.pace,
-			Ready:           func() error { return c.ready(w.p) },
+			Pace:            c.throttleCompaction,
+			Ready:           func() error { return c.beforeSwap(w.p) },
 		})
-		c.report(w, done)
+		c.reportCompaction(w, done)
 		if err != nil {
-			c.failed(w, err)
+			c.compactionFailed(w, err)
 			return
 		}
 		more = done.More
 	}
 }
 
-// surely is the wall clock in ms, without what of it is in doubt: tombstones do not go for a jump.
-func (c *cleaner) surely() int64 { return c.b.clock.millis() - c.clock.Ahead.Milliseconds() }
+// trustedNow is the wall clock in ms minus any suspected jump, so that a jump does not expire tombstones.
+func (c *cleaner) trustedNow() int64 { return c.b.clock.millis() - c.clock.Ahead.Milliseconds() }
 
-func (c *cleaner) report(w soiled, done log.Compacted) {
+func (c *cleaner) reportCompaction(w dirtyPartition, done log.Compacted) {
 	for _, err := range done.Damaged {
 		c.b.o.Logger.Error("segment is damaged and is not compacted", "partition", w.p.tp, "error", err)
 		var d *kafka.CorruptError
@@ -102,30 +101,30 @@ func (c *cleaner) report(w soiled, done log.Compacted) {
 	}
 }
 
-func (c *cleaner) failed(w soiled, err error) {
-	if errors.Is(err, errUnwanted) || errors.Is(err, kafka.ErrClosed) || c.ctx.Err() != nil {
+func (c *cleaner) compactionFailed(w dirtyPartition, err error) {
+	if errors.Is(err, errCompactionOff) || errors.Is(err, kafka.ErrClosed) || c.ctx.Err() != nil {
 		return
 	}
-	w.p.clean.rolled.Store(true) // once more, in the next round
+	w.p.clean.rolled.Store(true) // retry in the next round
 	c.b.o.Logger.Warn("cannot compact partition; will retry", "partition", w.p.tp, "error", err)
 }
 
-// ready is called before a segment is swapped: the records that go may be the only ones that tell where a named
-// producer stands.
-func (c *cleaner) ready(p *Partition) error {
+// beforeSwap runs before a segment is replaced. The removed records may hold the only copy of a named producer's
+// sequence, so it checkpoints them.
+func (c *cleaner) beforeSwap(p *Partition) error {
 	if !p.t.config.Load().Compact {
-		return errUnwanted
+		return errCompactionOff
 	}
-	return p.settleNames()
+	return p.checkpointProducers()
 }
 
-// pace lets others have the disk. In between, retention goes on.
-func (c *cleaner) pace(n int) error {
+// throttleCompaction leaves disk bandwidth for other work, and runs retention if that has been requested.
+func (c *cleaner) throttleCompaction(n int) error {
 	select {
 	case <-c.kick:
-		c.expire()
+		c.applyRetention()
 		c.b.wheel.Schedule(&c.timer, c.b.o.Clean.Interval)
 	default:
 	}
-	return c.pacer.pace(c.ctx, n)
+	return c.limiter.wait(c.ctx, n)
 }

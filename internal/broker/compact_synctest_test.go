@@ -16,9 +16,9 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// compacted is a broker in virtual time, with a partition that is compacted whenever a segment has been sealed, and
-// whose tombstones stay for an hour.
-type compacted struct {
+// compactingBroker is a broker in virtual time, with a partition that is compacted whenever a segment has been sealed,
+// and whose tombstones stay for an hour.
+type compactingBroker struct {
 	*testing.T
 	*Partition
 	sim    *vfs.Sim
@@ -28,10 +28,10 @@ type compacted struct {
 
 const cleanInterval = 15 * time.Second
 
-func whileCompacted(t *testing.T, fn func(c *compacted)) {
+func withCompactingBroker(t *testing.T, fn func(c *compactingBroker)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		c := &compacted{T: t, sim: vfs.NewSim(1)}
+		c := &compactingBroker{T: t, sim: vfs.NewSim(1)}
 		b, err := Open(Options{
 			FS: c.sim, Dir: root, Logger: slog.New(slog.DiscardHandler), SyncInterval: time.Second, SyncBytes: 1 << 30,
 			Clean:     CleanOptions{Interval: cleanInterval, Memory: 1 << 20},
@@ -51,7 +51,7 @@ func whileCompacted(t *testing.T, fn func(c *compacted)) {
 }
 
 // set appends a record of a key; without a value a tombstone.
-func (c *compacted) set(key string, value []byte) {
+func (c *compactingBroker) set(key string, value []byte) {
 	c.Helper()
 	f, err := c.Partition.Log()
 	testkit.Check(c.T, err)
@@ -62,16 +62,16 @@ func (c *compacted) set(key string, value []byte) {
 	testkit.Check(c.T, err)
 }
 
-// roll fills a segment, so that what is in the log is sealed, and lets the cleaner look at it.
-func (c *compacted) roll() {
+// roll fills a segment, which seals the existing records, and lets the cleaner run.
+func (c *compactingBroker) roll() {
 	c.Helper()
 	c.set("filler", make([]byte, 900))
 	c.set("filler", make([]byte, 900))
-	pass(time.Second)
+	advance(time.Second)
 }
 
 // keys are those of all records in the log, in order.
-func (c *compacted) keys() (keys []string) {
+func (c *compactingBroker) keys() (keys []string) {
 	c.Helper()
 	f, err := c.Partition.Log()
 	testkit.Check(c.T, err)
@@ -91,13 +91,13 @@ func (c *compacted) keys() (keys []string) {
 	}
 }
 
-// A12, F8: a tombstone stays for the time that has really passed: a wall clock that jumps ahead does not make it old.
+// Tombstones age by elapsed time: a forward jump of the wall clock does not expire them (A12, F8).
 func TestTombstonesOutliveAClockThatJumps(t *testing.T) {
-	whileCompacted(t, func(c *compacted) {
+	withCompactingBroker(t, func(c *compactingBroker) {
 		c.set("gone", nil)
 		c.roll() // the first pass that meets the tombstone: its hour begins
 		c.ahead.Store(int64(365 * 24 * time.Hour))
-		pass(cleanInterval)
+		advance(cleanInterval)
 		there := func() bool { return slices.Contains(c.keys(), "gone") }
 		for minutes := 0; minutes < 60; minutes += 20 {
 			before := c.passes.Load()
@@ -107,9 +107,9 @@ func TestTombstonesOutliveAClockThatJumps(t *testing.T) {
 			if !there() {
 				c.Fatalf("A12: the wall clock has jumped by a year, and a tombstone that is to stay for an hour went after %d minutes", minutes)
 			}
-			pass(19 * time.Minute)
+			advance(19 * time.Minute)
 		}
-		pass(5 * time.Minute)
+		advance(5 * time.Minute)
 		if c.roll(); there() {
 			c.Fatal("the tombstone is there after more than an hour")
 		}
@@ -118,7 +118,7 @@ func TestTombstonesOutliveAClockThatJumps(t *testing.T) {
 
 // A compaction that has failed is tried again in the next round of the cleaner, also if no segment is sealed meanwhile.
 func TestFailedCompactionIsTriedAgain(t *testing.T) {
-	whileCompacted(t, func(c *compacted) {
+	withCompactingBroker(t, func(c *compactingBroker) {
 		tries := 0
 		c.sim.Inject(func(op vfs.Op) error {
 			if op.Kind == vfs.OpCreate && strings.HasSuffix(op.Name, ".cleaned") {
@@ -134,7 +134,7 @@ func TestFailedCompactionIsTriedAgain(t *testing.T) {
 		if tries == 0 || c.passes.Load() != 0 {
 			c.Fatalf("%d tries have failed, %d passes have not: this test needs one that fails", tries, c.passes.Load())
 		}
-		pass(2 * cleanInterval)
+		advance(2 * cleanInterval)
 		if c.passes.Load() == 0 {
 			c.Fatalf("a pass has failed, and none was tried within %v after that", 2*cleanInterval)
 		}

@@ -31,7 +31,7 @@ type Config struct {
 	DirtyRatio      float64       // min.cleanable.dirty.ratio
 }
 
-// Expires reports whether records go by age or size.
+// Expires reports whether retention removes records by age or size.
 func (c *Config) Expires() bool { return c.Delete && (c.Retention >= 0 || c.RetentionBytes >= 0) }
 
 // forever is the longest time in milliseconds that a time.Duration holds.
@@ -40,10 +40,10 @@ const forever = time.Duration(math.MaxInt64 / int64(time.Millisecond) * int64(ti
 // DefaultMaxMessageBytes is Kafka's default for max.message.bytes: a batch of 1 MiB and its header.
 const DefaultMaxMessageBytes = 1<<20 + 12
 
-// MinSegmentBytes is the least segment.bytes.
+// MinSegmentBytes is the minimum of segment.bytes.
 const MinSegmentBytes = 1 << 10
 
-// ParseConfig reads settings by Kafka's names. All faults are reported at once; they match kafka.ErrInvalidConfig.
+// ParseConfig parses settings with Kafka's names. All errors are reported together and match kafka.ErrInvalidConfig.
 func ParseConfig(m map[string]string) (Config, error) {
 	c := Config{
 		Settings: log.Settings{
@@ -87,7 +87,7 @@ func ParseConfig(m map[string]string) (Config, error) {
 			c.IndexBytes = int(number(1<<10, log.DefaultIndexBytes*10))
 		case "index.interval.bytes":
 			if c.IndexInterval = number(0, math.MaxInt32); c.IndexInterval == 0 {
-				c.IndexInterval = -1 // to the log, 0 is the default
+				c.IndexInterval = -1 // in log.Settings, 0 means the default
 			}
 		case "max.message.bytes":
 			c.MaxMessageBytes = int(number(100, 1<<30))
@@ -134,7 +134,7 @@ func ParseConfig(m map[string]string) (Config, error) {
 			kafka.ErrInvalidConfig))
 	}
 	if c.Compact {
-		// What is older than that has to be in a segment that can be compacted.
+		// Records older than MaxLag must be in a sealed segment, or they cannot be compacted.
 		c.SegmentAge = min(c.SegmentAge, c.MaxLag)
 	}
 	return c, errors.Join(errs...)

@@ -8,8 +8,8 @@ import (
 	"github.com/runnelmq/runnel/log"
 )
 
-// A topic without settings has these, and keeps them from one version to the next. But for retention they are Kafka's.
-// The values are written out, so that a constant that changes is noticed.
+// Topic defaults stay the same between versions. Except for retention they are Kafka's. The values are written out, so
+// that a changed constant is noticed.
 func TestConfigDefaults(t *testing.T) {
 	want := Config{
 		Settings: log.Settings{

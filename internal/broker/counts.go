@@ -2,17 +2,17 @@ package broker
 
 import "time"
 
-// Counts is what the engine has done since it was opened, in all partitions.
+// Counts holds totals over all partitions since the engine was opened.
 type Counts struct {
 	Topics, Partitions      int
 	Batches, Records, Bytes int64 // appended
 	Syncs                   int64 // of segment files
 	SyncTime                time.Duration
-	Clamped                 int64 // offsets behind a log's end; see Broker.Clamped
+	Clamped                 int64 // offsets past the log end; see Broker.Clamped
 }
 
-// add adds what has been done in a partition.
-func (c *Counts) add(p *Partition) {
+// accumulate adds the counters of a partition.
+func (c *Counts) accumulate(p *Partition) {
 	c.Batches += p.counts.Batches.Load()
 	c.Records += p.counts.Records.Load()
 	c.Bytes += p.counts.Bytes.Load()
@@ -20,18 +20,18 @@ func (c *Counts) add(p *Partition) {
 	c.SyncTime += time.Duration(p.counts.SyncNanos.Load())
 }
 
-// Counts sums up.
+// Counts returns the current totals.
 func (b *Broker) Counts() Counts {
 	b.topics.RLock()
 	defer b.topics.RUnlock()
-	c := b.topics.past
+	c := b.topics.deletedCounts
 	c.Clamped = b.clamped.Load()
 	c.Topics = len(b.topics.byName)
 	for _, t := range b.topics.byName {
 		ps := t.Partitions()
 		c.Partitions += len(ps)
 		for _, p := range ps {
-			c.add(p)
+			c.accumulate(p)
 		}
 	}
 	return c

@@ -28,26 +28,26 @@ import (
 // open, the deletion leaves its directory alone (owns).
 type deletion struct {
 	topic       meta.Topic
-	recorded    bool                    // step 1 is known to be durable
-	keysDropped bool                    // ahead of step 4
-	last        atomic.Pointer[attempt] // nil before the first
+	recorded    bool                            // step 1 is known to be durable
+	keysDropped bool                            // ahead of step 4
+	last        atomic.Pointer[deletionAttempt] // nil before the first
 }
 
-// attempt is the result of steps 2 and 3, by partition number. It does not change once it is published.
-type attempt struct {
+// deletionAttempt is the result of steps 2 and 3, by partition number. It does not change once it is published.
+type deletionAttempt struct {
 	failed   map[int32]error // why the directory is still there
 	occupied map[int32]bool  // old records may lie under the partition's own name; nil: not known for any partition
 	err      error           // the first failure that may have left records on the disk
 }
 
-// doomedDir is a directory of a deleted topic.
-type doomedDir struct {
+// deletedDir is a directory of a deleted topic.
+type deletedDir struct {
 	name      string // in topics/
 	partition int32
 	renamed   bool
 }
 
-func (d *deletion) partition(n int32) kafka.TopicPartition {
+func (d *deletion) topicPartition(n int32) kafka.TopicPartition {
 	return kafka.TopicPartition{Topic: d.topic.Name, Partition: n}
 }
 
@@ -70,7 +70,7 @@ func (d *deletion) covers(name string) bool {
 }
 
 // fail notes that records of partition n may still be on the disk.
-func (a *attempt) fail(n int32, err error) {
+func (a *deletionAttempt) fail(n int32, err error) {
 	a.failed[n] = kafka.Storage(err)
 	if a.err == nil {
 		a.err = a.failed[n]
@@ -79,13 +79,13 @@ func (a *attempt) fail(n int32, err error) {
 
 // DeleteTopic deletes a topic, durably, and removes its files. What cannot be removed is reported and retried. The
 // error matches kafka.ErrStorage if the topic is deleted but its records may still be on the disk.
-func (b *Broker) DeleteTopic(name string) error { return b.change(name, b.deleteTopic) }
+func (b *Broker) DeleteTopic(name string) error { return b.changeTopic(name, b.deleteTopic) }
 
 func (b *Broker) deleteTopic(t *Topic) error {
 	if err := b.meta.Err(); err != nil {
 		return err // nothing has happened yet
 	}
-	d := &deletion{topic: t.described()}
+	d := &deletion{topic: t.toMeta()}
 	b.cleanup.add(d)
 	err := b.recordDeletions([]*deletion{d})
 	// A write that failed may be durable all the same: nothing more may be acknowledged in the topic.
@@ -94,15 +94,15 @@ func (b *Broker) deleteTopic(t *Topic) error {
 	delete(b.topics.byName, t.Name())
 	delete(b.topics.byID, t.ID())
 	for _, p := range t.Partitions() {
-		b.topics.past.add(p)
+		b.topics.deletedCounts.accumulate(p)
 	}
 	b.topics.Unlock()
-	b.changed()
+	b.notifyTopicsChanged()
 	for _, p := range t.Partitions() {
 		p.abandon()
 	}
 	if err != nil {
-		b.cleanup.retry.need()
+		b.cleanup.retry.request()
 		return kafka.OutcomeUnknown(err)
 	}
 	if err := b.finishDeletion(d); err != nil {
@@ -137,16 +137,16 @@ func (b *Broker) finishDeletion(d *deletion) error {
 	done := false
 	defer func() {
 		if !done {
-			b.cleanup.retry.need()
+			b.cleanup.retry.request()
 		}
 	}()
 	// A later topic of this name may come back with its directories until its own deletion is durable.
 	if err := b.recordDeletions(b.cleanup.named(d.topic.Name)); err != nil {
 		return err
 	}
-	dirs, a := b.findDoomed(d)
+	dirs, a := b.findDeletedDirs(d)
 	b.removeDirs(d, dirs, a)
-	b.publish(d, a)
+	b.publishAttempt(d, a)
 	if len(a.failed) > 0 {
 		if !d.keysDropped { // committed offsets need not wait for the files
 			d.keysDropped = b.meta.DropPartitions(d.topic.ID) == nil
@@ -163,16 +163,16 @@ func (b *Broker) finishDeletion(d *deletion) error {
 
 // inspectDeletion reports the directories that are left, in a read-only broker.
 func (b *Broker) inspectDeletion(d *deletion) {
-	dirs, a := b.findDoomed(d)
+	dirs, a := b.findDeletedDirs(d)
 	for _, dir := range dirs {
 		a.fail(dir.partition, fmt.Errorf("cannot remove %s: %w", b.inTopics(dir.name), kafka.ErrReadOnly))
 	}
-	b.publish(d, a)
+	b.publishAttempt(d, a)
 }
 
-// findDoomed begins an attempt: it returns the directories of the deleted topic.
-func (b *Broker) findDoomed(d *deletion) (dirs []doomedDir, a *attempt) {
-	a = &attempt{failed: map[int32]error{}}
+// findDeletedDirs begins an attempt: it returns the directories of the deleted topic.
+func (b *Broker) findDeletedDirs(d *deletion) (dirs []deletedDir, a *deletionAttempt) {
+	a = &deletionAttempt{failed: map[int32]error{}}
 	infos, err := b.o.FS.List(b.inTopics(""))
 	if err != nil {
 		if last := d.last.Load(); last != nil {
@@ -202,7 +202,7 @@ func (b *Broker) findDoomed(d *deletion) (dirs []doomedDir, a *attempt) {
 		if !renamed {
 			a.occupied[tp.Partition] = true
 		}
-		dirs = append(dirs, doomedDir{i.Name, tp.Partition, renamed})
+		dirs = append(dirs, deletedDir{i.Name, tp.Partition, renamed})
 	}
 	return dirs, a
 }
@@ -228,7 +228,7 @@ func (b *Broker) owns(d *deletion, tp kafka.TopicPartition, successor *Topic) (b
 }
 
 // removeDirs performs steps 2 and 3. A directory that fails does not hold up the others.
-func (b *Broker) removeDirs(d *deletion, dirs []doomedDir, a *attempt) {
+func (b *Broker) removeDirs(d *deletion, dirs []deletedDir, a *deletionAttempt) {
 	moved := false
 	for i, dir := range dirs {
 		// A long name loses the end of the topic, not the number that tells its directories apart.
@@ -250,7 +250,7 @@ func (b *Broker) removeDirs(d *deletion, dirs []doomedDir, a *attempt) {
 }
 
 // syncTopics syncs topics/ and reports success. A failure counts for each of dirs, or for partition 0 without any.
-func (b *Broker) syncTopics(dirs []doomedDir, a *attempt) bool {
+func (b *Broker) syncTopics(dirs []deletedDir, a *deletionAttempt) bool {
 	err := b.o.FS.SyncDir(b.inTopics(""))
 	if err == nil {
 		return true
@@ -265,7 +265,7 @@ func (b *Broker) syncTopics(dirs []doomedDir, a *attempt) bool {
 }
 
 // removeDir performs step 3 for one directory. One that holds a log without the topic's id is set aside instead.
-func (b *Broker) removeDir(d *deletion, dir doomedDir, a *attempt) {
+func (b *Broker) removeDir(d *deletion, dir deletedDir, a *deletionAttempt) {
 	name := b.inTopics(dir.name)
 	left, err := log.Remove(b.o.FS, name, d.topic.ID.String())
 	stray := errors.Is(err, log.ErrStray)
@@ -292,8 +292,8 @@ func (b *Broker) removeDir(d *deletion, dir doomedDir, a *attempt) {
 	}
 }
 
-// publish makes a the deletion's last attempt, and reports the partitions whose state has changed.
-func (b *Broker) publish(d *deletion, a *attempt) {
+// publishAttempt makes a the deletion's last attempt, and reports the partitions whose state has changed.
+func (b *Broker) publishAttempt(d *deletion, a *deletionAttempt) {
 	var before map[int32]error
 	if last := d.last.Swap(a); last != nil {
 		before = last.failed
@@ -302,7 +302,7 @@ func (b *Broker) publish(d *deletion, a *attempt) {
 		if before[n] != nil {
 			continue
 		}
-		tp, err := d.partition(n), a.failed[n]
+		tp, err := d.topicPartition(n), a.failed[n]
 		b.o.Logger.Warn("cannot remove the directory of a deleted partition yet", "partition", tp, "error", err)
 		if b.o.Events.PartitionState != nil {
 			b.o.Events.PartitionState(tp, kafka.PartitionDeleting, err)
@@ -310,7 +310,7 @@ func (b *Broker) publish(d *deletion, a *attempt) {
 	}
 	deleting := b.Deleting()
 	for _, n := range slices.Sorted(maps.Keys(before)) {
-		if tp := d.partition(n); deleting[tp] == nil {
+		if tp := d.topicPartition(n); deleting[tp] == nil {
 			b.reportDeleted(tp)
 		}
 	}

@@ -84,7 +84,7 @@ func (x *dirTest) create(name string, partitions, records int) meta.Topic {
 	for _, p := range t.Partitions() {
 		put(x, x.b, p.tp, records)
 	}
-	return t.described()
+	return t.toMeta()
 }
 
 // refuse makes operations of these kinds fail on paths that end in suffix.
@@ -100,7 +100,7 @@ func (x *dirTest) refuse(suffix string, kinds ...vfs.OpKind) {
 // allow ends the failures and waits for the retries.
 func (x *dirTest) allow() {
 	x.sim.Inject(nil)
-	pass(3 * healLast)
+	advance(3 * maxBackoff)
 }
 
 func (x *dirTest) wantErr(err, want error) {
@@ -209,7 +209,7 @@ func TestDeletionIsRetried(t *testing.T) {
 		x.refuse(".log", vfs.OpRemove)
 		x.wantErr(x.b.DeleteTopic("a"), fs.ErrPermission)
 		x.create("a", 1, 1)
-		pass(time.Minute)
+		advance(time.Minute)
 		x.wantEvents("a-0 deleting", "a-1 deleting")
 		for _, readOnly := range []bool{true, false} {
 			x.reopen(readOnly)
@@ -312,7 +312,7 @@ func TestStrayThatCannotBeMoved(t *testing.T) {
 		x.refuse("", vfs.OpRename)
 		x.reopen(false)
 		x.create("b", 1, 0)
-		pass(time.Minute)
+		advance(time.Minute)
 		x.wantEvents("stray b-0", "stray mount", "a-1 damaged")
 		x.wantRefused("b-0", kafka.ErrStorage)
 		x.allow()
@@ -348,7 +348,7 @@ func TestDeletionOfUnknownOutcome(t *testing.T) {
 				return nil
 			})
 			x.wantErr(x.b.DeleteTopic("a"), kafka.ErrOutcomeUnknown)
-			pass(time.Second)
+			advance(time.Second)
 			x.wantErr(x.b.CreateTopic("a", 1, nil), kafka.ErrMetaFailed)
 			x.wantEntries("", "a-0", "a-1")
 			x.allow()

@@ -75,7 +75,7 @@ func (b *Broker) setAsideStrays(retry bool) {
 	}
 	// A stray whose name a new partition has taken is left to checkDir until that partition has opened.
 	for _, name := range b.cleanup.strays {
-		if p := b.partitionOf(name, infos); p != nil && p.life.Load() == nil {
+		if p := b.partitionOf(name, infos); p != nil && p.handle.Load() == nil {
 			failed = append(failed, name)
 		}
 	}
@@ -83,7 +83,7 @@ func (b *Broker) setAsideStrays(retry bool) {
 	b.cleanup.strays = failed
 	b.cleanup.mu.Unlock()
 	if len(failed) > 0 {
-		b.cleanup.retry.need()
+		b.cleanup.retry.request()
 	}
 }
 
@@ -134,7 +134,7 @@ func (b *Broker) reportMissingDirs() {
 		return // each partition reports its own error when it is used
 	}
 	missing := func(p *Partition) bool { return !listed(infos, p.tp.String()) }
-	for _, t := range b.list() {
+	for _, t := range b.sortedTopics() {
 		if !slices.ContainsFunc(t.Partitions(), missing) {
 			continue
 		}
@@ -144,7 +144,7 @@ func (b *Broker) reportMissingDirs() {
 		}
 		for _, n := range ns {
 			if p := b.partition(meta.PartitionID{Topic: t.ID(), Partition: n}); p != nil && missing(p) {
-				if _, err := p.opened(); err != nil {
+				if _, err := p.ensureOpen(); err != nil {
 					b.o.Logger.Error("partition directory is missing", "dir", b.inTopics(p.tp.String()))
 				}
 			}
@@ -181,7 +181,7 @@ func (p *Partition) checkDir(st meta.Partition, skipped bool) error {
 	return b.setAside(name)
 }
 
-// checkRenamed tells a directory that was moved from one that was never made, after a crash before the first recovery
+// checkRenamed tells a directory that was moved from one that was never created, after a crash before the first recovery
 // point. It looks for the log under a longer name, and for a cache id, which only a directory that exists has.
 func (p *Partition) checkRenamed() error {
 	b, name := p.b, p.tp.String()

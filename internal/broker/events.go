@@ -8,7 +8,7 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// Events tells the owner what happened. Nil funcs are skipped; they must not call back.
+// Events holds the owner's callbacks. Nil ones are skipped. They must not call the broker.
 type Events struct {
 	TailCut        func(tp kafka.TopicPartition, end, bytes int64, quarantine string)
 	IndexRebuilt   func(tp kafka.TopicPartition, base int64, reason error)
@@ -25,7 +25,7 @@ type Events struct {
 	BatchesCut     func(tp kafka.TopicPartition, end, batches, records int64, quarantine string)
 }
 
-// logEvents is what all logs report; see Partition.logEvents for what one of them does besides.
+// logEvents returns the callbacks that all logs share. Partition.logEvents adds those of one partition.
 func (o *Options) logEvents() log.Events {
 	ev, lg := o.Events, o.Logger
 	return log.Events{

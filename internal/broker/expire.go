@@ -9,15 +9,15 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// lookAgainAfter bounds the time between two looks at a partition: records may be old when they are appended.
-const lookAgainAfter = 5 * time.Minute
+// maxRetentionInterval bounds the time between two checks of a partition: records may already be old when appended.
+const maxRetentionInterval = 5 * time.Minute
 
-// loadClock goes on with what an earlier life of the engine has known of the wall clock.
+// loadClock restores the jump detector's state from the previous run.
 func (c *cleaner) loadClock(now int64) {
-	if err := c.b.enter(); err != nil {
+	if err := c.b.beginCall(); err != nil {
 		return
 	}
-	defer c.b.leave()
+	defer c.b.endCall()
 	last, err := c.b.meta.Clock()
 	if err != nil {
 		c.b.o.Logger.Warn("cannot read the retention clock", "error", err)
@@ -26,27 +26,27 @@ func (c *cleaner) loadClock(now int64) {
 	c.clock.resume(last, now)
 }
 
-// expire removes old segments, and reports whether any topic has segments that grow old.
-func (c *cleaner) expire() bool {
+// applyRetention removes expired segments, and reports whether a later round is needed.
+func (c *cleaner) applyRetention() bool {
 	looked := false
 	var doubt time.Duration
-	return c.each(func(cfg *topicConfig) bool { return cfg.Expires() || cfg.Compact }, func(p *Partition) {
-		now := c.b.clock.millis() // others may have taken their time
+	return c.forEachPartition(func(cfg *topicConfig) bool { return cfg.Expires() || cfg.Compact }, func(p *Partition) {
+		now := c.b.clock.millis() // read again: earlier partitions may have taken long
 		if !looked {
-			looked, doubt = true, c.inDoubt(now)
+			looked, doubt = true, c.checkClock(now)
 		}
 		c.expirePartition(p, now, doubt)
 	})
 }
 
-// inDoubt finds out by how much the clock is in doubt, and reports a jump once.
-func (c *cleaner) inDoubt(now int64) time.Duration {
+// checkClock returns how far the wall clock may be ahead, and reports a jump once.
+func (c *cleaner) checkClock(now int64) time.Duration {
 	if c.clock.at.IsZero() {
 		if c.loadClock(now); c.clock.at.IsZero() {
 			return forever
 		}
 	}
-	doubt := c.clock.doubt(now)
+	doubt := c.clock.observe(now)
 	if doubt > 0 && !c.jumped {
 		c.b.o.Logger.Warn("wall clock jumped forward; slowing down time-based retention",
 			"ahead", doubt)
@@ -55,42 +55,43 @@ func (c *cleaner) inDoubt(now int64) time.Duration {
 		}
 	}
 	c.jumped = doubt > 0
-	if c.b.enter() == nil {
+	if c.b.beginCall() == nil {
 		if err := c.b.meta.SetClock(c.clock.Clock); err != nil {
 			c.b.o.Logger.Warn("cannot save the retention clock", "error", err)
 		}
-		c.b.leave()
+		c.b.endCall()
 	}
 	return doubt
 }
 
 func (c *cleaner) expirePartition(p *Partition, now int64, doubt time.Duration) {
-	if wait := p.clean.due - now; !p.clean.pending.Swap(false) && wait > 0 && wait <= lookAgainAfter.Milliseconds() {
-		// longer, if the clock has been put back
+	if wait := p.clean.due - now; !p.clean.pending.Swap(false) && wait > 0 && wait <= maxRetentionInterval.Milliseconds() {
+		// Not due yet. A longer wait means that the clock was set back.
 		return
 	}
 	f, err := p.Log()
 	if err != nil || f.l.Err() != nil {
-		p.clean.pending.Store(true) // when it is open again
+		p.clean.pending.Store(true) // retry after it is reopened
 		return
 	}
-	cfg := p.t.config.Load() // now: who changes it says so afterwards
+	cfg := p.t.config.Load() // after the swap: configure stores the settings, then sets the flag
 	r := log.Retention{Now: now, Age: -1, Bytes: -1, Doubt: doubt}
 	if cfg.Delete {
 		r.Age, r.Bytes = cfg.Retention, cfg.RetentionBytes
 	}
 	if doubt == 0 {
-		p.clean.slow = time.Time{}
+		p.clean.lastDoubtful = time.Time{}
 	}
-	if doubt > 0 && p.clean.slow.IsZero() { // otherwise to open the engine again and again would be a way around it
-		p.clean.slow = time.Now()
+	if doubt > 0 && p.clean.lastDoubtful.IsZero() {
+		// The first removal waits too. Otherwise a program that restarts every minute would lose a tenth each time.
+		p.clean.lastDoubtful = time.Now()
 	}
-	if doubt > 0 && time.Since(p.clean.slow) >= slowly {
+	if doubt > 0 && time.Since(p.clean.lastDoubtful) >= doubtfulInterval {
 		r.Most = (f.l.Segments() + 9) / 10
-		p.clean.slow = time.Now()
+		p.clean.lastDoubtful = time.Now()
 	}
 	gone, err := c.retain(f, r)
-	p.clean.due = min(gone.Next, now+lookAgainAfter.Milliseconds())
+	p.clean.due = min(gone.Next, now+maxRetentionInterval.Milliseconds())
 	if gone.Held > 0 {
 		c.b.o.Logger.Warn("keeping segments for now that expired only because of a clock jump", "partition", p.tp,
 			"segments", gone.Held, "ahead", doubt)
@@ -110,11 +111,11 @@ func (c *cleaner) expirePartition(p *Partition, now int64, doubt time.Duration) 
 	}
 }
 
-// retain runs with the engine kept open, since what it removes is recorded in meta.
+// retain keeps the broker open while retention runs, because removals are recorded in meta.
 func (c *cleaner) retain(f *LogHandle, r log.Retention) (log.Removed, error) {
-	if err := c.b.enter(); err != nil {
+	if err := c.b.beginCall(); err != nil {
 		return log.Removed{}, err
 	}
-	defer c.b.leave()
+	defer c.b.endCall()
 	return f.l.Retain(r)
 }

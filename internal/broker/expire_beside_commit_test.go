@@ -14,22 +14,22 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// A dated is a broker whose wall clock is set by the test, with topics "a" and "b" of one partition, and group "g".
-type dated struct {
+// manualClockBroker has a wall clock that the test sets, topics "a" and "b" of one partition, and group "g".
+type manualClockBroker struct {
 	*testing.T
 	*Broker
 	now atomic.Int64 // in ms
 }
 
 const (
-	long  = 1_000 // ms, at which what is too old has been committed
-	since = 2_000 // what is older is too old
+	long  = 1_000 // commit time of expired offsets, in ms
+	since = 2_000 // the expiry threshold
 	late  = 3_000 // now
 )
 
-func newDated(t *testing.T) *dated {
+func newManualClockBroker(t *testing.T) *manualClockBroker {
 	t.Helper()
-	d := &dated{T: t}
+	d := &manualClockBroker{T: t}
 	b, err := Open(Options{
 		FS: vfs.NewMemory(), Dir: root, SyncInterval: time.Hour, SyncBytes: 1 << 30,
 		WallClock: func() time.Time { return time.UnixMilli(d.now.Load()) },
@@ -43,15 +43,15 @@ func newDated(t *testing.T) *dated {
 	return d
 }
 
-func (d *dated) partition(topic string) *Partition {
+func (d *manualClockBroker) partition(topic string) *Partition {
 	d.Helper()
 	p, err := d.Partition(kafka.TopicPartition{Topic: topic})
 	testkit.Check(d, err)
 	return p
 }
 
-// commit commits an offset of nobody, or of a member, at a time.
-func (d *dated) commit(at int64, id group.Identity, topics ...string) {
+// commit commits offsets at the given time, as a member or as a non-member.
+func (d *manualClockBroker) commit(at int64, id group.Identity, topics ...string) {
 	d.Helper()
 	d.now.Store(at)
 	for _, topic := range topics {
@@ -59,8 +59,8 @@ func (d *dated) commit(at int64, id group.Identity, topics ...string) {
 	}
 }
 
-// join joins the group, with a subscription to "a", and gets it.
-func (d *dated) join() group.Identity {
+// join joins the group with a subscription to "a" and completes the rebalance.
+func (d *manualClockBroker) join() group.Identity {
 	d.Helper()
 	s := group.NewSubscription(group.Range(), []string{"a"}, nil, -1)
 	joined, synced := make(chan group.Joined, 1), make(chan error, 1)
@@ -78,21 +78,21 @@ func (d *dated) join() group.Identity {
 }
 
 // has reports whether the group has an offset in a topic.
-func (d *dated) has(topic string) bool {
+func (d *manualClockBroker) has(topic string) bool {
 	d.Helper()
 	_, ok, err := d.CommittedOffset("g", d.partition(topic))
 	testkit.Check(d, err)
 	return ok
 }
 
-var nobody = group.Identity{Group: "g", Generation: -1}
+var nonMember = group.Identity{Group: "g", Generation: -1}
 
-// What is committed after the look for old offsets is not old, and stays, and so does its group; the other old ones go.
+// An offset committed after the scan for expired offsets is kept, and so is its group. The others expire (E3).
 func TestOffsetCommittedAfterTheLookIsKept(t *testing.T) {
 	for _, tc := range []struct {
 		name   string
 		member bool
-		fresh  []string // what is committed after the look
+		fresh  []string // topics committed after the scan
 		want   []string
 	}{
 		{"nothing is committed", false, nil, nil},
@@ -102,9 +102,9 @@ func TestOffsetCommittedAfterTheLookIsKept(t *testing.T) {
 		{"all are committed", false, []string{"a", "b"}, []string{"a", "b"}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			d := newDated(t)
-			d.commit(long, nobody, "a", "b")
-			id := nobody
+			d := newManualClockBroker(t)
+			d.commit(long, nonMember, "a", "b")
+			id := nonMember
 			if tc.member {
 				id = d.join()
 			}
@@ -131,8 +131,8 @@ func TestOffsetCommittedAfterTheLookIsKept(t *testing.T) {
 	}
 }
 
-// beside calls during again and again while fn does its work n times.
-func beside(t *testing.T, n int, during func() error, fn func()) {
+// runConcurrently calls during in a loop while fn runs n times.
+func runConcurrently(t *testing.T, n int, during func() error, fn func()) {
 	if !testkit.Long() {
 		n /= 10
 	}
@@ -155,21 +155,21 @@ func beside(t *testing.T, n int, during func() error, fn func()) {
 	}
 }
 
-// E3: an offset that is committed while old ones are looked for and removed is there afterwards.
+// An offset that is committed while expiry runs is kept (E3).
 func TestOffsetsExpireBesideCommits(t *testing.T) {
-	d := newDated(t)
-	beside(t, 20_000, func() error { return d.expireOffsets(since) }, func() {
-		d.commit(long, nobody, "a")
-		d.commit(late, nobody, "a")
+	d := newManualClockBroker(t)
+	runConcurrently(t, 20_000, func() error { return d.expireOffsetsBefore(since) }, func() {
+		d.commit(long, nonMember, "a")
+		d.commit(late, nonMember, "a")
 		if !d.has("a") {
 			t.Error("an offset that had just been committed is gone")
 		}
 	})
 }
 
-// DeleteOffsets removes nothing of a topic that a member subscribes to, whenever it has come.
+// DeleteOffsets keeps the offsets of a subscribed topic, even if the member joins concurrently.
 func TestOffsetsAreDeletedBesideMembers(t *testing.T) {
-	d := newDated(t)
+	d := newManualClockBroker(t)
 	a := []*Partition{d.partition("a")}
 	remove := func() error {
 		err := d.DeleteOffsets("g", a)
@@ -178,8 +178,8 @@ func TestOffsetsAreDeletedBesideMembers(t *testing.T) {
 		}
 		return err
 	}
-	beside(t, 10_000, remove, func() {
-		d.commit(late, nobody, "a") // else the group has nothing that could be deleted
+	runConcurrently(t, 10_000, remove, func() {
+		d.commit(late, nonMember, "a") // else the group has nothing that could be deleted
 		id := d.join()
 		d.commit(late, id, "a")
 		if !d.has("a") {

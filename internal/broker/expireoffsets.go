@@ -10,20 +10,22 @@ import (
 	"github.com/runnelmq/runnel/internal/meta"
 )
 
-// offsetsLook is the time between two looks for offsets that are too old (offsets.retention.check.interval.ms).
-const offsetsLook = 10 * time.Minute
+// expiryInterval is the time between two expiry checks of offsets (offsets.retention.check.interval.ms), and of
+// transactional ids.
+const expiryInterval = 10 * time.Minute
 
-// expireOffsets removes committed offsets that are older than OffsetRetention: of a group without members, counted from
-// when it lost its last one, or from the commit if it never had any; of a group that has members, those in topics that
-// none of them subscribes to, counted from the commit. A group without members and offsets is gone itself. It reports
-// whether there will be something to do later.
+// expireOffsets removes committed offsets older than OffsetRetention, and reports whether a later round is needed.
+//
+// In an empty group, age counts from when the last member left, or from the commit if it never had members. In a group
+// with members, only offsets of unsubscribed topics expire, and age counts from the commit. A group with neither
+// members nor offsets is removed.
 func (c *cleaner) expireOffsets() bool {
 	if c.b.o.OffsetRetention <= 0 {
 		return false
 	}
-	if now := time.Now(); c.offsets.IsZero() || now.Sub(c.offsets) >= offsetsLook {
-		c.offsets = now
-		if err := c.b.expireOffsets(c.b.clock.millis() - c.b.o.OffsetRetention.Milliseconds()); err != nil &&
+	if now := time.Now(); c.offsetsChecked.IsZero() || now.Sub(c.offsetsChecked) >= expiryInterval {
+		c.offsetsChecked = now
+		if err := c.b.expireOffsetsBefore(c.b.clock.millis() - c.b.o.OffsetRetention.Milliseconds()); err != nil &&
 			!errors.Is(err, kafka.ErrClosed) {
 			c.b.o.Logger.Warn("cannot expire committed offsets", "error", err)
 		}
@@ -31,12 +33,12 @@ func (c *cleaner) expireOffsets() bool {
 	return true
 }
 
-// expireOffsets removes what is older than before, in ms.
-func (b *Broker) expireOffsets(before int64) error {
-	if err := b.enterToChange(); err != nil {
+// expireOffsetsBefore expires the offsets that are older than before, in ms.
+func (b *Broker) expireOffsetsBefore(before int64) error {
+	if err := b.beginWriteCall(); err != nil {
 		return err
 	}
-	defer b.leave()
+	defer b.endCall()
 	old := map[string][]oldOffset{}
 	kept := map[string]int{}
 	err := b.meta.Offsets(func(id meta.PartitionID, g string, o meta.Offset) error {
@@ -55,7 +57,7 @@ func (b *Broker) expireOffsets(before int64) error {
 	}
 	for name := range groups {
 		if kept[name] == 0 {
-			old[name] = nil // it has a past and nothing else
+			old[name] = nil // the group has stored state but no offsets
 		}
 	}
 	for name, offsets := range old {
@@ -75,11 +77,10 @@ func (b *Broker) expireOffsets(before int64) error {
 // oldOffset is an offset that was committed too long ago.
 type oldOffset struct {
 	id    meta.PartitionID
-	topic *Topic // nil: it is gone
+	topic *Topic // nil if deleted
 }
 
-// expireGroup removes offsets of a group, which had so many in all, that were too old a moment ago, unless they are
-// still needed.
+// expireGroup removes those offsets in old that are still expired and unused. all is the group's number of offsets.
 func (b *Broker) expireGroup(d group.Description, old []oldOffset, all int, before int64) (removed bool, err error) {
 	subscribed := map[string]bool{}
 	if len(d.Members) > 0 {

@@ -16,14 +16,14 @@ import (
 
 const retention = 24 * time.Hour // of offsets
 
-// aging is a broker with topics whose offsets of group "g" grow old. Nobody looks for them but the test.
-type aging struct {
+// agingBroker has offsets of group "g" that grow old. Only the test runs expiry.
+type agingBroker struct {
 	*testing.T
 	*Broker
 	topics []string
 }
 
-func whileAging(t *testing.T, fn func(a *aging)) {
+func withAgingBroker(t *testing.T, fn func(a *agingBroker)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		b, err := Open(Options{
@@ -31,7 +31,7 @@ func whileAging(t *testing.T, fn func(a *aging)) {
 		})
 		testkit.Check(t, err)
 		defer func() { testkit.Check(t, b.Close()) }()
-		a := &aging{t, b, []string{"a", "b", "other"}}
+		a := &agingBroker{t, b, []string{"a", "b", "other"}}
 		for _, topic := range a.topics {
 			testkit.Check(t, b.CreateTopic(topic, 1, nil))
 			testkit.Check(t, b.CommitOffsets(t.Context(), group.Identity{Group: "g", Generation: -1},
@@ -41,25 +41,25 @@ func whileAging(t *testing.T, fn func(a *aging)) {
 	})
 }
 
-func (a *aging) partition(topic string) *Partition {
+func (a *agingBroker) partition(topic string) *Partition {
 	a.Helper()
 	p, err := a.Partition(kafka.TopicPartition{Topic: topic})
 	testkit.Check(a, err)
 	return p
 }
 
-// state is that of the group.
-func (a *aging) state() group.State {
+// state returns the group's state.
+func (a *agingBroker) state() group.State {
 	a.Helper()
 	d, err := a.DescribeGroup("g")
 	testkit.Check(a, err)
 	return d.State
 }
 
-// look removes what is too old, and requires that the offsets in these topics are left.
-func (a *aging) look(when string, want ...string) {
+// expireAndCheck runs expiry and requires that the offsets of these topics remain.
+func (a *agingBroker) expireAndCheck(when string, want ...string) {
 	a.Helper()
-	testkit.Check(a, a.expireOffsets(time.Now().Add(-retention).UnixMilli()))
+	testkit.Check(a, a.expireOffsetsBefore(time.Now().Add(-retention).UnixMilli()))
 	got := []string{}
 	for _, topic := range a.topics {
 		_, ok, err := a.CommittedOffset("g", a.partition(topic))
@@ -75,13 +75,13 @@ func (a *aging) look(when string, want ...string) {
 
 // joiner is a member of the group.
 type joiner struct {
-	a  *aging
+	a  *agingBroker
 	r  group.JoinRequest
-	is group.Joined // the last answer
+	is group.Joined // the last response
 }
 
-// member returns one that subscribes to a topic, and has not joined.
-func (a *aging) member(topic string, assignors ...group.Assignor) *joiner {
+// member returns a member that subscribes to a topic and has not joined yet.
+func (a *agingBroker) member(topic string, assignors ...group.Assignor) *joiner {
 	m := &joiner{
 		a: a, r: group.JoinRequest{
 			Group: "g", SessionTimeout: 10 * time.Second, RebalanceTimeout: time.Minute, ProtocolType: group.ConsumerProtocol,
@@ -100,7 +100,7 @@ func (m *joiner) join() *joiner {
 	return m
 }
 
-// sync asks for the assignment; the leader's is of nothing.
+// sync requests the assignment. A leader assigns nothing.
 func (m *joiner) sync() {
 	m.a.SyncGroup(group.SyncRequest{Identity: m.identity()}, func(s group.Synced) { testkit.Check(m.a, s.Err) })
 }
@@ -109,33 +109,33 @@ func (m *joiner) identity() group.Identity {
 	return group.Identity{Group: "g", MemberID: m.r.MemberID, Generation: m.is.Generation}
 }
 
-// While members come together nobody knows yet what all of them subscribe to: no offset goes, however old it is.
+// No offset expires while members join, because their subscriptions are not all known yet (E3).
 func TestOffsetsDoNotExpireWhileMembersJoin(t *testing.T) {
 	for _, tc := range []struct {
 		name   string
-		gather func(a *aging)
+		gather func(a *agingBroker)
 		state  group.State
 	}{
-		{"a foreign member waits for others", func(a *aging) {
+		{"a remote member waits for others", func(a *agingBroker) {
 			m := a.member("a", group.Range())
 			m.r.Notify = nil
 			m.join()
 		}, group.PreparingRebalance},
-		{"the assignment is in the making", func(a *aging) { a.member("a", group.Range()).join() }, group.CompletingRebalance},
-		{"a second member joins", func(a *aging) {
+		{"the assignment is in the making", func(a *agingBroker) { a.member("a", group.Range()).join() }, group.CompletingRebalance},
+		{"a second member joins", func(a *agingBroker) {
 			a.member("a", group.Range()).join().sync()
 			a.member("b", group.Range()).join()
 		}, group.PreparingRebalance},
-		{"with another assignor", func(a *aging) {
+		{"with another assignor", func(a *agingBroker) {
 			a.member("a", group.Range(), group.RoundRobin()).join().sync()
 			a.member("b", group.RoundRobin()).join()
 		}, group.PreparingRebalance},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			whileAging(t, func(a *aging) {
+			withAgingBroker(t, func(a *agingBroker) {
 				time.Sleep(2 * retention)
 				tc.gather(a)
-				a.look("while they join", a.topics...)
+				a.expireAndCheck("while they join", a.topics...)
 				if s := a.state(); s != tc.state {
 					t.Fatalf("state %v, want %v", s, tc.state)
 				}
@@ -144,10 +144,10 @@ func TestOffsetsDoNotExpireWhileMembersJoin(t *testing.T) {
 	}
 }
 
-// In a stable group the offsets go that no member needs. When it has become empty the time begins anew for the others,
-// to the millisecond; then the group is gone with them.
+// In a stable group, offsets of unsubscribed topics expire. For the others the retention period restarts, to the
+// millisecond, when the group becomes empty. The group is then removed with them.
 func TestOffsetsExpireInAStableAndInAnEmptyGroup(t *testing.T) {
-	whileAging(t, func(a *aging) {
+	withAgingBroker(t, func(a *agingBroker) {
 		m := a.member("a", group.Range()).join()
 		m.sync()
 		n := a.member("b", group.Range()).join()
@@ -155,20 +155,20 @@ func TestOffsetsExpireInAStableAndInAnEmptyGroup(t *testing.T) {
 		n.sync()
 		m.sync()
 		time.Sleep(retention)
-		a.look("before it is over", a.topics...)
+		a.expireAndCheck("before it is over", a.topics...)
 		time.Sleep(time.Millisecond)
-		a.look("after it", "a", "b")
+		a.expireAndCheck("after it", "a", "b")
 		if s := a.state(); s != group.Stable {
 			t.Fatalf("state %v", s)
 		}
 		for _, x := range []*joiner{n, m} {
 			testkit.Check(t, a.LeaveGroup(x.identity(), false))
-			a.look("when one has left", "a", "b")
+			a.expireAndCheck("when one has left", "a", "b")
 		}
 		time.Sleep(retention)
-		a.look("empty for so long", "a", "b")
+		a.expireAndCheck("empty for so long", "a", "b")
 		time.Sleep(time.Millisecond)
-		a.look("empty for longer")
+		a.expireAndCheck("empty for longer")
 		if d, err := a.DescribeGroup("g"); !errors.Is(err, kafka.ErrUnknownGroup) {
 			t.Fatalf("%+v, error %v", d, err)
 		}

@@ -8,12 +8,12 @@ import (
 	"github.com/runnelmq/runnel/internal/wheel"
 )
 
-// flusher syncs in the background what nobody waits for: a while after the first unsynced append, or when a partition
-// has many unsynced bytes. One goroutine, asleep on kick while nothing is unsynced.
+// flusher syncs appends that no caller waits for: SyncInterval after the first one, or when a partition has SyncBytes
+// unsynced. It is one goroutine, which sleeps on kick while everything is synced.
 type flusher struct {
 	b     *Broker
 	timer wheel.Timer
-	kick  chan struct{} // has room for one
+	kick  chan struct{} // capacity 1
 	quit  chan struct{}
 	done  chan struct{}
 	mu    struct {
@@ -25,7 +25,7 @@ type flusher struct {
 func (f *flusher) start(b *Broker) {
 	f.b = b
 	f.kick, f.quit, f.done = make(chan struct{}, 1), make(chan struct{}), make(chan struct{})
-	f.timer.Init(f.now)
+	f.timer.Init(f.wake)
 	go f.run()
 }
 
@@ -39,16 +39,16 @@ func (f *flusher) stop() {
 	f.quit = nil
 }
 
-// now wakes the goroutine.
-func (f *flusher) now() {
+// wake starts a round at once.
+func (f *flusher) wake() {
 	select {
 	case f.kick <- struct{}{}:
 	default:
 	}
 }
 
-// add queues a partition that has been appended to; urgent does not wait for the interval.
-func (f *flusher) add(p *Partition, urgent bool) {
+// enqueue queues a partition that has been appended to; urgent does not wait for the interval.
+func (f *flusher) enqueue(p *Partition, urgent bool) {
 	if p.queued.CompareAndSwap(false, true) {
 		f.mu.Lock()
 		f.mu.queue = append(f.mu.queue, p)
@@ -59,7 +59,7 @@ func (f *flusher) add(p *Partition, urgent bool) {
 		}
 	}
 	if urgent {
-		f.now()
+		f.wake()
 	}
 }
 
@@ -81,8 +81,8 @@ func (f *flusher) run() {
 
 // flushAll flushes partitions.
 func (f *flusher) flushAll(queue []*Partition) {
-	var moved atomic.Bool // a recovery point
-	atOnce(queue, func(p *Partition) {
+	var moved atomic.Bool // some recovery point has moved
+	forEachParallel(queue, func(p *Partition) {
 		// Appends from here on queue the partition again.
 		p.unsynced.Store(0)
 		p.queued.Store(false)
@@ -90,8 +90,8 @@ func (f *flusher) flushAll(queue []*Partition) {
 			moved.Store(true)
 		}
 	})
-	// The recovery points of all of them, with one sync: left in the store's buffer, the end of the process would lose
-	// them, and recovery read what is long durable.
+	// One sync covers all recovery points of the round. Unsynced, they would stay in the store's buffer and be lost with
+	// the process, and recovery would reread data that has long been durable.
 	if moved.Load() {
 		if err := f.b.meta.Sync(); err != nil {
 			f.b.o.Logger.Warn("cannot sync recovery points", "error", err)
@@ -102,12 +102,12 @@ func (f *flusher) flushAll(queue []*Partition) {
 // flush makes a partition durable and moves its checkpoints; it reports whether it has. Errors have taken the partition
 // offline, or will show at the next append.
 func (f *flusher) flush(p *Partition) bool {
-	life := p.life.Load()
-	if life == nil || p.t.Deleted() {
+	handle := p.handle.Load()
+	if handle == nil || p.t.Deleted() {
 		return false
 	}
-	states := p.named.snapshot(life)
-	if err := life.l.Flush(context.Background()); err != nil {
+	states := p.named.snapshot(handle)
+	if err := handle.l.Flush(context.Background()); err != nil {
 		if !p.t.Deleted() {
 			f.b.o.Logger.Warn("background sync failed", "partition", p.tp, "error", err)
 		}
@@ -116,6 +116,6 @@ func (f *flusher) flush(p *Partition) bool {
 	if err := p.saveNamed(states); err != nil {
 		f.b.o.Logger.Warn("cannot save checkpoints of named producers", "partition", p.tp, "error", err)
 	}
-	p.forget(life)
+	p.expireProducers(handle)
 	return true
 }

@@ -43,8 +43,8 @@ func (f hookedFile) Sync() error {
 	return f.File.Sync()
 }
 
-// whileFlushing runs fn in virtual time with a partition that is synced a second after an append, and not before.
-func whileFlushing(t *testing.T, fn func(t *testing.T, d *syncHook, p *Partition, write func())) {
+// withFlusher runs fn in virtual time with a partition that is synced a second after an append, and not before.
+func withFlusher(t *testing.T, fn func(t *testing.T, d *syncHook, p *Partition, write func())) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		d := &syncHook{Sim: vfs.NewSim(1)}
@@ -70,31 +70,30 @@ func whileFlushing(t *testing.T, fn func(t *testing.T, d *syncHook, p *Partition
 
 // A record that is appended while the background sync runs is synced by the next one, also if nothing else is appended.
 func TestAppendBesideTheBackgroundSync(t *testing.T) {
-	whileFlushing(t, func(t *testing.T, d *syncHook, p *Partition, write func()) {
+	withFlusher(t, func(t *testing.T, d *syncHook, p *Partition, write func()) {
 		beside := func() {
 			d.before.Store(nil)
 			write()
 		}
 		d.before.Store(&beside)
 		write()
-		pass(1100 * time.Millisecond)
+		advance(1100 * time.Millisecond)
 		if _, end, durable, err := p.Bounds(); err != nil || end != 2 || durable != 1 {
 			t.Fatalf("the log ends at %d and is durable up to %d, %v: this test needs an append beside the first sync",
 				end, durable, err)
 		}
-		pass(time.Minute)
+		advance(time.Minute)
 		if _, end, durable, _ := p.Bounds(); durable != end {
 			t.Fatalf("a minute after the last append the log ends at %d and is durable up to %d", end, durable)
 		}
 	})
 }
 
-// A9: the recovery point of a background sync is durable too, so that recovery does not read what had been synced long
-// before the process or the power ended.
+// A background sync makes its recovery point durable, so recovery does not reread data synced long before (A9).
 func TestBackgroundSyncMakesRecoveryPointsDurable(t *testing.T) {
-	whileFlushing(t, func(t *testing.T, d *syncHook, p *Partition, write func()) {
+	withFlusher(t, func(t *testing.T, d *syncHook, p *Partition, write func()) {
 		write()
-		pass(time.Minute)
+		advance(time.Minute)
 		s, err := meta.Open(meta.Options{FS: d.Cut(vfs.Cut{}), Dir: path.Join(root, dirMeta)})
 		testkit.Check(t, err)
 		defer func() { testkit.Check(t, s.Close()) }()

@@ -13,7 +13,7 @@ import (
 	"github.com/runnelmq/runnel/internal/meta"
 )
 
-// GroupOffset is a committed offset and the partition that it is of.
+// GroupOffset is a committed offset with its partition.
 type GroupOffset struct {
 	Partition *Partition
 	meta.Offset
@@ -25,14 +25,14 @@ type DescribedGroup struct {
 	Offsets []GroupOffset
 }
 
-// DescribeGroups describes groups in the order of their names: all that have members, a past or offsets if none is
-// named. A named one that has none of these is kafka.ErrUnknownGroup. Offsets that damage has taken are left out; a
-// named group of which nothing else is left is kafka.ErrCorrupt.
+// DescribeGroups describes the named groups. Without names it describes all that have members, stored state or offsets,
+// sorted by name. A named group with none of these is kafka.ErrUnknownGroup. Offsets lost to damage are left out; a
+// named group with nothing else left is kafka.ErrCorrupt.
 func (b *Broker) DescribeGroups(names ...string) ([]DescribedGroup, error) {
-	if err := b.enterToRead(); err != nil {
+	if err := b.beginGroupRead(); err != nil {
 		return nil, err
 	}
-	defer b.leave()
+	defer b.endCall()
 	offsets := map[string][]GroupOffset{}
 	if err := b.meta.Offsets(func(id meta.PartitionID, g string, o meta.Offset) error {
 		if p := b.partition(id); p != nil && (len(names) == 0 || slices.Contains(names, g)) {
@@ -85,13 +85,13 @@ func (b *Broker) DescribeGroup(name string) (d DescribedGroup, err error) {
 	return d, err
 }
 
-// enterToRead is enter for calls that read what meta holds of groups.
-func (b *Broker) enterToRead() error {
-	if err := b.enter(); err != nil {
+// beginGroupRead is beginCall for calls that read group data from meta.
+func (b *Broker) beginGroupRead() error {
+	if err := b.beginCall(); err != nil {
 		return err
 	}
-	if b.foreign {
-		b.leave()
+	if b.lockedByOther {
+		b.endCall()
 		return fmt.Errorf("groups: %w", kafka.ErrLocked)
 	}
 	return nil
@@ -100,10 +100,10 @@ func (b *Broker) enterToRead() error {
 // DeleteGroup removes a group without members and all its offsets, durably. Errors: kafka.ErrUnknownGroup,
 // ErrGroupNotEmpty.
 func (b *Broker) DeleteGroup(name string) error {
-	if err := b.enterToChange(); err != nil {
+	if err := b.beginWriteCall(); err != nil {
 		return err
 	}
-	defer b.leave()
+	defer b.endCall()
 	return b.groups.Hold(name, func(d group.Description) (removed bool, err error) {
 		if len(d.Members) > 0 {
 			return false, fmt.Errorf("%w: %s", kafka.ErrGroupNotEmpty, name)
@@ -142,21 +142,21 @@ func (b *Broker) SetOffsets(ctx context.Context, name string, cs []Commit) error
 
 func notEmpty(name string, err error) error {
 	if errors.Is(err, kafka.ErrUnknownMember) {
-		return fmt.Errorf("%w: %s: %w", kafka.ErrGroupNotEmpty, name, err) // Kafka says the latter
+		return fmt.Errorf("%w: %s: %w", kafka.ErrGroupNotEmpty, name, err) // Kafka returns the latter
 	}
 	return err
 }
 
-// DeleteOffsets removes committed offsets, durably. Of a topic that a member subscribes to it is
-// kafka.ErrGroupSubscribed.
+// DeleteOffsets durably removes committed offsets. It returns kafka.ErrGroupSubscribed if a member subscribes to one of
+// the topics.
 func (b *Broker) DeleteOffsets(name string, ps []*Partition) error {
 	if _, err := b.DescribeGroup(name); err != nil && !isMetaDamage(err) {
 		return err
 	}
-	if err := b.enterToChange(); err != nil {
+	if err := b.beginWriteCall(); err != nil {
 		return err
 	}
-	defer b.leave()
+	defer b.endCall()
 	return b.groups.Hold(name, func(d group.Description) (removed bool, err error) {
 		subscribed := subscribedTopics(d)
 		batch := b.meta.NewBatch()
@@ -170,7 +170,7 @@ func (b *Broker) DeleteOffsets(name string, ps []*Partition) error {
 	})
 }
 
-// subscribedTopics is what the members of a group of consumers subscribe to.
+// subscribedTopics returns the topics that a consumer group's members subscribe to.
 func subscribedTopics(d group.Description) map[string]bool {
 	topics := map[string]bool{}
 	for _, m := range d.Members {

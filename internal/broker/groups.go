@@ -19,45 +19,44 @@ func (b *Broker) newCoordinator() (*group.Coordinator, error) {
 	})
 }
 
-// initialDelay is how long a group whose first member is foreign waits for more (group.initial.rebalance.delay.ms).
+// initialDelay is how long a group whose first member is remote waits for more (group.initial.rebalance.delay.ms).
 const initialDelay = 3 * time.Second
 
 // JoinGroup is group.Coordinator.Join.
 func (b *Broker) JoinGroup(r group.JoinRequest, done func(group.Joined)) (memberID string) {
-	if err := b.enter(); err != nil {
+	if err := b.beginCall(); err != nil {
 		done(group.Joined{Err: err, MemberID: r.MemberID, Generation: -1})
 		return ""
 	}
-	defer b.leave()
+	defer b.endCall()
 	return b.groups.Join(r, done)
 }
 
 // SyncGroup is group.Coordinator.Sync.
 func (b *Broker) SyncGroup(r group.SyncRequest, done func(group.Synced)) {
-	if err := b.enter(); err != nil {
+	if err := b.beginCall(); err != nil {
 		done(group.Synced{Err: err})
 		return
 	}
-	defer b.leave()
+	defer b.endCall()
 	b.groups.Sync(r, done)
 }
 
 // Heartbeat is group.Coordinator.Heartbeat.
 func (b *Broker) Heartbeat(id group.Identity) error {
-	if err := b.enter(); err != nil {
+	if err := b.beginCall(); err != nil {
 		return err
 	}
-	defer b.leave()
+	defer b.endCall()
 	return b.groups.Heartbeat(id)
 }
 
-// LeaveGroup takes a member out of its group at once; a static one that is detached keeps its place for its session
-// timeout.
+// LeaveGroup removes a member from its group at once. With detach, a static member stays until its session times out.
 func (b *Broker) LeaveGroup(id group.Identity, detach bool) error {
-	if err := b.enter(); err != nil {
+	if err := b.beginCall(); err != nil {
 		return err
 	}
-	defer b.leave()
+	defer b.endCall()
 	if detach {
 		b.groups.Detach(id.Group, id.MemberID)
 		return nil
@@ -71,37 +70,37 @@ type Commit struct {
 	Offset      int64 // of the next record to be read
 	LeaderEpoch int32 // of the record before, -1 if it is not known
 	Metadata    string
-	Life        *LogHandle // in which the offset was read; nil: the one that the partition is in
+	Life        *LogHandle // the handle that the offset was read through; nil: the current one
 }
 
 // MaxMetadata is the greatest length of an offset's metadata in bytes (offset.metadata.max.bytes).
 const MaxMetadata = 4096
 
-// CommitOffsets records where a group stands, durably and together: the logs are made durable up to the offsets first,
-// so that a committed offset never leads its log. Offsets outside the log are kafka.ErrOffsetOutOfRange. Who is not of
-// the group's generation, or no member of a group that has some, is refused; see group.Coordinator.Fence.
+// CommitOffsets commits a group's offsets durably and atomically. It syncs the logs up to the offsets first, so a
+// committed offset is never ahead of its log. An offset outside the log is kafka.ErrOffsetOutOfRange. It refuses a
+// caller from another generation, and a non-member if the group has members; see group.Coordinator.Fence.
 func (b *Broker) CommitOffsets(ctx context.Context, id group.Identity, cs []Commit) error {
 	if err := checkCommits(ctx, id, cs); err != nil || len(cs) == 0 {
 		return err
 	}
-	if err := b.enterToChange(); err != nil {
+	if err := b.beginWriteCall(); err != nil {
 		return err
 	}
-	defer b.leave()
+	defer b.endCall()
 	now := b.clock.millis()
 	batch := b.meta.NewBatch()
 	for _, c := range cs {
 		if c.Partition.t.Deleted() {
-			// Written keys of a deleted topic would stay for ever.
+			// Written keys of a deleted topic would stay forever.
 			continue
 		}
-		batch.SetOffset(c.Partition.id, id.Group, c.at(now))
+		batch.SetOffset(c.Partition.id, id.Group, c.toMeta(now))
 	}
 	return b.commitFenced(id, batch)
 }
 
-// at is the offset as it is kept.
-func (c *Commit) at(now int64) meta.Offset {
+// toMeta returns the stored form of the offset.
+func (c *Commit) toMeta(now int64) meta.Offset {
 	return meta.Offset{Offset: c.Offset, LeaderEpoch: c.LeaderEpoch, Time: now, Metadata: c.Metadata}
 }
 
@@ -126,8 +125,8 @@ func checkCommits(ctx context.Context, id group.Identity, cs []Commit) error {
 	return nil
 }
 
-// commitFenced commits a batch if the member may: it is visible before the group's generation can change, and durable
-// in the end. The group is not held while the disk syncs.
+// commitFenced commits a batch unless the member is fenced. The batch is visible before the generation can change, and
+// durable on return. The group is not locked during the sync.
 func (b *Broker) commitFenced(id group.Identity, batch *meta.Batch) error {
 	var wait func() error
 	if err := b.groups.Fence(id, func() (err error) {
@@ -139,8 +138,7 @@ func (b *Broker) commitFenced(id group.Identity, batch *meta.Batch) error {
 	return wait()
 }
 
-// WaitDurable waits until the logs are durable up to the offsets, beside each other, and returns an error or nil for
-// each.
+// WaitDurable waits in parallel until the logs are durable up to the offsets. It returns one result per commit.
 func WaitDurable(ctx context.Context, cs []Commit) []error {
 	errs := make([]error, len(cs))
 	var wait sync.WaitGroup
@@ -154,8 +152,8 @@ func WaitDurable(ctx context.Context, cs []Commit) []error {
 	return errs
 }
 
-// enter finds the life that the commit is of.
-func (c *Commit) enter() error {
+// bindLog binds the commit to the partition's current LogHandle. It fails if the commit has a stale one.
+func (c *Commit) bindLog() error {
 	f, err := c.Partition.Log()
 	if err != nil {
 		return err
@@ -170,7 +168,7 @@ func (c *Commit) enter() error {
 }
 
 func (c *Commit) waitDurable(ctx context.Context) error {
-	if err := c.enter(); err != nil {
+	if err := c.bindLog(); err != nil {
 		return err
 	}
 	return c.Life.WaitDurable(ctx, c.Offset)
@@ -178,15 +176,15 @@ func (c *Commit) waitDurable(ctx context.Context) error {
 
 func (c *Commit) check() error {
 	bound := c.Life != nil
-	if err := c.enter(); err != nil {
+	if err := c.bindLog(); err != nil {
 		return err
 	}
 	end := c.Life.EndOffset()
 	if c.Offset < 0 || c.Offset > end {
 		return fmt.Errorf("%s: %w: offset %d, the log ends at %d", c.Partition.tp, kafka.ErrOffsetOutOfRange, c.Offset, end)
 	}
-	// Epoch 0 is what those say who do not know it.
-	if kept := c.Life.keptOf(c.LeaderEpoch); !bound && c.LeaderEpoch > 0 && c.Offset > kept {
+	// Callers that do not know the epoch pass 0.
+	if kept := c.Life.epochEndOffset(c.LeaderEpoch); !bound && c.LeaderEpoch > 0 && c.Offset > kept {
 		return fmt.Errorf("%s: %w: offset %d of epoch %d, which ends at %d",
 			c.Partition.tp, kafka.ErrOffsetOutOfRange, c.Offset, c.LeaderEpoch, kept)
 	}
@@ -199,46 +197,46 @@ func (c *Commit) check() error {
 
 // CommittedOffset returns the offset that a group has committed in p, if any.
 func (b *Broker) CommittedOffset(group string, p *Partition) (o meta.Offset, ok bool, err error) {
-	if err := b.enter(); err != nil {
+	if err := b.beginCall(); err != nil {
 		return o, false, err
 	}
-	defer b.leave()
-	if b.foreign {
+	defer b.endCall()
+	if b.lockedByOther {
 		return o, false, fmt.Errorf("committed offsets: %w", kafka.ErrLocked)
 	}
 	o, ok, err = b.meta.Offset(p.id, group)
-	if !ok || err != nil || p.life.Load() != nil {
+	if !ok || err != nil || p.handle.Load() != nil {
 		return o, ok, err
 	}
-	if _, err := p.opened(); err != nil { // which may change it: see clampOffsets
+	if _, err := p.ensureOpen(); err != nil { // opening may change the offset; see clampOffsets
 		return o, false, err
 	}
 	return b.meta.Offset(p.id, group)
 }
 
-// clampOffsets brings committed offsets behind the end of a log that is being opened back to the end, durably: the log
-// would grow past them, and the records up to there be passed over. There are some in a directory that was put together
-// from copies of different age.
+// clampOffsets durably lowers committed offsets that are past the end of a log that is being opened. Otherwise the log
+// would grow past them, and consumers would skip the records in between. Such offsets occur in a directory assembled
+// from copies of different ages.
 func (p *Partition) clampOffsets(end int64) error {
-	behind := map[string]int64{}
+	pastEnd := map[string]int64{}
 	batch := p.b.meta.NewBatch()
 	if err := p.b.meta.OffsetsIn(p.id, func(group string, o meta.Offset) error {
 		if o.Offset > end {
-			behind[group] = o.Offset
+			pastEnd[group] = o.Offset
 			o.Offset = end
 			batch.SetOffset(p.id, group, o)
 		}
 		return nil
-	}); err != nil || len(behind) == 0 {
+	}); err != nil || len(pastEnd) == 0 {
 		return err
 	}
-	for group, offset := range behind {
+	for group, offset := range pastEnd {
 		p.b.Clamped(group, p.tp, offset, end)
 	}
-	return certain(batch.Commit(true))
+	return asDefiniteFailure(batch.Commit(true))
 }
 
-// Clamped reports an offset that lay behind the log's end and has been taken as the end.
+// Clamped reports that an offset past the log end was replaced by the log end.
 func (b *Broker) Clamped(group string, tp kafka.TopicPartition, offset, end int64) {
 	b.clamped.Add(1)
 	b.o.Logger.Warn("offset is past the log end; using the log end", "group", group, "partition", tp, "offset", offset, "end", end)

@@ -8,77 +8,76 @@ import (
 	"github.com/runnelmq/runnel/internal/wheel"
 )
 
-// How long after a repair that failed the next one is tried: each time twice as long.
+// The pause after a failed repair doubles from minBackoff to maxBackoff.
 const (
-	healFirst = 100 * time.Millisecond
-	healLast  = 10 * time.Second
+	minBackoff = 100 * time.Millisecond
+	maxBackoff = 10 * time.Second
 )
 
-// healer tries a repair until it succeeds, the first time at once. Its zero value is not good: see newHealer.
-type healer struct {
+// retrier runs a repair until it succeeds. The first attempt starts at once. Create one with newRetrier.
+type retrier struct {
 	wheel  *wheel.Wheel
 	repair func() error
 	timer  wheel.Timer
 	mu     struct {
 		sync.Mutex
-		needed bool // also while repair runs: it was asked for again
-		busy   bool // armed or running
-		wait   time.Duration
-		healed time.Time // when it last succeeded
+		requested bool // if set while repair runs, it runs again
+		busy      bool // armed or running
+		backoff   time.Duration
+		succeeded time.Time // time of the last success
 	}
 }
 
-func newHealer(w *wheel.Wheel, repair func() error) *healer {
-	h := &healer{wheel: w, repair: repair}
+func newRetrier(w *wheel.Wheel, repair func() error) *retrier {
+	h := &retrier{wheel: w, repair: repair}
 	h.timer.Init(h.run)
 	return h
 }
 
-// need asks for the repair. It may be called with any lock held.
-func (h *healer) need() {
+// request schedules the repair. It may be called with any lock held.
+func (h *retrier) request() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.mu.needed = true
+	h.mu.requested = true
 	if h.mu.busy {
 		return
 	}
 	h.mu.busy = true
-	if time.Since(h.mu.healed) < healLast { // it did not last
+	if time.Since(h.mu.succeeded) < maxBackoff { // the previous repair did not last
 		h.schedule()
 		return
 	}
-	h.mu.wait = healFirst
+	h.mu.backoff = minBackoff
 	h.wheel.Schedule(&h.timer, 0)
 }
 
 // schedule arms the timer; h.mu is held.
-func (h *healer) schedule() {
-	h.wheel.Schedule(&h.timer, h.mu.wait)
-	h.mu.wait = min(2*h.mu.wait, healLast)
+func (h *retrier) schedule() {
+	h.wheel.Schedule(&h.timer, h.mu.backoff)
+	h.mu.backoff = min(2*h.mu.backoff, maxBackoff)
 }
 
-func (h *healer) run() {
+func (h *retrier) run() {
 	h.mu.Lock()
-	h.mu.needed = false
+	h.mu.requested = false
 	h.mu.Unlock()
 	err := h.repair()
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if err == nil && !h.mu.needed {
+	if err == nil && !h.mu.requested {
 		h.mu.busy = false
-		h.mu.healed = time.Now()
+		h.mu.succeeded = time.Now()
 		return
 	}
 	h.schedule()
 }
 
-// healMeta brings the metadata store back after a storage error, and takes back the space that was given away on a full
-// disk.
-func (b *Broker) healMeta() error {
-	if err := b.enter(); err != nil {
+// recoverMeta reopens the metadata store after a storage error, and restores the ballast after a full disk.
+func (b *Broker) recoverMeta() error {
+	if err := b.beginCall(); err != nil {
 		return nil // the next Open opens it
 	}
-	defer b.leave()
+	defer b.endCall()
 	failed := b.meta.Err()
 	if failed != nil && !b.metaFailed {
 		b.metaFailed, b.resync = true, true
@@ -110,8 +109,8 @@ func (b *Broker) healMeta() error {
 	return err
 }
 
-// resyncTopics learns the outcome of changes of topics that failed with the store: one that was made is there, one that
-// was deleted is gone.
+// resyncTopics resolves topic changes whose outcome was unknown when the store failed. It adds the topics that were
+// created and finishes deletions.
 func (b *Broker) resyncTopics() error {
 	b.admin.Lock()
 	defer b.admin.Unlock()
@@ -128,7 +127,7 @@ func (b *Broker) resyncTopics() error {
 		}
 	}
 	b.finishDeletions()
-	b.clean.now()
+	b.cleaner.wake()
 	return nil
 }
 
@@ -139,7 +138,7 @@ func (b *Broker) resyncTopic(info meta.Topic) error {
 		return b.addTopic(info)
 	case t.info.ID == info.ID && len(t.Partitions()) < info.Partitions:
 		t.grow(b, info.Partitions)
-		b.changed()
+		b.notifyTopicsChanged()
 	}
 	return t.configure(info.Config)
 }

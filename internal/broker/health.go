@@ -12,14 +12,14 @@ import (
 type health struct {
 	sync.Mutex
 	err error
-	// the first damage that was found since the engine was opened: a failure that passes does not mend it
-	damage error
-	places map[place]bool // of damage that has been reported
-	healer *healer        // made when it is first needed
+	// damage is the first damage found since the engine was opened. Recovery from a failure does not clear it.
+	damage   error
+	reported map[damageSite]bool // damage that has been reported
+	retrier  *retrier            // created on first use
 }
 
-// note reports that the partition is in a state; one that is no worse than the one that is known changes nothing.
-func (p *Partition) note(s kafka.PartitionState, err error) {
+// setState moves the partition to s if that is worse than its current state. PartitionFailed schedules a reopen.
+func (p *Partition) setState(s kafka.PartitionState, err error) {
 	p.health.Lock()
 	defer p.health.Unlock()
 	if s == kafka.PartitionDamaged && p.health.damage == nil {
@@ -28,70 +28,70 @@ func (p *Partition) note(s kafka.PartitionState, err error) {
 	if int32(s) <= p.state.Load() {
 		return
 	}
-	p.become(s, err)
+	p.reportState(s, err)
 	if s == kafka.PartitionFailed {
-		if p.health.healer == nil {
-			p.health.healer = newHealer(p.b.wheel, p.heal)
+		if p.health.retrier == nil {
+			p.health.retrier = newRetrier(p.b.wheel, p.retryOpen)
 		}
-		p.health.healer.need()
+		p.health.retrier.request()
 	}
 }
 
-// place is where damage begins.
-type place struct {
+// damageSite is where damage begins.
+type damageSite struct {
 	file string
 	pos  int64
 }
 
-// mostPlaces bounds what is remembered of a disk that falls to pieces.
-const mostPlaces = 1000
+// maxDamageSites bounds the memory used for a badly damaged disk.
+const maxDamageSites = 1000
 
-// damaged notes damage, and reports it if it is new.
-func (p *Partition) damaged(err error) {
-	p.note(kafka.PartitionDamaged, err)
+// markDamaged records damage, and reports it if it is new.
+func (p *Partition) markDamaged(err error) {
+	p.setState(kafka.PartitionDamaged, err)
 	var d *kafka.CorruptError
 	if !errors.As(err, &d) {
 		return
 	}
-	at := place{d.File, d.Pos}
+	at := damageSite{d.File, d.Pos}
 	p.health.Lock()
 	defer p.health.Unlock()
-	if p.health.places[at] || len(p.health.places) >= mostPlaces {
+	if p.health.reported[at] || len(p.health.reported) >= maxDamageSites {
 		return
 	}
-	if p.health.places == nil {
-		p.health.places = map[place]bool{}
+	if p.health.reported == nil {
+		p.health.reported = map[damageSite]bool{}
 	}
-	p.health.places[at] = true
+	p.health.reported[at] = true
 	p.b.o.Logger.Error("data is damaged", "partition", p.tp, "error", err)
 	if p.b.o.Events.Corrupt != nil {
 		p.b.o.Events.Corrupt(d)
 	}
 }
 
-// forgive forgets the damage that has been found: what is left of it is found again.
-func (p *Partition) forgive() {
+// clearDamage forgets the known damage. Any that remains will be found again.
+func (p *Partition) clearDamage() {
 	p.health.Lock()
-	p.health.damage, p.health.places = nil, nil
+	p.health.damage, p.health.reported = nil, nil
 	p.health.Unlock()
-	p.better(kafka.PartitionDamaged)
+	p.clearState(kafka.PartitionDamaged)
 }
 
-// better reports that the partition has left a state.
-func (p *Partition) better(from kafka.PartitionState) {
+// clearState ends the state from, if the partition is in it.
+func (p *Partition) clearState(from kafka.PartitionState) {
 	p.health.Lock()
 	defer p.health.Unlock()
 	switch {
 	case p.state.Load() != int32(from):
 	case p.health.damage != nil:
-		p.become(kafka.PartitionDamaged, p.health.damage)
+		p.reportState(kafka.PartitionDamaged, p.health.damage)
 	default:
-		p.become(kafka.PartitionOK, nil)
+		p.reportState(kafka.PartitionOK, nil)
 	}
 }
 
-// become changes the state and says so; the health is locked.
-func (p *Partition) become(s kafka.PartitionState, err error) {
+// reportState stores the state, logs it and calls the callback. p.health is held.
+func (p *Partition) reportState(s kafka.PartitionState, err error) {
 	p.state.Store(int32(s))
 	p.health.err = err
 	lg := p.b.o.Logger
@@ -105,45 +105,48 @@ func (p *Partition) become(s kafka.PartitionState, err error) {
 	}
 }
 
-// Health says how the partition is, as far as anybody has noticed, and why it is not well.
+// Health returns the partition's last known state and the error that caused it.
 func (p *Partition) Health() (kafka.PartitionState, error) {
-	if p.state.Load() == int32(kafka.PartitionDiskFull) && p.b.hasSpace(p.refused.Load()) {
-		p.better(kafka.PartitionDiskFull)
+	if p.state.Load() == int32(kafka.PartitionDiskFull) && p.b.hasSpace(p.refusedBytes.Load()) {
+		p.clearState(kafka.PartitionDiskFull)
 	}
 	p.health.Lock()
 	defer p.health.Unlock()
 	return kafka.PartitionState(p.state.Load()), p.health.err
 }
 
-// hasSpace reports whether n bytes more leave the space free that they have to.
+// hasSpace reports whether writing n bytes would leave MinFree bytes free.
 func (b *Broker) hasSpace(n int64) bool {
 	free, _, err := b.o.FS.Free(b.o.Dir)
 	return err == nil && free-n >= b.o.MinFree
 }
 
-// heal opens a partition that has failed: for the first time, or again.
-func (p *Partition) heal() error {
-	if err := p.b.enter(); err != nil {
+// retryOpen reopens a failed partition, or opens one whose first open failed.
+func (p *Partition) retryOpen() error {
+	if err := p.b.beginCall(); err != nil {
 		return nil // the next Open recovers
 	}
-	defer p.b.leave()
+	defer p.b.endCall()
 	err := p.reopen()
-	if p.life.Load() == nil && !p.t.Deleted() {
-		_, err = p.opened()
+	if p.handle.Load() == nil && !p.t.Deleted() {
+		_, err = p.ensureOpen()
 	}
 	var lost *kafka.CorruptError
 	if errors.As(err, &lost) {
-		return nil // that does not pass
+		return nil // retrying does not fix damage
 	}
 	return err
 }
 
-// reopen begins another life of a partition that has failed, through recovery: what was durable is there again, of the
-// rest a prefix or nothing. The leader epoch rises, so that a reader can tell.
+// reopen recovers a failed partition under a new LogHandle. Durable records survive, and possibly a prefix of the rest.
+// The leader epoch rises, so that readers can detect the truncation.
+//
+// The failed log stays readable up to its durable end until the new one is open, however often opening fails. The
+// exception is a log that needs a reread: its readers must release it first.
 func (p *Partition) reopen() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	old := p.life.Load()
+	old := p.handle.Load()
 	if old == nil || p.mu.closed || p.t.Deleted() || old.l.Err() == nil {
 		return nil
 	}
@@ -161,31 +164,32 @@ func (p *Partition) reopen() error {
 	var lost *kafka.CorruptError
 	if errors.As(err, &lost) {
 		p.mu.err = err
-		p.damaged(err)
+		p.markDamaged(err)
 	} else if err != nil {
 		return err
 	} else if err := f.l.ProbeSync(); err != nil {
 		f.l.Abandon()
 		return err
 	}
-	old.l.Abandon() // not before: what is durable was read until now
+	old.l.Abandon() // only now: it has served reads so far
 	if f != nil {
-		p.begin(f)
+		p.installLog(f)
 	} else {
-		p.life.Store(nil)
+		p.handle.Store(nil)
 	}
-	p.better(kafka.PartitionFailed)
-	if f != nil && f.l.Err() != nil { // already, and unnoticed since the state was that
-		p.note(kafka.PartitionFailed, f.l.Err())
+	p.clearState(kafka.PartitionFailed)
+	if f != nil && f.l.Err() != nil { // it failed again while the state was still PartitionFailed
+		p.setState(kafka.PartitionFailed, f.l.Err())
 	}
 	p.watchers.wake()
 	return err
 }
 
-// raiseEpoch begins another incarnation of the engine.
+// raiseEpoch starts a new incarnation while the engine runs. Other partitions keep the epoch that they were opened
+// with: an epoch only has to rise within a partition.
 func (b *Broker) raiseEpoch() error {
-	b.raising.Lock() // partitions fail together
-	defer b.raising.Unlock()
+	b.epochMu.Lock() // several partitions may fail at once
+	defer b.epochMu.Unlock()
 	epoch, err := b.meta.RaiseIncarnation()
 	if err == nil {
 		b.epoch.Store(epoch)

@@ -12,23 +12,23 @@ import (
 	"github.com/runnelmq/runnel/internal/testkit"
 )
 
-// A8: damage that has been found stays the partition's state until it is given up: a failure that comes and passes,
-// before or after it is found, does not mend it.
+// A partition stays damaged until the damage is given up. Recovery from a failure does not clear the state, whether the
+// damage was found before or during the failure (A8).
 func TestDamageOutlastsAFailure(t *testing.T) {
 	for _, tc := range []struct {
 		name   string
-		damage func(l *ledger, p *Partition)
+		damage func(l *txnBroker, p *Partition)
 		before bool // it is found before the partition fails, else while it has failed
 	}{
-		{"found before the failure", (*ledger).findsDamage, true},
-		{"found while it has failed", (*ledger).losesItsFile, false},
+		{"found before the failure", (*txnBroker).findsDamage, true},
+		{"found while it has failed", (*txnBroker).losesItsFile, false},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			whileLedger(t, func(l *ledger) {
+			withTxnBroker(t, func(l *txnBroker) {
 				p := l.part("in", 0)
 				if tc.before {
 					tc.damage(l, p)
-					l.health(p, kafka.PartitionDamaged)
+					l.wantState(p, kafka.PartitionDamaged)
 				}
 				l.failing(p)
 				f, err := p.Log()
@@ -36,21 +36,21 @@ func TestDamageOutlastsAFailure(t *testing.T) {
 				if f.l.ProbeSync() == nil {
 					l.Fatal("the sync has not failed")
 				}
-				pass(time.Second)
-				l.health(p, kafka.PartitionFailed)
+				advance(time.Second)
+				l.wantState(p, kafka.PartitionFailed)
 				if !tc.before {
 					tc.damage(l, p)
 				}
 				l.sim.Inject(nil)
-				pass(time.Minute)
-				l.health(p, kafka.PartitionDamaged)
+				advance(time.Minute)
+				l.wantState(p, kafka.PartitionDamaged)
 			})
 		})
 	}
 }
 
-// health requires a partition's state; damage comes with its error.
-func (l *ledger) health(p *Partition, want kafka.PartitionState) {
+// wantState requires a partition's state; damage comes with its error.
+func (l *txnBroker) wantState(p *Partition, want kafka.PartitionState) {
 	l.Helper()
 	got, err := p.Health()
 	if got != want || want == kafka.PartitionDamaged && !errors.Is(err, kafka.ErrCorrupt) {
@@ -63,7 +63,7 @@ func firstSegment(p *Partition) string {
 }
 
 // findsDamage damages a byte of the partition's first batch, and reads it.
-func (l *ledger) findsDamage(p *Partition) {
+func (l *txnBroker) findsDamage(p *Partition) {
 	l.Helper()
 	file, err := l.sim.Open(firstSegment(p), 0)
 	testkit.Check(l, err)
@@ -83,7 +83,7 @@ func (l *ledger) findsDamage(p *Partition) {
 }
 
 // losesItsFile empties the partition's first segment, in which durable records were.
-func (l *ledger) losesItsFile(p *Partition) {
+func (l *txnBroker) losesItsFile(p *Partition) {
 	l.Helper()
 	l.sim.Inject(nil)
 	file, err := l.sim.Open(firstSegment(p), 0)

@@ -29,16 +29,16 @@ const (
 	suffixStray  = "-stray"
 )
 
-// RUNNEL is three lines of text: the format and its version, a random id of the engine, and whether the metadata store
-// has been made. It is written with "meta new" before the store is made and replaced by "meta made" after, so that a
-// store that is missing later is known to be lost, while a crash in between only means to begin again.
+// RUNNEL has three lines: the format and its version, a random engine id, and whether the metadata store exists. It
+// says "meta new" before the store is created and "meta made" afterwards. So a store that is missing later is known to
+// be lost, while a crash in between only restarts the creation.
 const (
 	formatLine = "runnel 1\n"
 	metaNew    = "meta new\n"
 	metaMade   = "meta made\n"
 )
 
-// mkdir makes a directory and its missing parents, durably.
+// mkdir durably creates a directory and its missing parents.
 func mkdir(fsys vfs.FS, dir string) error {
 	if info, err := fsys.Stat(dir); err == nil {
 		if !info.Dir {
@@ -75,9 +75,9 @@ func (o *Options) lockDir() (io.Closer, error) {
 	return lock, nil
 }
 
-// openMeta opens the metadata store of a locked directory and makes the directories that are missing.
-// trouble is called when the store needs healing.
-func (o *Options) openMeta(trouble func()) (*meta.Store, error) {
+// openMeta opens the metadata store of a locked directory and creates missing directories. needsRecovery becomes
+// meta.Options.NeedsRecovery.
+func (o *Options) openMeta(needsRecovery func()) (*meta.Store, error) {
 	made, err := o.readRunnel()
 	if err != nil {
 		return nil, err
@@ -92,10 +92,10 @@ func (o *Options) openMeta(trouble func()) (*meta.Store, error) {
 		return nil, fmt.Errorf("%w: %s is there, but the metadata in %s is missing", kafka.ErrCorrupt, fileRunnel, dirMeta)
 	}
 	if !made {
-		// Names that an earlier Open has made and a stop has kept from being synced look as if they were durable.
+		// An earlier Open may have created these directories and crashed before it synced them.
 		for dir := o.Dir; path.Dir(dir) != dir; dir = path.Dir(dir) {
 			if err := o.FS.SyncDir(path.Dir(dir)); errors.Is(err, fs.ErrPermission) {
-				break // then we have not made it
+				break // so Runnel did not create it
 			} else if err != nil {
 				return nil, err
 			}
@@ -108,7 +108,7 @@ func (o *Options) openMeta(trouble func()) (*meta.Store, error) {
 	}
 	s, err := meta.Open(meta.Options{
 		FS: o.FS, Dir: dir, Create: !made, Ballast: path.Join(o.Dir, fileBallast),
-		NeedsRecovery: trouble, Corrupt: o.metaCorrupt,
+		NeedsRecovery: needsRecovery, Corrupt: o.metaCorrupt,
 	})
 	if err != nil {
 		return nil, err
@@ -143,7 +143,7 @@ func (o *Options) readRunnel() (made bool, err error) {
 	return false, o.writeRunnel(metaNew)
 }
 
-// parseRunnel reads the text of RUNNEL; known is false if it is none, torn by a crash or damaged.
+// parseRunnel parses the text of RUNNEL. known is false if the text is torn, damaged or something else.
 func parseRunnel(text string) (made, known bool, err error) {
 	switch ours := strings.HasPrefix(text, formatLine); {
 	case ours && strings.HasSuffix(text, metaMade):

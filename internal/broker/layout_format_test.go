@@ -26,7 +26,7 @@ func TestPebbleFormatRisesWithTheVersion(t *testing.T) {
 	}
 }
 
-// A directory whose store a newer pebble has written says so to those who only read, too.
+// A read-only Open also reports a store that a newer pebble has written.
 func TestReadOnlyStoreOfANewerPebble(t *testing.T) {
 	sim := vfs.NewSim(1)
 	testkit.Check(t, open(t, sim).Close())

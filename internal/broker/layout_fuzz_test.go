@@ -11,8 +11,8 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// F16: any bytes as RUNNEL say that the store is made, that it is new, or are a typed error; without a store beside it,
-// what is torn is written anew. What is written reads back.
+// Any content of RUNNEL means "created", "new" or a typed error. A torn file is rewritten if there is no store, and
+// what is written reads back (F16).
 func FuzzRunnelFile(f *testing.F) {
 	const id = "id 4249b135c0cef548d156d238f6af4039\n"
 	f.Add([]byte(formatLine+id+metaMade), true)
@@ -60,7 +60,7 @@ func FuzzRunnelFile(f *testing.F) {
 			return
 		}
 
-		// New, or written anew: from here on it goes its way.
+		// The file is new or rewritten: the normal steps follow.
 		again, err := o.readRunnel()
 		if err != nil || again {
 			t.Fatalf("%q, then read again: made %t, error %v", text, again, err)

@@ -18,52 +18,52 @@ import (
 
 const txnTimeout = 10 * time.Second
 
-// ledger is a broker in virtual time, with a topic of three partitions and one that is read from.
-type ledger struct {
+// txnBroker is a broker in virtual time, with an output topic of three partitions and an input topic.
+type txnBroker struct {
 	testing.TB
 	*Broker
 	sim  *vfs.Sim
 	seqs map[string]int32
 }
 
-func whileLedger(t *testing.T, fn func(l *ledger)) {
+func withTxnBroker(t *testing.T, fn func(l *txnBroker)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		l := openLedger(t, vfs.NewSim(1))
+		l := openTxnBroker(t, vfs.NewSim(1))
 		testkit.Check(t, l.CreateTopic("out", 3, nil))
 		testkit.Check(t, l.CreateTopic("in", 1, nil))
 		put(t, l.Broker, kafka.TopicPartition{Topic: "in"}, 9)
-		defer func() { _ = l.Close() }() // what has failed is not well
+		defer func() { _ = l.Close() }() // Close may report an injected failure
 		fn(l)
 	})
 }
 
-func openLedger(t testing.TB, sim *vfs.Sim) *ledger {
+func openTxnBroker(t testing.TB, sim *vfs.Sim) *txnBroker {
 	t.Helper()
 	b, err := Open(Options{
 		FS: sim, Dir: root, Logger: slog.New(slog.DiscardHandler), SyncInterval: time.Second, SyncBytes: 1 << 30,
 		Clean: CleanOptions{Interval: time.Hour},
 	})
 	testkit.Check(t, err)
-	return &ledger{t, b, sim, map[string]int32{}}
+	return &txnBroker{t, b, sim, map[string]int32{}}
 }
 
-// next is the ledger of the next process, on a disk.
-func (l *ledger) next(sim *vfs.Sim) *ledger {
+// next opens the broker of the next process on sim.
+func (l *txnBroker) next(sim *vfs.Sim) *txnBroker {
 	l.Helper()
-	n := openLedger(l.TB, sim)
+	n := openTxnBroker(l.TB, sim)
 	l.Broker, l.sim = n.Broker, sim
 	return l
 }
 
-func (l *ledger) part(topic string, n int32) *Partition {
+func (l *txnBroker) part(topic string, n int32) *Partition {
 	l.Helper()
 	p, err := l.Partition(kafka.TopicPartition{Topic: topic, Partition: n})
 	testkit.Check(l, err)
 	return p
 }
 
-func (l *ledger) out(ns ...int32) (ps []*Partition) {
+func (l *txnBroker) out(ns ...int32) (ps []*Partition) {
 	l.Helper()
 	for _, n := range ns {
 		ps = append(ps, l.part("out", n))
@@ -73,15 +73,15 @@ func (l *ledger) out(ns ...int32) (ps []*Partition) {
 
 // writer is a producer with a transactional id.
 type writer struct {
-	l      *ledger
-	id     string
-	native bool
-	who    txn.Producer
+	l        *txnBroker
+	id       string
+	local    bool
+	producer txn.Producer
 }
 
-func (l *ledger) writer(id string, native bool) *writer {
+func (l *txnBroker) writer(id string, local bool) *writer {
 	l.Helper()
-	w := &writer{l: l, id: id, native: native}
+	w := &writer{l: l, id: id, local: local}
 	w.begin()
 	return w
 }
@@ -89,19 +89,19 @@ func (l *ledger) writer(id string, native bool) *writer {
 func (w *writer) begin() {
 	w.l.Helper()
 	var err error
-	w.who, err = w.tryBegin()
+	w.producer, err = w.tryBegin()
 	testkit.Check(w.l, err)
 }
 
 func (w *writer) tryBegin() (txn.Producer, error) {
-	return w.l.InitTxn(w.l.ctx(), txn.InitRequest{ID: w.id, Timeout: txnTimeout, Local: w.native})
+	return w.l.InitTxn(w.l.ctx(), txn.InitRequest{ID: w.id, Timeout: txnTimeout, Local: w.local})
 }
 
-func (l *ledger) ctx() context.Context { return context.Background() }
+func (l *txnBroker) ctx() context.Context { return context.Background() }
 
 // write appends a value to partitions, as part of the transaction.
 func (w *writer) write(value string, ps ...*Partition) error {
-	if err := w.l.AddToTxn(w.l.ctx(), w.id, w.who, ps...); err != nil {
+	if err := w.l.AddToTxn(w.l.ctx(), w.id, w.producer, ps...); err != nil {
 		return err
 	}
 	for _, p := range ps {
@@ -121,7 +121,7 @@ func (w *writer) append(value string, p *Partition) error {
 	bt.Reset(nil)
 	bt.Append(1, nil, []byte(value), nil)
 	_, err = f.Append(bt.Seal(batch.Stamp{
-		ProducerID: w.who.ID, ProducerEpoch: w.who.Epoch, BaseSequence: f.NextSequence(w.who.ID, w.who.Epoch),
+		ProducerID: w.producer.ID, ProducerEpoch: w.producer.Epoch, BaseSequence: f.NextSequence(w.producer.ID, w.producer.Epoch),
 		Attributes: batch.AttrTransactional,
 	}))
 	return err
@@ -132,7 +132,7 @@ func (w *writer) wrote(value string, ps ...*Partition) {
 	testkit.Check(w.l, w.write(value, ps...))
 }
 
-// offset makes an offset of group "g" in the topic that is read from part of the transaction.
+// offset adds an offset of group "g" in the input topic to the transaction.
 func (w *writer) offset(o int64) {
 	w.l.Helper()
 	testkit.Check(w.l, w.offsetOf("g", o))
@@ -140,24 +140,24 @@ func (w *writer) offset(o int64) {
 
 func (w *writer) offsetOf(name string, o int64) error {
 	cs := []Commit{{Partition: w.l.part("in", 0), Offset: o, LeaderEpoch: -1}}
-	return w.l.CommitOffsetsInTxn(w.l.ctx(), w.id, w.who, group.Identity{Group: name, Generation: -1}, cs)
+	return w.l.CommitOffsetsInTxn(w.l.ctx(), w.id, w.producer, group.Identity{Group: name, Generation: -1}, cs)
 }
 
 func (w *writer) end(commit bool) error {
-	next, err := w.l.EndTxn(w.l.ctx(), txn.EndRequest{ID: w.id, Producer: w.who, Commit: commit})
+	next, err := w.l.EndTxn(w.l.ctx(), txn.EndRequest{ID: w.id, Producer: w.producer, Commit: commit})
 	if err == nil {
-		w.who = next
+		w.producer = next
 	}
 	return err
 }
 
 // offset is what the group has committed, -1 for nothing.
-func (l *ledger) offset() int64 {
+func (l *txnBroker) offset() int64 {
 	l.Helper()
 	return l.offsetOf("g")
 }
 
-func (l *ledger) offsetOf(name string) int64 {
+func (l *txnBroker) offsetOf(name string) int64 {
 	l.Helper()
 	o, ok, err := l.CommittedOffset(name, l.part("in", 0))
 	testkit.Check(l, err)
@@ -167,8 +167,8 @@ func (l *ledger) offsetOf(name string) int64 {
 	return o.Offset
 }
 
-// reads is what a reader of committed records gets of a partition, and whether anything there is undecided.
-func (l *ledger) reads(p *Partition) (values string, all bool) {
+// readCommitted returns a partition's committed values, and whether all its transactions are decided.
+func (l *txnBroker) readCommitted(p *Partition) (values string, all bool) {
 	l.Helper()
 	f, err := p.Log()
 	testkit.Check(l, err)
@@ -198,18 +198,18 @@ func (l *ledger) reads(p *Partition) (values string, all bool) {
 	}
 }
 
-// shows requires what is committed in each of the three partitions, where nothing is undecided.
-func (l *ledger) shows(want ...string) {
+// wantCommitted requires these committed values in the three partitions, and no open transaction.
+func (l *txnBroker) wantCommitted(want ...string) {
 	l.Helper()
 	for n, w := range want {
-		if got, all := l.reads(l.part("out", int32(n))); got != w || !all {
+		if got, all := l.readCommitted(l.part("out", int32(n))); got != w || !all {
 			l.Fatalf("partition %d shows %q, decided %v, want %q", n, got, all, w)
 		}
 	}
 }
 
-// pass lets time go by.
-func pass(d time.Duration) {
+// advance lets time go by.
+func advance(d time.Duration) {
 	time.Sleep(d)
 	synctest.Wait()
 }

@@ -15,29 +15,29 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// LogHandle is a partition's log from one opening to the next. A partition that has failed and is opened again begins
-// another one, whose end may lie before that of the last: offsets, sequences and cursors of one life mean nothing in
-// another, so whoever appends or reads holds on to a Life.
+// LogHandle is a partition's log from one open to the next. Reopening a failed partition creates a new handle, whose
+// log may end earlier, and makes the old one stale. Offsets, sequences and cursors of one handle mean nothing in
+// another, so writers and readers keep the handle that they started with.
 type LogHandle struct {
 	p     *Partition
 	l     *log.Log
-	epoch int32 // leader epoch of what is appended in it
-	// begins says where this life and those before it began, since the engine was opened.
-	begins []begin
-	looked atomic.Int64 // when refresh is due again, in ns
-	forgot atomic.Int64 // when forget last was, in ms of the wall clock
+	epoch int32 // leader epoch of appended batches
+	// epochStarts has an entry for this handle and each earlier one since the engine was opened.
+	epochStarts []epochStart
+	nextRefresh atomic.Int64 // when refresh is due again, in ns
+	lastExpiry  atomic.Int64 // last run of expireProducers, in wall clock ms
 }
 
-// begin is where a life began: its leader epoch, and the log end offset then.
-type begin struct {
+// epochStart is a handle's leader epoch and the log end offset when it was opened.
+type epochStart struct {
 	epoch  int32
 	offset int64
 }
 
-// ValidUpTo is the offset up to which the log is what it was in an earlier life: what was read behind it may be gone,
-// and other records stand in its place. The lives are different ones.
+// ValidUpTo returns the offset up to which records read through old are still in the log. Later ones may have been lost
+// and replaced. old must be an earlier handle than f.
 func (f *LogHandle) ValidUpTo(old *LogHandle) int64 {
-	return leastOffset(f.begins[len(old.begins):])
+	return minOffset(f.epochStarts[len(old.epochStarts):])
 }
 
 // Append appends a sealed batch; see log.Log.Append. It is synced in the background; WaitDurable waits for that.
@@ -50,37 +50,39 @@ func (f *LogHandle) Append(bt batch.Batch) (log.Appended, error) {
 	a, err := f.l.Append(bt)
 	if err != nil {
 		if errors.Is(err, kafka.ErrDiskFull) {
-			p.refused.Store(n)
-			p.note(kafka.PartitionDiskFull, err)
+			p.refusedBytes.Store(n)
+			p.setState(kafka.PartitionDiskFull, err)
 		}
-		return a, f.explain(err)
+		return a, f.explainClosed(err)
 	}
-	f.appended(a, n)
+	f.onAppended(a, n)
 	return a, nil
 }
 
-// appended tells whoever has to know of an append of n bytes.
-func (f *LogHandle) appended(a log.Appended, n int64) {
+// onAppended updates the partition's state, the flusher and waiting readers after an append of n bytes.
+func (f *LogHandle) onAppended(a log.Appended, n int64) {
 	p := f.p
 	if p.state.Load() == int32(kafka.PartitionDiskFull) {
-		p.better(kafka.PartitionDiskFull)
+		p.clearState(kafka.PartitionDiskFull)
 	}
 	if a.Duplicate {
 		return
 	}
 	if u := p.unsynced.Add(n); u >= p.b.o.SyncBytes || !p.queued.Load() {
-		p.b.flush.add(p, u >= p.b.o.SyncBytes)
+		p.b.flusher.enqueue(p, u >= p.b.o.SyncBytes)
 	}
 	if p.watchers.any() {
 		p.watchers.wake()
-		// The woken reader gets to run while this goroutine still does: 3 µs instead of 140.
+		// Yielding lets the woken reader start in 3 µs instead of 140. In a burst of 50 single records, the median one is
+		// read after 115 µs. Yielding at most every 5 µs lowers that to 70, but then the last record waits until its
+		// producer blocks, for a millisecond or more.
 		runtime.Gosched()
 	}
 }
 
 // WaitDurable waits until everything below offset upto is durable; see log.Log.WaitDurable.
 func (f *LogHandle) WaitDurable(ctx context.Context, upto int64) error {
-	return f.explain(f.l.WaitDurable(ctx, upto))
+	return f.explainClosed(f.l.WaitDurable(ctx, upto))
 }
 
 // NextSequence is the sequence that follows the last batch of a producer in this epoch.
@@ -91,7 +93,7 @@ func (f *LogHandle) NextSequence(producerID int64, epoch int16) int32 {
 // DurableEnd is the offset up to which nothing can be lost any more.
 func (f *LogHandle) DurableEnd() int64 { return f.l.DurableEnd() }
 
-// Backlog is log.Log.Behind.
+// Backlog is log.Log.Backlog.
 func (f *LogHandle) Backlog(from, to int64, committed bool) (records, oldest int64, err error) {
 	records, oldest, err = f.l.Backlog(from, to, committed)
 	return records, oldest, f.ReadError(err)
@@ -103,22 +105,22 @@ func (f *LogHandle) BytesFrom(offset int64) (int64, error) {
 	return n, f.ReadError(err)
 }
 
-// Err is why the life is at its end, matching kafka.ErrPartitionFailed, or nil.
+// Err returns why the log has failed, matching kafka.ErrPartitionFailed, or nil.
 func (f *LogHandle) Err() error { return f.l.Err() }
 
-// Epoch is the leader epoch of what is appended in this life.
+// Epoch is the leader epoch of batches appended through this handle.
 func (f *LogHandle) Epoch() int32 { return f.epoch }
 
-// keptOf is the offset up to which records of a leader epoch can be in the log: where a later one has begun.
-func (f *LogHandle) keptOf(epoch int32) int64 {
-	i := slices.IndexFunc(f.begins, func(b begin) bool { return b.epoch > epoch })
+// epochEndOffset returns the offset at which a later leader epoch begins, or math.MaxInt64 if there is none.
+func (f *LogHandle) epochEndOffset(epoch int32) int64 {
+	i := slices.IndexFunc(f.epochStarts, func(b epochStart) bool { return b.epoch > epoch })
 	if i < 0 {
 		return math.MaxInt64
 	}
-	return leastOffset(f.begins[i:])
+	return minOffset(f.epochStarts[i:])
 }
 
-func leastOffset(bs []begin) int64 {
+func minOffset(bs []epochStart) int64 {
 	least := int64(math.MaxInt64)
 	for _, b := range bs {
 		least = min(least, b.offset)
@@ -138,26 +140,25 @@ func (f *LogHandle) Bounds() (start, end, durable int64) {
 // LastStableOffset is the offset up to which every transaction is decided.
 func (f *LogHandle) LastStableOffset() int64 { return f.l.LastStableOffset() }
 
-// AtFileLimit reports whether too many files are open: cursors that are not needed are to be closed.
+// AtFileLimit reports whether too many files are open. The caller should then close idle cursors.
 func (f *LogHandle) AtFileLimit() bool { return f.p.b.files.AtLimit() }
 
 // NewCursor returns a cursor at offset, which the caller closes.
 func (f *LogHandle) NewCursor(offset int64) *log.Cursor { return f.l.NewCursor(offset) }
 
-// ReadError is what a reader of the life is told of an error of its cursor. Damage that he has found is the partition's
-// state from then on.
+// ReadError converts a cursor's error into the error for the reader. Damage also marks the partition as damaged.
 func (f *LogHandle) ReadError(err error) error {
-	if errors.Is(err, kafka.ErrCorrupt) && f.p.life.Load() == f && f.l.Err() == nil {
-		f.p.damaged(err)
+	if errors.Is(err, kafka.ErrCorrupt) && f.p.handle.Load() == f && f.l.Err() == nil {
+		f.p.markDamaged(err)
 	}
-	if err = kafka.Storage(f.explain(err)); errors.Is(err, kafka.ErrStorage) {
+	if err = kafka.Storage(f.explainClosed(err)); errors.Is(err, kafka.ErrStorage) {
 		err = fmt.Errorf("%s: %w", f.p.tp, err)
 	}
 	return err
 }
 
-// explain says of a log that was closed why.
-func (f *LogHandle) explain(err error) error {
+// explainClosed replaces kafka.ErrClosed by its cause, if the topic was deleted or the log has failed.
+func (f *LogHandle) explainClosed(err error) error {
 	if !errors.Is(err, kafka.ErrClosed) {
 		return err
 	}
@@ -165,7 +166,7 @@ func (f *LogHandle) explain(err error) error {
 		return f.p.DeletedError()
 	}
 	if ferr := f.l.Err(); ferr != nil {
-		return ferr // it was closed to be opened again
+		return ferr // closed by reopen
 	}
 	return err
 }

@@ -45,26 +45,26 @@ func (b *Broker) restoreMeta() error {
 	}
 	b.admin.Lock()
 	defer b.admin.Unlock()
-	return b.restore(b.meta.NewRepair())
+	return b.restoreMetaLocked(b.meta.NewRepair())
 }
 
-// restore is restoreMeta with b.admin held.
-func (b *Broker) restore(r *meta.Repair) error {
+// restoreMetaLocked is restoreMeta with b.admin held.
+func (b *Broker) restoreMetaLocked(r *meta.Repair) error {
 	var topics []meta.Topic
-	for _, t := range b.list() {
-		topics = append(topics, t.described())
+	for _, t := range b.sortedTopics() {
+		topics = append(topics, t.toMeta())
 	}
-	b.raising.Lock()
-	defer b.raising.Unlock()
+	b.epochMu.Lock()
+	defer b.epochMu.Unlock()
 	return r.Restore(b.epoch.Load(), topics)
 }
 
 // SkipCorruptMetadata durably gives up the lost keys of the metadata store; see stream.Engine.SkipCorruptMetadata.
 func (b *Broker) SkipCorruptMetadata(ctx context.Context) (MetadataLoss, error) {
-	if err := b.enterToChange(); err != nil {
+	if err := b.beginWriteCall(); err != nil {
 		return MetadataLoss{}, err
 	}
-	defer b.leave()
+	defer b.endCall()
 	b.admin.Lock()
 	defer b.admin.Unlock()
 	damage, err := b.meta.Verify(ctx)
@@ -72,12 +72,12 @@ func (b *Broker) SkipCorruptMetadata(ctx context.Context) (MetadataLoss, error) 
 		return MetadataLoss{}, err
 	}
 	r := b.meta.NewRepair()
-	if err := b.restore(r); err != nil {
+	if err := b.restoreMetaLocked(r); err != nil {
 		return MetadataLoss{}, err
 	}
 	loss := MetadataLoss{Damage: damage, Groups: r.Groups()}
 	var ps []*Partition
-	for _, t := range b.list() {
+	for _, t := range b.sortedTopics() {
 		ps = append(ps, t.Partitions()...)
 	}
 	for _, p := range ps {
@@ -85,7 +85,7 @@ func (b *Broker) SkipCorruptMetadata(ctx context.Context) (MetadataLoss, error) 
 			return MetadataLoss{}, fmt.Errorf("cannot give up the metadata of %s: %w", p.tp, err)
 		}
 	}
-	names, err := r.Names(b.openNames())
+	names, err := r.Names(b.openNamedProducers())
 	if err != nil {
 		return MetadataLoss{}, err
 	}
@@ -136,7 +136,7 @@ func (p *Partition) repairKeys(ctx context.Context, r *meta.Repair, loss *Metada
 	if !lost.RecoveryPoint && !lost.LogStart {
 		return nil
 	}
-	if f := p.life.Load(); f != nil {
+	if f := p.handle.Load(); f != nil {
 		r.SetBounds(p.id, f.l.StartOffset(), f.l.EndOffset())
 		return f.l.Flush(ctx)
 	}
@@ -152,8 +152,8 @@ func (p *Partition) repairKeys(ctx context.Context, r *meta.Repair, loss *Metada
 	return err
 }
 
-// openNames returns the named producers that have been opened since the engine was.
-func (b *Broker) openNames() map[string]meta.ProducerIdentity {
+// openNamedProducers returns the named producers that have been opened since the engine was.
+func (b *Broker) openNamedProducers() map[string]meta.ProducerIdentity {
 	b.names.Lock()
 	defer b.names.Unlock()
 	open := map[string]meta.ProducerIdentity{}
@@ -175,14 +175,14 @@ func (p *Partition) clearMetaDamage() {
 	defer p.mu.Unlock()
 	if isMetaDamage(p.mu.err) {
 		p.mu.err = nil
-		p.forgive()
+		p.clearDamage()
 	}
 }
 
 // checkTxnsEnded makes sure that the log needs no stored decision. Without one, an open transaction is aborted at the
 // next Open, and that would hide its records if it had been committed.
 func (p *Partition) checkTxnsEnded(ctx context.Context) error {
-	f, err := p.opened()
+	f, err := p.ensureOpen()
 	if err != nil {
 		return err
 	}
@@ -213,10 +213,10 @@ func (b *Broker) decisionLost(producerID int64) bool {
 
 // CheckOffsets returns kafka.ErrCorrupt if damage may have taken an offset of the group.
 func (b *Broker) CheckOffsets(group string) error {
-	if err := b.enter(); err != nil {
+	if err := b.beginCall(); err != nil {
 		return err
 	}
-	defer b.leave()
+	defer b.endCall()
 	return b.checkOffsets(group)
 }
 
@@ -234,7 +234,7 @@ func (b *Broker) lostOffsets(group string) (ps []*Partition) {
 	if !b.meta.Damaged() {
 		return nil
 	}
-	for _, t := range b.list() {
+	for _, t := range b.sortedTopics() {
 		for _, p := range t.Partitions() {
 			if b.meta.OffsetLost(p.id, group) {
 				ps = append(ps, p)

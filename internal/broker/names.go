@@ -19,19 +19,19 @@ import (
 // SequenceHeader is the record header in which a named producer's sequence travels: int64, big-endian.
 const SequenceHeader = "runnel.seq"
 
-// names are the named producers of this life of the engine.
-type names struct {
+// namedProducers holds the named producers opened in this run of the engine.
+type namedProducers struct {
 	sync.Mutex
 	byName map[string]*NamedProducer
 }
 
-// NamedProducer is a producer that lives on across restarts: one producer id, an epoch for each of its instances, and
-// the last sequence of its source in each partition.
+// NamedProducer is a producer whose identity survives restarts. It has one producer id, an epoch for each instance, and
+// the last source sequence in each partition.
 type NamedProducer struct {
 	b    *Broker
 	name string
 
-	// Taken after a State's lock: an append looks at both.
+	// mu is taken after the lock of a NamedProducerState: an append needs both.
 	mu struct {
 		sync.Mutex
 		id    int64
@@ -48,10 +48,10 @@ func (n *NamedProducer) set(id int64, epoch int16) {
 // OpenNamedProducer makes the caller the only live instance of the named producer: earlier ones get kafka.ErrFenced
 // from now on.
 func (b *Broker) OpenNamedProducer(name string) (n *NamedProducer, id int64, epoch int16, err error) {
-	if err := b.enterToChange(); err != nil {
+	if err := b.beginWriteCall(); err != nil {
 		return nil, 0, 0, err
 	}
-	defer b.leave()
+	defer b.endCall()
 	b.names.Lock()
 	defer b.names.Unlock()
 	n = b.names.byName[name]
@@ -64,10 +64,10 @@ func (b *Broker) OpenNamedProducer(name string) (n *NamedProducer, id int64, epo
 	}
 	next := meta.ProducerIdentity{ProducerID: last.ProducerID, Epoch: last.Epoch + 1}
 	if known && last.Epoch == math.MaxInt16 {
-		// The records of the old id are found by it, so what they say has to be known first; nobody adds to them from here
-		// on.
+		// The epochs are used up, so the name needs a new producer id. Replay finds records by id, so first fence the old
+		// id and checkpoint its sequences.
 		n.set(last.ProducerID, kafka.NoEpoch)
-		if err := b.settleName(name, last.ProducerID); err != nil {
+		if err := b.checkpointProducer(name, last.ProducerID); err != nil {
 			return nil, 0, 0, err
 		}
 		known = false
@@ -90,11 +90,11 @@ func (b *Broker) OpenNamedProducer(name string) (n *NamedProducer, id int64, epo
 	return n, next.ProducerID, next.Epoch, nil
 }
 
-// settleName checkpoints a name in every partition.
-func (b *Broker) settleName(name string, id int64) error {
-	for _, t := range b.list() {
+// checkpointProducer checkpoints a named producer in every partition.
+func (b *Broker) checkpointProducer(name string, id int64) error {
+	for _, t := range b.sortedTopics() {
 		for _, p := range t.Partitions() {
-			if err := p.settleName(name, id); err != nil {
+			if err := p.checkpointProducer(name, id); err != nil {
 				return err
 			}
 		}
@@ -102,7 +102,7 @@ func (b *Broker) settleName(name string, id int64) error {
 	return nil
 }
 
-func (p *Partition) settleName(name string, id int64) error {
+func (p *Partition) checkpointProducer(name string, id int64) error {
 	st, err := p.namedState(name, id)
 	if err != nil {
 		return err
@@ -115,10 +115,10 @@ func (p *Partition) settleName(name string, id int64) error {
 	return p.saveNamed([]savedState{{name, meta.Sequence{Sequence: st.last, Next: st.next}}})
 }
 
-// settleNames checkpoints every named producer that has written to the partition, durably, before records that say so
-// are taken away.
-func (p *Partition) settleNames() error {
-	f := p.life.Load()
+// checkpointProducers durably checkpoints every named producer that has written to the partition. It runs before
+// records that carry their sequences are removed.
+func (p *Partition) checkpointProducers() error {
+	f := p.handle.Load()
 	if f == nil {
 		return nil
 	}
@@ -138,7 +138,7 @@ func (p *Partition) settleNames() error {
 		if cp.Next > last {
 			continue
 		}
-		if err := p.settleBehindDamage(n.Name, n.ProducerID); err != nil {
+		if err := p.loadStateDespiteDamage(n.Name, n.ProducerID); err != nil {
 			return err
 		}
 	}
@@ -146,10 +146,10 @@ func (p *Partition) settleNames() error {
 	if len(states) == 0 {
 		return nil
 	}
-	// The recovery point too: what lies behind it may be taken for a torn tail, and the checkpoints must not know more
-	// than the log.
+	// Flush moves the recovery point too. Data after that may be cut as a torn tail, and a checkpoint must not be ahead
+	// of the log.
 	if err := f.l.Flush(context.Background()); err != nil && !errors.Is(err, kafka.ErrDiskFull) {
-		// for index files, which can wait
+		// ErrDiskFull is tolerated: it concerns index files, which can wait.
 		return err
 	}
 	if err := p.saveNamed(states); err != nil {
@@ -168,14 +168,13 @@ func (n *NamedProducer) CheckEpoch(epoch int16) (id int64, err error) {
 	return n.mu.id, nil
 }
 
-// NamedProducerState is where a named producer stands in one partition. It is locked while a batch of it is appended,
-// so that the sequence is looked at, the batch appended and the sequence moved as one step. It is of one life of the
-// partition.
+// NamedProducerState is a named producer's position in one partition, valid for one LogHandle. It is locked during an
+// append, so that checking the sequence, appending the batch and advancing the sequence are one step.
 type NamedProducerState struct {
 	sync.Mutex
 	f    *LogHandle
 	last int64 // sequence of the last record in the log
-	next int64 // offset from which the log says more
+	next int64 // first offset that last does not account for
 }
 
 type namedStates struct {
@@ -183,12 +182,12 @@ type namedStates struct {
 	byName map[string]*NamedProducerState
 }
 
-// State returns where the producer stands in p. An instance that has been fenced gets kafka.ErrFenced.
+// State returns the producer's position in p. A fenced instance gets kafka.ErrFenced.
 func (n *NamedProducer) State(p *Partition, epoch int16) (*NamedProducerState, error) {
-	if err := p.b.enter(); err != nil {
+	if err := p.b.beginCall(); err != nil {
 		return nil, err
 	}
-	defer p.b.leave()
+	defer p.b.endCall()
 	id, err := n.CheckEpoch(epoch)
 	if err != nil {
 		return nil, err
@@ -196,18 +195,17 @@ func (n *NamedProducer) State(p *Partition, epoch int16) (*NamedProducerState, e
 	return p.namedState(n.name, id)
 }
 
-// Log is the partition's life that the state is of.
+// Log returns the handle that the state belongs to.
 func (s *NamedProducerState) Log() *LogHandle { return s.f }
 
-// LastSequence is the sequence of the producer's last record in the partition, 0 if there is none. The state is locked.
+// LastSequence is the sequence of the producer's last record in the partition, or 0. The caller holds the lock.
 func (s *NamedProducerState) LastSequence() int64 { return s.last }
 
-// NextOffset is the offset behind the producer's last record, or one at which that record is known to lie below. The
-// state is locked.
+// NextOffset is the offset after the producer's last record, or a later one. The caller holds the lock.
 func (s *NamedProducerState) NextOffset() int64 { return s.next }
 
-// Append appends a batch of the instance with this epoch, whose last record with a sequence has this one (0: none has).
-// The state is locked.
+// Append appends a batch for the instance with this epoch. sequence is the last sequence in the batch, or 0 if no
+// record has one. The caller holds the lock of s.
 func (n *NamedProducer) Append(s *NamedProducerState, epoch int16, b batch.Batch, sequence int64) (log.Appended, error) {
 	if _, err := n.CheckEpoch(epoch); err != nil {
 		return log.Appended{}, err
@@ -223,16 +221,16 @@ func (n *NamedProducer) Append(s *NamedProducerState, epoch int16, b batch.Batch
 	return a, nil
 }
 
-// namedState returns the state of a name, reading it from its checkpoint and the records behind that the first time.
+// namedState returns a named producer's state, and loads it on first use.
 func (p *Partition) namedState(name string, id int64) (*NamedProducerState, error) {
-	f, err := p.opened()
+	f, err := p.ensureOpen()
 	if err != nil {
 		return nil, err
 	}
 	p.named.Lock()
 	defer p.named.Unlock()
-	if p.life.Load() != f {
-		return nil, f.explain(kafka.ErrClosed) // it has been opened again meanwhile
+	if p.handle.Load() != f {
+		return nil, f.explainClosed(kafka.ErrClosed) // reopened meanwhile
 	}
 	if st := p.named.byName[name]; st != nil && st.f == f {
 		return st, nil
@@ -242,7 +240,7 @@ func (p *Partition) namedState(name string, id int64) (*NamedProducerState, erro
 		if ferr := f.l.Err(); ferr != nil {
 			return nil, ferr // it has failed meanwhile, and recovery may be cutting what was read
 		}
-		return nil, kafka.Storage(f.explain(err))
+		return nil, kafka.Storage(f.explainClosed(err))
 	}
 	if p.named.byName == nil {
 		p.named.byName = map[string]*NamedProducerState{}
@@ -251,8 +249,9 @@ func (p *Partition) namedState(name string, id int64) (*NamedProducerState, erro
 	return st, nil
 }
 
-// readState reads where a name stands from its checkpoint and the records behind that; see replay for passOver.
-func (p *Partition) readState(f *LogHandle, name string, id int64, passOver func(err error)) (*NamedProducerState, error) {
+// readState loads a named producer's state. The checkpoint may lag, so the headers of later records are replayed, up to
+// the last offset that the log knows for the producer id. See replay for onDamage.
+func (p *Partition) readState(f *LogHandle, name string, id int64, onDamage func(err error)) (*NamedProducerState, error) {
 	cp, err := p.b.meta.Sequence(p.id, name)
 	if err != nil {
 		return nil, err
@@ -260,10 +259,10 @@ func (p *Partition) readState(f *LogHandle, name string, id int64, passOver func
 	l := f.l
 	st := &NamedProducerState{f: f, last: cp.Sequence, next: max(cp.Next, l.StartOffset())}
 	end := l.LastOffset(id) + 1
-	if cp.Next > l.EndOffset() { // the log has lost its end: what is left of it tells
+	if cp.Next > l.EndOffset() { // the log has lost its end: replay all that is left
 		st.last, st.next, end = 0, l.StartOffset(), l.EndOffset()
 	}
-	if err := st.replay(l, id, end, passOver); err != nil {
+	if err := st.replay(l, id, end, onDamage); err != nil {
 		return nil, err
 	}
 	if st.last == 0 {
@@ -272,18 +271,18 @@ func (p *Partition) readState(f *LogHandle, name string, id int64, passOver func
 	return st, nil
 }
 
-// settleBehindDamage reads where a name stands. Damage on the way must not keep records for ever: it is reported, and
-// what is known behind it is checkpointed, since the records that tell the rest are lost, and those that tell this much
-// are about to go.
-func (p *Partition) settleBehindDamage(name string, id int64) error {
+// loadStateDespiteDamage loads a named producer's state. Damage must not block retention forever, so it is reported and
+// skipped. The result is then checkpointed: the damaged records are lost, and the readable ones are about to be
+// removed.
+func (p *Partition) loadStateDespiteDamage(name string, id int64) error {
 	_, err := p.namedState(name, id)
-	f := p.life.Load()
+	f := p.handle.Load()
 	if !errors.Is(err, kafka.ErrCorrupt) || f == nil {
 		return err
 	}
 	st, err := p.readState(f, name, id, func(err error) { _ = f.ReadError(err) })
 	if err != nil {
-		return f.explain(err)
+		return f.explainClosed(err)
 	}
 	if err := f.l.WaitDurable(context.Background(), st.next); err != nil {
 		return err
@@ -291,18 +290,18 @@ func (p *Partition) settleBehindDamage(name string, id int64) error {
 	return p.saveNamed([]savedState{{name, meta.Sequence{Sequence: st.last, Next: st.next}}})
 }
 
-// replay reads the records behind the checkpoint, up to the producer's last one. passOver, if there is one, is told of
-// damage, which is an error otherwise.
-func (s *NamedProducerState) replay(l *log.Log, id, end int64, passOver func(err error)) error {
+// replay reads the records after the checkpoint, up to the producer's last one. If onDamage is set, damage is passed to
+// it and skipped. Otherwise damage is an error.
+func (s *NamedProducerState) replay(l *log.Log, id, end int64, onDamage func(err error)) error {
 	c := l.NewCursor(s.next)
 	defer c.Close()
-	var plainer batch.Decompressor
+	var decompressor batch.Decompressor
 	for s.next < end {
 		b, err := c.Next(l.EndOffset())
 		var damaged *kafka.CorruptError
 		switch {
-		case passOver != nil && errors.As(err, &damaged) && damaged.To > s.next:
-			passOver(err)
+		case onDamage != nil && errors.As(err, &damaged) && damaged.To > s.next:
+			onDamage(err)
 			s.next = damaged.To
 			c.MoveTo(s.next)
 			continue
@@ -314,7 +313,7 @@ func (s *NamedProducerState) replay(l *log.Log, id, end int64, passOver func(err
 		if b == nil || err != nil {
 			return err
 		}
-		if err := s.look(c, b, id, &plainer); err != nil {
+		if err := s.replayBatch(c, b, id, &decompressor); err != nil {
 			return err
 		}
 		s.next = c.Offset()
@@ -322,13 +321,13 @@ func (s *NamedProducerState) replay(l *log.Log, id, end int64, passOver func(err
 	return nil
 }
 
-func (s *NamedProducerState) look(c *log.Cursor, b batch.Batch, id int64, plainer *batch.Decompressor) (err error) {
+func (s *NamedProducerState) replayBatch(c *log.Cursor, b batch.Batch, id int64, decompressor *batch.Decompressor) (err error) {
 	defer vfs.Catch(vfs.Arm(), c.File(), &err)
 	if b.ProducerID() != id {
 		return nil
 	}
 	var buf []byte
-	plain, err := plainer.Decompress(b, &buf, log.MaxDecompressed)
+	plain, err := decompressor.Decompress(b, &buf, log.MaxDecompressed)
 	if err != nil {
 		return err
 	}
@@ -347,8 +346,8 @@ type savedState struct {
 	seq  meta.Sequence
 }
 
-// snapshot copies the states before a sync that will cover them. A state that is locked has nothing in flight, so it is
-// known up to the log's end.
+// snapshot copies the states before a sync that will cover them. A locked state has no append in flight, so it is valid
+// up to the log end.
 func (ns *namedStates) snapshot(f *LogHandle) []savedState {
 	ns.Lock()
 	defer ns.Unlock()
@@ -364,7 +363,7 @@ func (ns *namedStates) snapshot(f *LogHandle) []savedState {
 	return out
 }
 
-// saveNamed checkpoints states that the log is durable for.
+// saveNamed checkpoints states whose records are durable. It does not sync: a checkpoint may lag, but never lead.
 func (p *Partition) saveNamed(states []savedState) error {
 	if len(states) == 0 {
 		return nil

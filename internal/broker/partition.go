@@ -14,31 +14,30 @@ import (
 	"github.com/runnelmq/runnel/internal/meta"
 )
 
-// Partition is one partition of one life of a topic. Its log is opened when it is first used. All methods are safe for
-// concurrent use.
+// Partition is one partition of a Topic. Its log is opened on first use. All methods are safe for concurrent use.
 type Partition struct {
-	b    *Broker
-	t    *Topic
-	tp   kafka.TopicPartition
-	id   meta.PartitionID
-	born int64 // see Born
+	b         *Broker
+	t         *Topic
+	tp        kafka.TopicPartition
+	id        meta.PartitionID
+	createdAt int64 // see CreatedAtChange
 
-	life     atomic.Pointer[LogHandle]
-	unsynced atomic.Int64 // bytes appended since the flusher last took the partition up
-	queued   atomic.Bool  // the flusher knows
-	watchers watchers
-	state    atomic.Int32 // kafka.PartitionState; changed with health locked
-	refused  atomic.Int64 // bytes of the batch for which there was no space
-	counts   log.Counts
-	health   health
+	handle       atomic.Pointer[LogHandle]
+	unsynced     atomic.Int64 // bytes appended since the last background flush began
+	queued       atomic.Bool  // it is in the flusher's queue
+	watchers     watchers
+	state        atomic.Int32 // kafka.PartitionState; changed with health locked
+	refusedBytes atomic.Int64 // bytes of the batch for which there was no space
+	counts       log.Counts
+	health       health
 
 	mu struct {
 		sync.Mutex
 		err    error // why the log cannot be opened
 		closed bool
 	}
-	clean cleaning
-	// appended is set once this life of the engine has appended: the partition is marked dirty in meta.
+	clean cleanerState
+	// appended is set once the partition is marked dirty in meta.
 	appended atomic.Bool
 	named    namedStates
 }
@@ -46,30 +45,30 @@ type Partition struct {
 func newPartition(b *Broker, t *Topic, n int32) *Partition {
 	return &Partition{
 		b: b, t: t,
-		tp:   kafka.TopicPartition{Topic: t.info.Name, Partition: n},
-		id:   meta.PartitionID{Topic: t.info.ID, Partition: n},
-		born: b.Changes() + 1,
+		tp:        kafka.TopicPartition{Topic: t.info.Name, Partition: n},
+		id:        meta.PartitionID{Topic: t.info.ID, Partition: n},
+		createdAt: b.Changes() + 1,
 	}
 }
 
 // TopicPartition names the partition.
 func (p *Partition) TopicPartition() kafka.TopicPartition { return p.tp }
 
-// CreatedAtChange is after which change of the topics the partition was made: see Changes.
-func (p *Partition) CreatedAtChange() int64 { return p.born }
+// CreatedAtChange is the value that Broker.Changes reached when the partition was created.
+func (p *Partition) CreatedAtChange() int64 { return p.createdAt }
 
-// Topic is the life of the topic that the partition belongs to.
+// Topic returns the topic that the partition belongs to.
 func (p *Partition) Topic() *Topic { return p.t }
 
-// opened returns the partition's log, opening it if nobody has, for a caller that has entered the broker. A partition
-// whose log has lost records stays closed until the engine is opened again.
-func (p *Partition) opened() (*LogHandle, error) {
-	if f := p.life.Load(); f != nil {
+// ensureOpen returns the current handle, and opens the log if needed. The caller has called beginCall. A partition
+// whose log has lost records stays closed until the loss is given up or the engine is reopened.
+func (p *Partition) ensureOpen() (*LogHandle, error) {
+	if f := p.handle.Load(); f != nil {
 		return f, nil
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if f := p.life.Load(); f != nil {
+	if f := p.handle.Load(); f != nil {
 		return f, nil
 	}
 	switch {
@@ -85,56 +84,56 @@ func (p *Partition) opened() (*LogHandle, error) {
 		err = kafka.Storage(err)
 		var lost *kafka.CorruptError
 		switch {
-		case errors.As(err, &lost): // that does not pass; what else is wrong with the disk may
+		case errors.As(err, &lost): // damage is permanent; other disk errors may be transient
 			p.mu.err = err
-			p.damaged(err)
+			p.markDamaged(err)
 		case !errors.Is(err, kafka.ErrMetaFailed):
-			p.note(kafka.PartitionFailed, err)
+			p.setState(kafka.PartitionFailed, err)
 		}
 		return nil, err
 	}
-	p.better(kafka.PartitionFailed) // it could not be opened before
-	p.begin(f)
+	p.clearState(kafka.PartitionFailed) // an earlier open may have failed
+	p.installLog(f)
 	if !p.b.o.ReadOnly {
-		p.forget(f)
+		p.expireProducers(f)
 	}
 	if f.l.DurableEnd() < f.l.EndOffset() { // recovered, and not synced yet
-		p.b.flush.add(p, true)
+		p.b.flusher.enqueue(p, true)
 	}
 	return f, nil
 }
 
-// forgetEvery is the time between two looks for producers that are long gone.
-const forgetEvery = time.Hour
+// producerExpiryInterval is the time between two checks for idle producers.
+const producerExpiryInterval = time.Hour
 
-// forget drops what the log knows of producers that are long gone, if nobody has for a while.
-func (p *Partition) forget(f *LogHandle) {
+// expireProducers drops the log's state of long-idle producers, at most once per producerExpiryInterval.
+func (p *Partition) expireProducers(f *LogHandle) {
 	now := p.b.clock.millis()
-	if last := f.forgot.Load(); now-last < forgetEvery.Milliseconds() || !f.forgot.CompareAndSwap(last, now) {
+	if last := f.lastExpiry.Load(); now-last < producerExpiryInterval.Milliseconds() || !f.lastExpiry.CompareAndSwap(last, now) {
 		return
 	}
-	if err := f.l.ExpireProducers(now, p.settleNames); err != nil {
+	if err := f.l.ExpireProducers(now, p.checkpointProducers); err != nil {
 		p.b.o.Logger.Warn("cannot expire idle producers", "partition", p.tp, "error", err)
 	}
 }
 
-// begin makes f the life that the partition is in.
-func (p *Partition) begin(f *LogHandle) {
-	p.endStrays(f)
-	p.life.Store(f)
-	for cfg := (*topicConfig)(nil); cfg != p.t.config.Load(); { // it may change
+// installLog makes f the partition's current handle.
+func (p *Partition) installLog(f *LogHandle) {
+	p.resolveOpenTxns(f)
+	p.handle.Store(f)
+	for cfg := (*topicConfig)(nil); cfg != p.t.config.Load(); { // the settings may change concurrently
 		cfg = p.t.config.Load()
 		f.l.Configure(cfg.Settings)
 	}
-	p.clean.changed()
+	p.clean.markPending()
 	if f.l.StartOffset() > 0 {
 		p.clean.trimmed.Store(true)
-		p.b.clean.now()
+		p.b.cleaner.wake()
 	}
 }
 
-// open opens the log. The life before it, if there was one, knows better than meta what is durable, and what of the
-// rest is to be believed.
+// open opens the log. last is the previous handle, or nil. It knows better than meta what is durable, and how much of
+// the rest can be trusted.
 func (p *Partition) open(last *LogHandle) (*LogHandle, error) {
 	b := p.b
 	st, err := b.meta.Partition(p.id)
@@ -178,9 +177,9 @@ func (p *Partition) open(last *LogHandle) (*LogHandle, error) {
 		Now:            b.clock.millis,
 		Files:          b.files,
 		Advanced:       p.watchers.wake,
-		MayBegin:       p.mayBegin,
+		MayBegin:       p.verifyTxn,
 	}
-	if o.ReadOnly = b.o.ReadOnly; b.foreign {
+	if o.ReadOnly = b.o.ReadOnly; b.lockedByOther {
 		o.LogStart, o.RecoveryPoint = log.UnknownStart, 0
 		o.Dirty, o.CacheIntact = true, true // its writer is alive
 	}
@@ -189,7 +188,7 @@ func (p *Partition) open(last *LogHandle) (*LogHandle, error) {
 		o.TrustedEnd, o.DurableEndKnown = last.l.TrustedEnd(), last.l.DurableEndKnown()
 		o.CacheIntact = o.CacheIntact && !o.DurableEndKnown && !last.l.NeedsReread()
 		o.RecoveryPoint = max(o.RecoveryPoint, last.l.DurableEnd())
-		f.begins = last.begins
+		f.epochStarts = last.epochStarts
 	}
 	l, err := log.Open(o)
 	if errors.Is(err, log.ErrStray) && !o.ReadOnly {
@@ -201,14 +200,14 @@ func (p *Partition) open(last *LogHandle) (*LogHandle, error) {
 	if err != nil {
 		return nil, err
 	}
-	if !b.foreign {
+	if !b.lockedByOther {
 		if err := p.clampOffsets(l.EndOffset()); err != nil {
 			l.Abandon()
 			return nil, err
 		}
 	}
 	f.l = l
-	f.begins = append(f.begins, begin{o.Epoch, l.EndOffset()})
+	f.epochStarts = append(f.epochStarts, epochStart{o.Epoch, l.EndOffset()})
 	return f, nil
 }
 
@@ -222,9 +221,9 @@ func (p *Partition) cacheIntact() bool {
 
 func (p *Partition) logEvents() log.Events {
 	ev := p.b.logEvents
-	ev.Rolled = func() { p.b.clean.rolled(p) }
-	ev.Failed = func(_ kafka.TopicPartition, err error) { p.note(kafka.PartitionFailed, err) }
-	ev.Damaged = func(d *kafka.CorruptError) { p.damaged(d) }
+	ev.Rolled = func() { p.b.cleaner.onRoll(p) }
+	ev.Failed = func(_ kafka.TopicPartition, err error) { p.setState(kafka.PartitionFailed, err) }
+	ev.Damaged = func(d *kafka.CorruptError) { p.markDamaged(d) }
 	return ev
 }
 
@@ -233,39 +232,39 @@ type checkpoints struct{ p *Partition }
 
 func (c checkpoints) MarkDirty(epoch int32, start int64) error {
 	if err := c.p.b.meta.SetCacheID(c.p.id, c.p.b.o.FS.CacheID(c.p.dir())); err != nil {
-		return certain(err)
+		return asDefiniteFailure(err)
 	}
 	if err := c.p.b.meta.MarkDirty(c.p.id, epoch, start); err != nil {
-		return certain(err)
+		return asDefiniteFailure(err)
 	}
 	c.p.appended.Store(true)
 	return nil
 }
 
 func (c checkpoints) SetRecoveryPoint(offset int64, sync bool) error {
-	return certain(c.p.b.meta.SetRecoveryPoint(c.p.id, offset, sync))
+	return asDefiniteFailure(c.p.b.meta.SetRecoveryPoint(c.p.id, offset, sync))
 }
 
 func (c checkpoints) SetLogStart(offset int64) error {
-	if err := c.p.settleNames(); err != nil {
-		return certain(err)
+	if err := c.p.checkpointProducers(); err != nil {
+		return asDefiniteFailure(err)
 	}
-	return certain(c.p.b.meta.SetLogStart(c.p.id, offset))
+	return asDefiniteFailure(c.p.b.meta.SetLogStart(c.p.id, offset))
 }
 
 func (c checkpoints) SetCleaned(offset int64) error {
-	return certain(c.p.b.meta.SetCleaned(c.p.id, offset))
+	return asDefiniteFailure(c.p.b.meta.SetCleaned(c.p.id, offset))
 }
 
 func (c checkpoints) SetTxnIndex(base int64, t log.TxnIndex, sync bool) error {
-	return certain(c.p.b.meta.SetTxnIndex(c.p.id, base, meta.TxnIndex(t), sync))
+	return asDefiniteFailure(c.p.b.meta.SetTxnIndex(c.p.id, base, meta.TxnIndex(t), sync))
 }
 
 func (c checkpoints) DropTxnIndexes(base int64) error {
-	return certain(c.p.b.meta.DropTxnIndexes(c.p.id, base))
+	return asDefiniteFailure(c.p.b.meta.DropTxnIndexes(c.p.id, base))
 }
 
-// txnIndexes is what checkpoints has recorded.
+// txnIndexes returns what checkpoints.SetTxnIndex has recorded.
 func (p *Partition) txnIndexes() (map[int64]log.TxnIndex, error) {
 	all, err := p.b.meta.TxnIndexes(p.id)
 	if all == nil || err != nil {
@@ -278,28 +277,28 @@ func (p *Partition) txnIndexes() (map[int64]log.TxnIndex, error) {
 	return m, nil
 }
 
-// certain takes the doubt out of an error of meta: whether a mark has become durable is all the same to the record that
-// asked for it.
-func certain(err error) error {
+// asDefiniteFailure removes kafka.ErrOutcomeUnknown from an error of meta. The operation that needed the write has
+// failed, whether or not that write became durable.
+func asDefiniteFailure(err error) error {
 	if errors.Is(err, kafka.ErrOutcomeUnknown) {
 		return fmt.Errorf("%w: %s", kafka.ErrMetaFailed, err)
 	}
 	return err
 }
 
-// Log returns the life that the partition is in, opening its log if nobody has.
+// Log returns the partition's current handle, and opens the log if needed.
 func (p *Partition) Log() (*LogHandle, error) {
 	if p.b.closed.Load() {
 		return nil, kafka.ErrClosed
 	}
-	if f := p.life.Load(); f != nil {
+	if f := p.handle.Load(); f != nil {
 		return f, nil
 	}
-	if err := p.b.enter(); err != nil {
+	if err := p.b.beginCall(); err != nil {
 		return nil, err
 	}
-	defer p.b.leave()
-	return p.opened()
+	defer p.b.endCall()
+	return p.ensureOpen()
 }
 
 // Bounds returns the log start offset, the log end offset and the durable end.
@@ -323,12 +322,12 @@ func (p *Partition) OffsetForTime(t int64) (log.TimeOffset, bool, error) {
 	return found, ok, f.ReadError(err)
 }
 
-// close closes the log in order. dirty reports whether meta has to hear of its end.
+// close closes the log cleanly. dirty reports whether its end must be recorded in meta.
 func (p *Partition) close() (end int64, dirty bool, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.mu.closed = true
-	f := p.life.Load()
+	f := p.handle.Load()
 	if f == nil {
 		return 0, false, nil
 	}
@@ -341,12 +340,12 @@ func (p *Partition) close() (end int64, dirty bool, err error) {
 	return end, p.appended.Load(), err
 }
 
-// abandon closes the log without keeping anything of it.
+// abandon closes the log without syncing or checkpointing it.
 func (p *Partition) abandon() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.mu.closed = true
-	if f := p.life.Load(); f != nil {
+	if f := p.handle.Load(); f != nil {
 		f.l.Abandon()
 	}
 	p.watchers.wake()

@@ -17,14 +17,14 @@ import (
 	"github.com/runnelmq/runnel/internal/wheel"
 )
 
-// A broker that is read only takes no lock and writes no byte. The metadata store is a copy in memory, so that opening
-// it changes nothing; beside somebody who has the directory locked there is no such copy, and the topics are what their
-// directories say.
+// A read-only broker takes no lock and writes nothing. It opens an in-memory copy of the metadata store, because
+// opening the original would change it. If another engine holds the directory lock, there is no copy, and topics are
+// derived from their directories.
 
-// anyEpoch is the leader epoch up to which a log that is read only believes its batches.
+// anyEpoch makes a read-only log accept batches of every leader epoch.
 const anyEpoch = math.MaxInt32
 
-// copyTries is how often the metadata is copied, since somebody may have written it meanwhile.
+// copyTries limits the attempts to copy the metadata. Another engine may write it during a copy.
 const copyTries = 3
 
 func openReadOnly(o Options) (_ *Broker, err error) {
@@ -34,36 +34,36 @@ func openReadOnly(o Options) (_ *Broker, err error) {
 	if err != nil {
 		return nil, err
 	}
-	ground := vfs.NewMemory()
-	b.lock = ground // to be closed at the end
+	memFS := vfs.NewMemory()
+	b.lock = memFS // so that Close frees it
 	defer func() {
 		if err != nil {
 			b.closed.Store(true)
-			b.life.closed = true
-			err = errors.Join(err, b.abort())
+			b.lifecycle.closed = true
+			err = errors.Join(err, b.undoOpen())
 		}
 	}()
 	b.wheel = wheel.New(wheel.Options{OnPanic: func(v any) { o.Logger.Error("timer panicked", "panic", v) }})
-	b.heal = newHealer(b.wheel, b.healMeta)
+	b.metaRetrier = newRetrier(b.wheel, b.recoverMeta)
 	if made {
-		b.meta, err = o.copyMeta(ground, b.heal.need)
+		b.meta, err = o.copyMeta(memFS, b.metaRetrier.request)
 	}
 	if errors.Is(err, kafka.ErrLocked) {
-		b.foreign, err = true, nil
+		b.lockedByOther, err = true, nil
 	}
 	if err != nil {
 		return nil, err
 	}
 	if b.meta == nil {
-		if b.meta, err = emptyMeta(ground, b.heal.need); err != nil {
+		if b.meta, err = emptyMeta(memFS, b.metaRetrier.request); err != nil {
 			return nil, err
 		}
 	}
 	b.ids = b.meta.ProducerIDs()
 	b.epoch.Store(anyEpoch)
-	b.flush.start(b)
-	b.clean.start(b)
-	if b.foreign {
+	b.flusher.start(b)
+	b.cleaner.start(b)
+	if b.lockedByOther {
 		if err := b.findTopics(); err != nil {
 			return nil, err
 		}
@@ -75,7 +75,7 @@ func openReadOnly(o Options) (_ *Broker, err error) {
 	return b, err
 }
 
-// runnelIsMade looks at RUNNEL without making it.
+// runnelIsMade reports whether RUNNEL says that the store exists. It does not create the file.
 func (o *Options) runnelIsMade() (bool, error) {
 	text, err := readText(o.FS, path.Join(o.Dir, fileRunnel))
 	if err != nil {
@@ -90,17 +90,17 @@ func (o *Options) runnelIsMade() (bool, error) {
 
 const dirCopy = "/meta"
 
-func emptyMeta(ground vfs.FS, trouble func()) (*meta.Store, error) {
-	if err := ground.Mkdir(dirCopy + ".empty"); err != nil {
+func emptyMeta(memFS vfs.FS, needsRecovery func()) (*meta.Store, error) {
+	if err := memFS.Mkdir(dirCopy + ".empty"); err != nil {
 		return nil, err
 	}
 	return meta.Open(meta.Options{
-		FS: ground, Dir: dirCopy + ".empty", Create: true, Ballast: "/" + fileBallast, NeedsRecovery: trouble,
+		FS: memFS, Dir: dirCopy + ".empty", Create: true, Ballast: "/" + fileBallast, NeedsRecovery: needsRecovery,
 	})
 }
 
-// copyMeta opens a copy of the metadata store; kafka.ErrLocked if somebody has the directory locked.
-func (o *Options) copyMeta(ground vfs.FS, trouble func()) (s *meta.Store, err error) {
+// copyMeta opens a copy of the metadata store. It returns kafka.ErrLocked if another engine holds the lock.
+func (o *Options) copyMeta(memFS vfs.FS, needsRecovery func()) (s *meta.Store, err error) {
 	for i := range copyTries {
 		held, pid, lerr := o.FS.Locked(path.Join(o.Dir, fileLock))
 		if lerr != nil {
@@ -110,15 +110,15 @@ func (o *Options) copyMeta(ground vfs.FS, trouble func()) (s *meta.Store, err er
 			return nil, fmt.Errorf("%w by process %d", kafka.ErrLocked, pid)
 		}
 		dir := fmt.Sprint(dirCopy, i)
-		if err = copyDir(ground, dir, o.FS, o.metaDir()); errors.Is(err, fs.ErrNotExist) {
+		if err = copyDir(memFS, dir, o.FS, o.metaDir()); errors.Is(err, fs.ErrNotExist) {
 			err = fmt.Errorf("%w: %s is there, but the metadata in %s is missing: %w", kafka.ErrCorrupt, fileRunnel, dirMeta, err)
 		}
 		if err != nil {
 			continue
 		}
 		s, err = meta.Open(meta.Options{
-			FS: ground, Dir: dir, Origin: o.metaDir(), Ballast: "/" + fileBallast,
-			NeedsRecovery: trouble, Corrupt: o.metaCorrupt,
+			FS: memFS, Dir: dir, Origin: o.metaDir(), Ballast: "/" + fileBallast,
+			NeedsRecovery: needsRecovery, Corrupt: o.metaCorrupt,
 		})
 		if err == nil {
 			return s, nil
@@ -163,7 +163,7 @@ func copyFile(dst vfs.FS, to string, src vfs.FS, from string) (err error) {
 	return err
 }
 
-// findTopics puts into the empty store what the partitions' directories say.
+// findTopics fills the empty store with topics derived from the partition directories.
 func (b *Broker) findTopics() error {
 	topics := path.Join(b.o.Dir, dirTopics)
 	infos, err := b.o.FS.List(topics)
@@ -202,7 +202,7 @@ func (b *Broker) findTopics() error {
 // txnsOnDisk describes all transactional ids, in order, from the store and the logs. An open transaction that the next
 // engine will abort is Ongoing here.
 func (b *Broker) txnsOnDisk() ([]txn.Description, error) {
-	if b.foreign {
+	if b.lockedByOther {
 		return nil, fmt.Errorf("transactions: %w", kafka.ErrLocked)
 	}
 	ds, err := txn.Stored(b.meta)
@@ -213,7 +213,7 @@ func (b *Broker) txnsOnDisk() ([]txn.Description, error) {
 	for i := range ds {
 		byProducer[ds[i].Producer] = &ds[i]
 	}
-	for _, t := range b.list() {
+	for _, t := range b.sortedTopics() {
 		for _, p := range t.Partitions() {
 			if err := p.findTxns(byProducer); err != nil { // Health says what is wrong
 				b.o.Logger.Warn("cannot read the partition's transactions", "partition", p.tp, "error", err)
@@ -223,9 +223,9 @@ func (b *Broker) txnsOnDisk() ([]txn.Description, error) {
 	return ds, nil
 }
 
-// findTxns tells the descriptions which transactions are open in the log of a broker that is read only.
+// findTxns adds the partition's open transactions to ds, in a read-only broker.
 func (p *Partition) findTxns(ds map[txn.Producer]*txn.Description) error {
-	f, err := p.opened()
+	f, err := p.ensureOpen()
 	if err != nil {
 		return err
 	}
@@ -247,30 +247,30 @@ func (p *Partition) findTxns(ds map[txn.Producer]*txn.Description) error {
 	return nil
 }
 
-// enterToChange is enter for calls that change something.
-func (b *Broker) enterToChange() error {
+// beginWriteCall is beginCall for calls that change something.
+func (b *Broker) beginWriteCall() error {
 	if b.o.ReadOnly {
 		return kafka.ErrReadOnly
 	}
-	return b.enter()
+	return b.beginCall()
 }
 
-// lookAgain is the time after which a log that is read only is looked at again, for what somebody else has appended.
-const lookAgain = 10 * time.Millisecond
+// refreshInterval is the minimum time between two checks of a read-only log for new records.
+const refreshInterval = 10 * time.Millisecond
 
-// refresh looks for what somebody else has done to a log that is read only. An error shows when the log is read.
+// refresh picks up another engine's changes to a read-only log. An error shows when the log is read.
 func (f *LogHandle) refresh() {
 	if !f.p.b.o.ReadOnly {
 		return
 	}
 	now := time.Now().UnixNano()
-	due := f.looked.Load()
-	if now < due || !f.looked.CompareAndSwap(due, math.MaxInt64) {
+	due := f.nextRefresh.Load()
+	if now < due || !f.nextRefresh.CompareAndSwap(due, math.MaxInt64) {
 		return
 	}
-	defer func() { // of many segments it takes its time: a tenth of it all at most
+	defer func() { // with many segments this is slow: spend at most a tenth of the time on it
 		end := time.Now().UnixNano()
-		f.looked.Store(end + max(int64(lookAgain), 9*(end-now)))
+		f.nextRefresh.Store(end + max(int64(refreshInterval), 9*(end-now)))
 	}()
 	if err := f.l.Refresh(); err != nil {
 		f.p.b.o.Logger.Warn("cannot refresh read-only partition", "partition", f.p.tp, "error", err)

@@ -11,25 +11,24 @@ import (
 	"github.com/runnelmq/runnel/internal/meta"
 )
 
-// SkipCorrupt gives up what is damaged in offsets [from, to) of the partition, durably: its readers pass over it in
-// silence. A partition that cannot be opened since its end is lost can be again, if all that is lost is given up;
-// offsets are not used twice.
+// SkipCorrupt durably gives up the damaged records in offsets [from, to). Readers then skip them without an error. A
+// partition that has lost its end can be opened again once the whole loss is given up. Offsets are not reused.
 func (p *Partition) SkipCorrupt(from, to int64) error {
 	if from < 0 || to <= from {
 		return fmt.Errorf("%s: %w: [%d,%d) is not a valid offset range", p.tp, kafka.ErrOffsetOutOfRange, from, to)
 	}
-	if err := p.b.enterToChange(); err != nil {
+	if err := p.b.beginWriteCall(); err != nil {
 		return err
 	}
-	defer p.b.leave()
+	defer p.b.endCall()
 	if p.t.Deleted() {
 		return p.DeletedError()
 	}
 	if err := p.skip(meta.Range{From: from, To: to}); err != nil {
 		return err
 	}
-	p.forgive()
-	f, err := p.opened()
+	p.clearDamage()
+	f, err := p.ensureOpen()
 	if err != nil {
 		return err
 	}
@@ -57,17 +56,17 @@ func (p *Partition) skips() ([]log.Range, error) {
 	return out, err
 }
 
-// Verify reads everything and reports all damage, one call at a time. What it returns is why it did not come to the
-// end; beside an engine that has the directory locked that is kafka.ErrLocked in any case, since the metadata cannot be
-// read.
+// Verify reads everything and calls report for each damage, one call at a time. An error means that the check is
+// incomplete. If another engine holds the directory lock, the metadata cannot be read, and the error is
+// kafka.ErrLocked.
 func (b *Broker) Verify(ctx context.Context, report func(*kafka.CorruptError)) error {
 	var locked error
-	if b.foreign {
+	if b.lockedByOther {
 		locked = fmt.Errorf("metadata: %w", kafka.ErrLocked)
 	} else if err := b.verifyMeta(ctx, report); err != nil {
 		return err
 	}
-	for _, t := range b.list() {
+	for _, t := range b.sortedTopics() {
 		for _, p := range t.Partitions() {
 			if err := p.verify(ctx, report); err != nil && !t.Deleted() {
 				return err
@@ -92,19 +91,19 @@ func (p *Partition) verify(ctx context.Context, report func(*kafka.CorruptError)
 	if err != nil {
 		return err
 	}
-	return f.explain(f.l.Verify(ctx, func(d *kafka.CorruptError) {
+	return f.explainClosed(f.l.Verify(ctx, func(d *kafka.CorruptError) {
 		if d.From < d.To && !f.l.Skipped(d.From, d.To) {
-			p.damaged(d)
+			p.markDamaged(d)
 		}
 		report(d)
 	}))
 }
 
 func (b *Broker) verifyMeta(ctx context.Context, report func(*kafka.CorruptError)) error {
-	if err := b.enter(); err != nil {
+	if err := b.beginCall(); err != nil {
 		return err
 	}
-	defer b.leave()
+	defer b.endCall()
 	found, err := b.meta.Verify(ctx)
 	if err == nil {
 		err = b.restoreMeta()

@@ -16,15 +16,15 @@ import (
 // MaxPartitions is the greatest number of partitions of one topic.
 const MaxPartitions = 1_000_000
 
-// Topic is one life of a topic.
+// Topic is a topic from its creation to its deletion. A topic recreated under the same name is another Topic.
 type Topic struct {
-	info    meta.Topic // but for Partitions and Config
+	info    meta.Topic // its Partitions and Config may be stale; see toMeta
 	config  atomic.Pointer[topicConfig]
 	parts   atomic.Pointer[[]*Partition]
 	deleted atomic.Bool
 }
 
-// topicConfig is a topic's settings, as they were given and as they are meant.
+// topicConfig holds a topic's settings, both as given and parsed.
 type topicConfig struct {
 	given map[string]string
 	Config
@@ -33,16 +33,16 @@ type topicConfig struct {
 // Name is the topic's name.
 func (t *Topic) Name() string { return t.info.Name }
 
-// ID identifies this life of the topic.
+// ID distinguishes the topic from earlier and later topics of the same name.
 func (t *Topic) ID() [16]byte { return t.info.ID }
 
-// Config returns the settings that differ from the defaults, by Kafka's names. Not to be changed.
+// Config returns the settings that override the defaults, by Kafka's names. The caller must not change the map.
 func (t *Topic) Config() map[string]string { return t.config.Load().given }
 
-// Partitions returns the partitions by number. Not to be changed.
+// Partitions returns the partitions by number. The caller must not change the slice.
 func (t *Topic) Partitions() []*Partition { return *t.parts.Load() }
 
-// Deleted reports whether this life of the topic has ended.
+// Deleted reports whether the topic has been deleted.
 func (t *Topic) Deleted() bool { return t.deleted.Load() }
 
 // MaxMessageBytes is the topic's limit for a batch.
@@ -62,8 +62,8 @@ func (b *Broker) newTopic(info meta.Topic) (*Topic, error) {
 	return t, nil
 }
 
-// described is what meta knows of the topic.
-func (t *Topic) described() meta.Topic {
+// toMeta returns the stored form of the topic.
+func (t *Topic) toMeta() meta.Topic {
 	info := t.info
 	info.Partitions = len(t.Partitions())
 	info.Config = t.Config()
@@ -123,28 +123,28 @@ func (b *Broker) Partition(tp kafka.TopicPartition) (*Partition, error) {
 	return ps[tp.Partition], nil
 }
 
-// Changes counts what was made and deleted: while it stays, so do topics and their partitions.
+// Changes is a counter that rises whenever topics or partitions are created or deleted.
 func (b *Broker) Changes() int64 { return b.topics.changes.Load() }
 
-func (b *Broker) changed() {
+func (b *Broker) notifyTopicsChanged() {
 	b.topics.changes.Add(1)
 	b.topics.watchers.wake()
 }
 
-// Watch makes w wake when topics or partitions are made or deleted; Unwatch undoes it.
+// Watch makes w wake when topics or partitions are created or deleted; Unwatch undoes it.
 func (b *Broker) Watch(w *Waiter)   { b.topics.watchers.add(w) }
 func (b *Broker) Unwatch(w *Waiter) { b.topics.watchers.remove(w) }
 
 // Topics returns all topics by name.
 func (b *Broker) Topics() ([]*Topic, error) {
-	if err := b.enter(); err != nil {
+	if err := b.beginCall(); err != nil {
 		return nil, err
 	}
-	defer b.leave()
-	return b.list(), nil
+	defer b.endCall()
+	return b.sortedTopics(), nil
 }
 
-func (b *Broker) list() []*Topic {
+func (b *Broker) sortedTopics() []*Topic {
 	b.topics.RLock()
 	defer b.topics.RUnlock()
 	ts := make([]*Topic, 0, len(b.topics.byName))
@@ -155,7 +155,7 @@ func (b *Broker) list() []*Topic {
 	return ts
 }
 
-// CreateTopic makes a topic, durably. Names are compared without case.
+// CreateTopic durably creates a topic. Names are compared ignoring case.
 func (b *Broker) CreateTopic(name string, partitions int, config map[string]string) error {
 	if err := kafka.CheckTopicName(name); err != nil {
 		return err
@@ -163,13 +163,13 @@ func (b *Broker) CreateTopic(name string, partitions int, config map[string]stri
 	if err := checkPartitions(name, partitions); err != nil {
 		return err
 	}
-	if err := b.enterToChange(); err != nil {
+	if err := b.beginWriteCall(); err != nil {
 		return err
 	}
-	defer b.leave()
+	defer b.endCall()
 	b.admin.Lock()
 	defer b.admin.Unlock()
-	for _, t := range b.list() {
+	for _, t := range b.sortedTopics() {
 		if strings.EqualFold(t.info.Name, name) {
 			return fmt.Errorf("%w: %q", kafka.ErrTopicExists, t.info.Name)
 		}
@@ -187,7 +187,7 @@ func (b *Broker) CreateTopic(name string, partitions int, config map[string]stri
 		return fmt.Errorf("topic %s: %w", name, err)
 	}
 	if err := b.meta.ExemptTopic(info.ID); err != nil {
-		return certain(err)
+		return asDefiniteFailure(err)
 	}
 	if err := b.meta.PutTopic(info); err != nil {
 		return err
@@ -198,11 +198,11 @@ func (b *Broker) CreateTopic(name string, partitions int, config map[string]stri
 	for _, d := range earlier {
 		_ = b.finishDeletion(d) // a failure is reported and retried
 	}
-	b.clean.now()
+	b.cleaner.wake()
 	return nil
 }
 
-// addTopic makes a topic known that meta knows.
+// addTopic registers a topic that is already stored in meta.
 func (b *Broker) addTopic(info meta.Topic) error {
 	t, err := b.newTopic(info)
 	if err != nil {
@@ -212,11 +212,11 @@ func (b *Broker) addTopic(info meta.Topic) error {
 	b.topics.byName[info.Name] = t
 	b.topics.byID[info.ID] = t
 	b.topics.Unlock()
-	b.changed()
+	b.notifyTopicsChanged()
 	return nil
 }
 
-// checkPartitions checks a number of partitions; the name of the last one's directory must be possible.
+// checkPartitions validates a partition count. The last partition's directory name must not be too long.
 func checkPartitions(topic string, n int) error {
 	if n < 1 || n > MaxPartitions {
 		return fmt.Errorf("%w: %d", kafka.ErrInvalidPartitions, n)
@@ -228,12 +228,12 @@ func checkPartitions(topic string, n int) error {
 	return nil
 }
 
-// change calls fn with a topic, and lets nobody else change topics meanwhile.
-func (b *Broker) change(name string, fn func(t *Topic) error) error {
-	if err := b.enterToChange(); err != nil {
+// changeTopic calls fn with the named topic, and excludes other topic changes meanwhile.
+func (b *Broker) changeTopic(name string, fn func(t *Topic) error) error {
+	if err := b.beginWriteCall(); err != nil {
 		return err
 	}
-	defer b.leave()
+	defer b.endCall()
 	b.admin.Lock()
 	defer b.admin.Unlock()
 	t, err := b.Topic(name)
@@ -245,7 +245,7 @@ func (b *Broker) change(name string, fn func(t *Topic) error) error {
 
 // AddPartitions raises the number of a topic's partitions to total, durably.
 func (b *Broker) AddPartitions(name string, total int) error {
-	return b.change(name, func(t *Topic) error { return b.addPartitions(t, total) })
+	return b.changeTopic(name, func(t *Topic) error { return b.addPartitions(t, total) })
 }
 
 func (b *Broker) addPartitions(t *Topic, total int) error {
@@ -256,13 +256,13 @@ func (b *Broker) addPartitions(t *Topic, total int) error {
 	if err := checkPartitions(name, total); err != nil {
 		return err
 	}
-	info := t.described()
+	info := t.toMeta()
 	info.Partitions = total
 	if err := b.meta.PutTopic(info); err != nil {
 		return err
 	}
 	t.grow(b, total)
-	b.changed()
+	b.notifyTopicsChanged()
 	return nil
 }
 
@@ -285,12 +285,12 @@ func (b *Broker) loadTopics() error {
 		b.topics.byName[info.Name] = t
 		b.topics.byID[info.ID] = t
 	}
-	b.topics.changes.Store(1) // what is there from the beginning is older than every group's first member
+	b.topics.changes.Store(1) // topics loaded at open are older than any group's first member
 	b.startCleanup()
 	return nil
 }
 
-// parseDir is the inverse of TopicPartition.String; a name that is none gives a topic that cannot be.
+// parseDir is the inverse of TopicPartition.String. It returns the zero value for any other name.
 func parseDir(name string) kafka.TopicPartition {
 	i := strings.LastIndexByte(name, '-')
 	if i < 0 {

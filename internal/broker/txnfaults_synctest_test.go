@@ -19,24 +19,24 @@ import (
 
 var txnSeed = flag.Uint64("txnseed", 0, "seed of the failures among transactions; 0 takes a new one")
 
-// faults are transactions that are under way while things fail.
+// faults runs transactions while failures are injected.
 type faults struct {
-	*ledger
+	*txnBroker
 	mu    sync.Mutex
-	told  map[string]bool    // of a value, whether it was committed
+	told  map[string]bool    // by value: whether it was reported as committed
 	wrote map[string][]int32 // where each value is
 	n     int
 }
 
-// work is what a producer does until the broker is closed, or it has done enough.
-func (f *faults) work(id string, native bool, rng *rand.Rand) {
-	w := &writer{l: f.ledger, id: id, native: native}
+// work runs one producer until it is done or the broker closes.
+func (f *faults) work(id string, local bool, rng *rand.Rand) {
+	w := &writer{l: f.txnBroker, id: id, local: local}
 	known := false
 	for range 30 {
-		f.rest(rng)
+		f.pause(rng)
 		if !known {
 			var err error
-			if w.who, err = w.tryBegin(); err != nil {
+			if w.producer, err = w.tryBegin(); err != nil {
 				continue
 			}
 			known = true
@@ -55,7 +55,7 @@ func (f *faults) work(id string, native bool, rng *rand.Rand) {
 			err = w.offsetOf("g"+value, 1)
 		}
 		if rng.IntN(3) == 0 {
-			f.rest(rng)
+			f.pause(rng)
 		}
 		commit := err == nil && rng.IntN(5) > 0
 		for range 20 {
@@ -73,15 +73,15 @@ func (f *faults) work(id string, native bool, rng *rand.Rand) {
 				!errors.Is(err, kafka.ErrTimeout) {
 				break
 			}
-			f.rest(rng)
+			f.pause(rng)
 		}
 		known = err == nil
 	}
 }
 
-func (f *faults) rest(rng *rand.Rand) { time.Sleep(time.Duration(rng.IntN(400)) * time.Millisecond) }
+func (f *faults) pause(rng *rand.Rand) { time.Sleep(time.Duration(rng.IntN(400)) * time.Millisecond) }
 
-// fail has something fail for a while.
+// fail injects a temporary failure.
 func (f *faults) fail(rng *rand.Rand) {
 	what := fmt.Sprintf("/out-%d/", rng.IntN(3))
 	if rng.IntN(3) == 0 {
@@ -102,18 +102,17 @@ func (f *faults) fail(rng *rand.Rand) {
 		}
 		return syscall.EIO
 	})
-	f.rest(rng)
-	f.rest(rng)
+	f.pause(rng)
+	f.pause(rng)
 	f.sim.Inject(nil)
 }
 
-// judge requires that every value has one outcome, in all partitions and for its offset, which is the one that was
-// told.
-func (f *faults) judge(seed uint64) {
+// verify requires that each value has the reported outcome in all partitions and for its offset.
+func (f *faults) verify(seed uint64) {
 	f.Helper()
 	shown := [3][]string{}
 	for n := range shown {
-		values, all := f.reads(f.part("out", int32(n)))
+		values, all := f.readCommitted(f.part("out", int32(n)))
 		if !all {
 			f.Errorf("seed %d: something is undecided in partition %d", seed, n)
 		}
@@ -133,8 +132,7 @@ func (f *faults) judge(seed uint64) {
 	}
 }
 
-// D1, D2, D5: producers are at work while logs and the metadata store fail and come back, and the power is cut in the
-// end: all of each transaction is there, or nothing of it.
+// Transactions stay atomic while logs and the metadata store fail and recover, and after a power cut (D1, D2, D5).
 func TestTransactionsAmongFailures(t *testing.T) {
 	first := *txnSeed
 	if first == 0 {
@@ -146,25 +144,25 @@ func TestTransactionsAmongFailures(t *testing.T) {
 		seeds = 10
 	}
 	for s := first; s < first+seeds; s++ {
-		whileLedger(t, func(l *ledger) {
-			f := &faults{ledger: l, told: map[string]bool{}, wrote: map[string][]int32{}}
+		withTxnBroker(t, func(l *txnBroker) {
+			f := &faults{txnBroker: l, told: map[string]bool{}, wrote: map[string][]int32{}}
 			var all sync.WaitGroup
 			for i := range uint64(4) {
 				all.Go(func() { f.work(fmt.Sprint("x", i%3), i%2 == 0, rand.New(rand.NewPCG(s, i))) })
 			}
 			rng := rand.New(rand.NewPCG(s, 99))
 			for range 5 {
-				f.rest(rng)
+				f.pause(rng)
 				f.fail(rng)
 			}
 			all.Wait()
-			pass(time.Minute)
-			f.judge(s)
+			advance(time.Minute)
+			f.verify(s)
 			sim := l.sim.Cut(vfs.Cut{Seed: s, Keep: -1})
 			_ = l.Close()
 			l.next(sim)
-			pass(time.Minute)
-			f.judge(s)
+			advance(time.Minute)
+			f.verify(s)
 			for _, c := range f.told {
 				if c {
 					committed++

@@ -23,8 +23,7 @@ func (b *Broker) newTxnCoordinator(unclean bool) (*txn.Coordinator, error) {
 	})
 }
 
-// txnLogs are the partitions as the coordinator sees them. Whoever calls it has entered the broker, or is waited for by
-// Close.
+// txnLogs gives the coordinator access to partitions. Its callers have called beginCall, or Close waits for them.
 type txnLogs struct{ b *Broker }
 
 // Log implements txn.Logs.
@@ -33,7 +32,7 @@ func (l txnLogs) Log(id meta.PartitionID) (txn.Log, error) {
 	if p == nil {
 		return nil, fmt.Errorf("%w: it was deleted", kafka.ErrUnknownTopic)
 	}
-	return p.opened()
+	return p.ensureOpen()
 }
 
 // AppendMarker implements txn.Logs.
@@ -42,113 +41,113 @@ func (l txnLogs) AppendMarker(id meta.PartitionID, e txn.Marker) (wait func(ctx 
 	if p == nil {
 		return nil, nil
 	}
-	f, err := p.opened()
+	f, err := p.ensureOpen()
 	if errors.Is(err, kafka.ErrUnknownTopic) {
 		return nil, nil
 	}
 	if err != nil {
 		return nil, err
 	}
-	a, err := f.mark(e)
+	a, err := f.appendMarker(e)
 	if err != nil {
 		return nil, err
 	}
 	return func(ctx context.Context) error { return f.WaitDurable(ctx, a.Last+1) }, nil
 }
 
-// mark appends the end of a transaction.
-func (f *LogHandle) mark(e txn.Marker) (log.Appended, error) {
+// appendMarker appends a commit or abort marker.
+func (f *LogHandle) appendMarker(e txn.Marker) (log.Appended, error) {
 	a, err := f.l.AppendMarker(log.TxnEnd{
 		ProducerID: e.ProducerID, Epoch: e.Epoch, MarkerEpoch: e.MarkerEpoch,
 		Marker: batch.Marker{Commit: e.Commit, CoordinatorEpoch: e.CoordinatorEpoch},
 	})
 	if err != nil {
-		return a, f.explain(err)
+		return a, f.explainClosed(err)
 	}
-	f.appended(a, markerBytes)
+	f.onAppended(a, markerBytes)
 	return a, nil
 }
 
 // markerBytes is about the size of a marker.
 const markerBytes = 80
 
-// mayBegin reports whether a producer may begin a transaction in the log: the coordinator has to know that it is part
-// of one. What comes after the end of a transaction would hold readers for ever.
-func (p *Partition) mayBegin(producerID int64, epoch int16) error {
+// verifyTxn checks with the coordinator that the partition is part of the producer's open transaction. A batch that
+// arrives after its transaction has ended would block readers forever.
+func (p *Partition) verifyTxn(producerID int64, epoch int16) error {
 	return p.b.txns.Verify(p.id, txn.Producer{ID: producerID, Epoch: epoch})
 }
 
-// endStrays ends what is open in a log that has just been opened, before anybody reads or appends: what was decided,
-// and has lost its marker with the end of the log, as it was decided; what nobody can decide any more is aborted.
-func (p *Partition) endStrays(f *LogHandle) {
+// resolveOpenTxns ends transactions in a newly opened log, before any read or append. A decided transaction whose
+// marker was lost with the log's tail gets it again. One that can no longer be decided is aborted.
+func (p *Partition) resolveOpenTxns(f *LogHandle) {
 	if p.b.txns == nil {
 		return
 	}
 	for _, t := range f.l.OpenTxns() {
-		who := txn.Producer{ID: t.ProducerID, Epoch: t.Epoch}
-		if p.b.txns.Owner(who) != "" {
-			if e, ok := p.b.txns.Decided(p.id, who); ok {
-				_, _ = f.mark(e) // else the coordinator does it later
+		producer := txn.Producer{ID: t.ProducerID, Epoch: t.Epoch}
+		if p.b.txns.Owner(producer) != "" {
+			if e, ok := p.b.txns.Decided(p.id, producer); ok {
+				_, _ = f.appendMarker(e) // on failure the coordinator retries
 			}
 			continue
 		}
 		if p.b.decisionLost(t.ProducerID) {
 			p.b.o.Logger.Error("transaction stays open: its decision may be in damaged metadata",
-				"partition", p.tp, "producer", who, "offset", t.First)
+				"partition", p.tp, "producer", producer, "offset", t.First)
 			continue
 		}
-		p.b.o.Logger.Info("aborting transaction: its producer is gone", "partition", p.tp, "producer", who, "offset", t.First)
-		if _, err := f.mark(txn.Marker{
+		p.b.o.Logger.Info("aborting transaction: its producer is gone", "partition", p.tp, "producer", producer, "offset", t.First)
+		if _, err := f.appendMarker(txn.Marker{
 			ProducerID: t.ProducerID, Epoch: t.Epoch, MarkerEpoch: t.Epoch, CoordinatorEpoch: p.b.epoch.Load(),
 		}); err != nil {
-			p.b.txns.AbortOrphan(p.id, who)
+			p.b.txns.AbortOrphan(p.id, producer)
 		}
 	}
 }
 
 // InitTxn is txn.Coordinator.Init.
 func (b *Broker) InitTxn(ctx context.Context, r txn.InitRequest) (txn.Producer, error) {
-	if err := b.enterToChange(); err != nil {
+	if err := b.beginWriteCall(); err != nil {
 		return txn.Producer{}, err
 	}
-	defer b.leave()
+	defer b.endCall()
 	return b.txns.Init(ctx, r)
 }
 
 // AddToTxn is txn.Coordinator.AddPartitions.
-func (b *Broker) AddToTxn(ctx context.Context, id string, who txn.Producer, ps ...*Partition) error {
-	if err := b.enterToChange(); err != nil {
+func (b *Broker) AddToTxn(ctx context.Context, id string, producer txn.Producer, ps ...*Partition) error {
+	if err := b.beginWriteCall(); err != nil {
 		return err
 	}
-	defer b.leave()
+	defer b.endCall()
 	ids := make([]meta.PartitionID, len(ps))
 	for i, p := range ps {
 		ids[i] = p.id
 	}
-	return b.txns.AddPartitions(ctx, id, who, ids...)
+	return b.txns.AddPartitions(ctx, id, producer, ids...)
 }
 
 // CommitOffsetsInTxn makes offsets part of a transaction, as CommitOffsets would commit them; see
 // txn.Coordinator.CommitOffsets.
 func (b *Broker) CommitOffsetsInTxn(
-	ctx context.Context, id string, who txn.Producer, member group.Identity, cs []Commit,
+	ctx context.Context, id string, producer txn.Producer, member group.Identity, cs []Commit,
 ) error {
 	if err := checkCommits(ctx, member, cs); err != nil {
 		return err
 	}
-	if err := b.enterToChange(); err != nil {
+	if err := b.beginWriteCall(); err != nil {
 		return err
 	}
-	defer b.leave()
+	defer b.endCall()
 	now := b.clock.millis()
 	offsets := map[meta.PartitionID]meta.Offset{}
 	for _, c := range cs {
 		if !c.Partition.t.Deleted() {
-			offsets[c.Partition.id] = c.at(now)
+			offsets[c.Partition.id] = c.toMeta(now)
 		}
 	}
-	return b.txns.CommitOffsets(ctx, id, who, member.Group, offsets, func(foreign bool, hold func() error) error {
-		if foreign {
+	return b.txns.CommitOffsets(ctx, id, producer, member.Group, offsets, func(remote bool, hold func() error) error {
+		if remote {
 			return b.groups.FenceRemoteTxn(member, hold)
 		}
 		return b.groups.Fence(member, hold)
@@ -157,36 +156,36 @@ func (b *Broker) CommitOffsetsInTxn(
 
 // EndTxn is txn.Coordinator.End.
 func (b *Broker) EndTxn(ctx context.Context, r txn.EndRequest) (next txn.Producer, err error) {
-	if err := b.enterToChange(); err != nil {
+	if err := b.beginWriteCall(); err != nil {
 		return txn.Producer{}, err
 	}
-	defer b.leave()
+	defer b.endCall()
 	return b.txns.End(ctx, r)
 }
 
 // LeaveTxn is txn.Coordinator.Leave.
-func (b *Broker) LeaveTxn(ctx context.Context, id string, who txn.Producer) error {
-	if err := b.enterToChange(); err != nil {
+func (b *Broker) LeaveTxn(ctx context.Context, id string, producer txn.Producer) error {
+	if err := b.beginWriteCall(); err != nil {
 		return err
 	}
-	defer b.leave()
-	return b.txns.Leave(ctx, id, who)
+	defer b.endCall()
+	return b.txns.Leave(ctx, id, producer)
 }
 
-// Txns describes all transactional ids, in order. Errors: kafka.ErrLocked of a broker that is read only, beside an
-// engine that has the directory locked.
+// Txns describes all transactional ids, in order. A read-only broker returns kafka.ErrLocked if another engine holds
+// the directory lock.
 func (b *Broker) Txns() ([]txn.Description, error) {
-	if err := b.enter(); err != nil {
+	if err := b.beginCall(); err != nil {
 		return nil, err
 	}
-	defer b.leave()
+	defer b.endCall()
 	if b.o.ReadOnly {
 		return b.txnsOnDisk()
 	}
 	return b.txns.List()
 }
 
-// PartitionName is the name of a partition, if it is there.
+// PartitionName returns the name of a partition, if it exists.
 func (b *Broker) PartitionName(id meta.PartitionID) (tp kafka.TopicPartition, ok bool) {
 	if p := b.partition(id); p != nil {
 		return p.tp, true
@@ -202,7 +201,7 @@ func (b *Broker) PendingOffsetTxn(group string, p *Partition) string {
 	return b.txns.Pending(txn.Offset{Group: group, Partition: p.id})
 }
 
-// OldestTxn is the open transaction in p that began first, and its transactional id, "" if nobody knows it.
+// OldestTxn returns the oldest open transaction in p and its transactional id, "" if that is unknown.
 func (b *Broker) OldestTxn(p *Partition) (t log.OpenTxn, id string, ok bool) {
 	f, err := p.Log()
 	if err != nil {
@@ -218,14 +217,14 @@ func (b *Broker) OldestTxn(p *Partition) (t log.OpenTxn, id string, ok bool) {
 	return t, id, true
 }
 
-// AbortTxn aborts the transaction that a producer has open in p, whoever has begun it. Errors: kafka.ErrNoTxn;
-// ErrInvalidTxnState, it has been decided.
+// AbortTxn aborts a producer's open transaction in p, even one that the coordinator does not know. Errors:
+// kafka.ErrNoTxn, or kafka.ErrInvalidTxnState if it is already decided.
 func (b *Broker) AbortTxn(ctx context.Context, p *Partition, producerID int64) error {
-	if err := b.enterToChange(); err != nil {
+	if err := b.beginWriteCall(); err != nil {
 		return err
 	}
-	defer b.leave()
-	f, err := p.opened()
+	defer b.endCall()
+	f, err := p.ensureOpen()
 	if err != nil {
 		return err
 	}
@@ -233,11 +232,11 @@ func (b *Broker) AbortTxn(ctx context.Context, p *Partition, producerID int64) e
 		if t.ProducerID != producerID {
 			continue
 		}
-		who := txn.Producer{ID: t.ProducerID, Epoch: t.Epoch}
-		if known, err := b.txns.Abort(ctx, who); known || err != nil {
+		producer := txn.Producer{ID: t.ProducerID, Epoch: t.Epoch}
+		if known, err := b.txns.Abort(ctx, producer); known || err != nil {
 			return err
 		}
-		a, err := f.mark(txn.Marker{
+		a, err := f.appendMarker(txn.Marker{
 			ProducerID: t.ProducerID, Epoch: t.Epoch, MarkerEpoch: t.Epoch, CoordinatorEpoch: b.epoch.Load(),
 		})
 		if err != nil {
@@ -248,7 +247,7 @@ func (b *Broker) AbortTxn(ctx context.Context, p *Partition, producerID int64) e
 	return fmt.Errorf("%s: %w by producer %d", p.tp, kafka.ErrNoTxn, producerID)
 }
 
-// Producers says what p's log knows of producers, by id.
+// Producers returns the producer states of p's log, by id.
 func (p *Partition) Producers() ([]log.ProducerState, error) {
 	f, err := p.Log()
 	if err != nil {
@@ -262,15 +261,14 @@ func (p *Partition) Producers() ([]log.ProducerState, error) {
 	return f.l.Producers(), nil
 }
 
-// expireTxns forgets transactional ids that nobody has used for long. It reports whether there will be something to do
-// later.
+// expireTxns removes long-unused transactional ids. It reports whether a later round is needed.
 func (c *cleaner) expireTxns() bool {
 	now := time.Now()
-	if !c.txns.IsZero() && now.Sub(c.txns) < offsetsLook || c.b.enterToChange() != nil {
+	if !c.txnsChecked.IsZero() && now.Sub(c.txnsChecked) < expiryInterval || c.b.beginWriteCall() != nil {
 		return c.txnsLeft
 	}
-	defer c.b.leave()
-	c.txns = now
+	defer c.b.endCall()
+	c.txnsChecked = now
 	var err error
 	if c.txnsLeft, err = c.b.txns.Expire(c.ctx); err != nil && c.ctx.Err() == nil {
 		c.b.o.Logger.Warn("cannot expire transactional ids", "error", err)

@@ -17,15 +17,15 @@ import (
 	"github.com/runnelmq/runnel/txn"
 )
 
-// D1, D5: records in three partitions and an offset are there with the commit, and not before; of an abort none, and no
-// epoch but the last can write.
+// Records in three partitions and an offset become visible at the commit, and never after an abort. Only the latest
+// epoch can write (D1, D5).
 func TestTransaction(t *testing.T) {
-	for _, native := range []bool{true, false} {
-		whileLedger(t, func(l *ledger) {
-			w := l.writer("x", native)
+	for _, local := range []bool{true, false} {
+		withTxnBroker(t, func(l *txnBroker) {
+			w := l.writer("x", local)
 			w.wrote("a", l.out(0, 1, 2)...)
 			w.offset(5)
-			if values, all := l.reads(l.part("out", 0)); values != "" || all {
+			if values, all := l.readCommitted(l.part("out", 0)); values != "" || all {
 				l.Fatalf("%q, %v", values, all)
 			}
 			if open, id, ok := l.OldestTxn(l.part("out", 0)); !ok || id != "x" || open.First != 0 {
@@ -36,7 +36,7 @@ func TestTransaction(t *testing.T) {
 			}
 			old := *w
 			testkit.Check(t, w.end(true))
-			l.shows("a", "a", "a")
+			l.wantCommitted("a", "a", "a")
 			if l.PendingOffsetTxn("g", l.part("in", 0)) != "" || l.offset() != 5 {
 				l.Fatal(l.offset())
 			}
@@ -46,10 +46,10 @@ func TestTransaction(t *testing.T) {
 			w.wrote("b", l.out(0, 1)...)
 			w.offset(6)
 			testkit.Check(t, w.end(false))
-			l.shows("a", "a", "a")
+			l.wantCommitted("a", "a", "a")
 			w.wrote("c", l.out(1)...)
 			testkit.Check(t, w.end(true))
-			l.shows("a", "ac", "a")
+			l.wantCommitted("a", "ac", "a")
 			if l.offset() != 5 {
 				l.Fatal(l.offset())
 			}
@@ -57,30 +57,30 @@ func TestTransaction(t *testing.T) {
 	}
 }
 
-// D4: a transaction that takes too long does not keep readers waiting for longer.
+// A transaction blocks readers no longer than its timeout (D4).
 func TestTransactionTakesTooLong(t *testing.T) {
-	whileLedger(t, func(l *ledger) {
+	withTxnBroker(t, func(l *txnBroker) {
 		w := l.writer("x", true)
 		w.wrote("a", l.out(0, 1)...)
 		w.offset(5)
-		pass(txnTimeout - time.Millisecond)
-		if _, all := l.reads(l.part("out", 0)); all {
+		advance(txnTimeout - time.Millisecond)
+		if _, all := l.readCommitted(l.part("out", 0)); all {
 			l.Fatal("too early")
 		}
-		pass(2 * time.Millisecond)
-		l.shows("", "", "")
+		advance(2 * time.Millisecond)
+		l.wantCommitted("", "", "")
 		if err := w.end(true); !errors.Is(err, kafka.ErrTxnAborted) {
 			l.Fatal(err)
 		}
 		testkit.Check(t, w.end(false))
 		w.wrote("b", l.out(0)...)
 		testkit.Check(t, w.end(true))
-		l.shows("b", "", "")
+		l.wantCommitted("b", "", "")
 	})
 }
 
-// failing makes what is written to or synced in one partition's files fail.
-func (l *ledger) failing(p *Partition) {
+// failing makes writes and syncs of one partition's files fail.
+func (l *txnBroker) failing(p *Partition) {
 	l.sim.Inject(func(op vfs.Op) error {
 		if strings.Contains(op.Name, "/"+p.tp.String()+"/") && op.Kind == vfs.OpSync {
 			return syscall.EIO
@@ -89,10 +89,9 @@ func (l *ledger) failing(p *Partition) {
 	})
 }
 
-// D1: a log that fails before the commit takes the transaction with it; when it works again, the next one is as good as
-// any.
+// A log that fails before the commit fails the transaction. After recovery the next transaction works (D1).
 func TestPartitionFailsInATransaction(t *testing.T) {
-	whileLedger(t, func(l *ledger) {
+	withTxnBroker(t, func(l *txnBroker) {
 		w := l.writer("x", true)
 		w.wrote("a", l.out(0, 1, 2)...)
 		w.offset(5)
@@ -105,22 +104,21 @@ func TestPartitionFailsInATransaction(t *testing.T) {
 			l.Fatal(err)
 		}
 		testkit.Check(t, w.end(false))
-		pass(time.Minute)
-		l.shows("", "", "")
+		advance(time.Minute)
+		l.wantCommitted("", "", "")
 		if l.offset() != -1 {
 			l.Fatal(l.offset())
 		}
 		w.wrote("b", l.out(0, 1, 2)...)
 		testkit.Check(t, w.end(true))
-		l.shows("b", "b", "b")
+		l.wantCommitted("b", "b", "b")
 	})
 }
 
-// D1, D3: a log that fails after the commit, with a marker that was not durable, has it when it works again, whether
-// the next transaction has begun or not, and keeps it.
+// A commit marker lost in a log failure is durably rewritten, whether or not the next transaction has begun (D1, D3).
 func TestMarkerIsLost(t *testing.T) {
 	for _, next := range []bool{false, true} {
-		whileLedger(t, func(l *ledger) {
+		withTxnBroker(t, func(l *txnBroker) {
 			w := l.writer("x", true)
 			w.wrote("a", l.out(0, 1, 2)...)
 			testkit.Check(t, w.end(true))
@@ -135,25 +133,25 @@ func TestMarkerIsLost(t *testing.T) {
 				t.Fatal("the sync has not failed")
 			}
 			l.sim.Inject(nil)
-			pass(5 * time.Second)
-			if values, all := l.reads(p); values != "a" || !all {
+			advance(5 * time.Second)
+			if values, all := l.readCommitted(p); values != "a" || !all {
 				t.Fatalf("next %v: %q, %v", next, values, all)
 			}
 			if next {
 				testkit.Check(t, w.end(true))
 			}
-			pass(5 * time.Second)
+			advance(5 * time.Second)
 			sim := l.sim.Cut(vfs.Cut{})
 			_ = l.Close()
 			l.next(sim)
-			l.shows(map[bool]string{false: "a", true: "ab"}[next], "a", "a")
+			l.wantCommitted(map[bool]string{false: "a", true: "ab"}[next], "a", "a")
 		})
 	}
 }
 
-// Topics of a transaction may be deleted while it is open, and its commit is one of the others.
+// If a topic is deleted during a transaction, the commit covers the remaining topics.
 func TestTopicOfATransactionIsDeleted(t *testing.T) {
-	whileLedger(t, func(l *ledger) {
+	withTxnBroker(t, func(l *txnBroker) {
 		testkit.Check(t, l.CreateTopic("gone", 1, nil))
 		w := l.writer("x", true)
 		w.wrote("a", append(l.out(0), l.part("gone", 0))...)
@@ -165,41 +163,41 @@ func TestTopicOfATransactionIsDeleted(t *testing.T) {
 		if l.offset() != -1 {
 			l.Fatal(l.offset())
 		}
-		l.shows("a", "", "")
+		l.wantCommitted("a", "", "")
 		w.wrote("b", l.out(0)...)
 		testkit.Check(t, w.end(true))
-		l.shows("ab", "", "")
+		l.wantCommitted("ab", "", "")
 	})
 }
 
-// An operator aborts a transaction, and its producer hears of it; one that is not there cannot be.
+// An operator can abort a transaction, and its producer finds out. Aborting a missing transaction is an error.
 func TestAbortTxn(t *testing.T) {
-	whileLedger(t, func(l *ledger) {
+	withTxnBroker(t, func(l *txnBroker) {
 		w := l.writer("x", true)
-		if err := l.AbortTxn(l.ctx(), l.part("out", 0), w.who.ID); !errors.Is(err, kafka.ErrNoTxn) {
+		if err := l.AbortTxn(l.ctx(), l.part("out", 0), w.producer.ID); !errors.Is(err, kafka.ErrNoTxn) {
 			l.Fatal(err)
 		}
 		w.wrote("a", l.out(0, 1)...)
-		testkit.Check(t, l.AbortTxn(l.ctx(), l.part("out", 1), w.who.ID))
-		l.shows("", "", "")
+		testkit.Check(t, l.AbortTxn(l.ctx(), l.part("out", 1), w.producer.ID))
+		l.wantCommitted("", "", "")
 		if err := w.end(true); !errors.Is(err, kafka.ErrTxnAborted) {
 			l.Fatal(err)
 		}
 		testkit.Check(t, w.end(false))
 		hung := l.writer("h", true)
 		hung.wrote("h", l.out(2)...)
-		nobody, err := l.newTxnCoordinator(false) // knows of no transaction
+		fresh, err := l.newTxnCoordinator(false) // knows of no transaction
 		testkit.Check(t, err)
-		nobody, l.txns = l.txns, nobody
-		testkit.Check(t, l.AbortTxn(l.ctx(), l.part("out", 2), hung.who.ID))
-		l.txns = nobody
-		l.shows("", "", "")
+		fresh, l.txns = l.txns, fresh
+		testkit.Check(t, l.AbortTxn(l.ctx(), l.part("out", 2), hung.producer.ID))
+		l.txns = fresh
+		l.wantCommitted("", "", "")
 	})
 }
 
-// F1: Close ends what native producers have open, whatever else runs, and the next process finds nothing undecided.
+// Close ends the open transactions of local producers, so the next process finds none undecided (F1).
 func TestCloseInATransaction(t *testing.T) {
-	whileLedger(t, func(l *ledger) {
+	withTxnBroker(t, func(l *txnBroker) {
 		w, f := l.writer("x", true), l.writer("f", false)
 		w.wrote("a", l.out(0, 1)...)
 		f.wrote("f", l.out(2)...)
@@ -213,20 +211,19 @@ func TestCloseInATransaction(t *testing.T) {
 		if len(ds) != 2 || ds[0].State != txn.Ongoing || ds[1].State != txn.CompleteAbort {
 			t.Fatalf("%+v", ds)
 		}
-		l.shows("", "")
+		l.wantCommitted("", "")
 		if _, id, ok := l.OldestTxn(l.part("out", 2)); !ok || id != "f" {
 			t.Fatal(id, ok)
 		}
 		f.l = l
 		testkit.Check(t, f.end(true))
-		l.shows("", "", "f")
+		l.wantCommitted("", "", "f")
 	})
 }
 
-// D1: a foreign producer goes on behind a loss of power that has taken some of what it had been told was there: that is
-// not committed.
+// A remote producer cannot commit a transaction that has lost acknowledged records in a power cut (D1).
 func TestTransactionLosesRecordsWithThePower(t *testing.T) {
-	whileLedger(t, func(l *ledger) {
+	withTxnBroker(t, func(l *txnBroker) {
 		w := l.writer("f", false)
 		w.wrote("a", l.out(0, 1)...)
 		f, err := l.part("out", 0).Log()
@@ -239,21 +236,20 @@ func TestTransactionLosesRecordsWithThePower(t *testing.T) {
 			t.Fatal(err)
 		}
 		testkit.Check(t, w.end(false))
-		l.shows("", "", "")
+		l.wantCommitted("", "", "")
 		w.wrote("b", l.out(0, 1)...)
 		testkit.Check(t, w.end(true))
-		l.shows("b", "b", "")
+		l.wantCommitted("b", "b", "")
 	})
 }
 
-// D1, D3, D5: the power is cut after any storage operation of transactions over three partitions, with an offset: in
-// the next process each is there whole or not at all, its offset with it, as its producer was told, and no reader has
-// to wait.
+// A transaction over three partitions and an offset is atomic after a power cut at any storage operation. The outcome
+// matches what its producer was told, and no reader is blocked (D1, D3, D5).
 func TestCutAtEveryOperationOfATransaction(t *testing.T) {
-	for _, native := range []bool{true, false} {
+	for _, local := range []bool{true, false} {
 		var all []image
 		tells := []map[string]string{}
-		whileLedger(t, func(l *ledger) {
+		withTxnBroker(t, func(l *txnBroker) {
 			told := map[string]string{}
 			all = images(l.sim, func(step func()) {
 				note := func(value, what string) {
@@ -263,7 +259,7 @@ func TestCutAtEveryOperationOfATransaction(t *testing.T) {
 					step()
 				}
 				tells = append(tells, told)
-				w := l.writer("x", native)
+				w := l.writer("x", local)
 				w.wrote("a", l.out(0, 1, 2)...)
 				w.offset(1)
 				testkit.Check(t, w.end(true))
@@ -272,31 +268,31 @@ func TestCutAtEveryOperationOfATransaction(t *testing.T) {
 				w.offset(2)
 				testkit.Check(t, w.end(false))
 				note("b", "aborted")
-				pass(3 * time.Second)
+				advance(3 * time.Second)
 				w.wrote("c", l.out(0, 1, 2)...)
 				w.offset(3)
 				testkit.Check(t, w.end(true))
 				note("c", "committed")
 				w.wrote("d", l.out(0, 1, 2)...)
-				pass(2 * time.Second)
+				advance(2 * time.Second)
 			})
 		})
 		for i, im := range all {
-			if !native && i%3 != i/3%3 {
+			if !local && i%3 != i/3%3 {
 				continue // one of the three that each operation has
 			}
 			if !testkit.Long() && i%7 != 0 {
 				continue
 			}
 			synctest.Test(t, func(t *testing.T) {
-				l := openLedger(t, im.sim)
+				l := openTxnBroker(t, im.sim)
 				defer func() { testkit.Check(t, l.Close()) }()
-				if native {
-					l.settled(im, tells[im.done])
+				if local {
+					l.wantAtomic(im, tells[im.done])
 				}
-				pass(txnTimeout + time.Second)
-				l.settled(im, tells[im.done])
-				w := l.writer("x", native)
+				advance(txnTimeout + time.Second)
+				l.wantAtomic(im, tells[im.done])
+				w := l.writer("x", local)
 				w.wrote("z", l.out(0, 1, 2)...)
 				testkit.Check(t, w.end(true))
 			})
@@ -305,12 +301,12 @@ func TestCutAtEveryOperationOfATransaction(t *testing.T) {
 	}
 }
 
-// settled requires that all partitions show the same, which is what was told, and the offset fits.
-func (l *ledger) settled(im image, told map[string]string) {
+// wantAtomic requires that all partitions and the offset show the reported outcome.
+func (l *txnBroker) wantAtomic(im image, told map[string]string) {
 	l.Helper()
-	first, _ := l.reads(l.part("out", 0))
+	first, _ := l.readCommitted(l.part("out", 0))
 	for n := range int32(3) {
-		if values, all := l.reads(l.part("out", n)); values != first || !all {
+		if values, all := l.readCommitted(l.part("out", n)); values != first || !all {
 			l.Fatalf("after %v: partition %d shows %q, decided %v, the first %q", im.op, n, values, all, first)
 		}
 	}
@@ -325,10 +321,9 @@ func (l *ledger) settled(im image, told map[string]string) {
 	}
 }
 
-// F1: Close comes in the middle of transactions of many producers: each is answered, and in the next process each is
-// there whole, or not at all.
+// If Close interrupts many transactions, every call returns, and each transaction is atomic after a restart (F1).
 func TestCloseBesideTransactions(t *testing.T) {
-	whileLedger(t, func(l *ledger) {
+	withTxnBroker(t, func(l *txnBroker) {
 		told := make(chan string, 1000)
 		done := make(chan struct{})
 		const n = 8
@@ -359,20 +354,19 @@ func TestCloseBesideTransactions(t *testing.T) {
 			<-done
 		}
 		l.next(l.sim)
-		pass(txnTimeout + time.Second)
-		a, _ := l.reads(l.part("out", 0))
-		b, _ := l.reads(l.part("out", 1))
-		c, _ := l.reads(l.part("out", 2))
+		advance(txnTimeout + time.Second)
+		a, _ := l.readCommitted(l.part("out", 0))
+		b, _ := l.readCommitted(l.part("out", 1))
+		c, _ := l.readCommitted(l.part("out", 2))
 		if len(a) != len(b) || len(b) != len(c) || len(a) < len(told) || len(told) < n {
 			t.Fatalf("%d, %d, %d; %d were told", len(a), len(b), len(c), len(told))
 		}
 	})
 }
 
-// Clients of older protocols do not say for which member offsets in a transaction are; a producer in this process can,
-// and must.
+// Clients of older protocols may commit transactional offsets without naming a member. A local producer may not.
 func TestOffsetsOfNoMemberInATransaction(t *testing.T) {
-	whileLedger(t, func(l *ledger) {
+	withTxnBroker(t, func(l *txnBroker) {
 		joined := make(chan group.Joined, 1)
 		l.JoinGroup(group.JoinRequest{
 			Group: "g", SessionTimeout: time.Minute, RebalanceTimeout: time.Minute, ProtocolType: group.ConsumerProtocol,
@@ -380,10 +374,10 @@ func TestOffsetsOfNoMemberInATransaction(t *testing.T) {
 		},
 			func(j group.Joined) { joined <- j })
 		testkit.Check(l, (<-joined).Err)
-		if err := l.writer("native", true).offsetOf("g", 5); !errors.Is(err, kafka.ErrUnknownMember) {
+		if err := l.writer("local", true).offsetOf("g", 5); !errors.Is(err, kafka.ErrUnknownMember) {
 			l.Fatal(err)
 		}
-		w := l.writer("foreign", false)
+		w := l.writer("remote", false)
 		w.offset(5)
 		testkit.Check(l, w.end(true))
 		if l.offset() != 5 {

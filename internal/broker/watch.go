@@ -6,10 +6,9 @@ import (
 	"sync/atomic"
 )
 
-// Waiter is how a reader waits for partitions: it watches them, looks at each once more, and receives from C. A Waiter
-// may be used again.
+// Waiter lets a reader wait for partitions: watch them, check each once more, then receive from C. It can be reused.
 type Waiter struct {
-	C chan struct{} // has room for one
+	C chan struct{} // capacity 1
 }
 
 // NewWaiter returns a waiter that watches nothing.
@@ -23,9 +22,9 @@ func (w *Waiter) Wake() {
 	}
 }
 
-// watchers are those who wait for something to move: a partition's end, its durable end, or the topics. An append that
-// nobody waits for pays one atomic load: a watcher counts itself before it looks at the end for the last time, an
-// append publishes the end before it looks at the count, so one of the two sees the other.
+// watchers holds the waiters for a change of a partition's end, its durable end, or the topics. Without waiters an
+// append pays one atomic load: a waiter counts itself before its last check of the end, and an append publishes the end
+// before it reads the count, so one of the two sees the other.
 type watchers struct {
 	n  atomic.Int32
 	mu struct {

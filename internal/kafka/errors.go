@@ -20,7 +20,7 @@ type class uint8
 
 const (
 	retriable  class = 1 << iota // the same call may succeed later
-	fatal                        // the producer, consumer or engine that returned it is finished
+	fatal                        // the producer, consumer or engine that returned it is unusable
 	needsAbort                   // the open transaction must be aborted
 )
 
@@ -106,10 +106,10 @@ func IsRetriable(err error) bool {
 	return has(err, retriable) && !has(err, fatal|needsAbort) && !errors.Is(err, ErrOutcomeUnknown)
 }
 
-// IsFatal reports whether the value that returned err is finished and has to be closed and made anew.
+// IsFatal reports whether the value that returned err must be closed and recreated.
 func IsFatal(err error) bool { return has(err, fatal) }
 
-// NeedsAbort reports whether err leaves the open transaction fit for nothing but Abort.
+// NeedsAbort reports whether the open transaction must be aborted after err.
 func NeedsAbort(err error) bool { return has(err, needsAbort) }
 
 // ContextError is why ctx has ended: its error and, if one was given, its cause.
@@ -121,7 +121,7 @@ func ContextError(ctx context.Context) error {
 	return err
 }
 
-// Storage gives an error that has no kind, one of the file system, the kind ErrStorage.
+// Storage wraps an error that has no kind, such as a file system error, in ErrStorage.
 func Storage(err error) error {
 	if err == nil {
 		return nil
@@ -133,7 +133,7 @@ func Storage(err error) error {
 	return fmt.Errorf("%w: %w", ErrStorage, err)
 }
 
-// Certain takes the mark of OutcomeUnknown off: what it was about does not matter any more.
+// Certain undoes OutcomeUnknown, for callers to which the uncertain write no longer matters.
 func Certain(err error) error {
 	var u *outcomeUnknown
 	if errors.As(err, &u) {
@@ -156,7 +156,7 @@ func (e *outcomeUnknown) Unwrap() []error {
 // Damage of the metadata has no partition, and From and To are -1.
 type CorruptError struct {
 	TopicPartition
-	From, To int64  // offsets [From, To) are affected; To is -1 if nobody can tell
+	From, To int64  // offsets [From, To) are affected; To is -1 if unknown
 	File     string // path of the damaged file
 	Pos      int64  // byte position in it
 	Reason   error

@@ -6,16 +6,15 @@ import "fmt"
 type PartitionState int32
 
 const (
-	// PartitionOK takes appends and is read.
+	// PartitionOK accepts appends and reads.
 	PartitionOK PartitionState = iota
-	// PartitionDiskFull refused its last append with ErrDiskFull. It is read, and the first append for which there is
-	// space ends the state.
+	// PartitionDiskFull refused its last append with ErrDiskFull. Reads work. The first append that fits ends the state.
 	PartitionDiskFull
-	// PartitionDamaged has lost or damaged records: reading those is ErrCorrupt. The others are read, and appends go on
-	// unless the log's end is lost.
+	// PartitionDamaged has lost or damaged records, and reading those returns ErrCorrupt. Other records are readable.
+	// Appends work unless the end of the log is lost.
 	PartitionDamaged
-	// PartitionFailed was taken offline by a storage error: appends are ErrPartitionFailed, and what is not durable is
-	// not read. It is opened again, through recovery, when the disk works.
+	// PartitionFailed is offline after a storage error. Appends return ErrPartitionFailed, and only durable records are
+	// readable. It is recovered and reopened when the disk works again.
 	PartitionFailed
 	// PartitionDeleting belongs to a deleted topic, and its directory could not be removed yet. Removal is retried.
 	PartitionDeleting

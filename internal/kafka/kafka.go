@@ -1,5 +1,5 @@
-// Package kafka holds Kafka's words: the names, kinds and errors that every floor of Runnel shares.
-// It imports nothing of this module; package stream re-exports what users see.
+// Package kafka holds the Kafka types, constants and errors that all layers of Runnel share. It imports nothing of this
+// module. Package stream re-exports what users see.
 package kafka
 
 import (
@@ -28,7 +28,7 @@ type Header struct {
 	Value []byte
 }
 
-// Acks says how durable a record is when its producer is told that it is written.
+// Acks says how durable a record is when it is acknowledged.
 type Acks int8
 
 const (
@@ -78,7 +78,7 @@ const (
 // MaxTopicName is the greatest length of a topic's name in bytes.
 const MaxTopicName = 249
 
-// windowsDevices are file names that Windows keeps for itself, whatever their extension.
+// windowsDevices are file names that Windows reserves, with any extension.
 var windowsDevices = map[string]bool{
 	"con": true, "prn": true, "aux": true, "nul": true,
 	"com0": true, "com1": true, "com2": true, "com3": true, "com4": true, "com5": true, "com6": true, "com7": true,

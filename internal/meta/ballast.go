@@ -10,11 +10,11 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// ballastMax is the greatest size of the ballast; on a small file system it is a sixteenth of that.
+// ballastMax is the maximum size of the ballast. It also takes at most a sixteenth of the file system.
 const ballastMax = 8 << 20
 
-// ballast is a file that holds space back, to be given to the store when the disk is full: between the moment that
-// appends stop and the moment that there is space again, offsets are committed and topics deleted.
+// ballast is a file that reserves space and is deleted when the disk is full. So offsets can still be committed and
+// topics deleted while appends are refused.
 type ballast struct {
 	fs   vfs.FS
 	name string
@@ -24,8 +24,7 @@ type ballast struct {
 	}
 }
 
-// fill takes the space, if it is not held; an error means that it could not be had. A file system without an end needs
-// no ballast.
+// fill reserves the space unless it is already held. An unlimited file system needs no ballast.
 func (b *ballast) fill() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -42,10 +41,10 @@ func (b *ballast) fill() error {
 	size := min(ballastMax, total/16)
 	have := int64(0)
 	if info, err := b.fs.Stat(b.name); err == nil {
-		have = info.Size // the last process has left it
+		have = info.Size // left by the previous process
 	}
 	if have < size && free+have < 2*size {
-		// To try would take from the store, for a moment, what is left.
+		// An attempt would briefly take the remaining space from the store.
 		return fmt.Errorf("%w: %d bytes are free, the ballast needs %d", vfs.ErrNoSpace, free, size)
 	}
 	f, err := b.fs.Create(b.name, 0)
@@ -63,7 +62,7 @@ func (b *ballast) fill() error {
 	return nil
 }
 
-// release gives the space back and reports whether there was any.
+// release frees the space and reports whether any was held.
 func (b *ballast) release() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -127,12 +127,12 @@ func TestCompactionMeetsDamage(t *testing.T) {
 		defer s.Close()
 		for i := range 30 {
 			setOffsets(t, s, 2, int64(i))
-			testkit.Check(t, s.life.db.Flush())
+			testkit.Check(t, s.current.db.Flush())
 			synctest.Wait()
 			testkit.Check(t, s.Err())
 			testkit.Check(t, s.Recover(nil))
 		}
-		if n := s.life.db.Metrics().Levels[0].TablesCount; n > 8 || !s.Damaged() || troubles.Load() == 0 {
+		if n := s.current.db.Metrics().Levels[0].TablesCount; n > 8 || !s.Damaged() || troubles.Load() == 0 {
 			t.Fatalf("%d tables in level 0, damaged %v, %d calls of Trouble", n, s.Damaged(), troubles.Load())
 		}
 	})
@@ -143,7 +143,7 @@ func TestDamageRevivesNoOlderValue(t *testing.T) {
 	for seed := range uint64(12) {
 		r, sim := rand.New(rand.NewPCG(seed, 0)), vfs.NewSim(seed)
 		s := open(t, sim)
-		s.life.compactions.pause()
+		s.current.compactions.pause()
 		key := func(n int) []byte { return id(1, 0).key(kindOffset, fmt.Sprintf("%03d", n)) }
 		var want [400]string
 		for round := range 4 {
@@ -162,14 +162,14 @@ func TestDamageRevivesNoOlderValue(t *testing.T) {
 				}
 				testkit.Check(t, b.Commit(false))
 			}
-			testkit.Check(t, s.life.db.Flush())
+			testkit.Check(t, s.current.db.Flush())
 			if round == int(seed%4) || round == 3 {
 				flipBits(t, sim, r.IntN(5000), 0xff)
 			}
 			if round == 1 { // the second damage meets what the first has left
 				_, err := s.Verify(t.Context())
 				testkit.Check(t, err)
-				s.life.compactions.pause()
+				s.current.compactions.pause()
 			}
 		}
 		for n := range want {

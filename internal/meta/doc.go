@@ -1,19 +1,19 @@
 // Package meta is Runnel's typed key space on pebble: everything that is not a record. Nothing else in the module
-// knows pebble's keys, and nothing above floor 1 imports pebble.
+// knows pebble's keys, and nothing above layer 1 imports pebble.
 //
 // Invariants
 //
-//   - A method that is told to sync returns only after pebble's write-ahead log is on the disk; the others are visible
-//     at once and durable with the next synced write or flush, in order: what was written first is never lost alone.
+//   - A synced write returns only after pebble's write-ahead log is on the disk; the others are visible
+//     at once and durable with the next synced write or flush, in order: if one is lost, so are all later ones.
 //   - Every key but those of the engine, of topics, of groups, of transactions and of producer names begins with a
-//     topic's id and a partition number, so that dropping a topic is one range deletion, and a topic made again under
+//     topic's id and a partition number, so that dropping a topic is one range deletion, and a topic recreated under
 //     the same name sees nothing of the old one.
 //   - A partition's recovery point may lag behind what its log has made durable; it never leads. Nor does its log
 //     start.
 //   - A storage error ends the database, not the store and not the process: every call matches kafka.ErrMetaFailed
-//     until Heal has opened the database again. A commit that has met it matches kafka.ErrOutcomeUnknown too. What was
-//     synced before is there again. See guard.go for how pebble is kept from what it cannot bear.
-//   - A full disk is not a failure while there is a ballast to give back; Heal takes the space back.
+//     until Recover has opened the database again. A commit that has met it matches kafka.ErrOutcomeUnknown too. What was
+//     synced before is there again. See guard.go for how disk errors are hidden from pebble.
+//   - A full disk is not a failure while there is a ballast to give back; Recover takes the space back.
 //   - Damage matches kafka.ErrCorrupt, whether pebble marks it as such or not. It does not stop the store.
 //   - A damaged table is replaced as soon as a read, a compaction or Verify meets it (isolate.go). One flipped bit in a
 //     block is corrected. Worse damage can leave a range of lost keys. Either is listed until a Repair ends it.
@@ -23,10 +23,10 @@
 // Keys, all integers big-endian:
 //
 //	+------+------------------------------------------+--------------------------------------------------+
-//	| 0x00 | "clean"                                  | present: the engine was closed in order          |
+//	| 0x00 | "clean"                                  | present: the engine was closed cleanly           |
 //	| 0x00 | "incarnation"                            | int32, the leader epoch of new batches           |
 //	| 0x00 | "producer-id"                            | int64, first producer id never handed out        |
-//	| 0x00 | "clock"                                  | int64 ms, the wall clock, last believed          |
+//	| 0x00 | "clock"                                  | int64 ms, the wall clock, last trusted           |
 //	+------+------------------------------------------+--------------------------------------------------+
 //	| 0x01 | topic name in lower case                 | JSON: name, id, partitions, config, state        |
 //	+------+----------+---------------+-----+---------+--------------------------------------------------+
@@ -58,6 +58,5 @@
 // Crash behaviour is pebble's: after a crash the store holds every synced write and a prefix of the others. Close
 // leaves nothing to pebble's write-ahead log alone.
 //
-// Not guaranteed: pebble takes damage in the last 32 KiB block of its write-ahead log for a torn end. After a stop that
-// was not in order, a bit that flips there loses what was synced from there on, without a word.
+// Not guaranteed: pebble takes damage in the last 32 KiB block of its write-ahead log for a torn end. After an unclean shutdown, a bit that flips there loses what was synced from there on, and no error is reported.
 package meta

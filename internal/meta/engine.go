@@ -24,9 +24,15 @@ var (
 	keyClock       = []byte("\x00clock")
 )
 
-// MarkOpen starts a life of the engine: it reports whether the last one was closed in order (a new store was),
-// removes the clean mark and, if the last life was not closed in order, raises the incarnation. When it returns, all
-// of that is durable: whatever happens next, the following Begin sees an unclean stop unless MarkClean ran.
+// MarkOpen starts a run of the engine. It reports whether the last shutdown was clean (true for a new store), removes
+// the clean mark, and raises the incarnation after an unclean shutdown. All of this is durable on return, so the next
+// MarkOpen sees an unclean shutdown unless MarkClean has run.
+//
+// The mark is removed before anything else happens. If that waited for the first append, a crash could leave a changed
+// log next to a clean mark: no recovery, and no new leader epoch.
+//
+// The clean mark belongs to the engine and decides the epoch. Dirty marks belong to partitions and decide which are
+// recovered. An engine that is killed before any append raises its epoch and recovers nothing.
 func (s *Store) MarkOpen() (clean bool, incarnation int32, err error) {
 	clean, err = s.get(keyClean, func([]byte) error { return nil })
 	if err != nil {
@@ -59,13 +65,13 @@ func (s *Store) MarkOpen() (clean bool, incarnation int32, err error) {
 		incarnation++
 	}
 	s.unclaimedID.Store(nextID)
-	s.begun.Store(true)
+	s.markedOpen.Store(true)
 	b.set(keyIncarnation, binary.BigEndian.AppendUint32(nil, uint32(incarnation)))
 	b.delete(keyClean)
 	return clean, incarnation, b.Commit(true)
 }
 
-// RaiseIncarnation begins another incarnation in the middle of a life, durably, and returns it.
+// RaiseIncarnation durably increments the incarnation while the engine runs, and returns it.
 func (s *Store) RaiseIncarnation() (n int32, err error) {
 	if _, err := s.get(keyIncarnation, func(v []byte) error {
 		if len(v) != 4 {
@@ -79,8 +85,8 @@ func (s *Store) RaiseIncarnation() (n int32, err error) {
 	return n, s.set(keyIncarnation, binary.BigEndian.AppendUint32(nil, uint32(n)), true)
 }
 
-// MarkClean records the end of a life: every partition in clean has been synced up to its end, which is its recovery
-// point now, and if all of them were, the engine is closed in order. Durable when it returns nil.
+// MarkClean durably records a shutdown. Each partition in clean is synced up to the given end, which becomes its
+// recovery point. all says that every partition closed without error, and sets the clean mark.
 func (s *Store) MarkClean(clean map[PartitionID]int64, all bool) error {
 	b := s.NewBatch()
 	for p, end := range clean {
@@ -95,9 +101,9 @@ func (s *Store) MarkClean(clean map[PartitionID]int64, all bool) error {
 
 // Clock is what retention knows of the wall clock.
 type Clock struct {
-	Wall  int64         // ms, when it was last looked at; 0: never
-	Ahead time.Duration // of the time that has passed, as far as that is in doubt
-	Held  time.Duration // for how long it has been in doubt
+	Wall  int64         // last reading in ms; 0: none
+	Ahead time.Duration // suspected lead over elapsed time
+	Held  time.Duration // how long the clock has been distrusted
 }
 
 // lostClock stands for a clock that damage has taken. It is so old that retention doubts the wall clock.
@@ -140,7 +146,7 @@ func (s *Store) nextProducerID() (id int64, err error) {
 		id, err = getInt64("producer-id", v)
 		return err
 	})
-	if isLost(err) && s.begun.Load() {
+	if isLost(err) && s.markedOpen.Load() {
 		return s.unclaimedID.Load(), nil
 	}
 	return id, err
@@ -149,7 +155,7 @@ func (s *Store) nextProducerID() (id int64, err error) {
 // idBlock is how many producer ids are claimed at a time.
 const idBlock = 1000
 
-// ProducerIDs hands out producer ids, each once in the life of a store. Safe for concurrent use.
+// ProducerIDs allocates producer ids that are unique within a store. Safe for concurrent use.
 type ProducerIDs struct {
 	s  *Store
 	mu struct {
@@ -161,8 +167,8 @@ type ProducerIDs struct {
 // ProducerIDs returns the allocator; a store has one.
 func (s *Store) ProducerIDs() *ProducerIDs { return &ProducerIDs{s: s} }
 
-// Next returns an id that no call has returned before, in this life or an earlier one: a block is durably claimed
-// before its first id is handed out.
+// Next returns an id that was never returned before, even across restarts. A block of ids is claimed durably before its
+// first id is used.
 func (p *ProducerIDs) Next() (int64, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -13,21 +13,20 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// work writes keys so long that the store's log is changed and its tables are flushed now and then, and keeps what was
-// acknowledged.
-type work struct {
+// workload writes keys long enough to cause log rotations and flushes, and remembers what was acknowledged.
+type workload struct {
 	s     *Store
 	acked map[string]int64
 	maybe map[string]int64 // the outcome is unknown
 	next  int64
 }
 
-func newWork(s *Store) *work {
-	return &work{s: s, acked: map[string]int64{}, maybe: map[string]int64{}}
+func newWorkload(s *Store) *workload {
+	return &workload{s: s, acked: map[string]int64{}, maybe: map[string]int64{}}
 }
 
 // step writes one key and returns its error.
-func (w *work) step() error {
+func (w *workload) step() error {
 	w.next++
 	n := ProducerIdentity{ProducerID: w.next, Epoch: int16(w.next % 7)}
 	name := fmt.Sprintf("%03d%s", w.next%17, strings.Repeat("n", 2<<10))
@@ -42,8 +41,8 @@ func (w *work) step() error {
 	return err
 }
 
-// verify holds the store against what was acknowledged.
-func (w *work) verify() error {
+// verify compares the store with what was acknowledged.
+func (w *workload) verify() error {
 	for name, want := range w.acked {
 		n, ok, err := w.s.Name(name)
 		if err != nil {
@@ -58,17 +57,17 @@ func (w *work) verify() error {
 	return nil
 }
 
-// A storage error at any operation of the store, once or for ever: no panic, no hang, a typed error, nothing
-// acknowledged lost, and the same store goes on when the disk works again. (RELIABILITY fact 7, F4.)
+// A transient or permanent storage error at any operation gives a typed error, with no panic and no lost acknowledged
+// write. Nothing hangs, not even pebble.Open when its first flush fails. The store recovers with the disk (F4).
 func TestFailureAtEveryOperation(t *testing.T) {
 	defer func(size uint64) { memTableSize = size }(memTableSize)
-	memTableSize = 64 << 10 // pebble's least is about that
+	memTableSize = 64 << 10 // about pebble's minimum
 	const steps = 120
 	sim := vfs.NewSim(11)
 	count := 0
 	sim.OnOp(func(vfs.Op) { count++ })
 	s := open(t, sim)
-	w := newWork(s)
+	w := newWorkload(s)
 	for range steps {
 		testkit.Check(t, w.step())
 	}
@@ -121,11 +120,11 @@ func failAt(at int, forever bool, reason error, steps int) (err error) {
 		}
 		sim.Inject(nil)
 		if s, err = Open(o); err != nil {
-			return fmt.Errorf("open after healing: %w", err)
+			return fmt.Errorf("open after recovery: %w", err)
 		}
 		return s.Close()
 	}
-	w := newWork(s)
+	w := newWorkload(s)
 	var failed error
 	for range steps {
 		if err := w.step(); err != nil {
@@ -141,17 +140,17 @@ func failAt(at int, forever bool, reason error, steps int) (err error) {
 		}
 	}
 	if failed != nil && trouble == 0 {
-		return errors.New("nobody was told")
+		return errors.New("NeedsRecovery was not called")
 	}
 	sim.Inject(nil)
 	if err := s.Recover(s.Err()); err != nil {
-		return fmt.Errorf("heal: %w", err)
+		return fmt.Errorf("recover: %w", err)
 	}
 	if err := w.verify(); err != nil {
-		return fmt.Errorf("healed: %w", err)
+		return fmt.Errorf("after recovery: %w", err)
 	}
 	if err := w.step(); err != nil {
-		return fmt.Errorf("healed: %w", err)
+		return fmt.Errorf("after recovery: %w", err)
 	}
 	_ = s.Close()
 	if s, err = Open(Options{FS: sim, Dir: dir}); err != nil {
@@ -164,8 +163,8 @@ func failAt(at int, forever bool, reason error, steps int) (err error) {
 	return s.Close()
 }
 
-// F4: a call that returns a failure which a flush ran into finds the store failed, to be healed, also while the flush
-// has not come to telling anybody.
+// Once a call has returned a flush failure, Err reports it too, even before NeedsRecovery is called. Otherwise Recover
+// would do nothing (F4).
 func TestFailureOfAFlushIsKnownAtOnce(t *testing.T) {
 	defer func(size uint64) { memTableSize = size }(memTableSize)
 	memTableSize = 64 << 10
@@ -176,8 +175,8 @@ func TestFailureOfAFlushIsKnownAtOnce(t *testing.T) {
 		testkit.Check(t, err)
 		held := make(chan struct{})
 		g := s.guard.Load()
-		tell := g.failed
-		g.failed = func() {
+		tell := g.onFailure
+		g.onFailure = func() {
 			<-held
 			tell()
 		}
@@ -187,7 +186,7 @@ func TestFailureOfAFlushIsKnownAtOnce(t *testing.T) {
 			}
 			return nil
 		})
-		w := newWork(s)
+		w := newWorkload(s)
 		for err == nil {
 			err = w.step()
 		}
@@ -198,7 +197,7 @@ func TestFailureOfAFlushIsKnownAtOnce(t *testing.T) {
 		sim.Inject(nil)
 		testkit.Check(t, s.Recover(s.Err()))
 		if told == 0 {
-			t.Errorf("%v: nobody was told", kind)
+			t.Errorf("%v: NeedsRecovery was not called", kind)
 		}
 		testkit.Check(t, w.verify())
 		testkit.Check(t, w.step())
@@ -206,19 +205,19 @@ func TestFailureOfAFlushIsKnownAtOnce(t *testing.T) {
 	}
 }
 
-// F2: two operations that meet a full disk at the same moment both get of what was held back.
+// Two operations that hit a full disk at once both use the freed ballast, and the store keeps running (F2).
 func TestTwoMeetAFullDisk(t *testing.T) {
 	sim := vfs.NewSim(13)
 	sim.SetFree(1 << 20)
 	b := ballast{fs: sim, name: "/BALLAST"}
 	testkit.Check(t, b.fill())
-	g := &guard{FS: sim.Pebble(), full: func() { b.release() }, failed: func() {}}
+	g := &guardFS{FS: sim.Pebble(), onFull: func() { b.release() }, onFailure: func() {}}
 	var met, done sync.WaitGroup
 	met.Add(2)
 	for range 2 {
 		done.Go(func() {
 			tries := 0
-			_ = g.change(func() error {
+			_ = g.mutate(func() error {
 				if tries++; tries > 1 {
 					return nil
 				}
@@ -232,7 +231,7 @@ func TestTwoMeetAFullDisk(t *testing.T) {
 	testkit.Check(t, g.err())
 }
 
-// F2: space that the last process held back serves the next one when the disk is full as it opens.
+// The ballast of the previous process lets the store open on a full disk (F2).
 func TestBallastOfTheLastProcess(t *testing.T) {
 	sim := vfs.NewSim(14)
 	sim.SetFree(64 << 20)

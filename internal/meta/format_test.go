@@ -16,7 +16,7 @@ import (
 func TestPebbleFormatIsPinned(t *testing.T) {
 	s := open(t, vfs.NewSim(1))
 	defer s.Close()
-	if v := s.life.db.FormatMajorVersion(); v != PebbleFormat {
+	if v := s.current.db.FormatMajorVersion(); v != PebbleFormat {
 		t.Fatalf("a new store has pebble's format %s, PebbleFormat is %s", v, PebbleFormat)
 	}
 }

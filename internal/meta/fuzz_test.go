@@ -9,8 +9,8 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// F16: any bytes under any key of the store, and any key of its key spaces, are a value, nothing, or kafka.ErrCorrupt.
-// A value that was read can be written and reads back as it was.
+// Any bytes under any key read as a value, as absent, or as kafka.ErrCorrupt. A value that was read survives a round
+// trip (F16).
 func FuzzMetaValues(f *testing.F) {
 	f.Add([]byte{}, []byte{})
 	f.Add([]byte{0, 0, 0, 1}, []byte("g"))
@@ -33,7 +33,7 @@ func FuzzMetaValues(f *testing.F) {
 			p.key(kindRecovery, ""), p.key(kindStart, ""), p.key(kindEpoch, string(suffix)),
 			p.key(kindOffset, string(suffix)), p.key(kindName, string(suffix)),
 		}
-		for space := range byte(6) { // the last is nobody's
+		for space := range byte(6) {
 			keys = append(keys, append([]byte{space}, suffix...))
 		}
 		for _, k := range keys {

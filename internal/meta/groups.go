@@ -7,9 +7,9 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// Group is what is kept of a consumer group besides its offsets.
+// Group is the stored state of a consumer group, without its offsets.
 type Group struct {
-	// protocol type: "consumer" or whatever the members say; "" while nobody has joined
+	// Type is the members' protocol type, such as "consumer"; "" before the first join.
 	Type       string        `json:"type"`
 	Protocol   string        `json:"protocol"` // the assignor
 	Generation int32         `json:"generation"`
@@ -24,7 +24,7 @@ type GroupMember struct {
 	InstanceID       string `json:"instance,omitempty"`
 	ClientID         string `json:"client,omitempty"`
 	Host             string `json:"host,omitempty"`
-	Local            bool   `json:"native,omitempty"` // it lived in the process that wrote this
+	Local            bool   `json:"native,omitempty"` // it ran in the process that wrote this
 	RebalanceTimeout int64  `json:"rebalanceMs"`
 	SessionTimeout   int64  `json:"sessionMs"`
 	Metadata         []byte `json:"metadata,omitempty"` // of the protocol
@@ -70,7 +70,7 @@ func (b *Batch) SetGroup(name string, g Group) error {
 	return nil
 }
 
-// DeleteGroup adds the removal of a group, its offsets apart, to the batch.
+// DeleteGroup adds the removal of a group, but not of its offsets, to the batch.
 func (b *Batch) DeleteGroup(name string) { b.delete(groupKey(name)) }
 
 // DeleteOffset adds the removal of a group's committed offset in p to the batch.

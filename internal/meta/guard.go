@@ -14,27 +14,25 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// guard stands between pebble and the file system, since pebble cannot bear a disk that fails: a write-ahead log that
-// cannot be written, closed or made ends in a panic with a mutex unlocked, which no recover stops; a flush that fails
-// is tried again at once, for ever, and a second try can leave a manifest that does not open.
+// guardFS hides disk failures from pebble, which cannot handle them. If pebble cannot write, close or create a
+// write-ahead log, it unlocks a mutex twice, which no recover stops. It retries a failed flush at once and forever, and
+// a retry can leave a manifest that does not open.
 //
-// The first operation that fails to change something freezes the guard. Pebble is not told: from then on all that it
-// does succeeds, and nothing of it reaches the disk. What lies there is what a crash at that moment would have left, so
-// a store opened on it is sound; and pebble closes in order. Store looks at the guard after every commit, and believes
-// none that it froze before.
+// The first failed change freezes the guard. From then on every change appears to succeed, and none reaches the disk.
+// The disk holds what a crash at that moment would have left, so the store can be reopened, and pebble closes normally.
+// Store checks the guard after every commit, and fails the commit if it is frozen.
 //
-// A full disk is not a failure yet: full may give something back, and then the operation is tried once more. A sync is
-// never tried again.
-type guard struct {
+// A full disk is not yet a failure: onFull may free space, and the operation is retried once. A sync is never retried.
+type guardFS struct {
 	pebblevfs.FS
-	full   func() // gives space back, if there is any to give
-	failed func() // called once, by whoever met the first failure, after others may have seen it
-	frozen atomic.Pointer[error]
-	lied   atomic.Bool // pebble takes something for done that the disk has refused
+	onFull      func() // frees space if it can
+	onFailure   func() // called once, at the first failure; other goroutines may see frozen earlier
+	frozen      atomic.Pointer[error]
+	errorHidden atomic.Bool // pebble was told that a failed operation succeeded
 }
 
 // err is the first failure, or nil.
-func (g *guard) err() error {
+func (g *guardFS) err() error {
 	if p := g.frozen.Load(); p != nil {
 		return *p
 	}
@@ -42,75 +40,75 @@ func (g *guard) err() error {
 }
 
 // freeze keeps the first failure.
-func (g *guard) freeze(err error) {
+func (g *guardFS) freeze(err error) {
 	if g.frozen.CompareAndSwap(nil, &err) {
-		g.failed()
+		g.onFailure()
 	}
 }
 
-// change runs an operation that changes something and returns what pebble may know of its outcome.
-func (g *guard) change(op func() error) error {
+// mutate runs an operation that changes the disk, and returns the result that pebble may see.
+func (g *guardFS) mutate(op func() error) error {
 	if g.err() != nil {
 		return nil
 	}
 	err := op()
 	if err != nil && vfs.IsNoSpace(err) {
-		g.full() // another operation may have been the one that got it
+		g.onFull() // always retry: another operation may have freed the space
 		err = op()
 	}
-	return g.judge(err)
+	return g.filterError(err)
 }
 
-// sync is change for an operation that must not be tried again.
-func (g *guard) sync(op func() error) error {
+// sync is mutate for an operation that must not be retried.
+func (g *guardFS) sync(op func() error) error {
 	if g.err() != nil {
 		return nil
 	}
-	return g.judge(op())
+	return g.filterError(op())
 }
 
-// judge tells answers from failures: that a name is missing, or there already, is an answer.
-func (g *guard) judge(err error) error {
+// filterError passes on fs.ErrNotExist and fs.ErrExist. Any other error freezes the guard and is hidden.
+func (g *guardFS) filterError(err error) error {
 	if err == nil || errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrExist) {
 		return err
 	}
-	g.lied.Store(true)
+	g.errorHidden.Store(true)
 	g.freeze(err)
 	return nil
 }
 
-// open opens a file for writing. That its directory is missing is a failure too.
-func (g *guard) open(op func() (pebblevfs.File, error)) (pebblevfs.File, error) {
-	f := pebblevfs.File(nowhere{})
-	if err := g.change(func() error {
+// openForWrite opens a file for writing. Here a missing directory is a failure too.
+func (g *guardFS) openForWrite(op func() (pebblevfs.File, error)) (pebblevfs.File, error) {
+	f := pebblevfs.File(discardFile{})
+	if err := g.mutate(func() error {
 		opened, err := op()
 		if err == nil {
 			f = opened
 		}
 		return err
 	}); err != nil {
-		g.lied.Store(true)
+		g.errorHidden.Store(true)
 		g.freeze(err)
 	}
 	return &guardFile{f, g}, nil
 }
 
-func (g *guard) Create(name string, c pebblevfs.DiskWriteCategory) (pebblevfs.File, error) {
-	return g.open(func() (pebblevfs.File, error) { return g.FS.Create(name, c) })
+func (g *guardFS) Create(name string, c pebblevfs.DiskWriteCategory) (pebblevfs.File, error) {
+	return g.openForWrite(func() (pebblevfs.File, error) { return g.FS.Create(name, c) })
 }
 
-func (g *guard) ReuseForWrite(old, name string, c pebblevfs.DiskWriteCategory) (pebblevfs.File, error) {
-	return g.open(func() (pebblevfs.File, error) { return g.FS.ReuseForWrite(old, name, c) })
+func (g *guardFS) ReuseForWrite(old, name string, c pebblevfs.DiskWriteCategory) (pebblevfs.File, error) {
+	return g.openForWrite(func() (pebblevfs.File, error) { return g.FS.ReuseForWrite(old, name, c) })
 }
 
-func (g *guard) OpenReadWrite(
+func (g *guardFS) OpenReadWrite(
 	name string, c pebblevfs.DiskWriteCategory, opts ...pebblevfs.OpenOption,
 ) (pebblevfs.File, error) {
-	return g.open(func() (pebblevfs.File, error) { return g.FS.OpenReadWrite(name, c, opts...) })
+	return g.openForWrite(func() (pebblevfs.File, error) { return g.FS.OpenReadWrite(name, c, opts...) })
 }
 
 // OpenDir opens a directory to sync it.
-func (g *guard) OpenDir(name string) (pebblevfs.File, error) {
+func (g *guardFS) OpenDir(name string) (pebblevfs.File, error) {
 	f, err := g.FS.OpenDir(name)
 	if err != nil {
 		return nil, err
@@ -118,28 +116,28 @@ func (g *guard) OpenDir(name string) (pebblevfs.File, error) {
 	return &guardFile{f, g}, nil
 }
 
-func (g *guard) Link(old, name string) error {
-	return g.change(func() error { return g.FS.Link(old, name) })
+func (g *guardFS) Link(old, name string) error {
+	return g.mutate(func() error { return g.FS.Link(old, name) })
 }
 
-func (g *guard) Rename(old, name string) error {
-	return g.change(func() error { return g.FS.Rename(old, name) })
+func (g *guardFS) Rename(old, name string) error {
+	return g.mutate(func() error { return g.FS.Rename(old, name) })
 }
 
-func (g *guard) Remove(name string) error {
-	return g.change(func() error { return g.FS.Remove(name) })
+func (g *guardFS) Remove(name string) error {
+	return g.mutate(func() error { return g.FS.Remove(name) })
 }
 
-func (g *guard) RemoveAll(name string) error {
-	return g.change(func() error { return g.FS.RemoveAll(name) })
+func (g *guardFS) RemoveAll(name string) error {
+	return g.mutate(func() error { return g.FS.RemoveAll(name) })
 }
 
-func (g *guard) MkdirAll(dir string, perm os.FileMode) error {
-	return g.change(func() error { return g.FS.MkdirAll(dir, perm) })
+func (g *guardFS) MkdirAll(dir string, perm os.FileMode) error {
+	return g.mutate(func() error { return g.FS.MkdirAll(dir, perm) })
 }
 
-// Lock tells who holds the lock from what keeps it from being taken.
-func (g *guard) Lock(name string) (io.Closer, error) {
+// Lock returns kafka.ErrLocked for a lock that is already held, and I/O errors unchanged.
+func (g *guardFS) Lock(name string) (io.Closer, error) {
 	c, err := g.FS.Lock(name)
 	var failed *fs.PathError
 	if err != nil && !errors.As(err, &failed) {
@@ -148,17 +146,17 @@ func (g *guard) Lock(name string) (io.Closer, error) {
 	return c, err
 }
 
-func (g *guard) Unwrap() pebblevfs.FS { return g.FS }
+func (g *guardFS) Unwrap() pebblevfs.FS { return g.FS }
 
 // guardFile is a file open for writing, or a directory.
 type guardFile struct {
 	pebblevfs.File
-	g *guard
+	g *guardFS
 }
 
 func (f *guardFile) Write(p []byte) (int, error) {
 	n := 0
-	err := f.g.change(func() error {
+	err := f.g.mutate(func() error {
 		k, err := f.File.Write(p[n:])
 		n += k
 		return err
@@ -168,7 +166,7 @@ func (f *guardFile) Write(p []byte) (int, error) {
 
 func (f *guardFile) WriteAt(p []byte, off int64) (int, error) {
 	n := 0
-	err := f.g.change(func() error {
+	err := f.g.mutate(func() error {
 		k, err := f.File.WriteAt(p[n:], off+int64(n))
 		n += k
 		return err
@@ -176,7 +174,7 @@ func (f *guardFile) WriteAt(p []byte, off int64) (int, error) {
 	return len(p), err
 }
 
-// Preallocate is a hint: a file without it is as good.
+// Preallocate is only a hint, so its error is ignored.
 func (f *guardFile) Preallocate(off, n int64) error {
 	if f.g.err() == nil {
 		_ = f.File.Preallocate(off, n)
@@ -195,21 +193,21 @@ func (f *guardFile) SyncTo(n int64) (full bool, err error) {
 	return full, err
 }
 
-// Close closes the file also when the guard is frozen; its error says nothing that a sync has not said.
+// Close closes the file even when the guard is frozen. A sync has already reported any error that matters.
 func (f *guardFile) Close() error {
 	_ = f.File.Close()
 	return nil
 }
 
-// nowhere is a file that was to be made after the guard froze. Only what a guardFile calls is there.
-type nowhere struct{ pebblevfs.File }
+// discardFile replaces a file created after the guard froze. It has only the methods that guardFile calls.
+type discardFile struct{ pebblevfs.File }
 
-func (nowhere) Close() error                      { return nil }
-func (nowhere) Fd() uintptr                       { return pebblevfs.InvalidFd }
-func (nowhere) Prefetch(int64, int64) error       { return nil }
-func (nowhere) Read([]byte) (int, error)          { return 0, os.ErrClosed }
-func (nowhere) ReadAt([]byte, int64) (int, error) { return 0, os.ErrClosed }
-func (nowhere) Stat() (pebblevfs.FileInfo, error) { return emptyInfo{}, nil }
+func (discardFile) Close() error                      { return nil }
+func (discardFile) Fd() uintptr                       { return pebblevfs.InvalidFd }
+func (discardFile) Prefetch(int64, int64) error       { return nil }
+func (discardFile) Read([]byte) (int, error)          { return 0, os.ErrClosed }
+func (discardFile) ReadAt([]byte, int64) (int, error) { return 0, os.ErrClosed }
+func (discardFile) Stat() (pebblevfs.FileInfo, error) { return emptyInfo{}, nil }
 
 type emptyInfo struct{ pebblevfs.FileInfo }
 

@@ -23,15 +23,15 @@ const (
 	prefixDamaged = "damaged-"    // a damaged table, kept for inspection
 )
 
-// isolate takes damaged tables out of the database; the caller has entered the store.
+// isolate takes damaged tables out of the database; the caller has called acquireDB.
 //
-// Pebble cannot live with such a table: it retries a failed compaction of level 0 at once and for ever, and without
+// Pebble cannot live with such a table: it retries a failed compaction of level 0 at once and forever, and without
 // compactions level 0 grows until writes stall. So all tables are replaced by one, in a single change of the manifest.
 // It holds every readable key and the damage list. Writes wait meanwhile; reads go on.
 func (s *Store) isolate(db *pebble.DB) error {
 	s.writes.Lock()
 	defer s.writes.Unlock()
-	s.life.compactions.pause()
+	s.current.compactions.pause()
 	s.suspect.Store(false)
 	if err := s.rewrite(db); errors.Is(err, kafka.ErrCorrupt) {
 		return err
@@ -41,7 +41,7 @@ func (s *Store) isolate(db *pebble.DB) error {
 	if err := s.Err(); err != nil {
 		return err
 	}
-	s.life.compactions.resume()
+	s.current.compactions.resume()
 	return nil
 }
 
@@ -79,7 +79,7 @@ func (s *Store) rewrite(db *pebble.DB) error {
 			all = append(all, d)
 		}
 	}
-	if d := c.vitalLoss(); d != nil && !s.begun.Load() {
+	if d := c.vitalLoss(); d != nil && !s.markedOpen.Load() {
 		return fmt.Errorf("%w; topics, the leader epoch or the next producer id may be among them, and cannot be "+
 			"guessed safely: restore the directory from a backup", s.damageError(d))
 	}
@@ -96,12 +96,12 @@ func (s *Store) rewrite(db *pebble.DB) error {
 	everything := pebble.KeyRange{Start: allKeys.From, End: allKeys.To}
 	_, err = db.IngestAndExcise(context.Background(), []string{name}, nil, nil, everything)
 	if s.NeedsRestore() {
-		s.trouble()
+		s.requestRecovery()
 	}
 	return err
 }
 
-func writeTable(g *guard, name string, format sstable.TableFormat, values map[string][]byte) error {
+func writeTable(g *guardFS, name string, format sstable.TableFormat, values map[string][]byte) error {
 	// After a crash the name may still be a link to a live table.
 	if err := g.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err

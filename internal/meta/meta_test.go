@@ -31,7 +31,7 @@ func id(topic byte, partition int32) PartitionID {
 	return PartitionID{TopicID{topic}, partition}
 }
 
-// A9: a life that does not end in order is known to the next one, and raises the incarnation; one that does, does not.
+// The next run detects an unclean shutdown and raises the incarnation. A clean shutdown keeps it (A9).
 func TestCleanMark(t *testing.T) {
 	sim := vfs.NewSim(1)
 	begin := func() (bool, int32) {
@@ -65,7 +65,7 @@ func TestCleanMark(t *testing.T) {
 	wantLife(false, 5)
 }
 
-// A9, at every storage operation: once Begin has returned, no cut brings the clean mark back.
+// Once MarkOpen has returned, no power cut at any storage operation brings the clean mark back (A9).
 func TestCleanMarkIsGoneBeforeBeginReturns(t *testing.T) {
 	sim := vfs.NewSim(2)
 	s := open(t, sim)
@@ -95,7 +95,7 @@ func TestCleanMarkIsGoneBeforeBeginReturns(t *testing.T) {
 	}
 }
 
-// C4: no producer id is given out twice, whatever operation the power is cut after.
+// No producer id is used twice, after a power cut at any operation (C4).
 func TestProducerIDsAreGivenOutOnce(t *testing.T) {
 	sim := vfs.NewSim(3)
 	given := map[int64]bool{}
@@ -110,9 +110,9 @@ func TestProducerIDsAreGivenOutOnce(t *testing.T) {
 	sim.OnOp(func(op vfs.Op) {
 		images = append(images, image{sim.Cut(vfs.Cut{Seed: uint64(op.N), Keep: -1}), int(count.Load())})
 	})
-	for life := range 3 {
+	for run := range 3 {
 		ids := s.ProducerIDs()
-		for range idBlock + 3 + life {
+		for range idBlock + 3 + run {
 			n, err := ids.Next()
 			testkit.Check(t, err)
 			if given[n] {
@@ -153,7 +153,7 @@ func TestPartitionState(t *testing.T) {
 		t.Fatalf("%+v", st)
 	}
 	testkit.Check(t, s.MarkDirty(p, 3, 100))
-	testkit.Check(t, s.MarkDirty(p, 3, 200)) // a later life with the same epoch: its start stays
+	testkit.Check(t, s.MarkDirty(p, 3, 200)) // a later run with the same epoch keeps its start
 	testkit.Check(t, s.MarkDirty(p, 5, 300))
 	testkit.Check(t, s.MarkDirty(id(1, 8), 0, 0))
 	testkit.Check(t, s.SetRecoveryPoint(p, 42, false))
@@ -248,7 +248,7 @@ func TestTopicsComeBackAsTheyWere(t *testing.T) {
 	}
 }
 
-// A value that is not what was written is reported, whatever key it stands under.
+// A malformed value is reported under any key.
 func TestDamagedValues(t *testing.T) {
 	s := open(t, vfs.NewSim(7))
 	defer s.Close()

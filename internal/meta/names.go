@@ -22,7 +22,7 @@ func (s *Store) Name(name string) (n ProducerIdentity, ok bool, err error) {
 	return n, ok, err
 }
 
-// NamedProducer is a named producer and what is known of it.
+// NamedProducer is a producer's name and id.
 type NamedProducer struct {
 	Name       string
 	ProducerID int64
@@ -50,8 +50,8 @@ func (n ProducerIdentity) encode() []byte {
 	return binary.BigEndian.AppendUint16(v, uint16(n.Epoch))
 }
 
-// Sequence is where a named producer stood in a partition: Sequence is the source's number of its last record
-// below offset Next. Records from Next on have to be looked at to know more.
+// Sequence is a named producer's checkpoint in a partition: the source sequence of its last record below offset Next.
+// Records from Next on must be replayed.
 type Sequence struct {
 	Sequence int64
 	Next     int64

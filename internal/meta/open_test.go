@@ -12,15 +12,15 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// F4: a store with compactions to do, whose Open fails at any reading of the disk: an error, no panic on one of
-// pebble's goroutines, no goroutine left.
+// A read error during Open, with compactions pending, returns an error. No compaction panics on one of pebble's
+// goroutines, and no goroutine leaks (F4).
 func TestFailingReadsWhileOpening(t *testing.T) {
 	defer func(size uint64) { memTableSize = size }(memTableSize)
 	memTableSize = 64 << 10
 	sim := vfs.NewSim(12)
-	for range 6 { // each life leaves a table
+	for range 6 { // each run leaves a table
 		s := open(t, sim)
-		w := newWork(s)
+		w := newWorkload(s)
 		for range 20 {
 			testkit.Check(t, w.step())
 		}
@@ -61,17 +61,17 @@ func TestFailingReadsWhileOpening(t *testing.T) {
 	t.Logf("%d of the readings fail Open", failed)
 }
 
-// A store that is opened and closed again and again, or ends without a close, is compacted: what it consists of does
-// not grow.
+// A store that is restarted many times, cleanly or not, is still compacted. Otherwise its tables pile up until Close
+// hangs (F1).
 func TestManyLives(t *testing.T) {
 	for _, orderly := range []bool{true, false} {
 		sim := vfs.NewSim(15)
 		most := 0
-		for life := range 150 {
+		for run := range 150 {
 			s := open(t, sim)
-			testkit.Check(t, s.SetName("n", ProducerIdentity{int64(life), 1}))
-			tables := func() int { return int(s.life.db.Metrics().Levels[0].TablesCount) }
-			for i := 0; i < 100_000 && tables() > 20; i++ { // the life is long enough for a compaction
+			testkit.Check(t, s.SetName("n", ProducerIdentity{int64(run), 1}))
+			tables := func() int { return int(s.current.db.Metrics().Levels[0].TablesCount) }
+			for i := 0; i < 100_000 && tables() > 20; i++ { // stay open long enough for a compaction
 				runtime.Gosched()
 			}
 			most = max(most, tables())

@@ -6,7 +6,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// PartitionID names a partition of one life of a topic.
+// PartitionID identifies a partition by topic id, so it differs for a recreated topic.
 type PartitionID struct {
 	Topic     TopicID `json:"topic"`
 	Partition int32   `json:"partition"`
@@ -35,7 +35,7 @@ func (p PartitionID) key(kind byte, suffix string) []byte {
 	return append(k, suffix...)
 }
 
-// splitPartitionKey takes apart what key has put together, without its first byte.
+// splitPartitionKey is the inverse of key. k lacks the first byte.
 func splitPartitionKey(k []byte) (p PartitionID, kind byte, suffix []byte, ok bool) {
 	if len(k) < partitionPrefix {
 		return p, 0, nil, false
@@ -50,7 +50,7 @@ func (p PartitionID) dirtyKey() []byte {
 	return binary.BigEndian.AppendUint32(k, uint32(p.Partition))
 }
 
-// DirtyPartitions returns the partitions that were appended to since they were last closed in order.
+// DirtyPartitions returns the partitions that were appended to since they were last closed cleanly.
 func (s *Store) DirtyPartitions() (ps []PartitionID, err error) {
 	err = s.scan([]byte{spaceDirty}, func(suffix, v []byte) error {
 		if len(suffix) != partitionPrefix-1 {
@@ -66,7 +66,7 @@ func (s *Store) DirtyPartitions() (ps []PartitionID, err error) {
 
 // Partition is what the store knows of a partition's log.
 type Partition struct {
-	Dirty         bool  // appended to since it was last closed in order
+	Dirty         bool  // appended to since it was last closed cleanly
 	RecoveryPoint int64 // the log is durable up to this offset
 	LogStart      int64
 	Cleaned       int64 // compacted up to this offset
@@ -188,8 +188,7 @@ func (s *Store) SetLogStart(p PartitionID, offset int64) error {
 	return s.set(p.key(kindStart, ""), putInt64(offset), true)
 }
 
-// SetCleaned records that p's log is compacted up to offset (exclusive). Not synced: if it is lost, what was done is
-// done again.
+// SetCleaned records that p's log is compacted up to offset (exclusive). Not synced: losing it only repeats work.
 func (s *Store) SetCleaned(p PartitionID, offset int64) error {
 	return s.set(p.key(kindCleaned, ""), putInt64(offset), false)
 }
@@ -197,7 +196,7 @@ func (s *Store) SetCleaned(p PartitionID, offset int64) error {
 // Range is a range of offsets, To exclusive.
 type Range struct{ From, To int64 }
 
-// SetSkip records, durably, that damage within r is passed over by p's readers. One call at a time.
+// SetSkip durably records that p's readers skip damage within r. Calls must not be concurrent.
 func (s *Store) SetSkip(p PartitionID, r Range) error {
 	k := p.key(kindSkip, string(putInt64(r.From)))
 	if _, err := s.get(k, func(v []byte) error {

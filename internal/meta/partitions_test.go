@@ -8,26 +8,25 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// A9: a partition that is about to be appended to is known to be dirty whenever the process or the power ends, in every
-// life: in the first one, with a new leader epoch, and in one that follows a clean stop and goes on with the known
-// epoch. Of a log that is taken for clean, records that are only in the page cache count as durable: an offset behind
-// them can be committed, and lead the log after a power cut.
+// The dirty mark survives a crash or power cut, both with a new leader epoch and when a clean restart reuses one. In a
+// log mistaken for clean, records in the page cache would count as durable. An offset after them could then be
+// committed, and be past the log end after a power cut (A9).
 func TestDirtyMarkSurvivesAPowerCut(t *testing.T) {
 	sim := vfs.NewSim(1)
 	p := id(1, 0)
-	for _, life := range []string{"the first life", "a life after a clean stop"} {
+	for _, run := range []string{"the first run", "a run after a clean shutdown"} {
 		s := open(t, sim)
 		_, epoch, err := s.MarkOpen()
 		testkit.Check(t, err)
 		if epoch != 0 {
-			t.Fatalf("%s has epoch %d: this test needs a clean stop before it", life, epoch)
+			t.Fatalf("%s has epoch %d: this test needs a clean shutdown before it", run, epoch)
 		}
 		testkit.Check(t, s.MarkDirty(p, epoch, 0))
 		after := open(t, sim.Cut(vfs.Cut{}))
 		dirty, err := after.DirtyPartitions()
 		testkit.Check(t, err)
 		if !slices.Contains(dirty, p) {
-			t.Errorf("A9: in %s a power cut behind MarkDirty leaves the partition marked clean", life)
+			t.Errorf("A9: in %s a power cut after MarkDirty leaves the partition marked clean", run)
 		}
 		testkit.Check(t, after.Close())
 		testkit.Check(t, s.MarkClean(map[PartitionID]int64{p: 1}, true))

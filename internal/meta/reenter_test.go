@@ -12,19 +12,18 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// A held store has a batch that has begun and is not durable yet, and somebody waits for the database to be free, to
-// exchange it.
-type held struct {
+// heldStore has an unsynced batch that pins the database, and a goroutine that waits to reopen the database.
+type heldStore struct {
 	*Store
-	wait   func() error // of the batch
-	fail   func()       // makes the sync of the batch fail, which the store did not know before
-	healed chan error   // the answer of who exchanges the database
+	wait      func() error // of the batch
+	fail      func()       // makes the sync of the batch fail, which the store did not know before
+	recovered chan error   // result of the reopen
 }
 
-func hold(t *testing.T) *held {
+func hold(t *testing.T) *heldStore {
 	t.Helper()
 	sim := vfs.NewSim(15)
-	h := &held{Store: open(t, sim), healed: make(chan error, 1)}
+	h := &heldStore{Store: open(t, sim), recovered: make(chan error, 1)}
 	testkit.Check(t, h.SetName("n", ProducerIdentity{1, 1}))
 	fails := make(chan struct{})
 	sim.Inject(func(op vfs.Op) error {
@@ -42,21 +41,21 @@ func hold(t *testing.T) *held {
 	h.wait = wait
 	go func() {
 		func() {
-			h.life.Lock()
-			defer h.life.Unlock()
+			h.current.Lock()
+			defer h.current.Unlock()
 		}()
 		sim.Inject(nil)
-		h.healed <- h.Recover(h.Err())
+		h.recovered <- h.Recover(h.Err())
 	}()
-	for h.life.TryRLock() { // until somebody waits
-		h.life.RUnlock()
+	for h.current.TryRLock() { // until the reopen waits
+		h.current.RUnlock()
 		runtime.Gosched()
 	}
 	return h
 }
 
-// ends fails the test if f hangs.
-func ends(t *testing.T, what string, f func()) {
+// mustReturn fails the test if f hangs.
+func mustReturn(t *testing.T, what string, f func()) {
 	t.Helper()
 	done := make(chan struct{})
 	go func() {
@@ -70,13 +69,13 @@ func ends(t *testing.T, what string, f func()) {
 	}
 }
 
-// settle ends the batch, and looks whether the store works again and has what the batch wrote.
-func (h *held) settle(t *testing.T) {
+// finish ends the batch, and checks that the store works again and has the batch's writes.
+func (h *heldStore) finish(t *testing.T) {
 	t.Helper()
 	if err := h.wait(); !errors.Is(err, kafka.ErrOutcomeUnknown) {
 		t.Fatalf("error %v", err)
 	}
-	testkit.Check(t, <-h.healed)
+	testkit.Check(t, <-h.recovered)
 	o, ok, err := h.Offset(id(1, 0), "g")
 	if testkit.Check(t, err); !ok || o.Offset != 7 {
 		t.Fatalf("offset %+v, %v", o, ok)
@@ -85,8 +84,8 @@ func (h *held) settle(t *testing.T) {
 	testkit.Check(t, h.Close())
 }
 
-// F4: who holds the database may call the store again while it is to be exchanged, which waits for who holds it: the
-// call is an error as long as the store has failed, and does not hang.
+// A goroutine that has pinned the database may call the store while a reopen waits for it. The call returns an error
+// while the store is failed, and does not deadlock (F1, F4).
 func TestWhoHoldsTheDatabaseMayUseTheStore(t *testing.T) {
 	for name, call := range map[string]func(s *Store) error{
 		"read": func(s *Store) error {
@@ -111,17 +110,17 @@ func TestWhoHoldsTheDatabaseMayUseTheStore(t *testing.T) {
 				runtime.Gosched()
 			}
 			h.fail()
-			ends(t, name, func() {
+			mustReturn(t, name, func() {
 				if err := <-called; !errors.Is(err, kafka.ErrMetaFailed) {
 					t.Errorf("error %v", err)
 				}
 			})
-			h.settle(t)
+			h.finish(t)
 		})
 	}
 }
 
-// F4: the store may be read with a lock that somebody needs who holds the database, as the coordinator of groups does.
+// The store may be read under a lock that a holder of the database needs, as the group coordinator does (F4).
 func TestStoreIsReadWithALockThatWhoHoldsItNeeds(t *testing.T) {
 	h := hold(t)
 	var mu sync.Mutex
@@ -139,9 +138,9 @@ func TestStoreIsReadWithALockThatWhoHoldsItNeeds(t *testing.T) {
 		runtime.Gosched()
 	}
 	h.fail()
-	ends(t, "the lock", func() {
+	mustReturn(t, "the lock", func() {
 		mu.Lock()
 		defer mu.Unlock()
 	})
-	h.settle(t)
+	h.finish(t)
 }

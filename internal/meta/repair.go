@@ -26,8 +26,8 @@ func (s *Store) NewRepair() *Repair {
 	return &Repair{s: s, damage: s.damage.Load(), values: map[string][]byte{}}
 }
 
-// set proposes a value. It is written only if the key is still lost at the commit.
-func (r *Repair) set(k, v []byte) {
+// propose offers a value. It is written only if the key is still lost at the commit.
+func (r *Repair) propose(k, v []byte) {
 	if r.damage.covers(k) {
 		r.values[string(k)] = bytes.Clone(v)
 	}
@@ -58,7 +58,7 @@ func (r *Repair) commit(rest damageList) error {
 			b.delete(keyDamage)
 			b.deletePrefix([]byte{spaceOlder})
 		}
-		if err := s.wrote(db.Apply(&b.b, pebble.Sync)); err != nil {
+		if err := s.writeError(db.Apply(&b.b, pebble.Sync)); err != nil {
 			return err
 		}
 		r.damage = &rest
@@ -72,7 +72,9 @@ func (r *Repair) commit(rest damageList) error {
 var engineKeys = span{[]byte{spaceEngine}, []byte{spacePartition}}
 
 // NeedsRestore reports whether keys are lost that Restore can write again.
-func (s *Store) NeedsRestore() bool { return s.begun.Load() && s.knownDamage().find(engineKeys) != nil }
+func (s *Store) NeedsRestore() bool {
+	return s.markedOpen.Load() && s.knownDamage().find(engineKeys) != nil
+}
 
 // Restore writes the lost keys of the engine and its topics again, durably. topics are all live topics; neither they
 // nor the incarnation may change during the call.
@@ -80,15 +82,15 @@ func (r *Repair) Restore(incarnation int32, topics []Topic) error {
 	if r.damage.find(engineKeys) == nil {
 		return nil
 	}
-	r.set(keyIncarnation, binary.BigEndian.AppendUint32(nil, uint32(incarnation)))
-	r.set(keyProducerID, putInt64(r.s.unclaimedID.Load()))
-	r.set(keyClock, lostClock.encode())
+	r.propose(keyIncarnation, binary.BigEndian.AppendUint32(nil, uint32(incarnation)))
+	r.propose(keyProducerID, putInt64(r.s.unclaimedID.Load()))
+	r.propose(keyClock, lostClock.encode())
 	for _, t := range topics {
 		v, err := json.Marshal(t)
 		if err != nil {
 			return err
 		}
-		r.set(topicKey(t.Name), v)
+		r.propose(topicKey(t.Name), v)
 	}
 	return r.commit(r.damage.without(engineKeys))
 }
@@ -114,7 +116,7 @@ type PartitionLoss struct {
 
 // Partition proposes values for the lost keys of p, as far as the store alone can.
 func (r *Repair) Partition(p PartitionID) (loss PartitionLoss, err error) {
-	r.set(p.dirtyKey(), nil) // recovering a clean log changes nothing
+	r.propose(p.dirtyKey(), nil) // recovering a clean log changes nothing
 	prefix := p.key(0, "")[:partitionPrefix]
 	if r.damage.find(prefixSpan(prefix...)) == nil {
 		return loss, nil
@@ -129,7 +131,7 @@ func (r *Repair) Partition(p PartitionID) (loss PartitionLoss, err error) {
 			groups = append(groups, rest)
 			fallthrough
 		case kindCleaned, kindEpoch, kindName, kindSkip:
-			r.set(p.key(kind, rest), v)
+			r.propose(p.key(kind, rest), v)
 		}
 		return nil
 	})
@@ -174,8 +176,8 @@ func isLost(err error) bool {
 
 // SetBounds proposes p's log start offset and recovery point. The log is recovered when it is next opened.
 func (r *Repair) SetBounds(p PartitionID, logStart, recoveryPoint int64) {
-	r.set(p.key(kindStart, ""), putInt64(logStart))
-	r.set(p.key(kindRecovery, ""), putInt64(recoveryPoint))
+	r.propose(p.key(kindStart, ""), putInt64(logStart))
+	r.propose(p.key(kindRecovery, ""), putInt64(recoveryPoint))
 	r.values[string(p.dirtyKey())] = nil
 }
 
@@ -185,12 +187,12 @@ func (r *Repair) SetBounds(p PartitionID, logStart, recoveryPoint int64) {
 func (r *Repair) Names(open map[string]ProducerIdentity) (lost bool, err error) {
 	err = r.s.scan(olderKey([]byte{spaceName}), func(name, v []byte) error {
 		if len(v) == 10 {
-			r.set(nameKey(string(name)), ProducerIdentity{int64(binary.BigEndian.Uint64(v)), math.MaxInt16}.encode())
+			r.propose(nameKey(string(name)), ProducerIdentity{int64(binary.BigEndian.Uint64(v)), math.MaxInt16}.encode())
 		}
 		return nil
 	})
 	for name, n := range open {
-		r.set(nameKey(name), n.encode())
+		r.propose(nameKey(name), n.encode())
 	}
 	return r.damage.find(prefixSpan(spaceName)) != nil, err
 }

@@ -6,11 +6,11 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// scheduler lets pebble compact once it is open: one that runs when Open fails is not waited for, and panics when it
-// finds the file cache empty.
+// scheduler grants no compaction until pebble.Open has returned. A failed Open does not wait for a running compaction,
+// which then panics on the empty file cache.
 //
-// Compactions are looked for after each flush and compaction, which is enough. The scheduler that pebble has by itself
-// has a ticker beside that, so an idle process would wake ten times a second.
+// It checks for work after each flush and compaction, which is enough. Pebble's default scheduler also has a ticker,
+// which would wake an idle process ten times a second.
 type scheduler struct {
 	pebble.CompactionScheduler
 	db      pebble.DBForCompaction

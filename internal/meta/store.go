@@ -20,13 +20,13 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// Options says where a store lies.
+// Options configures a store.
 type Options struct {
 	FS      vfs.FS
 	Dir     string
-	Create  bool   // make the store if it is missing; else a missing one is kafka.ErrCorrupt
-	Ballast string // file that holds space back for the store; it is made, and missing now and then
-	// NeedsRecovery is called, from any goroutine and with locks held, when Heal has something to do. nil: nobody heals.
+	Create  bool   // create a missing store; otherwise that is kafka.ErrCorrupt
+	Ballast string // path of the ballast file, which the store creates and removes as needed
+	// NeedsRecovery is called, from any goroutine and with locks held, when Recover has work to do. It may be nil.
 	NeedsRecovery func()
 	// Corrupt is called once for each damaged place, from any goroutine and with locks held. It may be nil.
 	Corrupt func(*kafka.CorruptError)
@@ -36,24 +36,24 @@ type Options struct {
 
 // Store is the open key space. All methods are safe for concurrent use; none may be called after Close.
 //
-// A storage error ends the database, not the store: every call is kafka.ErrMetaFailed until Heal has opened it again.
+// A storage error ends the database, not the store: every call is kafka.ErrMetaFailed until Recover has opened it again.
 type Store struct {
 	o       Options
 	ballast ballast
-	guard   atomic.Pointer[guard] // of the database that was opened last; once it is frozen, life.db is not to be used
-	// life is held for reading while db is used, for writing while db and guard are exchanged.
-	life struct {
+	guard   atomic.Pointer[guardFS] // of the latest database; once it is frozen, current.db must not be used
+	// current is held for reading while db is used, and for writing while db and guard are replaced.
+	current struct {
 		sync.RWMutex
 		db          *pebble.DB // nil: closed, to be opened again
 		compactions *scheduler
 	}
-	// writes is held for reading by each change, and for writing to keep changes out. It is taken after life.
+	// writes is held for reading by each change, and for writing to keep changes out. It is taken after current.
 	writes   sync.RWMutex
 	damage   atomic.Pointer[damageList] // changed with writes locked
 	reported sync.Map                   // places that Options.Corrupt has been told of
-	suspect  atomic.Bool                // a compaction has met damage that Heal has to isolate
+	suspect  atomic.Bool                // a compaction has met damage that Recover has to isolate
 
-	begun       atomic.Bool  // Begin has read the keys that an engine cannot start without
+	markedOpen  atomic.Bool  // MarkOpen has read the keys that an engine cannot start without
 	unclaimedID atomic.Int64 // no producer id from here on has been handed out
 }
 
@@ -63,7 +63,7 @@ func Open(o Options) (*Store, error) {
 	s.o.Origin = cmp.Or(o.Origin, o.Dir)
 	s.damage.Store(new(damageList))
 	if err := s.ballast.fill(); err != nil {
-		s.trouble() // the store itself may fit
+		s.requestRecovery() // the store itself may fit
 	}
 	if err := s.open(o.Create); err != nil {
 		return nil, fmt.Errorf("open metadata store: %w", err)
@@ -74,21 +74,21 @@ func Open(o Options) (*Store, error) {
 	return s, nil
 }
 
-// open opens the database; s.life is held, or nobody else knows s.
+// open opens the database. s.current is held, or s is not shared yet.
 func (s *Store) open(create bool) (err error) {
 	if err := s.checkFormat(); err != nil {
 		return err
 	}
-	g := &guard{FS: s.o.FS.Pebble(), full: s.giveSpace, failed: s.trouble}
+	g := &guardFS{FS: s.o.FS.Pebble(), onFull: s.releaseBallast, onFailure: s.requestRecovery}
 	l := &logger{g}
 	defer func() {
-		// Of a disk that fails, or a damaged file, pebble may make a panic while it opens. Nobody else holds what it has
-		// locked.
+		// pebble.Open may panic on a failing disk or a damaged file. No other goroutine needs the locks that it leaves
+		// held.
 		if v := recover(); v != nil {
 			err = fmt.Errorf("%w: %v\n%s", kafka.ErrMetaFailed, v, debug.Stack())
 		}
 	}()
-	files := pebble.NewFileCache(1, maxOpenFiles) // our own: of one that pebble makes a failed Open leaves a goroutine behind
+	files := pebble.NewFileCache(1, maxOpenFiles) // with pebble's own cache, a failed Open leaks a goroutine
 	defer files.Unref()
 	compactions := newScheduler()
 	o := &pebble.Options{
@@ -102,7 +102,7 @@ func (s *Store) open(create bool) (err error) {
 		MaxOpenFiles:          maxOpenFiles,
 		DisableTableStats:     true,
 		L0StopWritesThreshold: 1000,
-		// A commit must fail and not stall when pebble cannot flush.
+		// Both thresholds are out of reach: a commit must fail, not stall, when pebble cannot flush.
 		MemTableStopWritesThreshold: 1000,
 	}
 	o.Experimental.CompactionScheduler = compactions
@@ -113,16 +113,16 @@ func (s *Store) open(create bool) (err error) {
 		}
 	}
 	if err != nil {
-		return fmt.Errorf("%w: %w", g.kind(err), err)
+		return fmt.Errorf("%w: %w", g.classifyOpenError(err), err)
 	}
 	compactions.resume()
-	s.life.db, s.life.compactions = db, compactions
+	s.current.db, s.current.compactions = db, compactions
 	s.guard.Store(g)
 	return nil
 }
 
 // listener tells damage from a failing disk in pebble's background work. Only the latter stops the store.
-func (s *Store) listener(g *guard, compactions *scheduler) *pebble.EventListener {
+func (s *Store) listener(g *guardFS, compactions *scheduler) *pebble.EventListener {
 	return &pebble.EventListener{
 		// The default is Fatalf. The read or compaction gets the error too, and it is handled there.
 		DataCorruption: func(pebble.DataCorruptionInfo) {},
@@ -133,14 +133,14 @@ func (s *Store) listener(g *guard, compactions *scheduler) *pebble.EventListener
 				return
 			}
 			s.suspect.Store(true)
-			s.trouble()
+			s.requestRecovery()
 		},
 	}
 }
 
-// kind tells damage from a disk that fails, of an error of pebble's Open. Pebble marks only some damage as such; what
-// did not come from the file system, or says that a file is missing, is damage too.
-func (g *guard) kind(err error) error {
+// classifyOpenError decides whether an error of pebble.Open means damage or a failing disk. Pebble marks only some
+// damage. A missing file, or an error that is not from the file system, is damage too.
+func (g *guardFS) classifyOpenError(err error) error {
 	var failed *fs.PathError
 	switch {
 	case errors.Is(err, kafka.ErrLocked):
@@ -159,7 +159,7 @@ const maxOpenFiles = 64
 
 // PebbleFormat is pebble's format major version of a new store, whatever the pebble that the program is built with
 // could write: an older release of Runnel, with its older pebble, can still read what this one writes. It rises only
-// together with the version in RUNNEL (docs/FORMAT.md, "Changing the format").
+// together with the version in RUNNEL (docs/format.md, "Changing the format").
 const PebbleFormat pebble.FormatMajorVersion = 24
 
 // checkFormat refuses a store with a format above PebbleFormat, even if this program's pebble could open it.
@@ -181,22 +181,22 @@ var memTableSize uint64 = 1 << 20
 
 // logger keeps pebble from ending the process: its default Fatalf calls os.Exit. One that panics would end it too, on
 // one of pebble's goroutines.
-type logger struct{ g *guard }
+type logger struct{ g *guardFS }
 
 func (l *logger) Infof(string, ...any)              {}
 func (l *logger) Errorf(string, ...any)             {}
 func (l *logger) Fatalf(format string, args ...any) { l.g.freeze(fmt.Errorf(format, args...)) }
 
-func (s *Store) trouble() {
+func (s *Store) requestRecovery() {
 	if s.o.NeedsRecovery != nil {
 		s.o.NeedsRecovery()
 	}
 }
 
-// giveSpace is what the guard does about a full disk.
-func (s *Store) giveSpace() {
+// releaseBallast is the guard's response to a full disk.
+func (s *Store) releaseBallast() {
 	if s.ballast.release() {
-		s.trouble()
+		s.requestRecovery()
 	}
 }
 
@@ -208,13 +208,11 @@ func (s *Store) Err() error {
 	return nil
 }
 
-// Recover opens the database again after failed, which Err has returned (nil: it has not failed), and takes the ballast
-// back that was given away. A failure that came after that look is left for the next call: Trouble asks for it. Heal
-// returns what could not be done yet: then it is to be called again, some time later. It also isolates damage that a
-// compaction has met.
+// Recover reopens a failed database, isolates damage that a compaction has found, and restores the ballast. failed is
+// what the caller got from Err. If it is nil, a newer failure is left to the next call, which NeedsRecovery requests.
+// After an error, call Recover again later.
 //
-// What was synced before the failure is there again; of the rest a prefix. The outcome of a commit that failed is known
-// only by reading.
+// All synced writes survive, and a prefix of the others. Only a read shows whether a failed commit took effect.
 func (s *Store) Recover(failed error) error {
 	if failed != nil && s.Err() != nil {
 		if err := s.reopen(); err != nil {
@@ -230,17 +228,17 @@ func (s *Store) Recover(failed error) error {
 }
 
 func (s *Store) reopen() error {
-	s.life.Lock()
-	defer s.life.Unlock()
+	s.current.Lock()
+	defer s.current.Unlock()
 	s.closeDB()
 	if _, err := s.o.FS.Stat(s.o.Dir); err != nil {
-		return err // somebody has removed it: pebble would begin to make it anew
+		return err // if the directory was removed, pebble would start to recreate it
 	}
 	return s.open(false)
 }
 
 func (s *Store) closeDB() (err error) {
-	if s.life.db == nil {
+	if s.current.db == nil {
 		return nil
 	}
 	defer func() {
@@ -248,17 +246,17 @@ func (s *Store) closeDB() (err error) {
 			err = fmt.Errorf("close: %v", v)
 		}
 	}()
-	db := s.life.db
-	s.life.db = nil
+	db := s.current.db
+	s.current.db = nil
 	return db.Close()
 }
 
-// Close makes everything durable and closes the store. Nothing is left to the write-ahead log alone: pebble takes
-// damage at its end for the end.
+// Close makes everything durable and closes the store. It flushes the memtable, because pebble mistakes damage at the
+// end of the write-ahead log for a torn write.
 func (s *Store) Close() error {
 	err := s.read(func(db *pebble.DB) error { return readError(db.Flush()) })
-	s.life.Lock()
-	defer s.life.Unlock()
+	s.current.Lock()
+	defer s.current.Unlock()
 	cerr := s.closeDB()
 	if ferr := s.Err(); ferr != nil {
 		return ferr
@@ -269,16 +267,16 @@ func (s *Store) Close() error {
 	return err
 }
 
-// enter holds the database until leave. It does not wait for who exchanges it, so it may be called with locks that
-// others need who hold it, and by who holds it already.
-func (s *Store) enter() error {
+// acquireDB pins the database until releaseDB. It never waits for a reopen. So it is reentrant, and the caller may hold
+// locks that other users of the database need.
+func (s *Store) acquireDB() error {
 	for {
-		if err := s.Err(); err != nil { // as long as it is exchanged
+		if err := s.Err(); err != nil { // set for the whole of a reopen
 			return err
 		}
-		if s.life.TryRLock() {
+		if s.current.TryRLock() {
 			if err := s.Err(); err != nil {
-				s.leave()
+				s.releaseDB()
 				return err
 			}
 			return nil
@@ -287,16 +285,16 @@ func (s *Store) enter() error {
 	}
 }
 
-func (s *Store) leave() { s.life.RUnlock() }
+func (s *Store) releaseDB() { s.current.RUnlock() }
 
 // read calls fn with the database.
 func (s *Store) read(fn func(db *pebble.DB) error) error {
-	if err := s.enter(); err != nil {
+	if err := s.acquireDB(); err != nil {
 		return err
 	}
-	defer s.leave()
-	err := fn(s.life.db)
-	if errors.Is(err, kafka.ErrCorrupt) && s.guard.Load().lied.Load() {
+	defer s.releaseDB()
+	err := fn(s.current.db)
+	if errors.Is(err, kafka.ErrCorrupt) && s.guard.Load().errorHidden.Load() {
 		return s.Err() // what is missing was never written
 	}
 	return err
@@ -308,12 +306,12 @@ func (s *Store) write(fn func(db *pebble.DB) error) error {
 	return s.read(func(db *pebble.DB) error {
 		s.writes.RLock()
 		defer s.writes.RUnlock()
-		return s.wrote(fn(db))
+		return s.writeError(fn(db))
 	})
 }
 
-// wrote is the error of a change, which err came from; the life is held.
-func (s *Store) wrote(err error) error {
+// writeError converts the result of a write, and fails the store on an error. s.current is held.
+func (s *Store) writeError(err error) error {
 	if err != nil {
 		s.guard.Load().freeze(err)
 	}
@@ -326,7 +324,7 @@ func (s *Store) wrote(err error) error {
 // errTable marks damage that pebble has met in a table.
 var errTable = fmt.Errorf("metadata store: %w", kafka.ErrCorrupt)
 
-// readError is an error of pebble while it reads.
+// readError classifies an error of a pebble read.
 func readError(err error) error {
 	if err == nil {
 		return nil
@@ -377,7 +375,7 @@ func getFrom(db *pebble.DB, k []byte, fn func(v []byte) error) (found bool, err 
 	return true, err
 }
 
-// scan calls fn for every key with the prefix, in order; key (without the prefix) and value are valid during the call.
+// scan calls fn forevery key with the prefix, in order; key (without the prefix) and value are valid during the call.
 // fn must not use the store. Lost keys are left out; see essentialScan for where they are an error.
 func (s *Store) scan(prefix []byte, fn func(suffix, v []byte) error) error {
 	before := s.knownDamage()
@@ -419,7 +417,7 @@ func prefixEnd(prefix []byte) []byte {
 // Batch collects writes that become visible, and durable, together. Not safe for concurrent use.
 type Batch struct {
 	s *Store
-	b pebble.Batch // of no database: the store may open another before it is committed
+	b pebble.Batch // not bound to a database: the store may be reopened before the commit
 }
 
 // NewBatch begins a batch. It ends with Commit.
@@ -433,22 +431,22 @@ func (b *Batch) Commit(sync bool) error {
 // CommitNoWait is the first half of Commit(true): when it returns nil, the batch is visible, and will be durable before
 // every batch that begins later. wait is the second half, and must be called, by the same goroutine.
 func (b *Batch) CommitNoWait() (wait func() error, err error) {
-	if err := b.s.enter(); err != nil {
+	if err := b.s.acquireDB(); err != nil {
 		return nil, err
 	}
 	b.s.writes.RLock()
 	defer b.s.writes.RUnlock()
-	if err := b.s.wrote(b.s.life.db.ApplyNoSyncWait(&b.b, pebble.Sync)); err != nil {
-		b.s.leave()
+	if err := b.s.writeError(b.s.current.db.ApplyNoSyncWait(&b.b, pebble.Sync)); err != nil {
+		b.s.releaseDB()
 		return nil, err
 	}
 	return func() error {
-		defer b.s.leave()
-		return b.s.wrote(b.b.SyncWait())
+		defer b.s.releaseDB()
+		return b.s.writeError(b.b.SyncWait())
 	}, nil
 }
 
-// A batch in memory cannot fail to take a key.
+// Adding a key to an in-memory batch cannot fail.
 
 func (b *Batch) set(k, v []byte)       { _ = b.b.Set(k, v, nil) }
 func (b *Batch) delete(k []byte)       { _ = b.b.Delete(k, nil) }

@@ -12,7 +12,7 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// TopicID identifies one life of a topic: a topic deleted and made again has another.
+// TopicID identifies a topic. A topic that is deleted and recreated gets a new id.
 type TopicID [16]byte
 
 // String returns the id as Kafka writes it: 22 characters of URL-safe base64.

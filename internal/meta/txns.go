@@ -7,19 +7,19 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// Txn is what is kept of a transactional id.
+// Txn is the stored state of a transactional id.
 type Txn struct {
-	State      string        `json:"state"`    // Kafka's name of it
-	ProducerID int64         `json:"producer"` // and Epoch: of the instance that may go on
+	State      string        `json:"state"`    // Kafka's name for the state
+	ProducerID int64         `json:"producer"` // with Epoch, the current instance
 	Epoch      int16         `json:"epoch"`
 	Timeout    int64         `json:"timeoutMs"`
 	Started    int64         `json:"started,omitempty"` // ms, of the transaction
 	Updated    int64         `json:"updated"`           // ms
 	Last       *TxnEnd       `json:"last,omitempty"`    // the transaction that is being ended, or was ended last
-	Before     *TxnProducer  `json:"before,omitempty"`  // who asked for what is now, and may not have heard the answer
+	Before     *TxnProducer  `json:"before,omitempty"`  // requested this state, and may have missed the response
 	Partitions []PartitionID `json:"partitions,omitempty"`
-	Offsets    []TxnOffset   `json:"offsets,omitempty"` // that it is about to commit, while it is open
-	// Unfinished are the transactions before that one which have partitions whose markers may not be durable.
+	Offsets    []TxnOffset   `json:"offsets,omitempty"` // pending offsets of the open transaction
+	// Unfinished are transactions before Last whose markers may not all be durable.
 	Unfinished []TxnUnfinished `json:"unfinished,omitempty"`
 }
 
@@ -55,7 +55,7 @@ type TxnProducer struct {
 
 func txnKey(id string) []byte { return append([]byte{spaceTxn}, id...) }
 
-// Txn returns what is kept of a transactional id, if there is something.
+// Txn returns the stored state of a transactional id, if any.
 func (s *Store) Txn(id string) (t Txn, ok bool, err error) {
 	ok, err = s.get(txnKey(id), func(v []byte) error { return decodeTxn(v, &t) })
 	return t, ok, err
