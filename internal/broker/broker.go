@@ -36,13 +36,12 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/group"
-	"github.com/runnelmq/runnel/log"
-	"github.com/runnelmq/runnel/txn"
-
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/internal/wheel"
+	"github.com/runnelmq/runnel/log"
+	"github.com/runnelmq/runnel/txn"
 )
 
 // Options configures a broker. The caller sets all fields, except those with a documented zero value.
@@ -318,3 +317,11 @@ func (b *Broker) recoverPartitions() error {
 }
 
 func unknownTopic(name string) error { return fmt.Errorf("%w: %q", kafka.ErrUnknownTopic, name) }
+
+// beginWriteCall is beginCall for calls that change something.
+func (b *Broker) beginWriteCall() error {
+	if b.o.ReadOnly {
+		return kafka.ErrReadOnly
+	}
+	return b.beginCall()
+}

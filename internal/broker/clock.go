@@ -3,6 +3,8 @@ package broker
 import (
 	"sync/atomic"
 	"time"
+
+	"github.com/runnelmq/runnel/internal/meta"
 )
 
 // clock returns wall time in milliseconds, for timestamps. It reads the monotonic clock, which costs half as much, and
@@ -29,4 +31,59 @@ func (c *clock) millis() int64 {
 	now := time.Now()
 	c.last.Store(&clockReading{now, now.UnixNano()})
 	return now.UnixMilli()
+}
+
+const (
+	// jumpThreshold is how far the wall clock may run ahead of elapsed time before retention distrusts it.
+	jumpThreshold = time.Hour
+	// maxDowntime is the longest trusted gap between two runs. A longer one cannot be told from a clock jump.
+	maxDowntime = 7 * 24 * time.Hour
+	// trustAfter is how much uptime, summed over restarts, a clock must run steadily to be trusted again.
+	trustAfter = 24 * time.Hour
+)
+
+// jumpDetector compares the wall clock with elapsed time, so that a forward jump does not expire a year's records at
+// once. Its state as of the last check is stored for the next run of the engine.
+type jumpDetector struct {
+	meta.Clock           // Wall is 0 before the first check
+	at         time.Time // time of the last check
+}
+
+// resume continues from the state of the previous run, if any. now is the wall clock in ms.
+func (w *jumpDetector) resume(last meta.Clock, now int64) {
+	*w = jumpDetector{Clock: last, at: time.Now()}
+	if last.Wall == 0 {
+		return
+	}
+	switch away := time.Duration(now-last.Wall) * time.Millisecond; {
+	case away > maxDowntime:
+		w.Ahead += away
+		w.Held = 0
+	case away < 0: // the clock has been corrected
+		w.Ahead = max(w.Ahead+away, 0)
+	}
+	w.Wall = now
+}
+
+// observe takes a reading of the wall clock in ms and returns how far it may be ahead; 0 if it is trusted.
+func (w *jumpDetector) observe(now int64) time.Duration {
+	passed := time.Since(w.at)
+	moved := passed
+	if w.Wall != 0 {
+		moved = time.Duration(now-w.Wall) * time.Millisecond
+	}
+	w.Wall, w.at = now, time.Now()
+	before := w.Ahead
+	w.Ahead += moved - passed
+	switch {
+	case w.Ahead <= jumpThreshold:
+		w.Ahead, w.Held = 0, 0
+	case before <= jumpThreshold || moved-passed > jumpThreshold:
+		w.Held = 0
+	default:
+		if w.Held += passed; w.Held > trustAfter {
+			w.Ahead, w.Held = 0, 0
+		}
+	}
+	return w.Ahead
 }

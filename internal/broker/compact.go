@@ -94,7 +94,8 @@ func (c *cleaner) reportCompaction(w dirtyPartition, done log.Compacted) {
 	if done.Segments == 0 {
 		return
 	}
-	c.b.o.Logger.Info("partition compacted", "partition", w.p.tp, "from", done.From, "to", done.To, "before", done.Read, "after",
+	c.b.o.Logger.Info("partition compacted", "partition", w.p.tp, "from", done.From, "to", done.To, "before", done.Read,
+		"after",
 		done.Written, "records", done.Records, "kept", done.Kept)
 	if c.b.o.Events.Compacted != nil {
 		c.b.o.Events.Compacted(w.p.tp, done.From, done.To, done.Read, done.Written)

@@ -1,9 +1,12 @@
 package broker
 
 import (
+	"errors"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/log"
 )
@@ -30,5 +33,25 @@ func TestConfigDefaults(t *testing.T) {
 	testkit.Check(t, err)
 	if got != want {
 		t.Fatalf("the defaults are\n%+v, want\n%+v", got, want)
+	}
+}
+
+// One error names all invalid settings.
+func TestConfigFaultsAreReportedTogether(t *testing.T) {
+	_, err := ParseConfig(map[string]string{
+		"segment.bytes": "1", "cleanup.policy": "compress", "no.such": "x", "segment.ms": "-1",
+	})
+	if !errors.Is(err, kafka.ErrInvalidConfig) {
+		t.Fatal(err)
+	}
+	for _, name := range []string{"segment.bytes", "cleanup.policy", "no.such", "segment.ms"} {
+		if !strings.Contains(err.Error(), name) {
+			t.Errorf("%s is missing in %v", name, err)
+		}
+	}
+	if _, err := ParseConfig(map[string]string{
+		"segment.bytes": "4096", "cleanup.policy": "delete", "retention.ms": "-1",
+	}); err != nil {
+		t.Fatal(err)
 	}
 }

@@ -181,8 +181,8 @@ func (p *Partition) checkDir(st meta.Partition, skipped bool) error {
 	return b.setAside(name)
 }
 
-// checkRenamed tells a directory that was moved from one that was never created, after a crash before the first recovery
-// point. It looks for the log under a longer name, and for a cache id, which only a directory that exists has.
+// checkRenamed tells a directory that was moved from one that was never created, after a crash before the first
+// recovery point. It looks for the log under a longer name, and for a cache id, which only a directory that exists has.
 func (p *Partition) checkRenamed() error {
 	b, name := p.b, p.tp.String()
 	infos, err := b.o.FS.List(b.inTopics(""))

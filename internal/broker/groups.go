@@ -239,7 +239,8 @@ func (p *Partition) clampOffsets(end int64) error {
 // Clamped reports that an offset past the log end was replaced by the log end.
 func (b *Broker) Clamped(group string, tp kafka.TopicPartition, offset, end int64) {
 	b.clamped.Add(1)
-	b.o.Logger.Warn("offset is past the log end; using the log end", "group", group, "partition", tp, "offset", offset, "end", end)
+	b.o.Logger.Warn("offset is past the log end; using the log end", "group", group, "partition", tp, "offset", offset,
+		"end", end)
 	if b.o.Events.OffsetClamped != nil {
 		b.o.Events.OffsetClamped(group, tp, offset, end)
 	}

@@ -6,11 +6,10 @@ import (
 	"fmt"
 	"math"
 
-	"github.com/runnelmq/runnel/log"
-	"github.com/runnelmq/runnel/txn"
-
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/log"
+	"github.com/runnelmq/runnel/txn"
 )
 
 // MetadataLoss says what SkipCorruptMetadata has given up; see stream.MetadataLoss.
@@ -242,4 +241,75 @@ func (b *Broker) lostOffsets(group string) (ps []*Partition) {
 		}
 	}
 	return ps
+}
+
+// recoverMeta reopens the metadata store after a storage error, and restores the ballast after a full disk.
+func (b *Broker) recoverMeta() error {
+	if err := b.beginCall(); err != nil {
+		return nil // the next Open opens it
+	}
+	defer b.endCall()
+	failed := b.meta.Err()
+	if failed != nil && !b.metaFailed {
+		b.metaFailed, b.resync = true, true
+		b.o.Logger.Error("metadata store failed", "error", failed)
+		if b.o.Events.MetaFailed != nil {
+			b.o.Events.MetaFailed(failed)
+		}
+	}
+	err := b.meta.Recover(failed)
+	if b.meta.Err() != nil {
+		return err
+	}
+	if b.metaFailed {
+		b.metaFailed = false
+		b.o.Logger.Info("metadata store recovered")
+		if b.o.Events.MetaRecovered != nil {
+			b.o.Events.MetaRecovered()
+		}
+	}
+	if err := b.restoreMeta(); err != nil {
+		return err
+	}
+	if b.resync {
+		if err := b.resyncTopics(); err != nil {
+			return err
+		}
+		b.resync = false
+	}
+	return err
+}
+
+// resyncTopics resolves topic changes whose outcome was unknown when the store failed. It adds the topics that were
+// created and finishes deletions.
+func (b *Broker) resyncTopics() error {
+	b.admin.Lock()
+	defer b.admin.Unlock()
+	if err := b.recordDeletions(b.cleanup.pending()); err != nil {
+		return err
+	}
+	infos, err := b.meta.Topics()
+	if err != nil {
+		return err
+	}
+	for _, info := range infos {
+		if err := b.resyncTopic(info); err != nil {
+			return err
+		}
+	}
+	b.finishDeletions()
+	b.cleaner.wake()
+	return nil
+}
+
+func (b *Broker) resyncTopic(info meta.Topic) error {
+	t, err := b.Topic(info.Name)
+	switch {
+	case err != nil:
+		return b.addTopic(info)
+	case t.info.ID == info.ID && len(t.Partitions()) < info.Partitions:
+		t.grow(b, info.Partitions)
+		b.notifyTopicsChanged()
+	}
+	return t.configure(info.Config)
 }

@@ -109,7 +109,8 @@ const producerExpiryInterval = time.Hour
 // expireProducers drops the log's state of long-idle producers, at most once per producerExpiryInterval.
 func (p *Partition) expireProducers(f *LogHandle) {
 	now := p.b.clock.millis()
-	if last := f.lastExpiry.Load(); now-last < producerExpiryInterval.Milliseconds() || !f.lastExpiry.CompareAndSwap(last, now) {
+	if last := f.lastExpiry.Load(); now-last < producerExpiryInterval.Milliseconds() ||
+		!f.lastExpiry.CompareAndSwap(last, now) {
 		return
 	}
 	if err := f.l.ExpireProducers(now, p.checkpointProducers); err != nil {

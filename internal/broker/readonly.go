@@ -8,13 +8,12 @@ import (
 	"path"
 	"time"
 
-	"github.com/runnelmq/runnel/log"
-	"github.com/runnelmq/runnel/txn"
-
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/internal/wheel"
+	"github.com/runnelmq/runnel/log"
+	"github.com/runnelmq/runnel/txn"
 )
 
 // A read-only broker takes no lock and writes nothing. It opens an in-memory copy of the metadata store, because
@@ -245,14 +244,6 @@ func (p *Partition) findTxns(ds map[txn.Producer]*txn.Description) error {
 		d.AddOpenPartition(p.id, first)
 	}
 	return nil
-}
-
-// beginWriteCall is beginCall for calls that change something.
-func (b *Broker) beginWriteCall() error {
-	if b.o.ReadOnly {
-		return kafka.ErrReadOnly
-	}
-	return b.beginCall()
 }
 
 // refreshInterval is the minimum time between two checks of a read-only log for new records.

@@ -96,7 +96,8 @@ func (p *Partition) resolveOpenTxns(f *LogHandle) {
 				"partition", p.tp, "producer", producer, "offset", t.First)
 			continue
 		}
-		p.b.o.Logger.Info("aborting transaction: its producer is gone", "partition", p.tp, "producer", producer, "offset", t.First)
+		p.b.o.Logger.Info("aborting transaction: its producer is gone", "partition", p.tp, "producer", producer, "offset",
+			t.First)
 		if _, err := f.appendMarker(txn.Marker{
 			ProducerID: t.ProducerID, Epoch: t.Epoch, MarkerEpoch: t.Epoch, CoordinatorEpoch: p.b.epoch.Load(),
 		}); err != nil {

@@ -11,8 +11,8 @@
 //   - A partition's recovery point may lag behind what its log has made durable; it never leads. Nor does its log
 //     start.
 //   - A storage error ends the database, not the store and not the process: every call matches kafka.ErrMetaFailed
-//     until Recover has opened the database again. A commit that has met it matches kafka.ErrOutcomeUnknown too. What was
-//     synced before is there again. See guard.go for how disk errors are hidden from pebble.
+//     until Recover has opened the database again. A commit that has met it matches kafka.ErrOutcomeUnknown too. What
+//     was synced before is there again. See guard.go for how disk errors are hidden from pebble.
 //   - A full disk is not a failure while there is a ballast to give back; Recover takes the space back.
 //   - Damage matches kafka.ErrCorrupt, whether pebble marks it as such or not. It does not stop the store.
 //   - A damaged table is replaced as soon as a read, a compaction or Verify meets it (isolate.go). One flipped bit in a
@@ -58,5 +58,6 @@
 // Crash behaviour is pebble's: after a crash the store holds every synced write and a prefix of the others. Close
 // leaves nothing to pebble's write-ahead log alone.
 //
-// Not guaranteed: pebble takes damage in the last 32 KiB block of its write-ahead log for a torn end. After an unclean shutdown, a bit that flips there loses what was synced from there on, and no error is reported.
+// Not guaranteed: pebble takes damage in the last 32 KiB block of its write-ahead log for a torn end. After an unclean
+// shutdown, a bit that flips there loses what was synced from there on, and no error is reported.
 package meta

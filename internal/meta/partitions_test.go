@@ -1,6 +1,7 @@
 package meta
 
 import (
+	"fmt"
 	"slices"
 	"testing"
 
@@ -31,5 +32,43 @@ func TestDirtyMarkSurvivesAPowerCut(t *testing.T) {
 		testkit.Check(t, after.Close())
 		testkit.Check(t, s.MarkClean(map[PartitionID]int64{p: 1}, true))
 		testkit.Check(t, s.Close())
+	}
+}
+
+// The stored state of a partition reads back as it was written.
+func TestPartitionState(t *testing.T) {
+	s := open(t, vfs.NewSim(4))
+	defer s.Close()
+	p := id(1, 7)
+	st, err := s.Partition(p)
+	testkit.Check(t, err)
+	if st != (Partition{}) {
+		t.Fatalf("%+v", st)
+	}
+	testkit.Check(t, s.MarkDirty(p, 3, 100))
+	testkit.Check(t, s.MarkDirty(p, 3, 200)) // a later run with the same epoch keeps its start
+	testkit.Check(t, s.MarkDirty(p, 5, 300))
+	testkit.Check(t, s.MarkDirty(id(1, 8), 0, 0))
+	testkit.Check(t, s.SetRecoveryPoint(p, 42, false))
+	st, err = s.Partition(p)
+	testkit.Check(t, err)
+	if st != (Partition{Dirty: true, RecoveryPoint: 42}) {
+		t.Fatalf("%+v", st)
+	}
+	es, err := s.Epochs(p)
+	testkit.Check(t, err)
+	if fmt.Sprint(es) != "[{3 100} {5 300}]" {
+		t.Fatalf("epochs %v", es)
+	}
+	testkit.Check(t, s.MarkClean(map[PartitionID]int64{p: 50}, true))
+	st, err = s.Partition(p)
+	testkit.Check(t, err)
+	if st != (Partition{RecoveryPoint: 50}) {
+		t.Fatalf("%+v", st)
+	}
+	dirty, err := s.DirtyPartitions()
+	testkit.Check(t, err)
+	if fmt.Sprint(dirty) != fmt.Sprint([]PartitionID{id(1, 8)}) {
+		t.Fatalf("dirty %v", dirty)
 	}
 }

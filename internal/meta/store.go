@@ -36,7 +36,8 @@ type Options struct {
 
 // Store is the open key space. All methods are safe for concurrent use; none may be called after Close.
 //
-// A storage error ends the database, not the store: every call is kafka.ErrMetaFailed until Recover has opened it again.
+// A storage error ends the database, not the store: every call is kafka.ErrMetaFailed until Recover has opened it
+// again.
 type Store struct {
 	o       Options
 	ballast ballast

@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -14,6 +15,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/group"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/testkit"
@@ -426,5 +428,71 @@ func TestDeletionThroughASymlink(t *testing.T) {
 	testkit.Check(t, b.retryCleanup())
 	if left, err := os.ReadDir(target); err != nil || len(left) > 0 || end(t, b, tp) != 1 {
 		t.Fatalf("the target has %v (%v), the new partition ends at %d", left, err, end(t, b, tp))
+	}
+}
+
+// After a power cut at any operation of its deletion, a topic is either intact or completely gone (A10).
+func TestCutAtEveryOperationOfADeletion(t *testing.T) {
+	sim := vfs.NewSim(2)
+	b := open(t, sim)
+	testkit.Check(t, b.CreateTopic("a", 3, nil))
+	testkit.Check(t, b.CreateTopic("b", 1, nil))
+	for n := range int32(2) {
+		put(t, b, kafka.TopicPartition{Topic: "a", Partition: n}, 3)
+	}
+	put(t, b, kafka.TopicPartition{Topic: "b"}, 3)
+	p, err := b.Partition(kafka.TopicPartition{Topic: "a"})
+	testkit.Check(t, err)
+	testkit.Check(t, b.CommitOffsets(context.Background(), group.Identity{Group: "g", Generation: -1},
+		[]Commit{{Partition: p, Offset: 2}}))
+	all := images(sim, func(step func()) {
+		testkit.Check(t, b.DeleteTopic("a"))
+		step()
+	})
+	if infos, err := b.meta.Topics(); err != nil || len(infos) != 1 {
+		t.Fatalf("the metadata knows %v, %v", infos, err)
+	}
+	testkit.Check(t, b.Close())
+	if len(all) < 20 {
+		t.Fatalf("%d images", len(all))
+	}
+	var kept, gone int
+	for _, im := range all {
+		b, err := tryOpen(im.sim, Events{})
+		if err != nil {
+			t.Fatalf("after %v: %v", im.op, err)
+		}
+		if n := end(t, b, kafka.TopicPartition{Topic: "b"}); n != 3 {
+			t.Fatalf("after %v: the other topic ends at %d", im.op, n)
+		}
+		p, err := b.Partition(kafka.TopicPartition{Topic: "a"})
+		switch {
+		case err == nil && im.done == 0:
+			kept++
+			if n := end(t, b, p.TopicPartition()); n != 3 {
+				t.Fatalf("after %v: the topic is there and ends at %d", im.op, n)
+			}
+		case err == nil:
+			t.Fatalf("after %v: the deleted topic is there", im.op)
+		default:
+			gone++
+			infos, err := im.sim.List(path.Join(root, dirTopics))
+			testkit.Check(t, err)
+			for _, i := range infos {
+				if strings.HasPrefix(i.Name, "a") {
+					t.Fatalf("after %v: %s is left", im.op, i.Name)
+				}
+			}
+			testkit.Check(t, b.CreateTopic("a", 1, nil))
+			p, err = b.Partition(kafka.TopicPartition{Topic: "a"})
+			testkit.Check(t, err)
+			if _, ok, err := b.CommittedOffset("g", p); ok || err != nil || end(t, b, p.TopicPartition()) != 0 {
+				t.Fatalf("after %v: the new topic knows the old one: %v %v", im.op, ok, err)
+			}
+		}
+		testkit.Check(t, b.Close())
+	}
+	if kept == 0 || gone == 0 {
+		t.Fatalf("%d times kept, %d times gone", kept, gone)
 	}
 }

@@ -117,9 +117,9 @@ func TestCompactionMeetsDamage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sim := offsetStore(t, 500)
 		flipBits(t, sim, 20, 0xff)
-		var troubles atomic.Int32
+		var requests atomic.Int32
 		s, err := Open(Options{FS: sim, Dir: dir, NeedsRecovery: func() {
-			if troubles.Add(1) > 10 {
+			if requests.Add(1) > 10 {
 				panic("the compaction is retried without a pause")
 			}
 		}})
@@ -132,8 +132,8 @@ func TestCompactionMeetsDamage(t *testing.T) {
 			testkit.Check(t, s.Err())
 			testkit.Check(t, s.Recover(nil))
 		}
-		if n := s.current.db.Metrics().Levels[0].TablesCount; n > 8 || !s.Damaged() || troubles.Load() == 0 {
-			t.Fatalf("%d tables in level 0, damaged %v, %d calls of Trouble", n, s.Damaged(), troubles.Load())
+		if n := s.current.db.Metrics().Levels[0].TablesCount; n > 8 || !s.Damaged() || requests.Load() == 0 {
+			t.Fatalf("%d tables in level 0, damaged %v, %d recovery requests", n, s.Damaged(), requests.Load())
 		}
 	})
 }
@@ -205,27 +205,6 @@ func TestIsolationOnAFailingDisk(t *testing.T) {
 		_, _, lost := s.Offset(id(1, 0), "g000")
 		if _, ok, err := s.Offset(id(1, 0), "g499"); !ok || !errors.Is(lost, kafka.ErrCorrupt) {
 			t.Errorf("operation %d: readable key: %v, lost key: %v", at, err, lost)
-		}
-		testkit.Check(t, s.Close())
-	}
-}
-
-// Producer ids of a new store begin at 1<<40. Those of an existing store go on where they are.
-func TestFirstProducerID(t *testing.T) {
-	for _, want := range []int64{1 << 40, 0, 3000} {
-		s := open(t, vfs.NewSim(1))
-		if want != 1<<40 {
-			testkit.Check(t, s.set(keyIncarnation, make([]byte, 4), true))
-		}
-		if want == 3000 {
-			testkit.Check(t, s.set(keyProducerID, putInt64(want), true))
-		}
-		for range 2 {
-			_, _, err := s.MarkOpen()
-			testkit.Check(t, err)
-		}
-		if got, err := s.ProducerIDs().Next(); got != want || err != nil {
-			t.Errorf("first id %d, error %v, want %d", got, err, want)
 		}
 		testkit.Check(t, s.Close())
 	}

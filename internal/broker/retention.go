@@ -1,12 +1,13 @@
 package broker
 
 import (
+	"context"
 	"errors"
+	"fmt"
 	"time"
 
-	"github.com/runnelmq/runnel/log"
-
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/log"
 )
 
 // maxRetentionInterval bounds the time between two checks of a partition: records may already be old when appended.
@@ -118,4 +119,31 @@ func (c *cleaner) retain(f *LogHandle, r log.Retention) (log.Removed, error) {
 	}
 	defer c.b.endCall()
 	return f.l.Retain(r)
+}
+
+// DeleteRecords durably moves the log start offset to offset (-1: the log end) and removes the records before it. See
+// log.Log.TrimTo.
+func (p *Partition) DeleteRecords(ctx context.Context, offset int64) error {
+	f, err := p.Log()
+	if err != nil {
+		return err
+	}
+	if offset == kafka.NoOffset {
+		offset = f.l.EndOffset()
+	}
+	if offset < 0 || offset > f.l.EndOffset() {
+		return fmt.Errorf("%s: %w: offset %d, the log ends at %d", p.tp, kafka.ErrOffsetOutOfRange, offset, f.l.EndOffset())
+	}
+	if err := f.WaitDurable(ctx, offset); err != nil { // before beginWriteCall, so that Close does not wait
+		return err
+	}
+	if err := p.b.beginWriteCall(); err != nil {
+		return err
+	}
+	defer p.b.endCall()
+	err = f.explainClosed(f.l.TrimTo(ctx, offset))
+	p.clean.trimmed.Store(true)
+	p.clean.pending.Store(true)
+	p.b.cleaner.wake()
+	return kafka.Storage(err)
 }

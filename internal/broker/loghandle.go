@@ -9,10 +9,9 @@ import (
 	"slices"
 	"sync/atomic"
 
-	"github.com/runnelmq/runnel/log"
-
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/log"
 )
 
 // LogHandle is a partition's log from one open to the next. Reopening a failed partition creates a new handle, whose

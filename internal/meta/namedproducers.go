@@ -1,6 +1,8 @@
 package meta
 
-import "encoding/binary"
+import (
+	"encoding/binary"
+)
 
 // ProducerIdentity is the producer id and epoch of a named producer.
 type ProducerIdentity struct {

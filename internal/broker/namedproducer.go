@@ -8,12 +8,11 @@ import (
 	"math"
 	"sync"
 
-	"github.com/runnelmq/runnel/log"
-
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/log"
 )
 
 // SequenceHeader is the record header in which a named producer's sequence travels: int64, big-endian.
@@ -321,7 +320,9 @@ func (s *NamedProducerState) replay(l *log.Log, id, end int64, onDamage func(err
 	return nil
 }
 
-func (s *NamedProducerState) replayBatch(c *log.Cursor, b batch.Batch, id int64, decompressor *batch.Decompressor) (err error) {
+func (s *NamedProducerState) replayBatch(
+	c *log.Cursor, b batch.Batch, id int64, decompressor *batch.Decompressor,
+) (err error) {
 	defer vfs.Catch(vfs.Arm(), c.File(), &err)
 	if b.ProducerID() != id {
 		return nil

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"strings"
-	"sync"
 	"syscall"
 	"testing"
 
@@ -90,8 +89,8 @@ func TestFailureAtEveryOperation(t *testing.T) {
 
 func failAt(at int, forever bool, reason error, steps int) (err error) {
 	sim := vfs.NewSim(11)
-	trouble := 0
-	o := Options{FS: sim, Dir: dir, Create: true, NeedsRecovery: func() { trouble++ }}
+	requests := 0
+	o := Options{FS: sim, Dir: dir, Create: true, NeedsRecovery: func() { requests++ }}
 	n := 0
 	var hit vfs.Op
 	sim.Inject(func(op vfs.Op) error {
@@ -139,7 +138,7 @@ func failAt(at int, forever bool, reason error, steps int) (err error) {
 			_ = s.Recover(s.Err())
 		}
 	}
-	if failed != nil && trouble == 0 {
+	if failed != nil && requests == 0 {
 		return errors.New("NeedsRecovery was not called")
 	}
 	sim.Inject(nil)
@@ -203,43 +202,4 @@ func TestFailureOfAFlushIsKnownAtOnce(t *testing.T) {
 		testkit.Check(t, w.step())
 		testkit.Check(t, s.Close())
 	}
-}
-
-// Two operations that hit a full disk at once both use the freed ballast, and the store keeps running (F2).
-func TestTwoMeetAFullDisk(t *testing.T) {
-	sim := vfs.NewSim(13)
-	sim.SetFree(1 << 20)
-	b := ballast{fs: sim, name: "/BALLAST"}
-	testkit.Check(t, b.fill())
-	g := &guardFS{FS: sim.Pebble(), onFull: func() { b.release() }, onFailure: func() {}}
-	var met, done sync.WaitGroup
-	met.Add(2)
-	for range 2 {
-		done.Go(func() {
-			tries := 0
-			_ = g.mutate(func() error {
-				if tries++; tries > 1 {
-					return nil
-				}
-				met.Done()
-				met.Wait()
-				return syscall.ENOSPC
-			})
-		})
-	}
-	done.Wait()
-	testkit.Check(t, g.err())
-}
-
-// The ballast of the previous process lets the store open on a full disk (F2).
-func TestBallastOfTheLastProcess(t *testing.T) {
-	sim := vfs.NewSim(14)
-	sim.SetFree(64 << 20)
-	s := open(t, sim)
-	testkit.Check(t, s.SetName("n", ProducerIdentity{1, 1}))
-	testkit.Check(t, s.Close())
-	sim.SetFree(0)
-	s = open(t, sim)
-	testkit.Check(t, s.SetName("n", ProducerIdentity{1, 2}))
-	testkit.Check(t, s.Close())
 }

@@ -1,0 +1,62 @@
+package broker
+
+import (
+	"errors"
+	"path"
+	"strings"
+	"testing"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/vfs"
+)
+
+// Directories that belong to no partition are renamed and reported. Nothing in them is used or lost.
+func TestStrayDirectories(t *testing.T) {
+	sim := vfs.NewSim(4)
+	b := open(t, sim)
+	testkit.Check(t, b.CreateTopic("a", 1, nil))
+	put(t, b, kafka.TopicPartition{Topic: "a"}, 2)
+	testkit.Check(t, b.Close())
+	topics := path.Join(root, dirTopics)
+	for _, name := range []string{"a-1", "b-0", "notes", "a-00", "a--1"} {
+		testkit.Check(t, sim.Mkdir(path.Join(topics, name)))
+		f, err := sim.Create(path.Join(topics, name, "keep"), 0)
+		testkit.Check(t, err)
+		testkit.Check(t, f.Close())
+	}
+	// A partition of ours with another topic's id.
+	f, err := sim.Open(path.Join(topics, "a-0", "partition.metadata"), 0)
+	testkit.Check(t, err)
+	_, err = f.WriteAt([]byte("AAAA"), int64(len("version: 0\ntopic_id: ")))
+	testkit.Check(t, err)
+	testkit.Check(t, f.Close())
+
+	var moved []string
+	b, err = tryOpen(sim, Events{StrayDirectory: func(from, to string) { moved = append(moved, path.Base(from)) }})
+	testkit.Check(t, err)
+	defer b.Close()
+	p, err := b.Partition(kafka.TopicPartition{Topic: "a"})
+	testkit.Check(t, err)
+	// Its own records are not there: that is a loss, and not an empty log.
+	if _, _, _, err := p.Bounds(); !errors.Is(err, kafka.ErrCorrupt) {
+		t.Fatal(err)
+	}
+	if len(moved) != 6 {
+		t.Fatalf("moved %v", moved)
+	}
+	infos, err := sim.List(topics)
+	testkit.Check(t, err)
+	strays := 0
+	for _, i := range infos {
+		if strings.HasSuffix(i.Name, suffixStray) {
+			strays++
+			if kept, err := sim.List(path.Join(topics, i.Name)); err != nil || len(kept) == 0 {
+				t.Fatalf("%s: %v, %v", i.Name, kept, err)
+			}
+		}
+	}
+	if strays != 6 {
+		t.Fatalf("%v", infos)
+	}
+}
