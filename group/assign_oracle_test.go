@@ -11,8 +11,8 @@ import (
 	"github.com/runnelmq/runnel/internal/testkit"
 )
 
-// nobody owns a partition, or more than one member says so.
-const nobody = -1
+// noOwner owns a partition, or more than one member says so.
+const noOwner = -1
 
 // item is a partition that can be assigned: to whom, and who owned it.
 type item struct {
@@ -24,7 +24,7 @@ type item struct {
 
 // cost is 1 if m's having it takes it from its owner.
 func (it *item) cost(m int) int {
-	if it.owner == nobody || it.owner == m {
+	if it.owner == noOwner || it.owner == m {
 		return 0
 	}
 	return 1
@@ -35,7 +35,7 @@ func (it *item) cost(m int) int {
 func (top *topology) items() (items []item) {
 	for t, n := range top.partitions {
 		for p := range n {
-			it := item{tp: kafka.TopicPartition{Topic: t, Partition: p}, owner: nobody}
+			it := item{tp: kafka.TopicPartition{Topic: t, Partition: p}, owner: noOwner}
 			highest := int32(math.MinInt32)
 			for i, m := range top.members {
 				if slices.Contains(m.Topics, t) {
@@ -48,11 +48,11 @@ func (top *topology) items() (items []item) {
 				case m.Generation > highest:
 					it.owner, highest, it.contested = i, m.Generation, false
 				case m.Generation == highest:
-					it.owner, it.contested = nobody, true
+					it.owner, it.contested = noOwner, true
 				}
 			}
-			if it.owner != nobody && !slices.Contains(it.subs, it.owner) {
-				it.owner = nobody
+			if it.owner != noOwner && !slices.Contains(it.subs, it.owner) {
+				it.owner = noOwner
 			}
 			if len(it.subs) > 0 {
 				items = append(items, it)
@@ -91,7 +91,7 @@ func best(items []item, members int) score {
 		const far = math.MaxInt / 2
 		dist, from, via := make([]int, members), make([]int, members), make([]int, members)
 		for m := range dist {
-			dist[m], from[m], via[m] = far, nobody, i
+			dist[m], from[m], via[m] = far, noOwner, i
 		}
 		for _, m := range items[i].subs {
 			dist[m] = items[i].cost(m)
@@ -112,14 +112,14 @@ func best(items []item, members int) score {
 				}
 			}
 		}
-		end, least := nobody, far
+		end, least := noOwner, far
 		for m := range members {
 			if d := dist[m] + weight*(2*len(held[m])+1); dist[m] < far && d < least {
 				end, least = m, d
 			}
 		}
-		holders = append(holders, nobody)
-		for m := end; m != nobody; m = from[m] {
+		holders = append(holders, noOwner)
+		for m := end; m != noOwner; m = from[m] {
 			holders[via[m]] = m
 		}
 		for m := range held {
@@ -172,7 +172,7 @@ func evenScore(items []item, members int) (s score) {
 	s.squares = (members-more)*each*each + more*(each+1)*(each+1)
 	owned := make([]int, members)
 	for _, it := range items {
-		if it.owner != nobody {
+		if it.owner != noOwner {
 			owned[it.owner]++
 			s.moves++
 		}

@@ -30,7 +30,7 @@ func TestAssignHoldsItsPromises(t *testing.T) {
 						return
 					}
 					if a.Cooperative() {
-						out = settle(t, rng, a, top, out)
+						out = converge(t, rng, a, top, out)
 					}
 					if sticky := a.Name() != "range" && a.Name() != "roundrobin"; sticky {
 						top.assertBest(t, a, out)
@@ -38,7 +38,7 @@ func TestAssignHoldsItsPromises(t *testing.T) {
 					if t.Failed() {
 						return
 					}
-					top.take(out)
+					top.apply(out)
 					top.change(rng)
 				}
 			})
@@ -94,22 +94,22 @@ func (top *topology) assertProper(t *testing.T, a group.Assignor, out map[string
 	for _, it := range top.items() {
 		to, given := getter[it.tp]
 		switch {
-		case !given && (!a.Cooperative() || it.owner == nobody && !it.contested):
+		case !given && (!a.Cooperative() || it.owner == noOwner && !it.contested):
 			t.Errorf("%s: %v goes to nobody\n%v%v", a.Name(), it.tp, top, out)
-		case given && a.Cooperative() && it.owner != nobody && it.owner != to:
+		case given && a.Cooperative() && it.owner != noOwner && it.owner != to:
 			t.Errorf("%s: %v goes to %s, %s still has it\n%v", a.Name(), it.tp, top.members[to].ID, top.members[it.owner].ID, top)
 		}
 	}
 }
 
-// settle goes on from a first round: in the second all are given what was held back and nobody gives up anything, in
+// converge goes on from a first round: in the second all are given what was held back and nobody gives up anything, in
 // the third nothing changes.
-func settle(
+func converge(
 	t *testing.T, rng *rand.Rand, a group.Assignor, top *topology, first map[string][]kafka.TopicPartition,
 ) map[string][]kafka.TopicPartition {
 	t.Helper()
 	next := top.clone()
-	next.take(first)
+	next.apply(first)
 	second := assign(t, rng, a, next)
 	for id, had := range first {
 		for _, tp := range had {
@@ -125,7 +125,7 @@ func settle(
 	if items := top.items(); n != len(items) {
 		t.Errorf("after the second round %d of %d partitions are assigned\n%v%v", n, len(items), top, second)
 	}
-	next.take(second)
+	next.apply(second)
 	if third := assign(t, rng, a, next); !same(second, third) {
 		t.Errorf("the third round changes %v to %v\n%v", second, third, top)
 	}

@@ -20,7 +20,7 @@ func large(a group.Assignor, members, topics, partitions int) *topology {
 		m := group.Member{ID: fmt.Sprintf("m%04d", i), Topics: slices.Sorted(maps.Keys(top.partitions)), Generation: -1}
 		top.members = append(top.members, m)
 	}
-	top.take(group.Assign(a, top.members, top.partitions))
+	top.apply(group.Assign(a, top.members, top.partitions))
 	return top
 }
 
@@ -60,7 +60,7 @@ func BenchmarkAssign(b *testing.B) {
 				for i := range mixed.members {
 					mixed.members[i].Owned = top.members[rng.IntN(members)].Owned
 				}
-				top.take(group.Assign(a, top.members, top.partitions))
+				top.apply(group.Assign(a, top.members, top.partitions))
 				left := top.clone()
 				left.members = left.members[members/10:]
 				fresh := top.clone()

@@ -153,8 +153,8 @@ func (top *topology) change(rng *rand.Rand) {
 	}
 }
 
-// take gives the members what they were assigned, in a new generation.
-func (top *topology) take(out map[string][]kafka.TopicPartition) {
+// apply gives the members what they were assigned, in a new generation.
+func (top *topology) apply(out map[string][]kafka.TopicPartition) {
 	generation := int32(0)
 	for _, m := range top.members {
 		generation = max(generation, m.Generation+1)

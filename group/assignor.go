@@ -15,7 +15,7 @@ type Member struct {
 	InstanceID string // of a static member
 	Topics     []string
 	UserData   []byte
-	// Owned is what the member owns, since it got it in this generation; -1 if it did not say which.
+	// Owned lists the member's partitions. Generation is the one that assigned them, or -1 if unknown.
 	Owned      []kafka.TopicPartition
 	Generation int32
 }
@@ -23,32 +23,33 @@ type Member struct {
 // Assignor distributes the partitions of topics among the members of a group (ConsumerPartitionAssignor). One of the
 // members, the leader, calls Assign for all of them.
 type Assignor interface {
-	// Name is what members agree on: the same for all members that may use it together.
+	// Name identifies the assignor. Members that use it together must report the same name.
 	Name() string
-	// Cooperative says whether members keep what they own during a rebalance and give up only what goes to somebody else
-	// (KIP-429). If not, they give up everything before. What a member of a cooperative group still owns, and another is
-	// to get, is given to nobody at first: a second rebalance, when it has been given up, hands it over.
+	// Cooperative reports whether members keep their partitions during a rebalance and revoke only those that move
+	// (KIP-429). Otherwise they revoke all partitions first. In a cooperative group a moving partition stays unassigned
+	// until its owner has revoked it. A second rebalance then assigns it.
 	Cooperative() bool
-	// Assign returns what each member, by id, is to own. partitions has the number of partitions of every topic that
-	// anybody subscribes to and that is there. It may give a partition to several members: order is then their affair,
-	// and so is what they commit. None of them is said to own it then.
+	// Assign returns the partitions of each member, by member id. partitions holds the partition count of every
+	// subscribed topic that exists. Assign may give a partition to several members. They must then coordinate order and
+	// commits themselves, and none of them is reported as its owner.
 	Assign(members []Member, partitions map[string]int32) map[string][]kafka.TopicPartition
 }
 
-// userDater is an assignor whose members say in their user data what they owned, or since when.
-type userDater interface {
-	userData(owned []kafka.TopicPartition, generation int32) []byte
-	// claim reads it, for a member that does not say so itself.
-	claim(m *Member)
+// userDataCodec is an assignor whose members report their previous partitions or generation in user data.
+type userDataCodec interface {
+	encodeUserData(owned []kafka.TopicPartition, generation int32) []byte
+	// decodeUserData fills in the fields of m that the subscription itself left unset.
+	decodeUserData(m *Member)
 }
 
-// Assign has a compute the assignment, and takes out what must be given up first.
+// Assign runs an assignor. If it is cooperative, Assign withholds the partitions that must be revoked first, so that
+// custom assignors need not. A partition that two members own goes to a third only after both have revoked it.
 func Assign(a Assignor, members []Member, partitions map[string]int32) map[string][]kafka.TopicPartition {
 	members = slices.Clone(members)
 	sortMembers(members)
-	if u, ok := a.(userDater); ok {
+	if u, ok := a.(userDataCodec); ok {
 		for i := range members {
-			u.claim(&members[i])
+			u.decodeUserData(&members[i])
 		}
 	}
 	owners := dropConflicts(members, partitions)
@@ -81,9 +82,9 @@ func sortMembers(members []Member) {
 	})
 }
 
-// dropConflicts leaves each partition with one owner: the one of the highest generation. Of several of the same
-// generation none has a claim, nor has anybody on what is not there or not subscribed to. It returns who has what at
-// this moment, several or not.
+// dropConflicts leaves each partition in the Owned list of at most one member: the one with the highest generation. It
+// drops tied claims, and claims to missing partitions or unsubscribed topics. It returns the current owners, including
+// tied ones.
 func dropConflicts(members []Member, partitions map[string]int32) (owners map[kafka.TopicPartition][]string) {
 	claims := map[kafka.TopicPartition][]string{} // of the highest generation
 	since := map[kafka.TopicPartition]int32{}
@@ -116,7 +117,7 @@ func dropConflicts(members []Member, partitions map[string]int32) (owners map[ka
 	return owners
 }
 
-// subscribers returns, for each topic that is there, the members that subscribe to it, by number.
+// subscribers returns the indexes of the subscribed members for each topic that exists.
 func subscribers(members []Member, partitions map[string]int32) map[string][]int {
 	out := map[string][]int{}
 	for i, m := range members {
@@ -139,8 +140,8 @@ func toSet(topics []string) map[string]bool {
 
 func sortedTopics[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m)) }
 
-// empty returns an assignment of nothing to everybody.
-func empty(members []Member) map[string][]kafka.TopicPartition {
+// emptyAssignment returns an assignment with an empty entry for each member.
+func emptyAssignment(members []Member) map[string][]kafka.TopicPartition {
 	out := make(map[string][]kafka.TopicPartition, len(members))
 	for _, m := range members {
 		out[m.ID] = nil
@@ -148,17 +149,17 @@ func empty(members []Member) map[string][]kafka.TopicPartition {
 	return out
 }
 
-// Range returns Kafka's RangeAssignor: the partitions of each topic are cut into runs, one for each subscriber, and the
-// first members get one more where they do not come out even.
-func Range() Assignor { return ranges{} }
+// Range returns Kafka's RangeAssignor. It splits each topic into one range of partitions per subscriber. The first
+// members get one partition more if the split is uneven.
+func Range() Assignor { return rangeAssignor{} }
 
-type ranges struct{}
+type rangeAssignor struct{}
 
-func (ranges) Name() string      { return "range" }
-func (ranges) Cooperative() bool { return false }
+func (rangeAssignor) Name() string      { return "range" }
+func (rangeAssignor) Cooperative() bool { return false }
 
-func (ranges) Assign(members []Member, partitions map[string]int32) map[string][]kafka.TopicPartition {
-	out := empty(members)
+func (rangeAssignor) Assign(members []Member, partitions map[string]int32) map[string][]kafka.TopicPartition {
+	out := emptyAssignment(members)
 	subs := subscribers(members, partitions)
 	for _, topic := range sortedTopics(subs) {
 		ms := subs[topic]
@@ -179,8 +180,8 @@ func (ranges) Assign(members []Member, partitions map[string]int32) map[string][
 	return out
 }
 
-// RoundRobin returns Kafka's RoundRobinAssignor: all partitions, by topic and number, are dealt to the members in turn;
-// who does not subscribe to a topic is passed over.
+// RoundRobin returns Kafka's RoundRobinAssignor. It deals all partitions, sorted by topic and number, to the members in
+// turn, and skips members that do not subscribe to the topic.
 func RoundRobin() Assignor { return roundRobin{} }
 
 type roundRobin struct{}
@@ -189,7 +190,7 @@ func (roundRobin) Name() string      { return "roundrobin" }
 func (roundRobin) Cooperative() bool { return false }
 
 func (roundRobin) Assign(members []Member, partitions map[string]int32) map[string][]kafka.TopicPartition {
-	out := empty(members)
+	out := emptyAssignment(members)
 	subs := subscribers(members, partitions)
 	turn := 0
 	for _, topic := range sortedTopics(subs) {

@@ -14,13 +14,13 @@ import (
 	"github.com/runnelmq/runnel/internal/wheel"
 )
 
-// Limits of foreign members' requests, as Kafka has them by default.
+// Limits for remote members. The values are Kafka's defaults.
 const (
-	// MinSessionTimeout and MaxSessionTimeout bound what a foreign member may ask for (group.min.session.timeout.ms,
+	// MinSessionTimeout and MaxSessionTimeout bound the session timeout of a remote member (group.min.session.timeout.ms,
 	// group.max.session.timeout.ms).
 	MinSessionTimeout = 6 * time.Second
 	MaxSessionTimeout = 30 * time.Minute
-	// newMemberTimeout is how long a foreign member that has never been in a generation is believed to wait in its Join.
+	// newMemberTimeout is how long a remote member may wait in Join for its first generation.
 	newMemberTimeout = 5 * time.Minute
 )
 
@@ -31,29 +31,29 @@ type Options struct {
 	Logger *slog.Logger
 	// Now is the wall clock in ms.
 	Now func() int64
-	// Since is what the clock of JoinRequest.Since shows now.
+	// Since is the current value of the clock that JoinRequest.Since uses.
 	Since int64
-	// InitialDelay is how long the first rebalance of a group waits for more members, if the first one is foreign
+	// InitialDelay is how long a group's first rebalance waits for more members, if the first member is remote
 	// (group.initial.rebalance.delay.ms).
 	InitialDelay time.Duration
-	// MaxSize is how many members a group may have; 0: any number (group.max.size).
+	// MaxSize limits the members of a group; 0 means no limit (group.max.size).
 	MaxSize int
 }
 
-// Coordinator keeps the groups. Its methods are safe for concurrent use. Callbacks run on the goroutine of the call or
-// timer that leads to them, without locks.
+// Coordinator manages consumer groups. Its methods are safe for concurrent use. Callbacks run with no lock held, on the
+// goroutine of the call or timer that triggers them.
 type Coordinator struct {
 	o       Options
 	opening atomic.Bool
 	mu      struct {
 		sync.Mutex
-		groups map[string]*group // that have members, or whose state could not be written
+		groups map[string]*group // groups with members or with unsaved state
 		closed bool
 	}
 }
 
-// New returns a coordinator. Of the members that groups had when the store was last open, native ones that are not
-// static are gone with their process; the others have their session timeout to come back.
+// New returns a coordinator with the groups in the store. It removes dynamic local members, which ended with their
+// process. All other members have their session timeout to come back.
 func New(o Options) (*Coordinator, error) {
 	c := &Coordinator{o: o}
 	c.mu.groups = map[string]*group{}
@@ -67,14 +67,14 @@ func New(o Options) (*Coordinator, error) {
 		if len(r.Members) > 0 {
 			g := c.restore(name, r)
 			g.mu.Lock()
-			g.revive()
+			g.resume()
 			g.unlock()
 		}
 	}
 	return c, nil
 }
 
-// Close ends the coordinator: whoever waits gets kafka.ErrClosed, and so does every later call.
+// Close stops the coordinator. Waiting and later calls get kafka.ErrClosed.
 func (c *Coordinator) Close() {
 	c.mu.Lock()
 	c.mu.closed = true
@@ -88,32 +88,32 @@ func (c *Coordinator) Close() {
 	}
 }
 
-// enter returns a group with its lock held; the caller ends with unlock. One that is not there is made if make is set,
-// else it is nil without an error.
-func (c *Coordinator) enter(name string, make bool) (*group, error) {
+// lockGroup returns a locked group; the caller must call unlock. If the group is not in memory, lockGroup loads or
+// creates it when create is set, and otherwise returns nil, nil.
+func (c *Coordinator) lockGroup(name string, create bool) (*group, error) {
 	if name == "" {
 		return nil, fmt.Errorf("%w: the name is empty", kafka.ErrInvalidGroup)
 	}
 	for {
-		g, err := c.find(name, make)
+		g, err := c.find(name, create)
 		if g == nil || err != nil {
 			return nil, err
 		}
 		g.mu.Lock()
-		if !g.gone {
+		if !g.evicted {
 			return g, nil
 		}
-		g.unlock() // it has left the map since
+		g.unlock() // evicted since find returned it
 	}
 }
 
-func (c *Coordinator) find(name string, make bool) (*group, error) {
+func (c *Coordinator) find(name string, create bool) (*group, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.mu.closed {
 		return nil, kafka.ErrClosed
 	}
-	if g := c.mu.groups[name]; g != nil || !make {
+	if g := c.mu.groups[name]; g != nil || !create {
 		return g, nil
 	}
 	r, _, err := c.o.Store.Group(name)
@@ -123,7 +123,7 @@ func (c *Coordinator) find(name string, make bool) (*group, error) {
 	return c.restore(name, r), nil
 }
 
-// restore makes a group of what was written and puts it into the map; c.mu is held, or nobody else knows c.
+// restore builds a group from its stored record and adds it to the map. c.mu is held, or c is not shared yet.
 func (c *Coordinator) restore(name string, r meta.Group) *group {
 	g := newGroup(c, name)
 	g.load(r)
@@ -131,9 +131,9 @@ func (c *Coordinator) restore(name string, r meta.Group) *group {
 	return g
 }
 
-// forget takes a group that is empty out of the map; g.mu is held.
-func (c *Coordinator) forget(g *group) {
-	g.gone = true
+// evict removes an empty group from the map. g.mu is held.
+func (c *Coordinator) evict(g *group) {
+	g.evicted = true
 	g.timer.cancel()
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -142,22 +142,22 @@ func (c *Coordinator) forget(g *group) {
 	}
 }
 
-// newID returns a member id that nobody has had.
+// newID returns a unique member id.
 func newID(prefix string) string {
 	var b [16]byte
 	_, _ = rand.Read(b[:]) // it never fails
 	return prefix + "-" + hex.EncodeToString(b[:])
 }
 
-// alarm is a timer that may be put off without touching the wheel: it looks at its time when it fires.
-type alarm struct {
+// deadline is a timer that can be extended without touching the wheel. If it fires early, it reschedules itself.
+type deadline struct {
 	w  *wheel.Wheel
 	t  wheel.Timer
 	at time.Time // zero: off
 }
 
-// init makes fn, which is called with the lock that guards the alarm held by lock, what the alarm does.
-func (a *alarm) init(w *wheel.Wheel, lock sync.Locker, fn func()) {
+// init sets the function that runs at the deadline. lock guards the deadline and is held while fn runs.
+func (a *deadline) init(w *wheel.Wheel, lock sync.Locker, fn func()) {
 	a.w = w
 	a.t.Init(func() {
 		lock.Lock()
@@ -174,16 +174,16 @@ func (a *alarm) init(w *wheel.Wheel, lock sync.Locker, fn func()) {
 	})
 }
 
-// set makes the alarm go off after d.
-func (a *alarm) set(d time.Duration) {
+// set moves the deadline to d from now.
+func (a *deadline) set(d time.Duration) {
 	earlier := a.at.IsZero() || time.Now().Add(d).Before(a.at)
 	a.at = time.Now().Add(d)
-	if earlier { // else the timer that is pending finds out
+	if earlier { // otherwise the pending timer reschedules itself
 		a.w.Schedule(&a.t, d)
 	}
 }
 
-func (a *alarm) cancel() {
+func (a *deadline) cancel() {
 	if !a.at.IsZero() {
 		a.at = time.Time{}
 		a.w.Cancel(&a.t)

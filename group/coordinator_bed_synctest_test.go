@@ -23,8 +23,8 @@ const (
 	moment    = time.Millisecond // a tick of the wheel
 )
 
-// A bed is a coordinator in virtual time, over a simulated disk.
-type bed struct {
+// A fixture is a coordinator in virtual time, over a simulated disk.
+type fixture struct {
 	*testing.T
 	o     Options
 	disk  *vfs.Sim
@@ -33,18 +33,18 @@ type bed struct {
 	calls []interface{ times() int }
 }
 
-// bubble runs fn with a bed. At the end every call has been answered once.
-func bubble(t *testing.T, o Options, fn func(b *bed)) {
+// bubble runs fn with a fixture. At the end every call has been answered once.
+func bubble(t *testing.T, o Options, fn func(b *fixture)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		b := &bed{T: t, o: o, disk: vfs.NewSim(1)}
+		b := &fixture{T: t, o: o, disk: vfs.NewSim(1)}
 		b.open()
 		defer b.close()
 		fn(b)
 	})
 }
 
-func (b *bed) open() {
+func (b *fixture) open() {
 	b.Helper()
 	var err error
 	b.store, err = meta.Open(meta.Options{FS: b.disk, Dir: "/meta", Create: true})
@@ -63,7 +63,7 @@ func (b *bed) open() {
 }
 
 // end stops what open has started.
-func (b *bed) end() {
+func (b *fixture) end() {
 	b.Helper()
 	if b.c != nil {
 		b.c.Close()
@@ -72,7 +72,7 @@ func (b *bed) end() {
 	_ = b.store.Close() // a store that has failed says so
 }
 
-func (b *bed) close() {
+func (b *fixture) close() {
 	b.Helper()
 	b.end()
 	synctest.Wait()
@@ -93,7 +93,7 @@ const (
 )
 
 // restart goes on in the next process.
-func (b *bed) restart(how stop) {
+func (b *fixture) restart(how stop) {
 	b.Helper()
 	synctest.Wait()
 	disk := b.disk
@@ -110,7 +110,7 @@ func (b *bed) restart(how stop) {
 
 // A call is a Join or a Sync.
 type call[T any] struct {
-	b    *bed
+	b    *fixture
 	took func(T)
 	mu   struct {
 		sync.Mutex
@@ -118,7 +118,7 @@ type call[T any] struct {
 	}
 }
 
-func newCall[T any](b *bed, took func(T)) *call[T] {
+func newCall[T any](b *fixture, took func(T)) *call[T] {
 	c := &call[T]{b: b, took: took}
 	b.calls = append(b.calls, c)
 	return c
@@ -169,7 +169,7 @@ func (c *call[T]) waits() {
 
 // An actor is a member as a test plays it.
 type actor struct {
-	b    *bed
+	b    *fixture
 	r    JoinRequest // MemberID is the one that it has got
 	told atomic.Int32
 	mu   struct {
@@ -185,29 +185,29 @@ func protocols(names ...string) (ps []Protocol) {
 	return ps
 }
 
-// foreign returns a member that reaches the coordinator by a protocol.
-func (b *bed) foreign(name string) *actor {
+// remote returns a member that reaches the coordinator by a protocol.
+func (b *fixture) remote(name string) *actor {
 	return &actor{b: b, r: JoinRequest{Group: groupName, ClientID: name, Host: "host of " + name,
 		ProtocolType:   ConsumerProtocol,
 		SessionTimeout: session, RebalanceTimeout: rebalance, Protocols: protocols("range")}}
 }
 
-// native returns one that lives in the process.
-func (b *bed) native(name string) *actor {
-	a := b.foreign(name)
+// local returns one that lives in the process.
+func (b *fixture) local(name string) *actor {
+	a := b.remote(name)
 	a.r.Notify = func() { a.told.Add(1) }
 	return a
 }
 
-// as makes the actor static.
-func (a *actor) as(instance string) *actor {
+// withInstanceID makes the actor static.
+func (a *actor) withInstanceID(instance string) *actor {
 	a.r.InstanceID = instance
 	return a
 }
 
-// again returns the next life of a static member.
-func (a *actor) again() *actor {
-	next := a.b.foreign(a.r.ClientID)
+// nextInstance returns the next life of a static member.
+func (a *actor) nextInstance() *actor {
+	next := a.b.remote(a.r.ClientID)
 	next.r = a.r
 	next.r.MemberID = ""
 	if a.r.Notify != nil {
@@ -245,7 +245,7 @@ func (a *actor) identity() Identity {
 func (a *actor) leads() bool { j := a.joined(); return j.Leader == j.MemberID }
 
 // leader is who of the actors leads the generation.
-func (b *bed) leader(as ...*actor) *actor {
+func (b *fixture) leader(as ...*actor) *actor {
 	b.Helper()
 	i := slices.IndexFunc(as, (*actor).leads)
 	if i < 0 {
@@ -277,13 +277,13 @@ func (a *actor) sync() *call[Synced] {
 	return c
 }
 
-func (a *actor) beat() error  { return a.b.c.Heartbeat(a.identity()) }
-func (a *actor) leave() error { return a.b.c.Leave(a.r.Group, a.r.MemberID, a.r.InstanceID) }
+func (a *actor) heartbeat() error { return a.b.c.Heartbeat(a.identity()) }
+func (a *actor) leave() error     { return a.b.c.Leave(a.r.Group, a.r.MemberID, a.r.InstanceID) }
 
 // fence asks whether the actor may commit; no error means that it could.
 func (a *actor) fence() error { return a.b.fence(a.identity()) }
 
-func (b *bed) fence(id Identity) error {
+func (b *fixture) fence(id Identity) error {
 	b.Helper()
 	ran := 0
 	err := b.c.Fence(id, func() error { ran++; return nil })
@@ -293,8 +293,8 @@ func (b *bed) fence(id Identity) error {
 	return err
 }
 
-// gather has the actors join one after the other, everybody anew for each, until there is a generation of all.
-func (b *bed) gather(as ...*actor) {
+// joinAll has the actors join one after the other, everybody anew for each, until there is a generation of all.
+func (b *fixture) joinAll(as ...*actor) {
 	b.Helper()
 	for i := range as {
 		calls := []*call[Joined]{as[i].join()}
@@ -307,8 +307,8 @@ func (b *bed) gather(as ...*actor) {
 	}
 }
 
-// settle has the actors of a generation ask for what is theirs, the leader last.
-func (b *bed) settle(as ...*actor) {
+// syncAll has the actors of a generation ask for what is theirs, the leader last.
+func (b *fixture) syncAll(as ...*actor) {
 	b.Helper()
 	var calls []*call[Synced]
 	var leader *actor
@@ -325,17 +325,17 @@ func (b *bed) settle(as ...*actor) {
 	for _, c := range calls {
 		testkit.Check(b, c.answer().Err)
 	}
-	b.is(Stable, as...)
+	b.wantState(Stable, as...)
 }
 
 // stable makes a stable group of the actors.
-func (b *bed) stable(as ...*actor) {
+func (b *fixture) stable(as ...*actor) {
 	b.Helper()
-	b.gather(as...)
-	b.settle(as...)
+	b.joinAll(as...)
+	b.syncAll(as...)
 }
 
-func (b *bed) describe() Description {
+func (b *fixture) describe() Description {
 	b.Helper()
 	synctest.Wait()
 	d, err := b.c.Describe(groupName)
@@ -343,8 +343,8 @@ func (b *bed) describe() Description {
 	return d
 }
 
-// is requires a state and, in any order, who is in the group.
-func (b *bed) is(s State, as ...*actor) {
+// wantState requires a state and, in any order, who is in the group.
+func (b *fixture) wantState(s State, as ...*actor) {
 	b.Helper()
 	d := b.describe()
 	var got, want []string
@@ -362,7 +362,7 @@ func (b *bed) is(s State, as ...*actor) {
 }
 
 // has reports whether somebody is in the group.
-func (b *bed) has(a *actor) bool {
+func (b *fixture) has(a *actor) bool {
 	b.Helper()
 	for _, m := range b.describe().Members {
 		if m.ID == a.r.MemberID {
@@ -372,35 +372,35 @@ func (b *bed) has(a *actor) bool {
 	return false
 }
 
-// pass lets time go by.
-func (b *bed) pass(d time.Duration) {
+// advance lets time go by.
+func (b *fixture) advance(d time.Duration) {
 	time.Sleep(d)
 	synctest.Wait()
 }
 
-// after requires that something becomes true when d has passed, and not a tick before.
-func (b *bed) after(d time.Duration, what string, is func() bool) {
+// wantAfter requires that something becomes true when d has passed, and not a tick before.
+func (b *fixture) wantAfter(d time.Duration, what string, is func() bool) {
 	b.Helper()
-	b.pass(d - moment)
+	b.advance(d - moment)
 	if is() {
 		b.Fatalf("%s: not later than %v", what, d-moment)
 	}
-	b.pass(moment)
+	b.advance(moment)
 	if !is() {
 		b.Fatalf("%s: not after %v", what, d)
 	}
 }
 
-// wants requires a kind of error, nil for none.
-func (b *bed) wants(err, kind error) {
+// wantErr requires a kind of error, nil for none.
+func (b *fixture) wantErr(err, kind error) {
 	b.Helper()
 	if kind == nil && err != nil || kind != nil && !errors.Is(err, kind) {
 		b.Fatalf("%v, want %v", err, kind)
 	}
 }
 
-// tells requires how often the actor has been told something since it was last looked.
-func (a *actor) tells(n int32) {
+// wantNotified requires how often the actor has been told something since it was last looked.
+func (a *actor) wantNotified(n int32) {
 	a.b.Helper()
 	synctest.Wait()
 	if got := a.told.Swap(0); got != n {
@@ -408,4 +408,4 @@ func (a *actor) tells(n int32) {
 	}
 }
 
-func (b *bed) detach(a *actor) { b.c.Detach(groupName, a.r.MemberID) }
+func (b *fixture) detach(a *actor) { b.c.Detach(groupName, a.r.MemberID) }

@@ -14,21 +14,21 @@ import (
 // No callback runs with a lock held: each may call the coordinator, and does so before the call that has led to it has
 // returned.
 func TestCallbacksMayCallBack(t *testing.T) {
-	bubble(t, Options{}, func(b *bed) {
+	bubble(t, Options{}, func(b *fixture) {
 		rounds := 0
-		a := b.native("a")
+		a := b.local("a")
 		var joined func(Joined)
 		synced := func(s Synced) {
-			b.wants(s.Err, nil)
+			b.wantErr(s.Err, nil)
 			if rounds++; rounds < 5 {
 				b.c.Join(a.r, joined)
 			}
 		}
 		joined = func(j Joined) {
-			b.wants(j.Err, nil)
+			b.wantErr(j.Err, nil)
 			a.r.MemberID = j.MemberID
 			id := Identity{Group: groupName, MemberID: j.MemberID, Generation: j.Generation}
-			b.wants(b.c.Heartbeat(id), nil)
+			b.wantErr(b.c.Heartbeat(id), nil)
 			if _, err := b.c.Describe(groupName); err != nil {
 				b.Error(err)
 			}
@@ -45,7 +45,7 @@ func TestCallbacksMayCallBack(t *testing.T) {
 			_ = b.c.Heartbeat(Identity{Group: groupName, MemberID: a.r.MemberID})
 		}
 		b.c.Join(a.r, func(Joined) {})
-		f := b.foreign("f")
+		f := b.remote("f")
 		f.join()
 		if told != 1 {
 			b.Fatal(told)
@@ -57,36 +57,36 @@ func TestCallbacksMayCallBack(t *testing.T) {
 func TestClose(t *testing.T) {
 	for _, sc := range scenes {
 		onScene(t, sc.state, func(s *scene) {
-			more := s.native("more")
+			more := s.local("more")
 			waits := more.join()
-			s.foreign.sync()
-			id := s.of(s.foreign)
+			s.remote.sync()
+			id := s.of(s.remote)
 			s.c.Close()
 			s.c.Close()
 			if sc.state != Dead && sc.state != Empty {
-				s.wants(waits.answer().Err, kafka.ErrClosed)
+				s.wantErr(waits.answer().Err, kafka.ErrClosed)
 				if more.told.Load() == 0 {
 					s.Fatal("not told")
 				}
 			}
-			s.wants(s.foreign.join().answer().Err, kafka.ErrClosed)
-			c := newCall[Synced](s.bed, nil)
+			s.wantErr(s.remote.join().answer().Err, kafka.ErrClosed)
+			c := newCall[Synced](s.fixture, nil)
 			s.c.Sync(SyncRequest{Identity: id}, c.done)
-			s.wants(c.answer().Err, kafka.ErrClosed)
-			s.wants(s.c.Heartbeat(id), kafka.ErrClosed)
-			s.wants(s.fence(id), kafka.ErrClosed)
-			s.wants(s.fence(Identity{Group: groupName, Generation: -1}), kafka.ErrClosed)
-			s.wants(s.c.Leave(groupName, id.MemberID, ""), kafka.ErrClosed)
-			s.wants(s.c.Hold(groupName, func(Description) (bool, error) {
+			s.wantErr(c.answer().Err, kafka.ErrClosed)
+			s.wantErr(s.c.Heartbeat(id), kafka.ErrClosed)
+			s.wantErr(s.fence(id), kafka.ErrClosed)
+			s.wantErr(s.fence(Identity{Group: groupName, Generation: -1}), kafka.ErrClosed)
+			s.wantErr(s.c.Leave(groupName, id.MemberID, ""), kafka.ErrClosed)
+			s.wantErr(s.c.Hold(groupName, func(Description) (bool, error) {
 				s.Fatal("called")
 				return false, nil
 			}), kafka.ErrClosed)
 			s.c.Detach(groupName, s.static.r.MemberID)
 			_, err := s.c.Describe(groupName)
-			s.wants(err, kafka.ErrClosed)
+			s.wantErr(err, kafka.ErrClosed)
 			_, err = s.c.Names()
-			s.wants(err, kafka.ErrClosed)
-			s.pass(time.Hour) // no timer is left
+			s.wantErr(err, kafka.ErrClosed)
+			s.advance(time.Hour) // no timer is left
 		})
 	}
 }
@@ -122,7 +122,7 @@ func TestHold(t *testing.T) {
 			if d := s.describe(); d.State != Dead {
 				s.Fatalf("%+v", d)
 			}
-			p := s.foreign
+			p := s.remote
 			p.r.MemberID, p.r.RequireMemberID = "", true
 			p.r.MemberID = p.join().answer().MemberID
 			before = s.describe()
@@ -140,13 +140,13 @@ func TestNothingHappensWhileFenceRuns(t *testing.T) {
 		}
 		t.Run(sc.state.String(), func(t *testing.T) {
 			onScene(t, sc.state, func(s *scene) {
-				id := s.of(s.foreign)
+				id := s.of(s.remote)
 				if sc.state != Stable {
 					id = Identity{Group: groupName, Generation: -1}
 				}
 				entered := make(chan struct{})
-				n := s.native("n")
-				joins := newCall[Joined](s.bed, nil)
+				n := s.local("n")
+				joins := newCall[Joined](s.fixture, nil)
 				err := s.c.Fence(id, func() error {
 					go func() {
 						s.c.Join(n.r, joins.done)

@@ -33,14 +33,14 @@ func TestVote(t *testing.T) {
 		{"xab yab zba wba b", "b"}, //
 	} {
 		t.Run(tc.members, func(t *testing.T) {
-			bubble(t, Options{}, func(b *bed) {
+			bubble(t, Options{}, func(b *fixture) {
 				var as []*actor
 				for i, ps := range strings.Fields(tc.members) {
-					a := b.native(fmt.Sprint(i))
+					a := b.local(fmt.Sprint(i))
 					a.r.Protocols = protocols(strings.Split(ps, "")...)
 					as = append(as, a)
 				}
-				b.gather(as...)
+				b.joinAll(as...)
 				for _, a := range as {
 					if j := a.joined(); j.Protocol != tc.want || j.ProtocolType != ConsumerProtocol {
 						b.Fatalf("%+v, want %s", j, tc.want)
@@ -59,8 +59,8 @@ func TestVote(t *testing.T) {
 // A member may change what it knows, as long as there is one that all know; and what is known is asked of those who are
 // there.
 func TestProtocolsChange(t *testing.T) {
-	bubble(t, Options{}, func(b *bed) {
-		a, f := b.native("a"), b.native("f")
+	bubble(t, Options{}, func(b *fixture) {
+		a, f := b.local("a"), b.local("f")
 		a.r.Protocols, f.r.Protocols = protocols("x", "y"), protocols("x", "y")
 		b.stable(a, f)
 		f.r.Protocols = protocols("y")
@@ -71,14 +71,14 @@ func TestProtocolsChange(t *testing.T) {
 			}
 		}
 		a.r.Protocols = protocols("x")
-		b.wants(a.join().answer().Err, kafka.ErrInconsistentProtocol)
-		b.is(CompletingRebalance, a, f) // it is refused, not out
+		b.wantErr(a.join().answer().Err, kafka.ErrInconsistentProtocol)
+		b.wantState(CompletingRebalance, a, f) // it is refused, not out
 		testkit.Check(b, f.leave())
 		if j := a.join().answer(); j.Err != nil || j.Protocol != "x" {
 			b.Fatalf("%+v", j)
 		}
 		testkit.Check(b, a.leave())
-		c := b.native("c")
+		c := b.local("c")
 		c.r.ProtocolType, c.r.Protocols = "connect", protocols("eager")
 		if j := c.join().answer(); j.Err != nil || j.ProtocolType != "connect" || j.Protocol != "eager" {
 			b.Fatalf("%+v", j)
@@ -89,8 +89,8 @@ func TestProtocolsChange(t *testing.T) {
 // Who joins when nobody is there but an id that was given out decides about the kind of the group, whatever state the
 // last one has left it in.
 func TestProtocolTypeOfAGroupThatSomebodyIsAboutToJoin(t *testing.T) {
-	bubble(t, Options{}, func(b *bed) {
-		a, slow, p := b.native("a"), b.native("slow"), b.foreign("p")
+	bubble(t, Options{}, func(b *fixture) {
+		a, slow, p := b.local("a"), b.local("slow"), b.remote("p")
 		b.stable(a, slow)
 		p.r.RequireMemberID, p.r.ProtocolType = true, ConsumerProtocol
 		p.r.MemberID = p.join().answer().MemberID
@@ -98,7 +98,7 @@ func TestProtocolTypeOfAGroupThatSomebodyIsAboutToJoin(t *testing.T) {
 		testkit.Check(b, slow.leave()) // the last one; the rebalance waits for p
 		p.r.ProtocolType = "connect"
 		j := p.join()
-		b.pass(rebalance)
+		b.advance(rebalance)
 		if a := j.answer(); a.Err == nil && a.ProtocolType != "connect" {
 			b.Fatalf("%+v", a)
 		}
@@ -107,24 +107,24 @@ func TestProtocolTypeOfAGroupThatSomebodyIsAboutToJoin(t *testing.T) {
 
 // A group takes as many members as it may have, ids that were given out among them, and one more when one has left.
 func TestGroupSize(t *testing.T) {
-	bubble(t, Options{MaxSize: 3}, func(b *bed) {
-		a, s, p := b.native("a"), b.foreign("s").as("i"), b.foreign("p")
+	bubble(t, Options{MaxSize: 3}, func(b *fixture) {
+		a, s, p := b.local("a"), b.remote("s").withInstanceID("i"), b.remote("p")
 		p.r.RequireMemberID = true
 		b.stable(a, s)
 		p.r.MemberID = p.join().answer().MemberID
-		for _, more := range []*actor{b.native("more"), b.foreign("more"), b.foreign("more").as("j")} {
-			b.wants(more.join().answer().Err, kafka.ErrGroupFull)
+		for _, more := range []*actor{b.local("more"), b.remote("more"), b.remote("more").withInstanceID("j")} {
+			b.wantErr(more.join().answer().Err, kafka.ErrGroupFull)
 		}
-		b.is(Stable, a, s)
-		next := s.again() // takes a place that is there
+		b.wantState(Stable, a, s)
+		next := s.nextInstance() // takes a place that is there
 		testkit.Check(b, next.join().answer().Err)
 		joins := []*call[Joined]{p.join(), a.join(), next.join()}
 		for _, j := range joins {
 			testkit.Check(b, j.answer().Err) // members of a full group go on
 		}
-		b.wants(b.native("more").join().answer().Err, kafka.ErrGroupFull)
+		b.wantErr(b.local("more").join().answer().Err, kafka.ErrGroupFull)
 		testkit.Check(b, a.leave())
-		n := b.native("n")
+		n := b.local("n")
 		n.join()
 		if !b.has(n) {
 			b.Fatal("no place")
@@ -133,11 +133,11 @@ func TestGroupSize(t *testing.T) {
 }
 
 // Exactly one member leads a generation: the one that has led before, as long as it joins, else the one that has been
-// there longest; but a native one that was the last to join, which is surely not at work, leads at once. It alone is
+// there longest; but a local one that was the last to join, which is surely not at work, leads at once. It alone is
 // told who is in, in a fixed order.
 func TestLeader(t *testing.T) {
-	bubble(t, Options{}, func(b *bed) {
-		as := []*actor{b.foreign("0"), b.foreign("1"), b.foreign("2").as("i"), b.foreign("3")}
+	bubble(t, Options{}, func(b *fixture) {
+		as := []*actor{b.remote("0"), b.remote("1"), b.remote("2").withInstanceID("i"), b.remote("3")}
 		for _, a := range as {
 			a.r.SessionTimeout = 10 * rebalance
 		}
@@ -165,15 +165,15 @@ func TestLeader(t *testing.T) {
 			testkit.Check(b, j.answer().Err)
 		}
 		leads(as[1], as[1:]...)
-		b.settle(as[1:]...)
+		b.syncAll(as[1:]...)
 		as[3].r.Protocols = []Protocol{{"range", []byte("says to range")}, {"other", nil}} // changed
 		joins = []*call[Joined]{as[3].join(), as[2].join()}
-		b.pass(rebalance) // the leader does not come
+		b.advance(rebalance) // the leader does not come
 		for _, j := range joins {
 			testkit.Check(b, j.answer().Err)
 		}
 		leads(as[2], as[2:]...)
-		n, m := b.native("n"), b.native("m")
+		n, m := b.local("n"), b.local("m")
 		as = append(as[2:], n, m)
 		joins = []*call[Joined]{n.join(), m.join(), as[0].join(), as[1].join()}
 		for _, j := range joins {
@@ -200,10 +200,10 @@ func TestLeader(t *testing.T) {
 // A follower that joins again and says what it has said gets the generation that there is; one that says something
 // else, and the leader in any case, begin another one.
 func TestRejoinOfAStableGroup(t *testing.T) {
-	bubble(t, Options{}, func(b *bed) {
-		leader, f := b.native("leader"), b.foreign("f")
+	bubble(t, Options{}, func(b *fixture) {
+		leader, f := b.local("leader"), b.remote("f")
 		b.stable(leader, f)
-		leader.tells(1)
+		leader.wantNotified(1)
 		before := f.joined()
 		if j := f.join().answer(); j.Err != nil || j.Generation != before.Generation || j.Leader != leader.r.MemberID ||
 			len(j.Members) > 0 {
@@ -212,8 +212,8 @@ func TestRejoinOfAStableGroup(t *testing.T) {
 		if s := f.sync().answer(); s.Err != nil || string(s.Assignment) != string(share(before.Generation, f.r.MemberID)) {
 			b.Fatalf("%+v", s)
 		}
-		b.is(Stable, leader, f)
-		leader.tells(0)
+		b.wantState(Stable, leader, f)
+		leader.wantNotified(0)
 		for _, change := range []func(){
 			func() { f.r.Protocols = []Protocol{{"range", []byte("something else")}} },
 			func() { f.r.Protocols = append(slices.Clone(f.r.Protocols), Protocol{"other", nil}) },
@@ -222,18 +222,18 @@ func TestRejoinOfAStableGroup(t *testing.T) {
 			change()
 			j := f.join()
 			j.waits()
-			b.is(PreparingRebalance, leader, f)
-			leader.tells(1)
+			b.wantState(PreparingRebalance, leader, f)
+			leader.wantNotified(1)
 			leader.join()
 			if a := j.answer(); a.Generation != before.Generation+1 {
 				b.Fatalf("%+v", a)
 			}
-			b.settle(leader, f)
+			b.syncAll(leader, f)
 			before = f.joined()
 		}
 		j := leader.join()
 		j.waits()
-		b.wants(f.beat(), kafka.ErrRebalance)
+		b.wantErr(f.heartbeat(), kafka.ErrRebalance)
 		f.join()
 		if a := j.answer(); a.Generation != before.Generation+1 || len(a.Members) != 2 {
 			b.Fatalf("%+v", a)
@@ -244,67 +244,67 @@ func TestRejoinOfAStableGroup(t *testing.T) {
 // While the assignment is made, whoever joins again and says the same gets the same answer, the leader with all that it
 // needs; something else begins another generation.
 func TestRejoinWhileTheAssignmentIsMade(t *testing.T) {
-	bubble(t, Options{}, func(b *bed) {
-		leader, f := b.native("leader"), b.foreign("f")
-		b.gather(leader, f)
-		leader.tells(1)
+	bubble(t, Options{}, func(b *fixture) {
+		leader, f := b.local("leader"), b.remote("f")
+		b.joinAll(leader, f)
+		leader.wantNotified(1)
 		for _, a := range []*actor{leader, f} {
 			before := a.joined()
 			if j := a.join().answer(); fmt.Sprint(j) != fmt.Sprint(before) {
 				b.Fatalf("%+v, was %+v", j, before)
 			}
 		}
-		leader.tells(0)
+		leader.wantNotified(0)
 		waiting := f.sync()
-		n := b.native("n")
+		n := b.local("n")
 		n.join()
-		b.wants(waiting.answer().Err, kafka.ErrRebalance)
-		leader.tells(1)
+		b.wantErr(waiting.answer().Err, kafka.ErrRebalance)
+		leader.wantNotified(1)
 		leader.join()
 		f.join()
-		b.is(CompletingRebalance, leader, f, n)
+		b.wantState(CompletingRebalance, leader, f, n)
 		waiting = f.sync()
 		leader.r.Protocols = protocols("range", "more")
 		leader.join()
-		b.wants(waiting.answer().Err, kafka.ErrRebalance)
-		b.is(PreparingRebalance, leader, f, n)
+		b.wantErr(waiting.answer().Err, kafka.ErrRebalance)
+		b.wantState(PreparingRebalance, leader, f, n)
 	})
 }
 
 // A Join or Sync that is sent again takes the place of the one before: each is answered once.
 func TestDuplicates(t *testing.T) {
-	bubble(t, Options{}, func(b *bed) {
-		leader, f := b.native("leader"), b.foreign("f")
+	bubble(t, Options{}, func(b *fixture) {
+		leader, f := b.local("leader"), b.remote("f")
 		b.stable(leader, f)
-		n := b.native("n")
+		n := b.local("n")
 		joins := []*call[Joined]{n.join(), n.join(), f.join(), f.join(), n.join()}
 		for _, j := range []int{0, 1, 2} {
-			b.wants(joins[j].answer().Err, kafka.ErrRebalance)
+			b.wantErr(joins[j].answer().Err, kafka.ErrRebalance)
 		}
 		joins[3].waits()
 		joins[4].waits()
-		b.is(PreparingRebalance, leader, f, n)
+		b.wantState(PreparingRebalance, leader, f, n)
 		leader.join()
 		for _, j := range joins[3:] {
 			testkit.Check(b, j.answer().Err)
 		}
 		syncs := []*call[Synced]{f.sync(), f.sync(), n.sync()}
-		b.wants(syncs[0].answer().Err, kafka.ErrRebalance)
+		b.wantErr(syncs[0].answer().Err, kafka.ErrRebalance)
 		testkit.Check(b, leader.sync().answer().Err)
 		for _, s := range syncs[1:] {
 			testkit.Check(b, s.answer().Err)
 		}
 		testkit.Check(b, f.sync().answer().Err) // once more
-		b.is(Stable, leader, f, n)
+		b.wantState(Stable, leader, f, n)
 	})
 }
 
 // Every member gets of the assignment what the leader has sent for it, as often as it asks; a follower's word about it
 // counts nothing, nor does the leader's second.
 func TestAssignmentIsTheLeaders(t *testing.T) {
-	bubble(t, Options{}, func(b *bed) {
-		leader, f, n := b.native("leader"), b.foreign("f"), b.native("n")
-		b.gather(leader, f, n)
+	bubble(t, Options{}, func(b *fixture) {
+		leader, f, n := b.local("leader"), b.remote("f"), b.local("n")
+		b.joinAll(leader, f, n)
 		send := func(a *actor, what string) *call[Synced] {
 			c := newCall[Synced](b, nil)
 			as := map[string][]byte{"nobody": []byte("x"), n.r.MemberID: nil}
@@ -334,20 +334,20 @@ func TestAssignmentIsTheLeaders(t *testing.T) {
 // Since when topics are wanted, and by whom it was first, is told with every generation, until the group has been
 // empty.
 func TestSince(t *testing.T) {
-	bubble(t, Options{}, func(b *bed) {
-		a, f := b.native("a"), b.native("f")
+	bubble(t, Options{}, func(b *fixture) {
+		a, f := b.local("a"), b.local("f")
 		a.r.Since = map[string]int64{"x": 7, "y": 8}
 		f.r.Since = map[string]int64{"y": 5, "z": 9}
 		b.stable(a)
 		first := a.joined().Since
-		b.gather(a, f)
+		b.joinAll(a, f)
 		want := map[string]int64{"x": 7, "y": 5, "z": 9}
 		if !maps.Equal(first, a.r.Since) || !maps.Equal(a.joined().Since, want) || !maps.Equal(f.joined().Since, want) {
 			b.Fatalf("%v, then %v and %v", first, a.joined().Since, f.joined().Since)
 		}
 		testkit.Check(b, a.leave())
 		testkit.Check(b, f.leave())
-		if j := a.again().join().answer(); !maps.Equal(j.Since, a.r.Since) {
+		if j := a.nextInstance().join().answer(); !maps.Equal(j.Since, a.r.Since) {
 			b.Fatalf("%+v", j)
 		}
 	})
@@ -355,10 +355,10 @@ func TestSince(t *testing.T) {
 
 // Generations rise over everything that happens to a group, its being empty included.
 func TestGenerationsRise(t *testing.T) {
-	bubble(t, Options{}, func(b *bed) {
+	bubble(t, Options{}, func(b *fixture) {
 		last := int32(0)
 		for range 5 {
-			a, f := b.native("a"), b.foreign("f")
+			a, f := b.local("a"), b.remote("f")
 			for _, j := range []Joined{a.join().answer(), func() Joined { c := f.join(); a.join(); return c.answer() }()} {
 				if j.Generation <= last {
 					b.Fatalf("%d after %d", j.Generation, last)

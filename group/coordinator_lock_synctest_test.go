@@ -49,7 +49,7 @@ func TestPartitionsHaveOneOwner(t *testing.T) {
 	start := testkit.Seed(t)
 	ops, accepted := 0, 0
 	for s := start; s < start+uint64(*histories) && !t.Failed(); s++ {
-		bubble(t, Options{}, func(b *bed) {
+		bubble(t, Options{}, func(b *fixture) {
 			h := &lockHistory{b: b, l: newLedger(func() *Coordinator { return b.c })}
 			if err := h.run(s); err != nil {
 				b.Fatalf("seed %d: %v", s, err)
@@ -76,7 +76,7 @@ func TestPartitionsHaveOneOwner(t *testing.T) {
 
 // A lockHistory is some players' life, all at the same time.
 type lockHistory struct {
-	b     *bed
+	b     *fixture
 	l     *ledger
 	clock atomic.Int64
 	mu    sync.Mutex
@@ -112,7 +112,7 @@ func (h *lockHistory) play(client int, p *player, r *rand.Rand) {
 				h.commit(client, &x, r)
 			}
 		case n < 88:
-			p.stray()
+			p.misbehave()
 		case n < 99:
 			time.Sleep(time.Duration(r.IntN(3)) * moment)
 		default:

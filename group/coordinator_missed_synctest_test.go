@@ -9,8 +9,8 @@ import (
 // The Sync that comes with a Join is answered once: with the assignment of the generation that the Join has led to. A
 // static member that misses the next generation, and keeps its place, hears nothing of that one.
 func TestSyncThatCameWithAJoinIsAnsweredOnce(t *testing.T) {
-	bubble(t, Options{}, func(b *bed) {
-		leader, s, n := b.foreign("leader"), b.native("s").as("i"), b.foreign("n")
+	bubble(t, Options{}, func(b *fixture) {
+		leader, s, n := b.remote("leader"), b.local("s").withInstanceID("i"), b.remote("n")
 		leader.r.SessionTimeout = 10 * rebalance
 		testkit.Check(b, leader.join().answer().Err)
 		synced := newCall[Synced](b, nil)
@@ -26,18 +26,18 @@ func TestSyncThatCameWithAJoinIsAnsweredOnce(t *testing.T) {
 			b.Fatalf("%+v", y)
 		}
 		joins = []*call[Joined]{n.join(), leader.join()}
-		b.pass(rebalance)
+		b.advance(rebalance)
 		for _, j := range joins {
 			if a := j.answer(); a.Err != nil || a.Generation != generation+1 {
 				b.Fatalf("%+v", a)
 			}
 		}
-		b.settleAmong(leader, n)
-		b.is(Stable, leader, s, n)
+		b.syncAmong(leader, n)
+		b.wantState(Stable, leader, s, n)
 		synced.answer() // one and no more
 		// It has missed a generation, and does not join in the next one either.
 		joins = []*call[Joined]{leader.join(), n.join()}
-		b.pass(rebalance)
+		b.advance(rebalance)
 		for _, j := range joins {
 			testkit.Check(b, j.answer().Err)
 		}
@@ -50,7 +50,7 @@ func TestSyncThatCameWithAJoinIsAnsweredOnce(t *testing.T) {
 			testkit.Check(b, j.answer().Err)
 		}
 		generation = leader.joined().Generation
-		b.settleAmong(leader, n)
+		b.syncAmong(leader, n)
 		if y := again.answer(); string(y.Assignment) != string(share(generation, s.r.MemberID)) {
 			b.Fatalf("%+v", y)
 		}
@@ -58,8 +58,8 @@ func TestSyncThatCameWithAJoinIsAnsweredOnce(t *testing.T) {
 	})
 }
 
-// settleAmong has some of a generation's actors ask for what is theirs, the leader last.
-func (b *bed) settleAmong(leader *actor, as ...*actor) {
+// syncAmong has some of a generation's actors ask for what is theirs, the leader last.
+func (b *fixture) syncAmong(leader *actor, as ...*actor) {
 	b.Helper()
 	var calls []*call[Synced]
 	for _, a := range as {

@@ -15,7 +15,7 @@ import (
 
 // A history is some players' life in a group, one thing after the other.
 type history struct {
-	*bed
+	*fixture
 	r       *rand.Rand
 	l       *ledger
 	players []*player
@@ -31,14 +31,14 @@ type history struct {
 	counts map[string]int
 }
 
-// E1, E2, E6: random histories of native, foreign and static members that join, commit, pause, crash, leave and come
+// E1, E2, E6: random histories of local, remote and static members that join, commit, pause, crash, leave and come
 // back, over restarts of the coordinator, are what a model of the protocol says, at every step; and when all behave,
 // the group is stable, or empty, in the end.
 func TestHistories(t *testing.T) {
 	start := testkit.Seed(t)
 	counts := map[string]int{}
 	for s := start; s < start+uint64(*histories) && !t.Failed(); s++ {
-		bubble(t, Options{InitialDelay: time.Duration(s%2) * 3 * time.Second}, func(b *bed) {
+		bubble(t, Options{InitialDelay: time.Duration(s%2) * 3 * time.Second}, func(b *fixture) {
 			h := newHistory(b, s, counts)
 			if err := h.run(); err != nil {
 				for _, line := range h.trace[max(0, len(h.trace)-40):] {
@@ -58,9 +58,9 @@ func TestHistories(t *testing.T) {
 	}
 }
 
-func newHistory(b *bed, seed uint64, counts map[string]int) *history {
+func newHistory(b *fixture, seed uint64, counts map[string]int) *history {
 	h := &history{
-		bed: b, r: rand.New(rand.NewPCG(seed, 7)), paused: map[*player]time.Time{}, since: time.Now(), counts: counts,
+		fixture: b, r: rand.New(rand.NewPCG(seed, 7)), paused: map[*player]time.Time{}, since: time.Now(), counts: counts,
 		settled: -1,
 	}
 	h.l = newLedger(func() *Coordinator { return b.c })
@@ -81,7 +81,7 @@ func (h *history) run() error {
 			return err
 		}
 	}
-	if err := h.behave(); err != nil {
+	if err := h.converge(); err != nil {
 		return err
 	}
 	h.c.Close()
@@ -107,12 +107,12 @@ func (h *history) step() error {
 			}
 		}
 	case n < 78 && awake:
-		h.note("%s strays", p.name)
-		p.stray()
+		h.note("%s orphans", p.name)
+		p.misbehave()
 	case n < 80:
 		h.paused[p] = time.Now().Add(time.Duration(h.r.IntN(30)) * time.Second)
 	case n < 81:
-		if err := h.again(); err != nil {
+		if err := h.restart(); err != nil {
 			return err
 		}
 	case n < 98:
@@ -120,11 +120,11 @@ func (h *history) step() error {
 	default:
 		time.Sleep(time.Duration(h.r.IntN(20000)) * time.Millisecond)
 	}
-	return h.look()
+	return h.check()
 }
 
-// look holds the group against what is known of it.
-func (h *history) look() error {
+// check holds the group against what is known of it.
+func (h *history) check() error {
 	d := h.describe()
 	h.note("%v %d of %d, leader %s", d.State, d.Generation, len(d.Members), d.Leader)
 	if d.Generation < h.number {
@@ -132,7 +132,7 @@ func (h *history) look() error {
 	}
 	if d.State != h.state || d.Generation != h.number {
 		h.counts["generation"] += int(d.Generation - h.number)
-		h.begins(&d)
+		h.onPhase(&d)
 	}
 	if d.State == Stable && d.Generation > h.settled {
 		h.settled = d.Generation
@@ -161,25 +161,25 @@ func (h *history) look() error {
 	return h.l.err()
 }
 
-// begins is told when the group has got into a phase of a generation.
-func (h *history) begins(d *Description) {
+// onPhase is told when the group has got into a phase of a generation.
+func (h *history) onPhase(d *Description) {
 	h.state, h.number = d.State, d.Generation
 	h.since, h.alone = time.Now(), time.Now()
 }
 
-// again ends the process and starts the next one.
-func (h *history) again() error {
+// restart ends the process and starts the next one.
+func (h *history) restart() error {
 	how := []stop{inOrder, kill, power}[h.r.IntN(3)]
 	h.note("%s", how)
 	h.counts["restart"]++
 	h.restart(how)
 	for _, p := range h.players {
 		switch {
-		case p.native:
-			p.out(true)
+		case p.local:
+			p.reset(true)
 			h.paused[p] = time.Time{}
 		case p.phase == playerJoining || p.phase == playerSyncing:
-			p.out(false) // the answer is lost
+			p.reset(false) // the answer is lost
 		}
 	}
 	d := h.describe()
@@ -187,7 +187,7 @@ func (h *history) again() error {
 		return fmt.Errorf("generation %d after %d was stable", d.Generation, h.settled)
 	}
 	// A generation that did not come to an assignment may come again.
-	h.begins(&d)
+	h.onPhase(&d)
 	h.l.mu.Lock()
 	defer h.l.mu.Unlock()
 	for g := range h.l.mu.leaders {
@@ -195,16 +195,16 @@ func (h *history) again() error {
 			delete(h.l.mu.leaders, g)
 		}
 	}
-	for _, m := range d.Members { // what a static native one comes back to counts as taken
+	for _, m := range d.Members { // what a static local one comes back to counts as taken
 		h.l.mu.took[m.ClientID] = d.Generation
 	}
-	h.l.mu.past = slices.DeleteFunc(h.l.mu.past, func(x past) bool { return x.native })
+	h.l.mu.past = slices.DeleteFunc(h.l.mu.past, func(x past) bool { return x.local })
 	return nil
 }
 
 // commit commits for a member, or what was one, and compares the answer with what it should be.
 func (h *history) commit(x *past) error {
-	if err := h.look(); err != nil {
+	if err := h.check(); err != nil {
 		return err
 	}
 	why, want := h.verdict(x)
@@ -237,7 +237,7 @@ func (h *history) verdict(x *past) (why string, err error) {
 		return "somebody else has its instance id", kafka.ErrFencedInstance
 	case !there:
 		return "it is not in the group", kafka.ErrUnknownMember
-	case x.native && x.Generation == h.l.mu.took[x.player] && x.Generation == h.settled && d.State != Stable:
+	case x.local && x.Generation == h.l.mu.took[x.player] && x.Generation == h.settled && d.State != Stable:
 		return "no later generation has its assignment", nil
 	case x.Generation != d.Generation:
 		return fmt.Sprintf("the group is in %d", d.Generation), kafka.ErrIllegalGeneration
@@ -260,15 +260,15 @@ func (h *history) committed(partition int, x *past) {
 	h.owner[partition] = *x
 }
 
-// behave has everybody do what is right until the group is stable, and then leave.
-func (h *history) behave() error {
+// converge has everybody do what is right until the group is stable, and then leave.
+func (h *history) converge() error {
 	end := time.Now().Add(3 * time.Minute)
 	for {
 		for _, p := range h.players {
 			p.step()
 			synctest.Wait()
 		}
-		if err := h.look(); err != nil {
+		if err := h.check(); err != nil {
 			return err
 		}
 		d := h.describe()
@@ -297,7 +297,7 @@ func (h *history) behave() error {
 			return err
 		}
 	}
-	h.pass(time.Minute) // ids that were given out are awaited too
+	h.advance(time.Minute) // ids that were given out are awaited too
 	if d := h.describe(); d.State != Empty || len(d.Members) > 0 {
 		return fmt.Errorf("%+v", d)
 	}

@@ -8,15 +8,15 @@ import (
 	"github.com/runnelmq/runnel/internal/testkit"
 )
 
-// A foreign member that is new gets an id to join with, which is good for its session timeout. A rebalance waits for it
+// A remote member that is new gets an id to join with, which is good for its session timeout. A rebalance waits for it
 // as for a member; a group that is stable does not care.
 func TestPendingMember(t *testing.T) {
-	pend := func(b *bed) *actor {
+	pend := func(b *fixture) *actor {
 		b.Helper()
-		p := b.foreign("p")
+		p := b.remote("p")
 		p.r.RequireMemberID = true
 		j := p.join().answer()
-		b.wants(j.Err, kafka.ErrMemberIDRequired)
+		b.wantErr(j.Err, kafka.ErrMemberIDRequired)
 		if j.MemberID == "" || j.Generation != -1 {
 			b.Fatalf("%+v", j)
 		}
@@ -24,98 +24,98 @@ func TestPendingMember(t *testing.T) {
 		return p
 	}
 	t.Run("joins", func(t *testing.T) {
-		bubble(t, Options{}, func(b *bed) {
+		bubble(t, Options{}, func(b *fixture) {
 			p := pend(b)
-			b.pass(session - moment)
+			b.advance(session - moment)
 			id := p.r.MemberID
 			j := p.join().answer()
 			if testkit.Check(b, j.Err); j.MemberID != id {
 				b.Fatalf("%+v, want %s", j, id)
 			}
-			b.pass(session - moment)
-			b.is(CompletingRebalance, p)
+			b.advance(session - moment)
+			b.wantState(CompletingRebalance, p)
 		})
 	})
 	t.Run("too late", func(t *testing.T) {
-		bubble(t, Options{}, func(b *bed) {
+		bubble(t, Options{}, func(b *fixture) {
 			p := pend(b)
-			b.pass(session)
-			b.wants(p.join().answer().Err, kafka.ErrUnknownMember)
+			b.advance(session)
+			b.wantErr(p.join().answer().Err, kafka.ErrUnknownMember)
 			if d := b.describe(); d.State != Dead {
 				b.Fatalf("%+v", d) // nothing is left of it
 			}
 		})
 	})
 	t.Run("stable", func(t *testing.T) {
-		bubble(t, Options{}, func(b *bed) {
-			a := b.native("a")
+		bubble(t, Options{}, func(b *fixture) {
+			a := b.local("a")
 			b.stable(a)
 			pend(b)
-			b.pass(2 * session)
-			b.is(Stable, a)
-			a.tells(0)
+			b.advance(2 * session)
+			b.wantState(Stable, a)
+			a.wantNotified(0)
 		})
 	})
 	t.Run("leaves a stable group", func(t *testing.T) {
-		bubble(t, Options{}, func(b *bed) {
-			a := b.native("a")
+		bubble(t, Options{}, func(b *fixture) {
+			a := b.local("a")
 			b.stable(a)
 			testkit.Check(b, pend(b).leave())
-			b.is(Stable, a)
-			a.tells(0)
+			b.wantState(Stable, a)
+			a.wantNotified(0)
 		})
 	})
 	t.Run("while the assignment is made", func(t *testing.T) {
-		bubble(t, Options{}, func(b *bed) {
-			a := b.native("a")
-			b.gather(a)
+		bubble(t, Options{}, func(b *fixture) {
+			a := b.local("a")
+			b.joinAll(a)
 			pend(b)
-			b.pass(2 * session)
-			b.is(CompletingRebalance, a)
+			b.advance(2 * session)
+			b.wantState(CompletingRebalance, a)
 		})
 	})
 	t.Run("a rebalance waits", func(t *testing.T) {
-		bubble(t, Options{}, func(b *bed) {
-			a, n := b.native("a"), b.native("n")
+		bubble(t, Options{}, func(b *fixture) {
+			a, n := b.local("a"), b.local("n")
 			b.stable(a)
 			p := pend(b)
-			b.pass(time.Second)
+			b.advance(time.Second)
 			calls := []*call[Joined]{n.join(), a.join()}
 			calls[0].waits()
-			b.after(session-time.Second, "generation begins", calls[0].answered)
-			b.is(CompletingRebalance, a, n)
-			b.wants(p.join().answer().Err, kafka.ErrUnknownMember)
+			b.wantAfter(session-time.Second, "generation begins", calls[0].answered)
+			b.wantState(CompletingRebalance, a, n)
+			b.wantErr(p.join().answer().Err, kafka.ErrUnknownMember)
 		})
 	})
 	t.Run("a rebalance goes on when it leaves", func(t *testing.T) {
-		bubble(t, Options{}, func(b *bed) {
-			a, n := b.native("a"), b.native("n")
+		bubble(t, Options{}, func(b *fixture) {
+			a, n := b.local("a"), b.local("n")
 			b.stable(a)
 			p := pend(b)
 			calls := []*call[Joined]{n.join(), a.join()}
 			calls[0].waits()
 			testkit.Check(b, p.leave())
 			testkit.Check(b, calls[0].answer().Err)
-			b.is(CompletingRebalance, a, n)
+			b.wantState(CompletingRebalance, a, n)
 		})
 	})
 	t.Run("no longer than the rebalance timeout", func(t *testing.T) {
-		bubble(t, Options{}, func(b *bed) {
-			a, p := b.native("a"), b.foreign("p")
+		bubble(t, Options{}, func(b *fixture) {
+			a, p := b.local("a"), b.remote("p")
 			b.stable(a)
 			p.r.RequireMemberID, p.r.SessionTimeout = true, 10*rebalance
 			p.r.MemberID = p.join().answer().MemberID
-			n := b.native("n")
+			n := b.local("n")
 			calls := []*call[Joined]{n.join(), a.join()}
-			b.after(rebalance, "generation begins", calls[0].answered)
-			b.is(CompletingRebalance, a, n)
+			b.wantAfter(rebalance, "generation begins", calls[0].answered)
+			b.wantState(CompletingRebalance, a, n)
 			p.join().waits() // its id is still good
-			b.is(PreparingRebalance, a, n, p)
+			b.wantState(PreparingRebalance, a, n, p)
 		})
 	})
 	t.Run("a static one needs none", func(t *testing.T) {
-		bubble(t, Options{}, func(b *bed) {
-			s := b.foreign("s").as("i")
+		bubble(t, Options{}, func(b *fixture) {
+			s := b.remote("s").withInstanceID("i")
 			s.r.RequireMemberID = true
 			testkit.Check(b, s.join().answer().Err)
 		})

@@ -36,7 +36,7 @@ type ledger struct {
 type past struct {
 	Identity
 	player string
-	native bool
+	local  bool
 	owns   []int
 }
 
@@ -96,7 +96,7 @@ type player struct {
 	l      *ledger
 	r      *rand.Rand
 	name   string
-	native bool
+	local  bool
 	req    JoinRequest
 	phase  playerPhase
 	number int32 // the generation that it has joined
@@ -115,17 +115,17 @@ type player struct {
 }
 
 func newPlayer(l *ledger, r *rand.Rand, i int) *player {
-	p := &player{l: l, r: r, name: fmt.Sprintf("p%d", i), native: r.IntN(2) == 0, number: -1}
+	p := &player{l: l, r: r, name: fmt.Sprintf("p%d", i), local: r.IntN(2) == 0, number: -1}
 	p.req = JoinRequest{Group: groupName, ClientID: p.name, ProtocolType: ConsumerProtocol,
 		SessionTimeout: time.Duration(6+r.IntN(10)) * time.Second, RebalanceTimeout: time.Duration(5+r.IntN(15)) * time.Second}
 	if r.IntN(3) == 0 {
 		p.req.InstanceID = "i" + p.name
 	}
-	if !p.native {
+	if !p.local {
 		p.req.RequireMemberID = r.IntN(2) == 0
 	}
 	p.subscribe()
-	p.out(true)
+	p.reset(true)
 	return p
 }
 
@@ -134,14 +134,14 @@ func (p *player) subscribe() {
 	p.req.Protocols = []Protocol{{"range", fmt.Appendf(nil, "%s %d", p.name, p.r.IntN(3))}}
 }
 
-// out makes the player begin anew, forgetting its member id or not.
-func (p *player) out(forget bool) {
+// reset makes the player begin anew, forgetting its member id or not.
+func (p *player) reset(forget bool) {
 	p.phase = playerOut
 	p.attempt++ // answers that are still to come are nobody's
 	if forget {
 		p.req.MemberID, p.number, p.had = "", -1, past{}
 	}
-	if p.native {
+	if p.local {
 		p.req.Notify = func() { p.told.Store(true) }
 	}
 }
@@ -171,8 +171,8 @@ func (p *player) step() {
 	case playerSyncing:
 		p.onSynced()
 	case playerIn:
-		if !p.native || p.told.Swap(false) {
-			p.refused(p.l.c().Heartbeat(p.identity()))
+		if !p.local || p.told.Swap(false) {
+			p.handleError(p.l.c().Heartbeat(p.identity()))
 		}
 	}
 }
@@ -219,12 +219,12 @@ func (p *player) onJoined() {
 		if errors.Is(j.Err, kafka.ErrMemberIDRequired) {
 			p.req.MemberID = j.MemberID
 		}
-		p.refused(j.Err)
+		p.handleError(j.Err)
 		return
 	}
 	p.req.MemberID, p.number, p.phase = j.MemberID, j.Generation, playerJoined
 	p.leads = j.Leader == j.MemberID
-	p.remember(past{Identity: p.identity(), player: p.name, native: p.native})
+	p.remember(past{Identity: p.identity(), player: p.name, local: p.local})
 	p.l.mu.Lock()
 	defer p.l.mu.Unlock()
 	if p.leads != (len(j.Members) > 0) {
@@ -238,12 +238,12 @@ func (p *player) onJoined() {
 	}
 	p.l.mu.leaders[p.number] = p.name
 	if p.shares = nil; !j.SkipAssignment {
-		p.shares = p.l.divide(j, p.r)
+		p.shares = p.l.assign(j, p.r)
 	}
 }
 
-// divide makes an assignment; l.mu is held.
-func (l *ledger) divide(j *Joined, r *rand.Rand) map[string][]byte {
+// assign makes an assignment; l.mu is held.
+func (l *ledger) assign(j *Joined, r *rand.Rand) map[string][]byte {
 	l.mu.sent[j.Generation]++
 	owners := make([]int, modelPartitions)
 	for i := range owners {
@@ -290,7 +290,7 @@ func (p *player) onSynced() {
 		return
 	}
 	if s.Err != nil {
-		p.refused(s.Err)
+		p.handleError(s.Err)
 		return
 	}
 	p.phase = playerIn
@@ -308,21 +308,21 @@ func (p *player) onSynced() {
 	p.l.mu.chosen[p.number] = n
 	owns := p.l.mu.given[string(s.Assignment)]
 	p.l.mu.Unlock()
-	p.had = past{Identity: p.identity(), player: p.name, native: p.native, owns: owns}
+	p.had = past{Identity: p.identity(), player: p.name, local: p.local, owns: owns}
 	p.remember(p.had)
 }
 
-// refused goes on after an error as clients do.
-func (p *player) refused(err error) {
+// handleError goes on after an error as clients do.
+func (p *player) handleError(err error) {
 	switch {
 	case err == nil:
 	case errors.Is(err, kafka.ErrRebalance), errors.Is(err, kafka.ErrMemberIDRequired):
-		p.out(false)
-	case errors.Is(err, kafka.ErrClosed): // the coordinator has been restarted, and natives with it
-		p.out(p.native)
+		p.reset(false)
+	case errors.Is(err, kafka.ErrClosed): // the coordinator has been restarted, and locals with it
+		p.reset(p.local)
 	case errors.Is(err, kafka.ErrUnknownMember), errors.Is(err, kafka.ErrIllegalGeneration),
 		errors.Is(err, kafka.ErrFencedInstance):
-		p.out(true)
+		p.reset(true)
 	default:
 		p.l.mu.Lock()
 		defer p.l.mu.Unlock()
@@ -343,19 +343,19 @@ func (l *ledger) commit(x *past, r *rand.Rand) (partition int, err error) {
 	})
 }
 
-// leave ends the membership in order: a static native member keeps its place.
+// leave ends the membership in order: a static local member keeps its place.
 func (p *player) leave() {
 	id := p.req.MemberID
-	if p.native && p.req.InstanceID != "" {
+	if p.local && p.req.InstanceID != "" {
 		p.l.c().Detach(groupName, id)
 	} else if id != "" {
 		_ = p.l.c().Leave(groupName, id, p.req.InstanceID) // it may be out already
 	}
-	p.out(true)
+	p.reset(true)
 }
 
-// stray does what a client should not do, but may.
-func (p *player) stray() {
+// misbehave does what a client should not do, but may.
+func (p *player) misbehave() {
 	switch p.r.IntN(4) {
 	case 0: // the request is sent again
 		switch p.phase {
@@ -367,10 +367,10 @@ func (p *player) stray() {
 	case 1:
 		p.leave()
 	case 2:
-		if p.native && p.req.InstanceID == "" {
+		if p.local && p.req.InstanceID == "" {
 			p.leave() // it cannot go without its process
 		} else {
-			p.out(true)
+			p.reset(true)
 		}
 	case 3: // it subscribes to something else
 		p.subscribe()

@@ -16,22 +16,22 @@ func eachStop(t *testing.T, fn func(t *testing.T, how stop)) {
 	}
 }
 
-// E2: foreign members of a stable group go on as if nothing had happened: with their heartbeats, commits and
+// E2: remote members of a stable group go on as if nothing had happened: with their heartbeats, commits and
 // assignments. Each has its session timeout from the start on.
 func TestRestartOfForeignMembers(t *testing.T) {
 	eachStop(t, func(t *testing.T, how stop) {
-		bubble(t, Options{}, func(b *bed) {
-			leader, f, s := b.foreign("leader"), b.foreign("f"), b.foreign("s").as("i")
+		bubble(t, Options{}, func(b *fixture) {
+			leader, f, s := b.remote("leader"), b.remote("f"), b.remote("s").withInstanceID("i")
 			b.stable(leader, f, s)
 			before := b.describe()
-			b.pass(session - moment)
+			b.advance(session - moment)
 			b.restart(how)
 			if after := b.describe(); fmt.Sprint(after) != fmt.Sprint(before) {
 				b.Fatalf("%+v\nwas %+v", after, before)
 			}
-			b.pass(session - moment)
+			b.advance(session - moment)
 			for _, a := range []*actor{leader, f, s} {
-				testkit.Check(b, a.beat())
+				testkit.Check(b, a.heartbeat())
 				testkit.Check(b, a.fence())
 				if y := a.sync().answer(); string(y.Assignment) != string(share(before.Generation, a.r.MemberID)) ||
 					y.Protocol != "range" || y.ProtocolType != ConsumerProtocol {
@@ -40,13 +40,13 @@ func TestRestartOfForeignMembers(t *testing.T) {
 			}
 			id := f.identity()
 			id.Generation--
-			b.wants(b.fence(id), illegal)
-			b.is(Stable, leader, f, s)
-			b.after(session, "all are out", func() bool { return !b.has(leader) && !b.has(f) && !b.has(s) })
+			b.wantErr(b.fence(id), illegal)
+			b.wantState(Stable, leader, f, s)
+			b.wantAfter(session, "all are out", func() bool { return !b.has(leader) && !b.has(f) && !b.has(s) })
 			if d := b.describe(); d.State != Empty || d.Generation <= before.Generation {
 				b.Fatalf("%+v", d)
 			}
-			n := b.native("n")
+			n := b.local("n")
 			if j := n.join().answer(); j.Err != nil || j.Generation <= before.Generation {
 				b.Fatalf("%+v", j)
 			}
@@ -54,36 +54,36 @@ func TestRestartOfForeignMembers(t *testing.T) {
 	})
 }
 
-// Dynamic native members have gone with their process. If they were all, the group is empty; else the others are to
+// Dynamic local members have gone with their process. If they were all, the group is empty; else the others are to
 // share what they had.
 func TestRestartWithoutNativeMembers(t *testing.T) {
 	eachStop(t, func(t *testing.T, how stop) {
-		bubble(t, Options{InitialDelay: time.Hour}, func(b *bed) {
-			a, n := b.native("a"), b.native("n")
+		bubble(t, Options{InitialDelay: time.Hour}, func(b *fixture) {
+			a, n := b.local("a"), b.local("n")
 			b.stable(a, n)
 			generation := b.describe().Generation
-			b.pass(time.Hour)
+			b.advance(time.Hour)
 			b.restart(how)
 			if d := b.describe(); d.State != Empty || d.Generation <= generation || d.EmptySince != time.Now().UnixMilli() {
 				b.Fatalf("%+v", d)
 			}
-			b.wants(a.beat(), unknown)
-			b.wants(a.fence(), unknown)
+			b.wantErr(a.heartbeat(), unknown)
+			b.wantErr(a.fence(), unknown)
 			testkit.Check(b, b.fence(Identity{Group: groupName, Generation: -1}))
-			next := b.native("next")
+			next := b.local("next")
 			b.stable(next)
 			if d := b.describe(); d.Generation <= generation+1 {
 				b.Fatalf("%+v", d)
 			}
 		})
-		bubble(t, Options{}, func(b *bed) {
-			a, f, g := b.native("a"), b.foreign("f"), b.foreign("g")
+		bubble(t, Options{}, func(b *fixture) {
+			a, f, g := b.local("a"), b.remote("f"), b.remote("g")
 			b.stable(a, f, g)
 			generation := b.describe().Generation
 			b.restart(how)
-			b.is(PreparingRebalance, f, g)
-			b.wants(a.beat(), unknown)
-			b.wants(f.beat(), again)
+			b.wantState(PreparingRebalance, f, g)
+			b.wantErr(a.heartbeat(), unknown)
+			b.wantErr(f.heartbeat(), again)
 			testkit.Check(b, g.fence())
 			joins := []*call[Joined]{f.join(), g.join()}
 			for _, j := range joins {
@@ -91,36 +91,36 @@ func TestRestartWithoutNativeMembers(t *testing.T) {
 					b.Fatalf("%+v", a)
 				}
 			}
-			b.settle(f, g)
+			b.syncAll(f, g)
 		})
 	})
 }
 
 // E6: that rebalance, too, ends when the rebalance timeout is over.
 func TestRestartBeginsARebalanceThatEnds(t *testing.T) {
-	bubble(t, Options{}, func(b *bed) {
-		a, f, g := b.native("a"), b.foreign("f"), b.foreign("g")
+	bubble(t, Options{}, func(b *fixture) {
+		a, f, g := b.local("a"), b.remote("f"), b.remote("g")
 		f.r.SessionTimeout, g.r.SessionTimeout = 10*rebalance, 10*rebalance
 		b.stable(a, f, g)
 		b.restart(kill)
 		j := f.join()
-		b.after(rebalance, "generation begins", j.answered)
-		b.is(CompletingRebalance, f)
+		b.wantAfter(rebalance, "generation begins", j.answered)
+		b.wantState(CompletingRebalance, f)
 	})
 }
 
-// Static members, native ones too, have their session timeout to come back, and then go on with the assignment that
+// Static members, local ones too, have their session timeout to come back, and then go on with the assignment that
 // they had.
 func TestRestartOfStaticMembers(t *testing.T) {
 	eachStop(t, func(t *testing.T, how stop) {
-		eachKind(t, func(b *bed, member func(string) *actor) {
-			leader, s := member("leader").as("l"), member("s").as("i")
+		eachKind(t, func(b *fixture, member func(string) *actor) {
+			leader, s := member("leader").withInstanceID("l"), member("s").withInstanceID("i")
 			b.stable(leader, s)
 			before := b.describe()
 			b.restart(how)
-			b.is(Stable, leader, s)
-			b.pass(session - moment)
-			lead, next := leader.again(), s.again()
+			b.wantState(Stable, leader, s)
+			b.advance(session - moment)
+			lead, next := leader.nextInstance(), s.nextInstance()
 			lead.r.Protocols = append(lead.r.Protocols, Protocol{Name: "that was not written"})
 			for _, x := range []struct{ is, was *actor }{{next, s}, {lead, leader}} {
 				j := x.is.join().answer()
@@ -130,15 +130,15 @@ func TestRestartOfStaticMembers(t *testing.T) {
 				if y := x.is.sync().answer(); string(y.Assignment) != string(share(before.Generation, x.was.r.MemberID)) {
 					b.Fatalf("%+v", y)
 				}
-				b.wants(x.was.fence(), fenced)
+				b.wantErr(x.was.fence(), fenced)
 			}
-			b.is(Stable, lead, next)
+			b.wantState(Stable, lead, next)
 			b.restart(how) // the ids that are fenced are so for ever
-			b.wants(s.fence(), fenced)
-			b.wants(leader.beat(), fenced)
-			b.is(Stable, lead, next)
-			b.after(session, "all are out", func() bool { return !b.has(lead) && !b.has(next) })
-			b.is(Empty)
+			b.wantErr(s.fence(), fenced)
+			b.wantErr(leader.heartbeat(), fenced)
+			b.wantState(Stable, lead, next)
+			b.wantAfter(session, "all are out", func() bool { return !b.has(lead) && !b.has(next) })
+			b.wantState(Empty)
 		})
 	})
 }
@@ -147,35 +147,35 @@ func TestRestartOfStaticMembers(t *testing.T) {
 // generation before it, whose members have to join again.
 func TestRestartInTheMiddleOfARebalance(t *testing.T) {
 	eachStop(t, func(t *testing.T, how stop) {
-		bubble(t, Options{}, func(b *bed) {
-			leader, f, s := b.foreign("leader"), b.foreign("f"), b.foreign("s").as("i")
+		bubble(t, Options{}, func(b *fixture) {
+			leader, f, s := b.remote("leader"), b.remote("f"), b.remote("s").withInstanceID("i")
 			b.stable(leader, f, s)
 			stable := b.describe()
 			old := f.identity()
-			n := b.foreign("n")
+			n := b.remote("n")
 			waiting := n.join()
 			b.restart(how)
-			b.wants(waiting.answer().Err, errClosed)
+			b.wantErr(waiting.answer().Err, errClosed)
 			if after := b.describe(); fmt.Sprint(after) != fmt.Sprint(stable) {
 				b.Fatalf("%+v\nwas %+v", after, stable)
 			}
-			b.wants(n.join().answer().Err, unknown)
+			b.wantErr(n.join().answer().Err, unknown)
 			n.r.MemberID = ""
 			joins := []*call[Joined]{n.join(), leader.join(), f.join(), s.join()}
 			for _, j := range joins {
 				testkit.Check(b, j.answer().Err)
 			}
-			b.is(CompletingRebalance, leader, f, s, n)
+			b.wantState(CompletingRebalance, leader, f, s, n)
 			sync := f.sync()
 			b.restart(how)
-			b.wants(sync.answer().Err, errClosed)
+			b.wantErr(sync.answer().Err, errClosed)
 			if after := b.describe(); fmt.Sprint(after) != fmt.Sprint(stable) {
 				b.Fatalf("%+v\nwas %+v", after, stable)
 			}
-			b.wants(f.beat(), illegal)
-			b.wants(f.fence(), illegal)
-			b.wants(leader.sync().answer().Err, illegal)
-			b.wants(n.fence(), unknown)
+			b.wantErr(f.heartbeat(), illegal)
+			b.wantErr(f.fence(), illegal)
+			b.wantErr(leader.sync().answer().Err, illegal)
+			b.wantErr(n.fence(), unknown)
 			testkit.Check(b, b.fence(old))
 			joins = []*call[Joined]{leader.join(), f.join(), s.join()}
 			for _, j := range joins {
@@ -183,7 +183,7 @@ func TestRestartInTheMiddleOfARebalance(t *testing.T) {
 					b.Fatalf("%+v", a)
 				}
 			}
-			b.settle(leader, f, s)
+			b.syncAll(leader, f, s)
 		})
 	})
 }
@@ -191,16 +191,16 @@ func TestRestartInTheMiddleOfARebalance(t *testing.T) {
 // A group that was never stable is not there after a stop; its members have to begin anew.
 func TestRestartBeforeTheFirstAssignment(t *testing.T) {
 	eachStop(t, func(t *testing.T, how stop) {
-		bubble(t, Options{}, func(b *bed) {
-			f, s := b.foreign("f"), b.native("s").as("i")
-			b.gather(f, s)
+		bubble(t, Options{}, func(b *fixture) {
+			f, s := b.remote("f"), b.local("s").withInstanceID("i")
+			b.joinAll(f, s)
 			b.restart(how)
 			if d := b.describe(); d.State != Dead {
 				b.Fatalf("%+v", d)
 			}
-			b.wants(f.beat(), unknown)
-			b.wants(s.fence(), unknown)
-			next := s.again()
+			b.wantErr(f.heartbeat(), unknown)
+			b.wantErr(s.fence(), unknown)
+			next := s.nextInstance()
 			testkit.Check(b, next.join().answer().Err)
 		})
 	})
@@ -210,8 +210,8 @@ func TestRestartBeforeTheFirstAssignment(t *testing.T) {
 // again.
 func TestRestartOfAnEmptyGroup(t *testing.T) {
 	eachStop(t, func(t *testing.T, how stop) {
-		bubble(t, Options{}, func(b *bed) {
-			f := b.foreign("f")
+		bubble(t, Options{}, func(b *fixture) {
+			f := b.remote("f")
 			b.stable(f)
 			generation := f.joined().Generation
 			testkit.Check(b, f.leave())
@@ -221,10 +221,10 @@ func TestRestartOfAnEmptyGroup(t *testing.T) {
 			if how == inOrder && fmt.Sprint(after) != fmt.Sprint(before) {
 				b.Fatalf("%+v\nwas %+v", after, before)
 			}
-			b.pass(session)
-			b.is(Empty)
-			b.wants(f.beat(), unknown)
-			n := b.foreign("n")
+			b.advance(session)
+			b.wantState(Empty)
+			b.wantErr(f.heartbeat(), unknown)
+			n := b.remote("n")
 			b.stable(n)
 			if n.joined().Generation <= generation {
 				b.Fatalf("%+v after %d", n.joined(), generation)
@@ -235,13 +235,13 @@ func TestRestartOfAnEmptyGroup(t *testing.T) {
 
 // Names and descriptions are of all groups, whether they have members or only a past.
 func TestNamesAndDescriptions(t *testing.T) {
-	bubble(t, Options{}, func(b *bed) {
-		a, s := b.native("a"), b.foreign("s").as("i")
+	bubble(t, Options{}, func(b *fixture) {
+		a, s := b.local("a"), b.remote("s").withInstanceID("i")
 		b.stable(a, s)
-		other := b.native("other")
+		other := b.local("other")
 		other.r.Group = "new"
 		other.join()
-		past := b.native("past")
+		past := b.local("past")
 		past.r.Group = "past"
 		past.join()
 		past.sync()

@@ -10,11 +10,11 @@ import (
 	"github.com/runnelmq/runnel/internal/testkit"
 )
 
-// A scene is a group in some state: a foreign, a native and a static member, of which the native one leads.
+// A scene is a group in some state: a remote, a local and a static member, of which the local one leads.
 type scene struct {
-	*bed
-	leader, foreign, static *actor
-	generation              int32
+	*fixture
+	leader, remote, static *actor
+	generation             int32
 }
 
 // scenes are ways to bring a group into each of its states.
@@ -24,17 +24,17 @@ var scenes = []struct {
 }{
 	{Dead, func(s *scene) {}},
 	{Empty, func(s *scene) {
-		s.stable(s.leader, s.foreign, s.static)
-		for _, a := range []*actor{s.leader, s.foreign, s.static} {
+		s.stable(s.leader, s.remote, s.static)
+		for _, a := range []*actor{s.leader, s.remote, s.static} {
 			testkit.Check(s, a.leave())
 		}
 	}},
 	{PreparingRebalance, func(s *scene) {
-		s.stable(s.leader, s.foreign, s.static)
-		s.native("n").join()
+		s.stable(s.leader, s.remote, s.static)
+		s.local("n").join()
 	}},
-	{CompletingRebalance, func(s *scene) { s.gather(s.leader, s.foreign, s.static) }},
-	{Stable, func(s *scene) { s.stable(s.leader, s.foreign, s.static) }},
+	{CompletingRebalance, func(s *scene) { s.joinAll(s.leader, s.remote, s.static) }},
+	{Stable, func(s *scene) { s.stable(s.leader, s.remote, s.static) }},
 }
 
 func onScene(t *testing.T, state State, fn func(s *scene)) {
@@ -43,8 +43,8 @@ func onScene(t *testing.T, state State, fn func(s *scene)) {
 		if sc.state != state {
 			continue
 		}
-		bubble(t, Options{}, func(b *bed) {
-			s := &scene{bed: b, leader: b.native("leader"), foreign: b.foreign("foreign"), static: b.foreign("static").as("i")}
+		bubble(t, Options{}, func(b *fixture) {
+			s := &scene{fixture: b, leader: b.local("leader"), remote: b.remote("remote"), static: b.remote("static").withInstanceID("i")}
 			sc.make(s)
 			d := b.describe()
 			if d.State != state {
@@ -56,24 +56,24 @@ func onScene(t *testing.T, state State, fn func(s *scene)) {
 	}
 }
 
-// who are the identities that a request may come with.
-var who = []struct {
+// identities are the identities that a request may come with.
+var identities = []struct {
 	name string
 	id   func(s *scene) Identity
 }{
-	{"right", func(s *scene) Identity { return s.of(s.foreign) }},
+	{"right", func(s *scene) Identity { return s.of(s.remote) }},
 	{"right static", func(s *scene) Identity { return s.of(s.static) }},
-	{"right native", func(s *scene) Identity { return s.of(s.leader) }},
+	{"right local", func(s *scene) Identity { return s.of(s.leader) }},
 	{"static without its instance id", func(s *scene) Identity { id := s.of(s.static); id.InstanceID = ""; return id }},
-	{"unknown", func(s *scene) Identity { id := s.of(s.foreign); id.MemberID = "nobody"; return id }},
-	{"none", func(s *scene) Identity { id := s.of(s.foreign); id.MemberID = ""; return id }},
-	{"stale", func(s *scene) Identity { id := s.of(s.foreign); id.Generation--; return id }},
-	{"future", func(s *scene) Identity { id := s.of(s.foreign); id.Generation++; return id }},
-	{"no generation", func(s *scene) Identity { id := s.of(s.foreign); id.Generation = -1; return id }},
+	{"unknown", func(s *scene) Identity { id := s.of(s.remote); id.MemberID = "nobody"; return id }},
+	{"none", func(s *scene) Identity { id := s.of(s.remote); id.MemberID = ""; return id }},
+	{"stale", func(s *scene) Identity { id := s.of(s.remote); id.Generation--; return id }},
+	{"future", func(s *scene) Identity { id := s.of(s.remote); id.Generation++; return id }},
+	{"no generation", func(s *scene) Identity { id := s.of(s.remote); id.Generation = -1; return id }},
 	{"fenced", func(s *scene) Identity { id := s.of(s.static); id.MemberID = "its last life"; return id }},
-	{"another instance", func(s *scene) Identity { id := s.of(s.foreign); id.InstanceID = "j"; return id }},
-	{"another's instance", func(s *scene) Identity { id := s.of(s.foreign); id.InstanceID = "i"; return id }},
-	{"stale native", func(s *scene) Identity { id := s.of(s.leader); id.Generation--; return id }},
+	{"another instance", func(s *scene) Identity { id := s.of(s.remote); id.InstanceID = "j"; return id }},
+	{"another's instance", func(s *scene) Identity { id := s.of(s.remote); id.InstanceID = "i"; return id }},
+	{"stale local", func(s *scene) Identity { id := s.of(s.leader); id.Generation--; return id }},
 }
 
 // of is what a member of the scene says of itself.
@@ -123,7 +123,7 @@ func TestWhoIsAnswered(t *testing.T) {
 			},
 		}},
 		{"Sync", func(s *scene, id Identity) error {
-			c := newCall[Synced](s.bed, nil)
+			c := newCall[Synced](s.fixture, nil)
 			s.c.Sync(SyncRequest{Identity: id, Assignments: map[string][]byte{}}, c.done)
 			if !c.answered() {
 				return waiting
@@ -163,7 +163,7 @@ func TestWhoIsAnswered(t *testing.T) {
 		}},
 	} {
 		for state, want := range verb.want {
-			for i, w := range who {
+			for i, w := range identities {
 				t.Run(verb.name+"/"+state.String()+"/"+w.name, func(t *testing.T) {
 					onScene(t, state, func(s *scene) {
 						before := s.describe()
@@ -236,11 +236,11 @@ func TestWhoMayJoin(t *testing.T) {
 			t.Run(name+"/"+state.String(), func(t *testing.T) {
 				onScene(t, state, func(s *scene) {
 					before := s.describe()
-					a := s.bed.foreign("a")
-					a.r.MemberID = s.foreign.r.MemberID
+					a := s.fixture.remote("a")
+					a.r.MemberID = s.remote.r.MemberID
 					tc.change(s, &a.r)
 					j := a.join().answer()
-					s.wants(j.Err, tc.want)
+					s.wantErr(j.Err, tc.want)
 					if j.Generation != -1 || j.MemberID != a.r.MemberID {
 						s.Fatalf("%+v", j)
 					}
@@ -253,13 +253,13 @@ func TestWhoMayJoin(t *testing.T) {
 	}
 }
 
-// The bounds of a session are good ones, and do not bind native members.
+// The bounds of a session are good ones, and do not bind local members.
 func TestSessionTimeoutBounds(t *testing.T) {
-	bubble(t, Options{}, func(b *bed) {
+	bubble(t, Options{}, func(b *fixture) {
 		for i, d := range []time.Duration{MinSessionTimeout, MaxSessionTimeout, time.Millisecond} {
-			a := b.foreign("a")
+			a := b.remote("a")
 			if i == 2 {
-				a = b.native("a")
+				a = b.local("a")
 			}
 			a.r.SessionTimeout = d
 			testkit.Check(b, a.join().answer().Err)
@@ -279,13 +279,13 @@ func TestFenceWithoutMember(t *testing.T) {
 				if want == fine && err != nil || want != fine && !errors.Is(err, want) {
 					s.Fatalf("%v, want %v", err, want)
 				}
-				s.wants(s.fence(Identity{Generation: -1}), kafka.ErrInvalidGroup)
+				s.wantErr(s.fence(Identity{Generation: -1}), kafka.ErrInvalidGroup)
 			})
 		})
 	}
 }
 
-// Foreign transactions: clients of older protocols do not say who the member is, and a generation counts from its
+// Remote transactions: clients of older protocols do not say who the member is, and a generation counts from its
 // beginning. Whoever says who it is, is fenced.
 func TestFenceOfForeignTransactions(t *testing.T) {
 	for _, state := range []State{Dead, Empty, PreparingRebalance, CompletingRebalance, Stable} {
@@ -296,13 +296,13 @@ func TestFenceOfForeignTransactions(t *testing.T) {
 				testkit.Check(s, fence(Identity{Group: groupName, Generation: -1}))
 				want := 1
 				if state == CompletingRebalance || state == Stable {
-					testkit.Check(s, fence(s.of(s.foreign)))
+					testkit.Check(s, fence(s.of(s.remote)))
 					want++
-					old := s.of(s.foreign)
+					old := s.of(s.remote)
 					old.Generation--
-					s.wants(fence(old), kafka.ErrIllegalGeneration)
+					s.wantErr(fence(old), kafka.ErrIllegalGeneration)
 				}
-				s.wants(fence(Identity{Group: groupName, MemberID: "nobody", Generation: 1}), kafka.ErrUnknownMember)
+				s.wantErr(fence(Identity{Group: groupName, MemberID: "nobody", Generation: 1}), kafka.ErrUnknownMember)
 				if ran != want {
 					s.Fatalf("ran %d times, want %d", ran, want)
 				}
@@ -315,7 +315,7 @@ func TestFenceOfForeignTransactions(t *testing.T) {
 func TestFenceReturnsTheErrorOfWhatItGuards(t *testing.T) {
 	onScene(t, Stable, func(s *scene) {
 		reason := errors.New("reason")
-		if err := s.c.Fence(s.of(s.foreign), func() error { return reason }); err != reason {
+		if err := s.c.Fence(s.of(s.remote), func() error { return reason }); err != reason {
 			s.Fatal(err)
 		}
 	})
@@ -332,79 +332,79 @@ func TestSyncSaysTheProtocol(t *testing.T) {
 				{"connect", "range", kafka.ErrInconsistentProtocol}, {ConsumerProtocol, "x", kafka.ErrInconsistentProtocol},
 				{"", "x", kafka.ErrInconsistentProtocol}, {ConsumerProtocol, "range", nil},
 			} {
-				c := newCall[Synced](s.bed, nil)
+				c := newCall[Synced](s.fixture, nil)
 				s.c.Sync(SyncRequest{
 					Identity: s.of(s.leader), ProtocolType: tc.kind, Protocol: tc.protocol, Assignments: map[string][]byte{},
 				}, c.done)
-				s.wants(c.answer().Err, tc.want)
+				s.wantErr(c.answer().Err, tc.want)
 			}
 		})
 	}
 }
 
-// E2: a native member may commit what it owns until the next generation has its assignment, whatever becomes of
-// generations between that never have one; a foreign one until the next generation begins.
+// E2: a local member may commit what it owns until the next generation has its assignment, whatever becomes of
+// generations between that never have one; a remote one until the next generation begins.
 func TestHowLongAGenerationLasts(t *testing.T) {
-	bubble(t, Options{}, func(b *bed) {
-		a, f, n, m := b.native("a"), b.foreign("f"), b.native("n"), b.native("m")
+	bubble(t, Options{}, func(b *fixture) {
+		a, f, n, m := b.local("a"), b.remote("f"), b.local("n"), b.local("m")
 		b.stable(a, f)
 		before := a.identity()
-		foreign := f.identity()
+		remote := f.identity()
 		n.join()
-		b.wants(b.fence(before), nil)
-		b.wants(b.fence(foreign), nil)
+		b.wantErr(b.fence(before), nil)
+		b.wantErr(b.fence(remote), nil)
 		a.join()
-		b.wants(b.fence(before), nil)
+		b.wantErr(b.fence(before), nil)
 		f.join()
-		b.is(CompletingRebalance, a, f, n)
-		b.wants(b.fence(before), nil)
-		b.wants(b.fence(foreign), illegal)
-		b.wants(a.fence(), again)
-		b.wants(f.fence(), again)
-		b.wants(n.fence(), again)
+		b.wantState(CompletingRebalance, a, f, n)
+		b.wantErr(b.fence(before), nil)
+		b.wantErr(b.fence(remote), illegal)
+		b.wantErr(a.fence(), again)
+		b.wantErr(f.fence(), again)
+		b.wantErr(n.fence(), again)
 		joins := []*call[Joined]{m.join()} // the generation of three never has an assignment
-		b.is(PreparingRebalance, a, f, n, m)
-		b.wants(b.fence(before), nil)
-		b.wants(b.fence(foreign), illegal)
+		b.wantState(PreparingRebalance, a, f, n, m)
+		b.wantErr(b.fence(before), nil)
+		b.wantErr(b.fence(remote), illegal)
 		for _, x := range []*actor{a, f, n} {
 			joins = append(joins, x.join())
 		}
 		for _, j := range joins {
 			testkit.Check(b, j.answer().Err)
 		}
-		b.wants(b.fence(before), nil)
+		b.wantErr(b.fence(before), nil)
 		testkit.Check(b, b.leader(a, f, n, m).sync().answer().Err)
-		b.is(Stable, a, f, n, m)
-		b.wants(b.fence(before), illegal)
+		b.wantState(Stable, a, f, n, m)
+		b.wantErr(b.fence(before), illegal)
 		testkit.Check(b, a.sync().answer().Err)
-		b.wants(a.fence(), nil)
+		b.wantErr(a.fence(), nil)
 	})
 }
 
 // E1, E2: a member that has slept through a whole generation cannot commit what it owned before: that is somebody
 // else's by now.
 func TestNoCommitPastAGenerationThatWasMissed(t *testing.T) {
-	bubble(t, Options{}, func(b *bed) {
-		lead, slow, n := b.native("lead"), b.native("slow"), b.native("n")
+	bubble(t, Options{}, func(b *fixture) {
+		lead, slow, n := b.local("lead"), b.local("slow"), b.local("n")
 		b.stable(lead, slow)
 		before := slow.identity()
 		joins := []*call[Joined]{n.join(), slow.join(), lead.join()}
 		for _, j := range joins {
 			testkit.Check(b, j.answer().Err)
 		}
-		b.wants(b.fence(before), nil) // nobody has anything of it yet
+		b.wantErr(b.fence(before), nil) // nobody has anything of it yet
 		testkit.Check(b, lead.sync().answer().Err)
 		testkit.Check(b, n.sync().answer().Err)
-		b.wants(n.fence(), nil)
-		b.wants(b.fence(before), illegal)
+		b.wantErr(n.fence(), nil)
+		b.wantErr(b.fence(before), illegal)
 		// And the one after it begins, without slow having asked for its assignment.
 		joins = []*call[Joined]{lead.join(), n.join(), slow.join()}
-		b.wants(b.fence(before), illegal)
+		b.wantErr(b.fence(before), illegal)
 		for _, j := range joins {
 			testkit.Check(b, j.answer().Err)
 		}
-		b.is(CompletingRebalance, lead, slow, n)
-		b.wants(b.fence(before), illegal)
-		b.wants(n.fence(), again)
+		b.wantState(CompletingRebalance, lead, slow, n)
+		b.wantErr(b.fence(before), illegal)
+		b.wantErr(n.fence(), again)
 	})
 }

@@ -8,102 +8,102 @@ import (
 	"github.com/runnelmq/runnel/internal/testkit"
 )
 
-// E2, E6: a foreign member that gives no sign of life for its session timeout is out, at that very tick, and the others
+// E2, E6: a remote member that gives no sign of life for its session timeout is out, at that very tick, and the others
 // hear of it. Every heartbeat, join, sync and commit begins the session anew.
 func TestSessionTimeout(t *testing.T) {
-	signs := map[string]func(b *bed, a *actor){
-		"heartbeat": func(b *bed, a *actor) { b.wants(a.beat(), nil) },
-		"join":      func(b *bed, a *actor) { b.wants(a.join().answer().Err, nil) },
-		"sync":      func(b *bed, a *actor) { b.wants(a.sync().answer().Err, nil) },
-		"commit":    func(b *bed, a *actor) { b.wants(a.fence(), nil) },
+	signs := map[string]func(b *fixture, a *actor){
+		"heartbeat": func(b *fixture, a *actor) { b.wantErr(a.heartbeat(), nil) },
+		"join":      func(b *fixture, a *actor) { b.wantErr(a.join().answer().Err, nil) },
+		"sync":      func(b *fixture, a *actor) { b.wantErr(a.sync().answer().Err, nil) },
+		"commit":    func(b *fixture, a *actor) { b.wantErr(a.fence(), nil) },
 	}
 	for name, sign := range signs {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, Options{}, func(b *bed) {
-				other, a := b.native("other"), b.foreign("a")
+			bubble(t, Options{}, func(b *fixture) {
+				other, a := b.local("other"), b.remote("a")
 				b.stable(other, a)
-				other.tells(1) // when a came
+				other.wantNotified(1) // when a came
 				for range 3 {
-					b.pass(session - moment)
+					b.advance(session - moment)
 					sign(b, a)
 				}
-				b.pass(session / 20)
+				b.advance(session / 20)
 				sign(b, a)
-				b.after(session, "member is out", func() bool { return !b.has(a) })
-				b.wants(a.beat(), kafka.ErrUnknownMember)
-				b.wants(a.fence(), kafka.ErrUnknownMember)
-				other.tells(1)
-				b.wants(other.beat(), kafka.ErrRebalance)
+				b.wantAfter(session, "member is out", func() bool { return !b.has(a) })
+				b.wantErr(a.heartbeat(), kafka.ErrUnknownMember)
+				b.wantErr(a.fence(), kafka.ErrUnknownMember)
+				other.wantNotified(1)
+				b.wantErr(other.heartbeat(), kafka.ErrRebalance)
 			})
 		})
 	}
 }
 
-// E6: a foreign member that is told of its first generation, and does not ask for its assignment, is out after its
+// E6: a remote member that is told of its first generation, and does not ask for its assignment, is out after its
 // session timeout, if that is over before the rebalance timeout.
 func TestSessionBeginsWithTheGeneration(t *testing.T) {
-	bubble(t, Options{}, func(b *bed) {
-		slow, f := b.native("slow"), b.foreign("f")
+	bubble(t, Options{}, func(b *fixture) {
+		slow, f := b.local("slow"), b.remote("f")
 		b.stable(slow)
 		j := f.join()
-		b.pass(session / 2)
+		b.advance(session / 2)
 		slow.join()
 		testkit.Check(b, j.answer().Err)
-		b.after(session, "f is out", func() bool { return !b.has(f) })
-		b.is(PreparingRebalance, slow)
+		b.wantAfter(session, "f is out", func() bool { return !b.has(f) })
+		b.wantState(PreparingRebalance, slow)
 	})
 }
 
 // E2: what is refused is no sign of life.
 func TestRefusalsDoNotProlongTheSession(t *testing.T) {
-	bubble(t, Options{}, func(b *bed) {
-		other, a := b.native("other"), b.foreign("a")
+	bubble(t, Options{}, func(b *fixture) {
+		other, a := b.local("other"), b.remote("a")
 		b.stable(other, a)
-		b.pass(session - moment)
+		b.advance(session - moment)
 		id := a.identity()
 		id.Generation++
-		b.wants(b.c.Heartbeat(id), kafka.ErrIllegalGeneration)
-		b.wants(b.fence(id), kafka.ErrIllegalGeneration)
-		b.c.Sync(SyncRequest{Identity: id}, func(s Synced) { b.wants(s.Err, kafka.ErrIllegalGeneration) })
+		b.wantErr(b.c.Heartbeat(id), kafka.ErrIllegalGeneration)
+		b.wantErr(b.fence(id), kafka.ErrIllegalGeneration)
+		b.c.Sync(SyncRequest{Identity: id}, func(s Synced) { b.wantErr(s.Err, kafka.ErrIllegalGeneration) })
 		r := a.r
 		r.Protocols = protocols("nobody knows")
-		b.c.Join(r, func(j Joined) { b.wants(j.Err, kafka.ErrInconsistentProtocol) })
-		b.after(moment, "member is out", func() bool { return !b.has(a) })
+		b.c.Join(r, func(j Joined) { b.wantErr(j.Err, kafka.ErrInconsistentProtocol) })
+		b.wantAfter(moment, "member is out", func() bool { return !b.has(a) })
 	})
 }
 
-// Native members send no heartbeats and stay.
+// Local members send no heartbeats and stay.
 func TestNativeMembersHaveNoSession(t *testing.T) {
-	bubble(t, Options{}, func(b *bed) {
-		a, s := b.native("a"), b.native("s").as("i")
+	bubble(t, Options{}, func(b *fixture) {
+		a, s := b.local("a"), b.local("s").withInstanceID("i")
 		b.stable(a, s)
-		b.pass(24 * time.Hour)
-		b.is(Stable, a, s)
-		b.wants(a.fence(), nil)
-		b.wants(s.fence(), nil)
+		b.advance(24 * time.Hour)
+		b.wantState(Stable, a, s)
+		b.wantErr(a.fence(), nil)
+		b.wantErr(s.fence(), nil)
 	})
 }
 
 // E6: who waits in its Join or Sync does not expire, and has a whole session from the answer on.
 func TestWaitingMembersDoNotExpire(t *testing.T) {
-	bubble(t, Options{}, func(b *bed) {
-		a, slow := b.foreign("a"), b.native("slow")
+	bubble(t, Options{}, func(b *fixture) {
+		a, slow := b.remote("a"), b.local("slow")
 		b.stable(slow, a)
 		waiting := a.join() // unchanged, and a follower: at once
 		testkit.Check(b, waiting.answer().Err)
-		n := b.foreign("n")
+		n := b.remote("n")
 		joins := []*call[Joined]{n.join(), a.join()}
-		b.pass(rebalance - moment) // of six sessions
+		b.advance(rebalance - moment) // of six sessions
 		for _, c := range joins {
 			c.waits()
 		}
-		b.is(PreparingRebalance, slow, a, n)
+		b.wantState(PreparingRebalance, slow, a, n)
 		joins = append(joins, slow.join())
 		for _, c := range joins {
 			testkit.Check(b, c.answer().Err)
 		}
 		syncs := []*call[Synced]{a.sync(), n.sync()}
-		b.pass(rebalance - moment)
+		b.advance(rebalance - moment)
 		for _, c := range syncs {
 			c.waits()
 		}
@@ -111,48 +111,48 @@ func TestWaitingMembersDoNotExpire(t *testing.T) {
 		for _, c := range syncs {
 			testkit.Check(b, c.answer().Err)
 		}
-		b.after(session, "a and n are out", func() bool { return !b.has(a) && !b.has(n) })
+		b.wantAfter(session, "a and n are out", func() bool { return !b.has(a) && !b.has(n) })
 	})
 }
 
 // E6: the first phase of a rebalance takes as long as the most patient member allows and not a tick longer. Dynamic
 // members that have not joined are out; a static one stays.
 func TestJoinPhaseEnds(t *testing.T) {
-	bubble(t, Options{}, func(b *bed) {
-		patient := b.foreign("patient")
+	bubble(t, Options{}, func(b *fixture) {
+		patient := b.remote("patient")
 		patient.r.RebalanceTimeout = 2 * rebalance
-		a, late, gone, static := b.native("a"), b.native("late"), b.foreign("gone"), b.foreign("static").as("i")
+		a, late, gone, static := b.local("a"), b.local("late"), b.remote("gone"), b.remote("static").withInstanceID("i")
 		for _, x := range []*actor{patient, gone, static} {
 			x.r.SessionTimeout = 10 * rebalance // so that it is not this one
 		}
 		b.stable(a, late, gone, static, patient)
-		late.tells(3) // whoever came
+		late.wantNotified(3) // whoever came
 		testkit.Check(b, patient.leave())
-		late.tells(1)
+		late.wantNotified(1)
 		a.r.RebalanceTimeout = 90 * time.Second
 		joined := a.join()
-		b.after(rebalance, "generation begins", joined.answered) // the others' time; a's own counts from the next one on
+		b.wantAfter(rebalance, "generation begins", joined.answered) // the others' time; a's own counts from the next one on
 		if j := joined.answer(); j.Err != nil || j.Leader != a.r.MemberID || len(j.Members) != 2 {
 			b.Fatalf("%+v", j)
 		}
-		b.is(CompletingRebalance, a, static)
-		late.tells(1)
-		b.wants(late.beat(), kafka.ErrUnknownMember)
-		b.wants(gone.beat(), kafka.ErrUnknownMember)
-		b.wants(late.fence(), kafka.ErrUnknownMember)
+		b.wantState(CompletingRebalance, a, static)
+		late.wantNotified(1)
+		b.wantErr(late.heartbeat(), kafka.ErrUnknownMember)
+		b.wantErr(gone.heartbeat(), kafka.ErrUnknownMember)
+		b.wantErr(late.fence(), kafka.ErrUnknownMember)
 	})
 }
 
 // The most patient member counts for the join phase.
 func TestJoinPhaseWaitsForTheMostPatient(t *testing.T) {
-	bubble(t, Options{}, func(b *bed) {
-		a, late, patient := b.native("a"), b.native("late"), b.native("patient")
+	bubble(t, Options{}, func(b *fixture) {
+		a, late, patient := b.local("a"), b.local("late"), b.local("patient")
 		patient.r.RebalanceTimeout = 2 * rebalance
 		b.stable(a, late, patient)
-		n := b.native("n")
+		n := b.local("n")
 		calls := []*call[Joined]{n.join(), a.join(), patient.join()}
-		b.after(2*rebalance, "generation begins", calls[0].answered)
-		b.is(CompletingRebalance, a, patient, n)
+		b.wantAfter(2*rebalance, "generation begins", calls[0].answered)
+		b.wantState(CompletingRebalance, a, patient, n)
 	})
 }
 
@@ -160,71 +160,71 @@ func TestJoinPhaseWaitsForTheMostPatient(t *testing.T) {
 // begin anew; whether it is the leader or another one.
 func TestSyncPhaseEnds(t *testing.T) {
 	t.Run("leader", func(t *testing.T) {
-		bubble(t, Options{}, func(b *bed) {
-			leader, a := b.native("leader"), b.native("a")
-			b.gather(leader, a)
-			a.tells(0)
+		bubble(t, Options{}, func(b *fixture) {
+			leader, a := b.local("leader"), b.local("a")
+			b.joinAll(leader, a)
+			a.wantNotified(0)
 			waiting := a.sync()
-			b.after(rebalance, "sync is answered", waiting.answered)
-			b.wants(waiting.answer().Err, kafka.ErrRebalance)
-			b.is(PreparingRebalance, a)
-			a.tells(1)
-			leader.tells(2) // that a came, that it is out
-			b.wants(leader.sync().answer().Err, kafka.ErrUnknownMember)
+			b.wantAfter(rebalance, "sync is answered", waiting.answered)
+			b.wantErr(waiting.answer().Err, kafka.ErrRebalance)
+			b.wantState(PreparingRebalance, a)
+			a.wantNotified(1)
+			leader.wantNotified(2) // that a came, that it is out
+			b.wantErr(leader.sync().answer().Err, kafka.ErrUnknownMember)
 			testkit.Check(b, a.join().answer().Err)
-			b.settle(a)
+			b.syncAll(a)
 		})
 	})
 	t.Run("follower", func(t *testing.T) {
-		bubble(t, Options{}, func(b *bed) {
-			leader, a, f := b.native("leader"), b.native("a"), b.foreign("f")
+		bubble(t, Options{}, func(b *fixture) {
+			leader, a, f := b.local("leader"), b.local("a"), b.remote("f")
 			f.r.SessionTimeout = 10 * rebalance
-			b.gather(a, leader, f)
+			b.joinAll(a, leader, f)
 			testkit.Check(b, leader.sync().answer().Err)
-			b.pass(rebalance - moment)
-			b.is(Stable, leader, a, f)
-			a.tells(2)
-			leader.tells(1)
+			b.advance(rebalance - moment)
+			b.wantState(Stable, leader, a, f)
+			a.wantNotified(2)
+			leader.wantNotified(1)
 			testkit.Check(b, f.sync().answer().Err)
-			b.after(moment, "a is out", func() bool { return !b.has(a) })
-			b.is(PreparingRebalance, leader, f)
-			a.tells(1)
-			leader.tells(1)
-			b.wants(f.beat(), kafka.ErrRebalance)
+			b.wantAfter(moment, "a is out", func() bool { return !b.has(a) })
+			b.wantState(PreparingRebalance, leader, f)
+			a.wantNotified(1)
+			leader.wantNotified(1)
+			b.wantErr(f.heartbeat(), kafka.ErrRebalance)
 		})
 	})
 	t.Run("in time", func(t *testing.T) {
-		bubble(t, Options{}, func(b *bed) {
-			leader, a := b.native("leader"), b.native("a")
-			b.gather(leader, a)
+		bubble(t, Options{}, func(b *fixture) {
+			leader, a := b.local("leader"), b.local("a")
+			b.joinAll(leader, a)
 			testkit.Check(b, leader.sync().answer().Err)
-			b.pass(rebalance - moment)
+			b.advance(rebalance - moment)
 			testkit.Check(b, a.sync().answer().Err)
-			b.pass(10 * rebalance)
-			b.is(Stable, leader, a)
+			b.advance(10 * rebalance)
+			b.wantState(Stable, leader, a)
 		})
 	})
 }
 
-// The first rebalance of a group waits for more members, if the first one is foreign: once, or as long as there are
+// The first rebalance of a group waits for more members, if the first one is remote: once, or as long as there are
 // arrivals, up to the first one's rebalance timeout.
 func TestInitialDelay(t *testing.T) {
 	const delay = 3 * time.Second
 	o := Options{InitialDelay: delay}
 	t.Run("alone", func(t *testing.T) {
-		bubble(t, o, func(b *bed) {
-			j := b.foreign("a").join()
-			b.after(delay, "generation begins", j.answered)
+		bubble(t, o, func(b *fixture) {
+			j := b.remote("a").join()
+			b.wantAfter(delay, "generation begins", j.answered)
 		})
 	})
 	t.Run("arrivals", func(t *testing.T) {
-		bubble(t, o, func(b *bed) {
-			calls := []*call[Joined]{b.foreign("a").join()}
-			b.pass(2 * time.Second)
-			calls = append(calls, b.foreign("b").join(), b.native("c").join())
-			b.pass(3 * time.Second) // in the second step
-			calls = append(calls, b.foreign("d").join())
-			b.after(4*time.Second, "generation begins", calls[0].answered) // with the third
+		bubble(t, o, func(b *fixture) {
+			calls := []*call[Joined]{b.remote("a").join()}
+			b.advance(2 * time.Second)
+			calls = append(calls, b.remote("b").join(), b.local("c").join())
+			b.advance(3 * time.Second) // in the second step
+			calls = append(calls, b.remote("d").join())
+			b.wantAfter(4*time.Second, "generation begins", calls[0].answered) // with the third
 			for _, c := range calls {
 				if j := c.answer(); j.Err != nil || j.Generation != 1 {
 					b.Fatalf("%+v", j)
@@ -233,89 +233,89 @@ func TestInitialDelay(t *testing.T) {
 		})
 	})
 	t.Run("no longer than the rebalance timeout", func(t *testing.T) {
-		bubble(t, o, func(b *bed) {
-			first := b.foreign("a")
+		bubble(t, o, func(b *fixture) {
+			first := b.remote("a")
 			first.r.RebalanceTimeout = 10 * time.Second
 			j := first.join()
 			for range 9 {
-				b.pass(time.Second)
-				b.foreign("more").join()
+				b.advance(time.Second)
+				b.remote("more").join()
 			}
 			j.waits()
-			b.after(time.Second, "generation begins", j.answered)
+			b.wantAfter(time.Second, "generation begins", j.answered)
 		})
 	})
 	t.Run("a short rebalance timeout", func(t *testing.T) {
-		bubble(t, o, func(b *bed) {
-			first := b.foreign("a")
+		bubble(t, o, func(b *fixture) {
+			first := b.remote("a")
 			first.r.RebalanceTimeout = time.Second
-			b.after(time.Second, "generation begins", first.join().answered)
+			b.wantAfter(time.Second, "generation begins", first.join().answered)
 		})
 	})
 	t.Run("not the second time", func(t *testing.T) {
-		bubble(t, o, func(b *bed) {
-			a := b.foreign("a")
+		bubble(t, o, func(b *fixture) {
+			a := b.remote("a")
 			a.join()
-			b.pass(delay)
+			b.advance(delay)
 			testkit.Check(b, a.sync().answer().Err)
-			n := b.foreign("n").join()
+			n := b.remote("n").join()
 			a.join()
 			testkit.Check(b, n.answer().Err)
 		})
 	})
 	t.Run("again when it was empty", func(t *testing.T) {
-		bubble(t, o, func(b *bed) {
-			a := b.foreign("a")
+		bubble(t, o, func(b *fixture) {
+			a := b.remote("a")
 			a.join()
-			b.pass(delay)
+			b.advance(delay)
 			testkit.Check(b, a.leave())
-			j := b.foreign("b").join()
-			b.after(delay, "generation begins", j.answered)
+			j := b.remote("b").join()
+			b.wantAfter(delay, "generation begins", j.answered)
 		})
 	})
-	t.Run("not for a native one", func(t *testing.T) {
-		bubble(t, o, func(b *bed) {
-			testkit.Check(b, b.native("a").join().answer().Err)
+	t.Run("not for a local one", func(t *testing.T) {
+		bubble(t, o, func(b *fixture) {
+			testkit.Check(b, b.local("a").join().answer().Err)
 		})
 	})
 	t.Run("nobody is left", func(t *testing.T) {
-		bubble(t, o, func(b *bed) {
-			a := b.foreign("a")
+		bubble(t, o, func(b *fixture) {
+			a := b.remote("a")
 			j := a.join()
 			testkit.Check(b, a.leave())
-			b.wants(j.answer().Err, kafka.ErrUnknownMember)
-			b.is(Empty)
-			n := b.native("n")
+			b.wantErr(j.answer().Err, kafka.ErrUnknownMember)
+			b.wantState(Empty)
+			n := b.local("n")
 			testkit.Check(b, n.join().answer().Err)
 		})
 	})
 }
 
-// A foreign member that has never been in a generation is believed to wait in its Join for five minutes; also when it
+// A remote member that has never been in a generation is believed to wait in its Join for five minutes; also when it
 // has asked twice.
 func TestNewMemberExpiresInJoin(t *testing.T) {
 	for name, twice := range map[string]bool{"once": false, "twice": true} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, Options{}, func(b *bed) {
-				slow, n, static := b.native("slow"), b.foreign("n"), b.foreign("static").as("i")
+			bubble(t, Options{}, func(b *fixture) {
+				slow, n, static := b.local("slow"), b.remote("n"), b.remote("static").withInstanceID("i")
 				slow.r.RebalanceTimeout = time.Hour
 				b.stable(slow)
 				calls := []*call[Joined]{n.join(), static.join()}
 				if twice {
-					b.pass(time.Minute)
+					b.advance(time.Minute)
 					calls = append(calls, n.join(), static.join())
-					b.pass(-time.Minute + newMemberTimeout - moment)
+					b.advance(-time.Minute + newMemberTimeout - moment)
 				} else {
-					b.pass(newMemberTimeout - moment)
+					b.advance(newMemberTimeout - moment)
 				}
-				b.is(PreparingRebalance, slow, n, static)
-				b.after(moment, "the new ones are out", func() bool { return !b.has(n) && !b.has(static) })
+				b.wantState(PreparingRebalance, slow, n, static)
+				b.wantAfter(moment, "the new ones are out", func() bool { return !b.has(n) && !b.has(static) })
 				for _, c := range calls {
 					if err := c.answer().Err; err == nil {
 						b.Fatal("no error")
 					}
 				}
-				b.is(PreparingRebalance, slow)
+				b.wantState(PreparingRebalance, slow)
 			})
 		})
 	}

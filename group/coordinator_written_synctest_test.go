@@ -12,45 +12,45 @@ import (
 )
 
 // endings make a group whose last member is lost by the function that they return.
-var endings = map[string]func(b *bed) (end func()){
-	"it leaves": func(b *bed) func() {
-		f := b.foreign("f")
+var endings = map[string]func(b *fixture) (end func()){
+	"it leaves": func(b *fixture) func() {
+		f := b.remote("f")
 		b.stable(f)
 		return func() { testkit.Check(b, f.leave()) }
 	},
-	"its session ends": func(b *bed) func() {
-		b.stable(b.foreign("f"))
-		return func() { b.pass(session) }
+	"its session ends": func(b *fixture) func() {
+		b.stable(b.remote("f"))
+		return func() { b.advance(session) }
 	},
-	"it does not join again": func(b *bed) func() {
-		a, n := b.native("a"), b.native("n")
+	"it does not join again": func(b *fixture) func() {
+		a, n := b.local("a"), b.local("n")
 		b.stable(a)
 		n.join()
 		testkit.Check(b, n.leave()) // the rebalance that it has begun waits for a
-		return func() { b.pass(rebalance) }
+		return func() { b.advance(rebalance) }
 	},
-	"it goes into a rebalance and leaves": func(b *bed) func() {
-		a, f := b.native("a"), b.foreign("f")
+	"it goes into a rebalance and leaves": func(b *fixture) func() {
+		a, f := b.local("a"), b.remote("f")
 		b.stable(a, f)
 		testkit.Check(b, a.leave())
 		return func() { testkit.Check(b, f.leave()) }
 	},
 }
 
-func eachEnding(t *testing.T, fn func(b *bed, end func())) {
+func eachEnding(t *testing.T, fn func(b *fixture, end func())) {
 	for name, ending := range endings {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, Options{}, func(b *bed) { fn(b, ending(b)) })
+			bubble(t, Options{}, func(b *fixture) { fn(b, ending(b)) })
 		})
 	}
 }
 
 // E2: that a group has lost its last member is durable at once: a loss of power right behind it brings nobody back.
 func TestEmptinessIsDurable(t *testing.T) {
-	eachEnding(t, func(b *bed, end func()) {
+	eachEnding(t, func(b *fixture, end func()) {
 		end()
 		before := b.describe()
-		b.is(Empty)
+		b.wantState(Empty)
 		b.restart(power)
 		if after := b.describe(); fmt.Sprint(after) != fmt.Sprint(before) {
 			b.Fatalf("%+v\nwas %+v", after, before)
@@ -61,7 +61,7 @@ func TestEmptinessIsDurable(t *testing.T) {
 // E2: if the store fails before it is durable, and loses it, the group that lives on is empty all the same: what the
 // store has found again of its members does not count, and nobody waits for them.
 func TestEmptinessThatTheStoreLoses(t *testing.T) {
-	eachEnding(t, func(b *bed, end func()) {
+	eachEnding(t, func(b *fixture, end func()) {
 		b.disk.Inject(func(op vfs.Op) error { // nothing has told the store yet
 			if op.Kind == vfs.OpRead || op.Kind == vfs.OpWindow {
 				return nil
@@ -70,15 +70,15 @@ func TestEmptinessThatTheStoreLoses(t *testing.T) {
 		})
 		end()
 		last := b.describe().Generation
-		b.fail()
-		b.heal()
-		b.is(Empty)
-		n := b.native("n")
+		b.failStore()
+		b.repairStore()
+		b.wantState(Empty)
+		n := b.local("n")
 		j := n.join().answer()
 		if testkit.Check(b, j.Err); j.Generation <= last || len(j.Members) != 1 {
 			b.Fatalf("%+v after %d", j, last)
 		}
-		b.settle(n)
+		b.syncAll(n)
 	})
 }
 
@@ -86,7 +86,7 @@ func TestEmptinessThatTheStoreLoses(t *testing.T) {
 // written is lost, the start after that finds the same: no generation is used twice for members.
 func TestStartDoesNotSyncEachGroup(t *testing.T) {
 	syncs := func(groups int) (n int32) {
-		bubble(t, Options{}, func(b *bed) {
+		bubble(t, Options{}, func(b *fixture) {
 			batch := b.store.NewBatch()
 			for i := range groups {
 				testkit.Check(b, batch.SetGroup(fmt.Sprint("g", i), meta.Group{Type: ConsumerProtocol, Protocol: "range",

@@ -4,7 +4,7 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// Description is what a group is at one moment.
+// Description is a snapshot of a group.
 type Description struct {
 	Group        string
 	State        State
@@ -16,17 +16,17 @@ type Description struct {
 	Members      []MemberDescription
 }
 
-// MemberDescription is what a member of it is.
+// MemberDescription is a snapshot of a member.
 type MemberDescription struct {
 	ID, InstanceID, ClientID, Host string
 	Local                          bool
-	Metadata, Assignment           []byte // not to be changed
+	Metadata, Assignment           []byte // read only
 	Waiting                        bool   // it has joined, and waits for the others
 }
 
-// Describe describes a group: Dead if it was never written and has no members.
+// Describe describes a group. The state is Dead if the group was never stored and has no members.
 func (c *Coordinator) Describe(name string) (Description, error) {
-	g, err := c.enter(name, false)
+	g, err := c.lockGroup(name, false)
 	if err != nil {
 		return Description{}, err
 	}
@@ -44,15 +44,16 @@ func (c *Coordinator) Describe(name string) (Description, error) {
 
 func (g *group) describe() Description {
 	d := Description{
-		Group: g.name, State: g.state, ProtocolType: g.kind, Protocol: g.proto, Generation: g.number, Leader: g.leader,
-		EmptySince: g.empty,
+		Group: g.name, State: g.state, ProtocolType: g.protocolType, Protocol: g.protocol, Generation: g.generation,
+		Leader:     g.leader,
+		EmptySince: g.emptySince,
 	}
 	for _, m := range g.members {
 		md := MemberDescription{
-			ID: m.id, InstanceID: m.instance, ClientID: m.client, Host: m.host, Local: m.native, Assignment: m.assignment,
+			ID: m.id, InstanceID: m.instance, ClientID: m.client, Host: m.host, Local: m.local, Assignment: m.assignment,
 			Waiting: m.joining != nil,
 		}
-		if p := m.protocol(g.proto); p != nil {
+		if p := m.protocol(g.protocol); p != nil {
 			md.Metadata = p.Metadata
 		} else if len(m.protocols) > 0 { // before the first generation
 			md.Metadata = m.protocols[0].Metadata
@@ -62,7 +63,7 @@ func (g *group) describe() Description {
 	return d
 }
 
-// Names returns the groups that have been written or have members, in no order.
+// Names returns the groups that are stored or have members, unordered.
 func (c *Coordinator) Names() ([]string, error) {
 	all, err := c.o.Store.Groups()
 	if err != nil {
@@ -85,18 +86,20 @@ func (c *Coordinator) Names() ([]string, error) {
 	return names, nil
 }
 
-// Hold calls fn with what a group is; until it has returned nothing else happens in the group, and no commit begins.
-// removed says that fn has removed what is kept of the group, which must have no members. Errors: fn's, ErrClosed.
+// Hold locks a group and calls fn with its description. Until fn returns, the group does not change and no commit
+// starts. fn reports removed if it has deleted the stored state of the group, which must have no members.
+//
+// Errors: fn's, ErrClosed.
 func (c *Coordinator) Hold(name string, fn func(d Description) (removed bool, err error)) error {
-	g, err := c.enter(name, true)
+	g, err := c.lockGroup(name, true)
 	if err != nil {
 		return err
 	}
 	defer g.unlock()
-	defer g.release()
+	defer g.evictIfEmpty()
 	removed, err := fn(g.describe())
 	if removed && err == nil {
-		g.unwritten = false
+		g.dirty = false
 	}
 	return err
 }

@@ -10,13 +10,13 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// Protocol is an assignor that a member knows, and what it says to it.
+// Protocol is an assignor that a member supports, with the member's metadata for it.
 type Protocol struct {
 	Name     string
 	Metadata []byte
 }
 
-// JoinRequest asks for membership in the next generation (JoinGroup). Its bytes are the coordinator's from then on.
+// JoinRequest asks for membership in the next generation (JoinGroup). The coordinator takes ownership of its slices.
 type JoinRequest struct {
 	Group            string
 	MemberID         string // "" for a new member
@@ -29,13 +29,13 @@ type JoinRequest struct {
 	// RequireMemberID: a new member that is not static gets kafka.ErrMemberIDRequired and the id to join with (version 4
 	// and above).
 	RequireMemberID bool
-	// Synced, if it is set, is the member's Sync as well, unless it becomes the leader: it is called once with the
-	// assignment, or with an error, after done and if that had none.
+	// Synced, if set, makes the Join a Sync too, unless the member becomes the leader. After Join's callback has reported
+	// success, Synced is called once with the assignment or an error.
 	Synced func(Synced)
-	// Notify makes the member a native one: it is called when the member has to join again, and when it is out of the
-	// group. It must not block, nor call back; Heartbeat says what is the matter.
+	// Notify marks the member as local. It is called when the member must rejoin or has been removed; Heartbeat tells
+	// which. It must not block or call the coordinator.
 	Notify func()
-	// Since says of topics since when a native member wants them, by a clock that all have in common.
+	// Since holds, by topic, when a local member subscribed. All members use the same clock.
 	Since map[string]int64
 }
 
@@ -48,26 +48,26 @@ type Joined struct {
 	Protocol     string
 	Leader       string
 	Members      []JoinedMember // for the leader
-	// SkipAssignment tells a leader that the assignment of this generation stands: it has come back as a static member.
+	// SkipAssignment tells a restarted static leader that the generation's assignment is still valid.
 	SkipAssignment bool
-	// Since says of topics since when somebody in the group wants them: see JoinRequest.Since. Not to be changed.
+	// Since holds, by topic, the earliest JoinRequest.Since in the group. It is read only.
 	Since map[string]int64
 }
 
-// JoinedMember is what the leader is told of a member.
+// JoinedMember describes a member to the leader.
 type JoinedMember struct {
 	ID, InstanceID string
 	Metadata       []byte
-	Assignment     []byte // that stands, if SkipAssignment is set
+	Assignment     []byte // the current one, if SkipAssignment is set
 }
 
-// Join joins a group, or joins it again, and returns the member's id, "" with an error. done is called once, when the
-// generation begins or with an error, possibly before Join returns; the member need not be there any more by then.
+// Join joins or rejoins a group and returns the member id, or "" on error. done is called once, with the new generation
+// or an error, possibly before Join returns. The member may have been removed by then.
 //
 // Errors: kafka.ErrInvalidGroup, ErrSessionTimeout, ErrInconsistentProtocol, ErrMemberIDRequired, ErrUnknownMember,
 // ErrFencedInstance (with ErrFenced), ErrGroupFull, ErrMetaFailed, ErrClosed.
 func (c *Coordinator) Join(r JoinRequest, done func(Joined)) (memberID string) {
-	g, err := c.enter(r.Group, true)
+	g, err := c.lockGroup(r.Group, true)
 	if err != nil {
 		done(Joined{Err: err, MemberID: r.MemberID, Generation: -1})
 		return ""
@@ -76,26 +76,27 @@ func (c *Coordinator) Join(r JoinRequest, done func(Joined)) (memberID string) {
 	memberID, err = g.join(&r, done)
 	if err != nil {
 		j := Joined{Err: err, MemberID: r.MemberID, Generation: -1}
-		g.after = append(g.after, func() { done(j) })
-		g.release()
+		g.callbacks = append(g.callbacks, func() { done(j) })
+		g.evictIfEmpty()
 	}
 	return memberID
 }
 
-// release lets an empty group go that nobody is about to join, once it is written.
-func (g *group) release() {
+// evictIfEmpty saves an empty group without pending members and drops it from memory.
+func (g *group) evictIfEmpty() {
 	if g.state != Empty || len(g.members) > 0 || len(g.pending) > 0 {
 		return
 	}
-	if g.unwritten {
-		// Were this lost in the same process, the members would be back. At the start it may be: they are found to be gone
-		// once more.
+	if g.dirty {
+		// Sync before evicting. If a store failure lost this write, the group would be read back with members that are
+		// gone. Startup needs no sync: the next start would remove the same members and reach the same generation.
 		if err := g.save(!g.c.opening.Load()); err != nil {
-			g.c.o.Logger.Warn("group", "group", g.name, "error", err) // it stays in memory, so that no generation comes twice
+			// it stays in memory, so that no generation is used twice
+			g.c.o.Logger.Warn("cannot save consumer group state", "group", g.name, "error", err)
 			return
 		}
 	}
-	g.c.forget(g)
+	g.c.evict(g)
 }
 
 func (g *group) join(r *JoinRequest, done func(Joined)) (memberID string, err error) {
@@ -106,14 +107,14 @@ func (g *group) join(r *JoinRequest, done func(Joined)) (memberID string, err er
 	m := g.byID(r.MemberID)
 	static := g.byInstance(r.InstanceID)
 	if static != nil && r.MemberID == "" {
-		m = static // another life of it
+		m = static // a new instance of the static member
 	}
-	if r.ProtocolType == "" || len(r.Protocols) == 0 || !g.agrees(r.ProtocolType, r.Protocols, m) {
+	if r.ProtocolType == "" || len(r.Protocols) == 0 || !g.compatible(r.ProtocolType, r.Protocols, m) {
 		return "", fmt.Errorf("%w: %s %v", kafka.ErrInconsistentProtocol, r.ProtocolType, protocolNames(r.Protocols))
 	}
 	switch {
 	case m != nil && m == static && r.MemberID == "":
-		return g.comeBack(m, r, done), nil
+		return g.replaceStatic(m, r, done), nil
 	case m != nil && (m.instance == r.InstanceID || r.InstanceID == ""):
 		g.rejoin(m, r, done)
 		return m.id, nil
@@ -129,11 +130,11 @@ func (g *group) join(r *JoinRequest, done func(Joined)) (memberID string, err er
 		a.cancel()
 		delete(g.pending, r.MemberID)
 	}
-	g.add(r, done)
+	g.addMember(r, done)
 	return r.MemberID, nil
 }
 
-// admit checks that a member that is not in the group may come in, and gives it an id.
+// admit checks that a new member may join and gives it an id.
 func (g *group) admit(r *JoinRequest) error {
 	if r.MemberID != "" {
 		if g.pending[r.MemberID] == nil {
@@ -155,13 +156,13 @@ func (g *group) admit(r *JoinRequest) error {
 	if !r.RequireMemberID || r.InstanceID != "" {
 		return nil
 	}
-	a := &alarm{}
+	a := &deadline{}
 	id := r.MemberID
 	a.init(g.c.o.Wheel, g.locker(), func() {
 		if g.pending[id] == a {
 			delete(g.pending, id)
-			g.tryComplete()
-			g.release()
+			g.tryCompleteJoin()
+			g.evictIfEmpty()
 		}
 	})
 	a.set(r.SessionTimeout)
@@ -181,21 +182,21 @@ func protocolNames(ps []Protocol) (names []string) {
 }
 
 func (g *group) newMember(id, instance string) *member {
-	m := &member{id: id, instance: instance, last: -1}
+	m := &member{id: id, instance: instance, assignedGeneration: -1}
 	m.session.init(g.c.o.Wheel, g.locker(), func() { g.expire(m) })
 	return m
 }
 
-// add makes a new member.
-func (g *group) add(r *JoinRequest, done func(Joined)) {
+// addMember adds a new member and rebalances.
+func (g *group) addMember(r *JoinRequest, done func(Joined)) {
 	m := g.newMember(r.MemberID, r.InstanceID)
-	m.fresh = true
+	m.isNew = true
 	if len(g.members) == 0 {
-		g.kind, g.empty = r.ProtocolType, 0
+		g.protocolType, g.emptySince = r.ProtocolType, 0
 	}
 	g.members = append(g.members, m)
 	g.arrived = true
-	g.take(m, r)
+	g.updateMember(m, r)
 	m.joining = done
 	if m.notify == nil {
 		m.session.set(newMemberTimeout)
@@ -203,46 +204,47 @@ func (g *group) add(r *JoinRequest, done func(Joined)) {
 	g.rebalance()
 }
 
-// take makes what a request says the member's word.
-func (g *group) take(m *member, r *JoinRequest) {
-	g.recent = m
-	g.want(r.Since)
+// updateMember copies a request's settings to the member.
+func (g *group) updateMember(m *member, r *JoinRequest) {
+	g.lastJoined = m
+	g.mergeSince(r.Since)
 	m.client, m.host = r.ClientID, r.Host
 	m.rebalanceTimeout, m.sessionTimeout = r.RebalanceTimeout, r.SessionTimeout
 	m.protocols = r.Protocols
-	m.sync = r.Synced
-	m.notify, m.native = r.Notify, r.Notify != nil
+	m.syncAfterJoin = r.Synced
+	m.notify, m.local = r.Notify, r.Notify != nil
 }
 
-// rejoin is a Join of a member.
+// rejoin handles a Join from an existing member.
 func (g *group) rejoin(m *member, r *JoinRequest, done func(Joined)) {
 	changed := !sameProtocols(m.protocols, r.Protocols)
-	// Only what a leader that joins again may have seen is for it alone to say: new partitions, for one.
-	settled := !changed && (g.state == CompletingRebalance || g.state == Stable && m.id != g.leader)
-	// an earlier one, which nobody waits for any more
+	// The leader of a stable group always causes a rebalance. It may have seen a change that its request does not show,
+	// such as new partitions.
+	keepGeneration := !changed && (g.state == CompletingRebalance || g.state == Stable && m.id != g.leader)
+	// Fail the earlier Join that this one replaces.
 	g.answerJoin(m, Joined{Err: kafka.ErrRebalance, MemberID: m.id, Generation: -1})
-	g.take(m, r)
-	if settled {
+	g.updateMember(m, r)
+	if keepGeneration {
 		g.answerSync(m, Synced{Err: kafka.ErrRebalance})
 		m.joining = done
-		g.begin(m, g.joined(m))
+		g.enterGeneration(m, g.joinResponse(m))
 		return
 	}
-	if !m.fresh {
+	if !m.isNew {
 		m.session.cancel()
 	}
 	m.joining = done
 	g.rebalance()
 }
 
-// want notes since when topics are wanted.
-func (g *group) want(since map[string]int64) {
+// mergeSince keeps the earliest subscription time of each topic.
+func (g *group) mergeSince(since map[string]int64) {
 	earlier := func(topic string, at int64) bool {
 		have, ok := g.since[topic]
 		return !ok || at < have
 	}
 	for topic, at := range since {
-		if earlier(topic, at) { // members have the map
+		if earlier(topic, at) { // copy the map, since members share it
 			all := maps.Clone(g.since)
 			if all == nil {
 				all = map[string]int64{}
@@ -262,58 +264,59 @@ func sameProtocols(a, b []Protocol) bool {
 	return slices.EqualFunc(a, b, func(x, y Protocol) bool { return x.Name == y.Name && bytes.Equal(x.Metadata, y.Metadata) })
 }
 
-// comeBack is a Join of a static member's next life: the one before is fenced. In a stable group it keeps its
-// assignment, and nobody else notices, unless it subscribes to something else.
-func (g *group) comeBack(m *member, r *JoinRequest, done func(Joined)) (memberID string) {
-	old, subscribed := m.id, m.subscribed(g.proto)
+// replaceStatic handles a Join from a new instance of a static member and fences the old instance. In a stable group
+// the member keeps its assignment without a rebalance, unless its topics or the selected protocol change. Topics are
+// compared instead of bytes, because the generation in the subscription differs after a restart.
+func (g *group) replaceStatic(m *member, r *JoinRequest, done func(Joined)) (memberID string) {
+	old, subscribed := m.id, m.subscribed(g.protocol)
 	g.answerJoin(m, Joined{Err: fencedInstance(m.instance), MemberID: old, Generation: -1})
 	g.answerSync(m, Synced{Err: fencedInstance(m.instance)})
 	if m.notify != nil {
-		g.after = append(g.after, m.notify)
+		g.callbacks = append(g.callbacks, m.notify)
 	}
 	m.id = newID(m.instance)
 	leads := g.leader == old
 	if leads {
 		g.leader = m.id
 	}
-	g.take(m, r)
+	g.updateMember(m, r)
 	m.joining = done
 	m.session.cancel()
-	if g.state != Stable || g.vote() != g.proto || !slices.Equal(subscribed, m.subscribed(g.proto)) {
+	if g.state != Stable || g.selectProtocol() != g.protocol || !slices.Equal(subscribed, m.subscribed(g.protocol)) {
 		g.rebalance()
 		return m.id
 	}
-	if err := g.save(true); err != nil { // else a zombie of the old id could come back after the next start
+	if err := g.save(true); err != nil { // unsaved, the old id would be valid again after a restart
 		g.answerJoin(m, Joined{Err: err, Generation: -1})
 		m.notify = nil
-		g.alive(m)
+		g.renewSession(m)
 		return ""
 	}
-	j := g.joined(m)
+	j := g.joinResponse(m)
 	if leads {
 		j.SkipAssignment = true
 		for i, x := range g.members {
 			j.Members[i].Assignment = x.assignment
 		}
 	}
-	g.begin(m, j)
+	g.enterGeneration(m, j)
 	return m.id
 }
 
-// begin answers a Join with the generation, and takes the member's Sync, if it came with it.
-func (g *group) begin(m *member, j Joined) {
+// enterGeneration answers a Join and handles the Sync that came with it, if any.
+func (g *group) enterGeneration(m *member, j Joined) {
 	g.answerJoin(m, j)
-	if m.sync != nil && (m.id != g.leader || j.SkipAssignment) {
-		m.syncing, m.sync, m.synced = m.sync, nil, true
+	if m.syncAfterJoin != nil && (m.id != g.leader || j.SkipAssignment) {
+		m.syncing, m.syncAfterJoin, m.synced = m.syncAfterJoin, nil, true
 		if g.state == Stable {
 			g.giveAssignment(m)
-			g.stopTimer()
+			g.stopTimerIfSynced()
 		}
 	}
-	g.alive(m)
+	g.renewSession(m)
 }
 
-// subscribed is what a member subscribes to, as far as anybody can tell.
+// subscribed returns a member's sorted topics, or its raw metadata if that does not parse.
 func (m *member) subscribed(protocol string) []string {
 	p := m.protocol(protocol)
 	if p == nil {
@@ -327,15 +330,16 @@ func (m *member) subscribed(protocol string) []string {
 	return slices.Compact(s.Topics)
 }
 
-// joined is the answer to a Join in this generation.
-func (g *group) joined(m *member) Joined {
+// joinResponse returns the response to a Join in the current generation.
+func (g *group) joinResponse(m *member) Joined {
 	j := Joined{
-		MemberID: m.id, Generation: g.number, ProtocolType: g.kind, Protocol: g.proto, Leader: g.leader, Since: g.since,
+		MemberID: m.id, Generation: g.generation, ProtocolType: g.protocolType, Protocol: g.protocol, Leader: g.leader,
+		Since: g.since,
 	}
 	if m.id == g.leader {
 		for _, x := range g.members {
 			jm := JoinedMember{ID: x.id, InstanceID: x.instance}
-			if p := x.protocol(g.proto); p != nil {
+			if p := x.protocol(g.protocol); p != nil {
 				jm.Metadata = p.Metadata
 			}
 			j.Members = append(j.Members, jm)
@@ -344,65 +348,65 @@ func (g *group) joined(m *member) Joined {
 	return j
 }
 
-// rebalance takes account of a Join that changes something: in the rebalance that goes on, or in a new one.
+// rebalance starts a rebalance after a Join, or advances the current one.
 func (g *group) rebalance() {
 	if g.state == PreparingRebalance {
-		g.tryComplete()
+		g.tryCompleteJoin()
 	} else {
-		g.prepare()
+		g.prepareRebalance()
 	}
 }
 
-// prepare begins a rebalance. It is over at once if nobody has to be waited for.
-func (g *group) prepare() {
+// prepareRebalance starts the join phase. The phase ends at once if there is no member to wait for.
+func (g *group) prepareRebalance() {
 	if g.state == CompletingRebalance {
 		for _, m := range g.members {
 			m.assignment = nil
 			g.answerSync(m, Synced{Err: kafka.ErrRebalance})
 			if m.joining == nil {
-				g.alive(m)
+				g.renewSession(m)
 			}
 		}
 	}
 	first := g.state == Empty
 	g.state = PreparingRebalance
 	limit := g.maxRebalanceTimeout()
-	g.gathering = false
+	g.inInitialDelay = false
 	if delay := g.c.o.InitialDelay; first && delay > 0 && len(g.members) > 0 && g.members[0].notify == nil {
-		g.gathering, g.arrived, g.patience = true, false, max(limit-delay, 0)
+		g.inInitialDelay, g.arrived, g.delayLeft = true, false, max(limit-delay, 0)
 		limit = min(delay, limit)
 	}
 	g.timer.set(limit)
 	for _, m := range g.members {
 		if m.notify != nil && m.joining == nil {
-			g.after = append(g.after, m.notify)
+			g.callbacks = append(g.callbacks, m.notify)
 		}
 	}
-	g.tryComplete()
+	g.tryCompleteJoin()
 }
 
-// timeUp is what the group's timer does.
-func (g *group) timeUp() {
+// onPhaseTimeout runs when the group's timer fires.
+func (g *group) onPhaseTimeout() {
 	switch {
-	case g.state == PreparingRebalance && g.gathering:
-		if more := min(g.c.o.InitialDelay, g.patience); g.arrived && more > 0 {
+	case g.state == PreparingRebalance && g.inInitialDelay:
+		if more := min(g.c.o.InitialDelay, g.delayLeft); g.arrived && more > 0 {
 			g.arrived = false
-			g.patience -= more
+			g.delayLeft -= more
 			g.timer.set(more)
 			return
 		}
-		g.gathering = false
-		g.complete()
+		g.inInitialDelay = false
+		g.completeJoin()
 	case g.state == PreparingRebalance:
-		g.complete()
+		g.completeJoin()
 	case g.state == CompletingRebalance || g.state == Stable:
 		g.dropUnsynced()
 	}
 }
 
-// tryComplete ends the first phase of a rebalance if everybody has joined.
-func (g *group) tryComplete() {
-	if g.state != PreparingRebalance || g.gathering && len(g.members) > 0 || len(g.pending) > 0 {
+// tryCompleteJoin ends the join phase if all members have joined.
+func (g *group) tryCompleteJoin() {
+	if g.state != PreparingRebalance || g.inInitialDelay && len(g.members) > 0 || len(g.pending) > 0 {
 		return
 	}
 	for _, m := range g.members {
@@ -410,14 +414,16 @@ func (g *group) tryComplete() {
 			return
 		}
 	}
-	g.complete()
+	g.completeJoin()
 }
 
-// complete begins the next generation, without those who have not joined. A static member stays until its session ends.
-func (g *group) complete() {
+// completeJoin removes the dynamic members that have not joined and starts the next generation. A static member stays
+// until its session expires.
+func (g *group) completeJoin() {
 	for _, m := range slices.Clone(g.members) {
 		if m.joining == nil && m.instance == "" {
-			g.c.o.Logger.Info("member has not joined in time", "group", g.name, "member", m.id)
+			g.c.o.Logger.Info("removing consumer group member: it did not rejoin within the rebalance timeout", "group",
+				g.name, "member", m.id)
 			g.remove(m, kafka.ErrUnknownMember)
 		}
 	}
@@ -426,28 +432,28 @@ func (g *group) complete() {
 		return
 	}
 	leader := g.nextLeader()
-	if leader == nil { // static ones that may still come
+	if leader == nil { // only absent static members are left
 		g.timer.set(g.maxRebalanceTimeout())
 		return
 	}
 	g.leader = leader.id
-	g.number++
-	g.proto = g.vote()
+	g.generation++
+	g.protocol = g.selectProtocol()
 	g.state = CompletingRebalance
 	g.timer.set(g.maxRebalanceTimeout())
-	// The leader hears of it last, so that nobody has an assignment of a generation before all know that it has begun.
+	// Answer the leader last, so that all members learn of the generation before any gets its assignment.
 	for _, m := range append(slices.DeleteFunc(slices.Clone(g.members), func(m *member) bool { return m == leader }),
 		leader) {
-		m.fresh, m.synced = false, m.joining == nil // a static one that is away is waited for by its session
-		g.begin(m, g.joined(m))
+		m.isNew, m.synced = false, m.joining == nil // an absent static member is left to its session timeout
+		g.enterGeneration(m, g.joinResponse(m))
 	}
 }
 
-// nextLeader chooses who leads the next generation: the leader of the last one, as in Kafka, or whoever has joined;
-// nil: nobody has. Of native members it is the one that joined last, since that polls at this moment: others may be at
-// work for long before they make the assignment.
+// nextLeader picks the next leader among the members that have joined, or nil if none has. If the latest Join came from
+// a local member, that member leads: it is polling now, while the others may be busy for a long time. Otherwise the
+// previous leader stays, as in Kafka, or the oldest member takes over.
 func (g *group) nextLeader() *member {
-	if r := g.recent; r != nil && r.notify != nil && r.joining != nil && slices.Contains(g.members, r) {
+	if r := g.lastJoined; r != nil && r.notify != nil && r.joining != nil && slices.Contains(g.members, r) {
 		return r
 	}
 	if l := g.byID(g.leader); l != nil && l.joining != nil {
@@ -459,12 +465,12 @@ func (g *group) nextLeader() *member {
 	return nil
 }
 
-// becomeEmpty is what a group does whose last member has left.
+// becomeEmpty moves the group to Empty after its last member has left.
 func (g *group) becomeEmpty() {
-	g.state, g.proto, g.leader, g.since, g.recent = Empty, "", "", nil, nil
-	g.number++
-	g.empty = g.c.o.Now()
-	g.unwritten = true
+	g.state, g.protocol, g.leader, g.since, g.lastJoined = Empty, "", "", nil, nil
+	g.generation++
+	g.emptySince = g.c.o.Now()
+	g.dirty = true
 	g.timer.cancel()
-	g.release()
+	g.evictIfEmpty()
 }

@@ -6,12 +6,12 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// Leave takes a member out of its group at once (LeaveGroup); with an instance id and no member id, the static member
-// of that name. What it has is shared by the others in the next generation.
+// Leave removes a member from its group at once (LeaveGroup). Given an instance id and no member id, it removes that
+// static member. The other members share its partitions in the next generation.
 //
 // Errors: kafka.ErrUnknownMember, ErrFencedInstance, ErrClosed.
 func (c *Coordinator) Leave(group, memberID, instanceID string) error {
-	g, err := c.enter(group, false)
+	g, err := c.lockGroup(group, false)
 	if err != nil {
 		return err
 	}
@@ -22,8 +22,8 @@ func (c *Coordinator) Leave(group, memberID, instanceID string) error {
 	if a := g.pending[memberID]; a != nil {
 		a.cancel()
 		delete(g.pending, memberID)
-		g.tryComplete()
-		g.release()
+		g.tryCompleteJoin()
+		g.evictIfEmpty()
 		return nil
 	}
 	m := g.byID(memberID)
@@ -37,16 +37,16 @@ func (c *Coordinator) Leave(group, memberID, instanceID string) error {
 		return fmt.Errorf("%w: %s", kafka.ErrUnknownMember, memberID)
 	}
 	if memberID != "" {
-		m.notify = nil // it knows
+		m.notify = nil // the member itself is the caller
 	}
-	g.removeAndGoOn(m, kafka.ErrUnknownMember)
+	g.removeAndRebalance(m, kafka.ErrUnknownMember)
 	return nil
 }
 
-// Detach is for a native static member that closes: it keeps its place for its session timeout, within which its next
-// life may take it.
+// Detach is called when a static local member closes. The membership lasts for the session timeout, so that a new
+// instance can take it over.
 func (c *Coordinator) Detach(group, memberID string) {
-	g, err := c.enter(group, false)
+	g, err := c.lockGroup(group, false)
 	if g == nil || err != nil {
 		return
 	}

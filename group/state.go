@@ -9,11 +9,11 @@ import (
 	"github.com/runnelmq/runnel/internal/meta"
 )
 
-// State is the state of a group, by Kafka's names.
+// State is the state of a group. The names are Kafka's.
 type State int8
 
 const (
-	// Empty: no members; offsets may be there.
+	// Empty: no members; committed offsets may exist.
 	Empty State = iota
 	// PreparingRebalance: waiting for members to join.
 	PreparingRebalance
@@ -21,7 +21,7 @@ const (
 	CompletingRebalance
 	// Stable: every member has, or can have, its assignment.
 	Stable
-	// Dead: not there.
+	// Dead: the group does not exist.
 	Dead
 )
 
@@ -29,39 +29,39 @@ func (s State) String() string {
 	return [...]string{"Empty", "PreparingRebalance", "CompletingRebalance", "Stable", "Dead"}[s]
 }
 
-// A gate is a lock that is held while the disk syncs: who waits for it waits as for the disk itself, in virtual time
-// too.
-type gate chan struct{}
+// chanMutex is a mutex that may be held during a disk sync. Unlike with sync.Mutex, virtual time advances while a
+// goroutine waits for it.
+type chanMutex chan struct{}
 
-func (g gate) Lock()   { g <- struct{}{} }
-func (g gate) Unlock() { <-g }
+func (g chanMutex) Lock()   { g <- struct{}{} }
+func (g chanMutex) Unlock() { <-g }
 
-// group is one group.
+// group is the in-memory state of one consumer group.
 type group struct {
 	c    *Coordinator
 	name string
 
-	mu        gate
-	after     []func() // to be called when mu has been let go of
-	gone      bool     // out of the coordinator's map
-	state     State
-	kind      string // protocol type; "" until somebody has joined
-	proto     string // the assignor of this generation
-	number    int32  // the generation
-	settled   int32  // the last generation that has had an assignment, -1: none
-	leader    string
-	members   []*member // in the order in which they came
-	pending   map[string]*alarm
-	unwritten bool // that it is empty
-	// timer bounds the phase of a rebalance that the group is in.
-	timer alarm
-	// gathering: the first rebalance is waiting for more members than there are; so much more time it may take.
-	gathering bool
-	patience  time.Duration
-	arrived   bool             // somebody, since the timer was set
-	since     map[string]int64 // see Joined.Since; replaced, not changed
-	recent    *member          // whose Join came last
-	empty     int64            // ms, since when it is; 0: it is not
+	mu                 chanMutex
+	callbacks          []func() // run after mu is released
+	evicted            bool     // removed from the coordinator's map
+	state              State
+	protocolType       string // "" until the first Join
+	protocol           string // the assignor of this generation
+	generation         int32
+	assignedGeneration int32 // the last generation that got an assignment; -1: none
+	leader             string
+	members            []*member            // in order of arrival
+	pending            map[string]*deadline // member ids that were issued and have not joined yet
+	dirty              bool                 // the group has become empty, and that is not saved yet
+	// timer bounds the current phase of a rebalance.
+	timer deadline
+	// inInitialDelay is set while the first rebalance waits for more members. The wait can grow by delayLeft.
+	inInitialDelay bool
+	delayLeft      time.Duration
+	arrived        bool             // a member has joined since the timer was set
+	since          map[string]int64 // see Joined.Since; copy on write
+	lastJoined     *member          // the member with the latest Join
+	emptySince     int64            // ms; 0: not empty
 }
 
 // member is a member of a group.
@@ -71,34 +71,34 @@ type member struct {
 	sessionTimeout             time.Duration
 	protocols                  []Protocol
 	assignment                 []byte
-	notify                     func() // of a native member that is there
-	native                     bool
-	fresh                      bool         // it has not been in a generation yet
-	last                       int32        // the last generation whose assignment it has got; -1: none
+	notify                     func() // set while a local member is attached
+	local                      bool
+	isNew                      bool         // it has not been in a generation yet
+	assignedGeneration         int32        // the last generation whose assignment it received; -1: none
 	synced                     bool         // it has asked for the assignment of this generation
-	joining                    func(Joined) // its Join that waits
-	syncing                    func(Synced) // its Sync that waits
-	sync                       func(Synced) // its Sync that came with the last Join
-	session                    alarm        // off for native members that are there
+	joining                    func(Joined) // the callback of its waiting Join
+	syncing                    func(Synced) // the callback of its waiting Sync
+	syncAfterJoin              func(Synced) // JoinRequest.Synced of its last Join
+	session                    deadline     // off for attached local members
 }
 
 func newGroup(c *Coordinator, name string) *group {
-	g := &group{c: c, name: name, mu: make(gate, 1), pending: map[string]*alarm{}, settled: -1}
-	g.timer.init(c.o.Wheel, g.locker(), g.timeUp)
+	g := &group{c: c, name: name, mu: make(chanMutex, 1), pending: map[string]*deadline{}, assignedGeneration: -1}
+	g.timer.init(c.o.Wheel, g.locker(), g.onPhaseTimeout)
 	return g
 }
 
-// unlock lets go of the group and calls what has been put off.
+// unlock releases the lock, then runs the queued callbacks.
 func (g *group) unlock() {
-	after := g.after
-	g.after = nil
+	callbacks := g.callbacks
+	g.callbacks = nil
 	g.mu.Unlock()
-	for _, fn := range after {
+	for _, fn := range callbacks {
 		fn()
 	}
 }
 
-// locker is the group's lock as timers take it.
+// locker returns the group's lock as a sync.Locker, for timers.
 func (g *group) locker() sync.Locker { return groupLocker{g} }
 
 type groupLocker struct{ g *group }
@@ -124,7 +124,7 @@ func (g *group) byInstance(instance string) *member {
 	return nil
 }
 
-// remove takes a member out. What it waits for is answered with err.
+// remove removes a member. Its waiting calls get err.
 func (g *group) remove(m *member, err error) {
 	m.session.cancel()
 	g.answerJoin(m, Joined{Err: err, MemberID: m.id, Generation: -1})
@@ -134,66 +134,67 @@ func (g *group) remove(m *member, err error) {
 		g.leader = ""
 	}
 	if m.notify != nil {
-		g.after = append(g.after, m.notify)
+		g.callbacks = append(g.callbacks, m.notify)
 	}
 }
 
 func (g *group) answerJoin(m *member, j Joined) {
 	if done := m.joining; done != nil {
 		m.joining = nil
-		g.after = append(g.after, func() { done(j) })
+		g.callbacks = append(g.callbacks, func() { done(j) })
 	}
 }
 
 func (g *group) answerSync(m *member, s Synced) {
 	if done := m.syncing; done != nil {
 		m.syncing = nil
-		g.after = append(g.after, func() { done(s) })
+		g.callbacks = append(g.callbacks, func() { done(s) })
 	}
 }
 
-// alive starts a member's session anew, unless it needs none.
-func (g *group) alive(m *member) {
+// renewSession restarts a member's session timeout, unless it is attached or waits in Join or Sync.
+func (g *group) renewSession(m *member) {
 	if m.notify == nil && m.joining == nil && m.syncing == nil {
 		m.session.set(m.sessionTimeout)
 	}
 }
 
-// expire is what a member's session does when it ends.
+// expire runs when a member's session times out.
 func (g *group) expire(m *member) {
 	if g.byID(m.id) != m || m.notify != nil {
 		return
 	}
-	if m.syncing != nil || m.joining != nil && !m.fresh {
+	if m.syncing != nil || m.joining != nil && !m.isNew {
 		return
 	}
-	g.c.o.Logger.Info("member has expired", "group", g.name, "member", m.id, "instance", m.instance)
-	g.removeAndGoOn(m, kafka.ErrUnknownMember)
+	g.c.o.Logger.Info("removing consumer group member: session timed out", "group", g.name, "member", m.id, "instance",
+		m.instance)
+	g.removeAndRebalance(m, kafka.ErrUnknownMember)
 }
 
-// removeAndGoOn takes a member out and has the others share what it had.
-func (g *group) removeAndGoOn(m *member, err error) {
+// removeAndRebalance removes a member and redistributes its partitions.
+func (g *group) removeAndRebalance(m *member, err error) {
 	g.remove(m, err)
-	g.goOn()
+	g.onMemberRemoved()
 }
 
-// goOn brings the group to where its members, of whom some have left, take it.
-func (g *group) goOn() {
+// onMemberRemoved starts a rebalance, or checks whether the current one can proceed.
+func (g *group) onMemberRemoved() {
 	switch g.state {
 	case Stable, CompletingRebalance:
-		g.prepare()
+		g.prepareRebalance()
 	case PreparingRebalance:
-		g.tryComplete()
+		g.tryCompleteJoin()
 	}
 }
 
-// vote chooses the protocol: of those that all members know, the one that most of them like best. Of two with as many
-// votes it is the one that the member that has been there longest likes better.
-func (g *group) vote() string {
+// selectProtocol returns the protocol that most members prefer among those that all support. The preference of the
+// oldest member breaks a tie.
+func (g *group) selectProtocol() string {
 	votes := map[string]int{}
 	for _, m := range g.members {
 		for _, p := range m.protocols {
-			if g.allKnow(p.Name, nil) {
+			if g.allSupport(p.Name, nil) {
 				votes[p.Name]++
 				break
 			}
@@ -210,31 +211,30 @@ func (g *group) vote() string {
 	return best
 }
 
-// allKnow reports whether all members, but for one, know a protocol.
-func (g *group) allKnow(name string, but *member) bool {
+// allSupport reports whether all members other than except support a protocol.
+func (g *group) allSupport(name string, except *member) bool {
 	for _, m := range g.members {
-		if m != but && m.protocol(name) == nil {
+		if m != except && m.protocol(name) == nil {
 			return false
 		}
 	}
 	return true
 }
 
-// agrees reports whether a member with these protocols, which is but's word from now on, would have one that all others
-// know.
-func (g *group) agrees(kind string, ps []Protocol, but *member) bool {
-	if len(g.members) > 0 && g.kind != kind {
+// compatible reports whether the protocol type matches and all members other than except support one of ps.
+func (g *group) compatible(protocolType string, ps []Protocol, except *member) bool {
+	if len(g.members) > 0 && g.protocolType != protocolType {
 		return false
 	}
 	for _, p := range ps {
-		if g.allKnow(p.Name, but) {
+		if g.allSupport(p.Name, except) {
 			return true
 		}
 	}
 	return false
 }
 
-// protocol returns what a member says for a protocol, nil if it does not know it.
+// protocol returns the member's entry for a protocol, or nil if it does not support it.
 func (m *member) protocol(name string) *Protocol {
 	for i := range m.protocols {
 		if m.protocols[i].Name == name {
@@ -252,7 +252,7 @@ func (g *group) maxRebalanceTimeout() (d time.Duration) {
 	return d
 }
 
-// close answers everybody who waits.
+// close fails all waiting calls and stops the timers.
 func (g *group) close() {
 	for len(g.members) > 0 {
 		g.remove(g.members[0], kafka.ErrClosed)
@@ -262,53 +262,55 @@ func (g *group) close() {
 		delete(g.pending, id)
 	}
 	g.timer.cancel()
-	g.gone = true
+	g.evicted = true
 	g.state = Dead
 }
 
-// load takes over what was written.
+// load initializes the group from its stored record.
 func (g *group) load(r meta.Group) {
-	g.kind, g.proto, g.number, g.leader, g.empty = r.Type, r.Protocol, r.Generation, r.Leader, r.EmptySince
+	g.protocolType, g.protocol, g.generation, g.leader, g.emptySince = r.Type, r.Protocol, r.Generation, r.Leader, r.EmptySince
 	for _, w := range r.Members {
 		m := g.newMember(w.ID, w.InstanceID)
-		m.client, m.host, m.native = w.ClientID, w.Host, w.Local
+		m.client, m.host, m.local = w.ClientID, w.Host, w.Local
 		m.rebalanceTimeout = time.Duration(w.RebalanceTimeout) * time.Millisecond
 		m.sessionTimeout = time.Duration(w.SessionTimeout) * time.Millisecond
 		m.protocols = []Protocol{{r.Protocol, w.Metadata}}
-		m.assignment, m.synced, m.last = w.Assignment, true, r.Generation
+		m.assignment, m.synced, m.assignedGeneration = w.Assignment, true, r.Generation
 		g.members = append(g.members, m)
-		g.state, g.settled = Stable, r.Generation
+		g.state, g.assignedGeneration = Stable, r.Generation
 		since := map[string]int64{}
 		for _, t := range m.subscribed(r.Protocol) {
 			since[t] = g.c.o.Since
 		}
-		g.want(since)
+		g.mergeSince(since)
 	}
 }
 
-// revive goes on with a group that had members when the process before this one ended.
-func (g *group) revive() {
+// resume continues a group that had members when the previous process ended.
+func (g *group) resume() {
 	n := len(g.members)
 	for _, m := range slices.Clone(g.members) {
-		if m.native && m.instance == "" {
+		if m.local && m.instance == "" {
 			g.remove(m, kafka.ErrUnknownMember)
 		} else {
 			m.session.set(m.sessionTimeout)
 		}
 	}
 	if len(g.members) < n {
-		g.prepare()
+		g.prepareRebalance()
 	}
 }
 
-// save writes the group; with sync it is durable then.
+// save writes the group to the store, durably if sync is set.
 func (g *group) save(sync bool) error {
-	r := meta.Group{Type: g.kind, Protocol: g.proto, Generation: g.number, Leader: g.leader, EmptySince: g.empty}
+	r := meta.Group{
+		Type: g.protocolType, Protocol: g.protocol, Generation: g.generation, Leader: g.leader, EmptySince: g.emptySince,
+	}
 	for _, m := range g.members {
-		w := meta.GroupMember{ID: m.id, InstanceID: m.instance, ClientID: m.client, Host: m.host, Local: m.native,
+		w := meta.GroupMember{ID: m.id, InstanceID: m.instance, ClientID: m.client, Host: m.host, Local: m.local,
 			RebalanceTimeout: m.rebalanceTimeout.Milliseconds(), SessionTimeout: m.sessionTimeout.Milliseconds(),
 			Assignment: m.assignment}
-		if p := m.protocol(g.proto); p != nil {
+		if p := m.protocol(g.protocol); p != nil {
 			w.Metadata = p.Metadata
 		}
 		r.Members = append(r.Members, w)
@@ -319,7 +321,7 @@ func (g *group) save(sync bool) error {
 	}
 	err := b.Commit(sync)
 	if err == nil {
-		g.unwritten = false
+		g.dirty = false
 	}
 	return err
 }

@@ -8,8 +8,8 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// Sticky returns an assignor that gives each member as many partitions as every other, as far as subscriptions allow,
-// and moves as few as that takes (StickyAssignor).
+// Sticky returns an assignor that spreads partitions as evenly as subscriptions allow, with the fewest possible moves
+// (StickyAssignor).
 func Sticky() Assignor { return sticky{} }
 
 // CooperativeSticky returns Sticky for a cooperative group (CooperativeStickyAssignor).
@@ -22,28 +22,28 @@ func (sticky) Cooperative() bool { return false }
 
 func (sticky) Assign(members []Member, partitions map[string]int32) map[string][]kafka.TopicPartition {
 	if len(members) == 0 {
-		return empty(members)
+		return emptyAssignment(members)
 	}
-	b := newBalance(members, partitions)
-	b.keep()
+	b := newBalancer(members, partitions)
+	b.keepOwned()
 	if b.uniform() {
 		b.trim()
-		b.place()
+		b.assignRest()
 	} else {
-		b.place()
+		b.assignRest()
 		b.level()
-		b.improve()
+		b.optimize()
 	}
 	return b.assignment(members)
 }
 
-// userData is what Kafka's assignor of this name has its members say: what they owned, and since when.
-func (sticky) userData(owned []kafka.TopicPartition, generation int32) []byte {
+// encodeUserData encodes the owned partitions and their generation, as Kafka's StickyAssignor does.
+func (sticky) encodeUserData(owned []kafka.TopicPartition, generation int32) []byte {
 	b := appendPartitions(nil, owned)
 	return binary.BigEndian.AppendUint32(b, uint32(generation))
 }
 
-func (sticky) claim(m *Member) {
+func (sticky) decodeUserData(m *Member) {
 	if len(m.Owned) > 0 || len(m.UserData) == 0 {
 		return
 	}
@@ -52,7 +52,7 @@ func (sticky) claim(m *Member) {
 	if len(r.b) >= 4 {
 		generation = r.int32()
 	}
-	if !r.bad { // else it is no claim
+	if !r.bad { // malformed user data claims nothing
 		m.Owned, m.Generation = owned, generation
 	}
 }
@@ -62,12 +62,12 @@ type cooperativeSticky struct{}
 func (cooperativeSticky) Name() string      { return "cooperative-sticky" }
 func (cooperativeSticky) Cooperative() bool { return true }
 
-// userData is the generation, which subscriptions before version 2 do not have.
-func (cooperativeSticky) userData(_ []kafka.TopicPartition, generation int32) []byte {
+// encodeUserData encodes the generation, which subscriptions lack before version 2.
+func (cooperativeSticky) encodeUserData(_ []kafka.TopicPartition, generation int32) []byte {
 	return binary.BigEndian.AppendUint32(nil, uint32(generation))
 }
 
-func (cooperativeSticky) claim(m *Member) {
+func (cooperativeSticky) decodeUserData(m *Member) {
 	if r := (reader{b: m.UserData}); m.Generation < 0 && len(r.b) == 4 {
 		m.Generation = r.int32()
 	}
@@ -77,22 +77,22 @@ func (cooperativeSticky) Assign(members []Member, partitions map[string]int32) m
 	return sticky{}.Assign(members, partitions)
 }
 
-// balance is an assignment in the making. Members and topics are numbered.
-type balance struct {
-	topics []string
-	count  []int32   // partitions of each topic
-	subs   [][]int   // subscribers of each topic
-	owned  [][]place // by member: what it owns by its own word
-	home   [][]int   // by topic and partition: whose it was, -1: nobody's
-	held   [][]place // by member: what it is to have
-	taken  [][]bool  // by topic and partition
+// balancer builds a sticky assignment. It refers to members and topics by index.
+type balancer struct {
+	topics    []string
+	count     []int32          // partitions of each topic
+	subs      [][]int          // subscribers of each topic
+	owned     [][]partitionRef // by member: the partitions that it claims
+	prevOwner [][]int          // by topic and partition; -1: none
+	assigned  [][]partitionRef // by member: the assignment so far
+	taken     [][]bool         // by topic and partition
 }
 
-// place is a partition of a numbered topic.
-type place struct{ topic, partition int }
+// partitionRef is a topic index and a partition.
+type partitionRef struct{ topic, partition int }
 
-func newBalance(members []Member, partitions map[string]int32) *balance {
-	b := &balance{held: make([][]place, len(members)), owned: make([][]place, len(members))}
+func newBalancer(members []Member, partitions map[string]int32) *balancer {
+	b := &balancer{assigned: make([][]partitionRef, len(members)), owned: make([][]partitionRef, len(members))}
 	subs := subscribers(members, partitions)
 	number := map[string]int{}
 	for _, t := range sortedTopics(subs) {
@@ -104,98 +104,98 @@ func newBalance(members []Member, partitions map[string]int32) *balance {
 		for i := range home {
 			home[i] = -1
 		}
-		b.home = append(b.home, home)
+		b.prevOwner = append(b.prevOwner, home)
 		b.taken = append(b.taken, make([]bool, partitions[t]))
 	}
 	for i, m := range members {
 		for _, tp := range m.Owned {
-			p := place{number[tp.Topic], int(tp.Partition)}
+			p := partitionRef{number[tp.Topic], int(tp.Partition)}
 			b.owned[i] = append(b.owned[i], p)
-			b.home[p.topic][p.partition] = i
+			b.prevOwner[p.topic][p.partition] = i
 		}
-		slices.SortFunc(b.owned[i], comparePlaces)
+		slices.SortFunc(b.owned[i], compareRefs)
 	}
 	return b
 }
 
-func comparePlaces(a, b place) int {
+func compareRefs(a, b partitionRef) int {
 	return cmp.Or(cmp.Compare(a.topic, b.topic), cmp.Compare(a.partition, b.partition))
 }
 
-// uniform reports whether everybody subscribes to the same.
-func (b *balance) uniform() bool {
+// uniform reports whether all members subscribe to the same topics. Then trim and assignRest alone are optimal.
+func (b *balancer) uniform() bool {
 	for _, s := range b.subs {
-		if len(s) != len(b.held) {
+		if len(s) != len(b.assigned) {
 			return false
 		}
 	}
 	return true
 }
 
-func (b *balance) total() (n int) {
+func (b *balancer) total() (n int) {
 	for _, c := range b.count {
 		n += int(c)
 	}
 	return n
 }
 
-// keep begins with what everybody owns.
-func (b *balance) keep() {
+// keepOwned gives each member the partitions that it owns.
+func (b *balancer) keepOwned() {
 	for i, ps := range b.owned {
-		b.held[i] = slices.Clone(ps)
+		b.assigned[i] = slices.Clone(ps)
 		for _, p := range ps {
 			b.taken[p.topic][p.partition] = true
 		}
 	}
 }
 
-// trim takes from everybody what is above an equal share, where all subscribe to the same. Of those who may have one
-// more, the ones that have most keep it.
-func (b *balance) trim() {
-	each, more := b.total()/len(b.held), b.total()%len(b.held)
-	for i := range b.held {
+// trim cuts each member down to an equal share; subscriptions must be uniform. If the split is uneven, the first
+// members that are above the share keep one partition more.
+func (b *balancer) trim() {
+	each, more := b.total()/len(b.assigned), b.total()%len(b.assigned)
+	for i := range b.assigned {
 		quota := each
-		if more > 0 && len(b.held[i]) > each {
+		if more > 0 && len(b.assigned[i]) > each {
 			quota++
 			more--
 		}
-		for len(b.held[i]) > quota {
-			last := b.held[i][len(b.held[i])-1]
-			b.held[i] = b.held[i][:len(b.held[i])-1]
+		for len(b.assigned[i]) > quota {
+			last := b.assigned[i][len(b.assigned[i])-1]
+			b.assigned[i] = b.assigned[i][:len(b.assigned[i])-1]
 			b.taken[last.topic][last.partition] = false
 		}
 	}
 }
 
-// place gives what nobody has to the subscriber that has least.
-func (b *balance) place() {
+// assignRest gives each unassigned partition to the least loaded subscriber.
+func (b *balancer) assignRest() {
 	for t := range b.topics {
 		for p, taken := range b.taken[t] {
 			if !taken {
-				m := b.least(t)
-				b.held[m] = append(b.held[m], place{t, p})
+				m := b.leastLoaded(t)
+				b.assigned[m] = append(b.assigned[m], partitionRef{t, p})
 				b.taken[t][p] = true
 			}
 		}
 	}
 }
 
-// least is the subscriber of a topic that has least.
-func (b *balance) least(topic int) int {
-	return slices.MinFunc(b.subs[topic], func(x, y int) int { return len(b.held[x]) - len(b.held[y]) })
+// leastLoaded returns the subscriber of a topic with the fewest partitions.
+func (b *balancer) leastLoaded(topic int) int {
+	return slices.MinFunc(b.subs[topic], func(x, y int) int { return len(b.assigned[x]) - len(b.assigned[y]) })
 }
 
-// level moves partitions straight to subscribers that have two less, until there is none to move.
-func (b *balance) level() {
+// level moves partitions directly to subscribers that have at least two fewer, until no such move is left.
+func (b *balancer) level() {
 	for moved := true; moved; {
 		moved = false
-		for a := range b.held {
-			for i := len(b.held[a]) - 1; i >= 0; i-- {
-				p := b.held[a][i]
-				to := b.least(p.topic)
-				if len(b.held[to])+1 < len(b.held[a]) {
-					b.held[a] = slices.Delete(b.held[a], i, i+1)
-					b.held[to] = append(b.held[to], p)
+		for a := range b.assigned {
+			for i := len(b.assigned[a]) - 1; i >= 0; i-- {
+				p := b.assigned[a][i]
+				to := b.leastLoaded(p.topic)
+				if len(b.assigned[to])+1 < len(b.assigned[a]) {
+					b.assigned[a] = slices.Delete(b.assigned[a], i, i+1)
+					b.assigned[to] = append(b.assigned[to], p)
 					moved = true
 				}
 			}
@@ -203,10 +203,10 @@ func (b *balance) level() {
 	}
 }
 
-func (b *balance) assignment(members []Member) map[string][]kafka.TopicPartition {
-	out := empty(members)
-	for i, ps := range b.held {
-		slices.SortFunc(ps, comparePlaces)
+func (b *balancer) assignment(members []Member) map[string][]kafka.TopicPartition {
+	out := emptyAssignment(members)
+	for i, ps := range b.assigned {
+		slices.SortFunc(ps, compareRefs)
 		for _, p := range ps {
 			out[members[i].ID] = append(out[members[i].ID], kafka.TopicPartition{
 				Topic: b.topics[p.topic], Partition: int32(p.partition),

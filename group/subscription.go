@@ -11,29 +11,29 @@ import (
 // ConsumerProtocol is the protocol type of groups of consumers.
 const ConsumerProtocol = "consumer"
 
-// Subscription is what a consumer says of itself when it joins, in Kafka's form (ConsumerProtocolSubscription), so that
-// consumers of other kinds understand it.
+// Subscription is the metadata that a consumer joins with. It uses Kafka's encoding (ConsumerProtocolSubscription), so
+// that other clients understand it.
 type Subscription struct {
 	Topics     []string
 	UserData   []byte
 	Owned      []kafka.TopicPartition
-	Generation int32 // in which Owned was got, -1 if it is not known
+	Generation int32 // the one that assigned Owned; -1 if unknown
 	Rack       string
 }
 
-// subscriptionVersion is what is written; all older ones are read, and of newer ones what this one has.
+// subscriptionVersion is the version written. All versions are read; fields of newer ones are ignored.
 const subscriptionVersion = 3
 
-// NewSubscription is what a member says that uses a.
+// NewSubscription returns the subscription of a member that uses assignor a.
 func NewSubscription(a Assignor, topics []string, owned []kafka.TopicPartition, generation int32) Subscription {
 	s := Subscription{Topics: topics, Owned: owned, Generation: generation}
-	if u, ok := a.(userDater); ok {
-		s.UserData = u.userData(owned, generation)
+	if u, ok := a.(userDataCodec); ok {
+		s.UserData = u.encodeUserData(owned, generation)
 	}
 	return s
 }
 
-// Append appends the subscription in its bytes.
+// Append appends the encoded subscription to dst.
 func (s *Subscription) Append(dst []byte) []byte {
 	dst = binary.BigEndian.AppendUint16(dst, subscriptionVersion)
 	dst = binary.BigEndian.AppendUint32(dst, uint32(len(s.Topics)))
@@ -73,14 +73,14 @@ func ParseSubscription(b []byte) (s Subscription, err error) {
 	return s, nil
 }
 
-// AppendAssignment appends what a member is to own in Kafka's form (ConsumerProtocolAssignment).
+// AppendAssignment appends a member's assignment in Kafka's encoding (ConsumerProtocolAssignment).
 func AppendAssignment(dst []byte, tps []kafka.TopicPartition) []byte {
 	dst = binary.BigEndian.AppendUint16(dst, 0)
 	dst = appendPartitions(dst, tps)
 	return appendBytes(dst, nil)
 }
 
-// ParseAssignment reads an assignment of any version; no bytes are an empty one. The error matches
+// ParseAssignment reads an assignment of any version. Empty input is an empty assignment. The error matches
 // kafka.ErrInconsistentProtocol.
 func ParseAssignment(b []byte) ([]kafka.TopicPartition, error) {
 	if len(b) == 0 {
@@ -128,7 +128,7 @@ func appendPartitions(dst []byte, tps []kafka.TopicPartition) []byte {
 	return dst
 }
 
-// reader reads Kafka's plain types. After the first fault everything is zero.
+// reader decodes Kafka's primitive types. After the first error it returns zero values.
 type reader struct {
 	b   []byte
 	bad bool
@@ -136,12 +136,12 @@ type reader struct {
 
 func (r *reader) err(what string) error {
 	if r.bad {
-		return fmt.Errorf("%w: a %s of a consumer that does not parse", kafka.ErrInconsistentProtocol, what)
+		return fmt.Errorf("%w: malformed consumer %s", kafka.ErrInconsistentProtocol, what)
 	}
 	return nil
 }
 
-func (r *reader) take(n int) []byte {
+func (r *reader) next(n int) []byte {
 	if r.bad || n < 0 || n > len(r.b) {
 		r.bad = true
 		return nil
@@ -152,26 +152,26 @@ func (r *reader) take(n int) []byte {
 }
 
 func (r *reader) int16() int16 {
-	if b := r.take(2); b != nil {
+	if b := r.next(2); b != nil {
 		return int16(binary.BigEndian.Uint16(b))
 	}
 	return 0
 }
 
 func (r *reader) int32() int32 {
-	if b := r.take(4); b != nil {
+	if b := r.next(4); b != nil {
 		return int32(binary.BigEndian.Uint32(b))
 	}
 	return 0
 }
 
-// count reads the number of elements of an array, each of which takes at least so many bytes. Null is none.
-func (r *reader) count(least int) int {
+// count reads the length of an array whose elements take at least minSize bytes each. Null counts as 0.
+func (r *reader) count(minSize int) int {
 	n := int(r.int32())
 	if n < 0 {
 		return 0
 	}
-	if n > len(r.b)/least {
+	if n > len(r.b)/minSize {
 		r.bad = true
 		return 0
 	}
@@ -184,7 +184,7 @@ func (r *reader) string() string {
 	if n < 0 {
 		return ""
 	}
-	return string(r.take(int(n)))
+	return string(r.next(int(n)))
 }
 
 func (r *reader) bytes() []byte {
@@ -192,7 +192,7 @@ func (r *reader) bytes() []byte {
 	if n < 0 {
 		return nil
 	}
-	return r.take(int(n))
+	return r.next(int(n))
 }
 
 func (r *reader) partitions() (tps []kafka.TopicPartition) {

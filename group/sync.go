@@ -8,18 +8,18 @@ import (
 	"github.com/runnelmq/runnel/internal/sabotage"
 )
 
-// Identity says who a request is from.
+// Identity identifies the sender of a request.
 type Identity struct {
 	Group      string
 	MemberID   string
-	InstanceID string // "" if it is not said
+	InstanceID string // optional
 	Generation int32
 }
 
 // SyncRequest asks for a member's assignment (SyncGroup).
 type SyncRequest struct {
 	Identity
-	ProtocolType, Protocol string            // "" if they are not said
+	ProtocolType, Protocol string            // optional
 	Assignments            map[string][]byte // from the leader, by member id
 }
 
@@ -30,20 +30,20 @@ type Synced struct {
 	Assignment             []byte
 }
 
-// Sync hands over the leader's assignment and gets the member's own. done is called once, when the leader has sent it
-// or with an error.
+// Sync requests a member's assignment; the leader's Sync also delivers those of all members. done is called once, when
+// the leader has synced or with an error.
 //
 // Errors: kafka.ErrUnknownMember, ErrIllegalGeneration, ErrFencedInstance, ErrInconsistentProtocol, ErrRebalance (join
 // again), ErrMetaFailed (join again), ErrClosed.
 func (c *Coordinator) Sync(r SyncRequest, done func(Synced)) {
-	g, m, err := c.member(r.Identity)
+	g, m, err := c.lockMember(r.Identity)
 	if err != nil {
 		done(Synced{Err: err})
 		return
 	}
 	defer g.unlock()
-	answer := func(s Synced) { g.after = append(g.after, func() { done(s) }) }
-	if err := g.sameProtocol(&r); err != nil {
+	answer := func(s Synced) { g.callbacks = append(g.callbacks, func() { done(s) }) }
+	if err := g.checkProtocol(&r); err != nil {
 		answer(Synced{Err: err})
 		return
 	}
@@ -53,30 +53,30 @@ func (c *Coordinator) Sync(r SyncRequest, done func(Synced)) {
 	case Stable:
 		m.syncing, m.synced = done, true
 		g.giveAssignment(m)
-		g.stopTimer()
-		g.alive(m)
+		g.stopTimerIfSynced()
+		g.renewSession(m)
 	case CompletingRebalance:
-		g.answerSync(m, Synced{Err: kafka.ErrRebalance}) // an earlier one, which nobody waits for any more
+		g.answerSync(m, Synced{Err: kafka.ErrRebalance}) // an earlier Sync, which this one replaces
 		m.syncing, m.synced = done, true
 		m.session.cancel()
 		if m.id == g.leader {
-			g.settle(r.Assignments)
+			g.storeAssignment(r.Assignments)
 		}
 	default:
 		answer(Synced{Err: kafka.ErrUnknownMember})
 	}
 }
 
-func (g *group) sameProtocol(r *SyncRequest) error {
-	if r.ProtocolType != "" && r.ProtocolType != g.kind || r.Protocol != "" && r.Protocol != g.proto {
+func (g *group) checkProtocol(r *SyncRequest) error {
+	if r.ProtocolType != "" && r.ProtocolType != g.protocolType || r.Protocol != "" && r.Protocol != g.protocol {
 		return fmt.Errorf("%w: %s %s, the group has %s %s",
-			kafka.ErrInconsistentProtocol, r.ProtocolType, r.Protocol, g.kind, g.proto)
+			kafka.ErrInconsistentProtocol, r.ProtocolType, r.Protocol, g.protocolType, g.protocol)
 	}
 	return nil
 }
 
-// settle makes the assignment that of the generation, durably, and gives it to those who wait.
-func (g *group) settle(assignments map[string][]byte) {
+// storeAssignment saves the generation's assignment durably and sends it to the waiting members.
+func (g *group) storeAssignment(assignments map[string][]byte) {
 	for _, m := range g.members {
 		m.assignment = assignments[m.id]
 	}
@@ -84,74 +84,75 @@ func (g *group) settle(assignments map[string][]byte) {
 		for _, m := range g.members {
 			g.answerSync(m, Synced{Err: err})
 		}
-		g.prepare()
+		g.prepareRebalance()
 		return
 	}
-	g.state, g.settled = Stable, g.number
+	g.state, g.assignedGeneration = Stable, g.generation
 	for _, m := range g.members {
 		if m.syncing != nil {
 			g.giveAssignment(m)
-			g.alive(m)
+			g.renewSession(m)
 		}
 	}
-	g.stopTimer()
+	g.stopTimerIfSynced()
 }
 
 // giveAssignment answers a Sync with the assignment of the generation.
 func (g *group) giveAssignment(m *member) {
-	m.last = g.number
-	g.answerSync(m, Synced{ProtocolType: g.kind, Protocol: g.proto, Assignment: m.assignment})
+	m.assignedGeneration = g.generation
+	g.answerSync(m, Synced{ProtocolType: g.protocolType, Protocol: g.protocol, Assignment: m.assignment})
 }
 
-// stopTimer stops the timer of a stable group if everybody has got its assignment.
-func (g *group) stopTimer() {
+// stopTimerIfSynced stops the timer of a stable group once every member has its assignment.
+func (g *group) stopTimerIfSynced() {
 	if !slices.ContainsFunc(g.members, func(m *member) bool { return !m.synced }) {
 		g.timer.cancel()
 	}
 }
 
-// dropUnsynced takes out the members that have joined the generation and not asked for their assignment, and begins
-// another one if there are any or the leader is missing.
+// dropUnsynced removes the members that joined the generation but did not sync. It rebalances if it removed any, or if
+// the leader's assignment is missing.
 func (g *group) dropUnsynced() {
 	n := len(g.members)
 	for _, m := range slices.Clone(g.members) {
 		if !m.synced {
-			g.c.o.Logger.Info("member has not asked for its assignment in time", "group", g.name, "member", m.id)
+			g.c.o.Logger.Info("removing consumer group member: it did not sync within the rebalance timeout", "group", g.name,
+				"member", m.id)
 			g.remove(m, kafka.ErrUnknownMember)
 		}
 	}
 	if len(g.members) < n || g.state == CompletingRebalance {
-		g.prepare()
+		g.prepareRebalance()
 	}
 }
 
-// Heartbeat says that a foreign member is alive, and asks for any member whether the generation goes on:
-// kafka.ErrRebalance means that it has to join again.
+// Heartbeat renews a remote member's session. For any member it checks that the generation is current:
+// kafka.ErrRebalance means that the member must rejoin.
 //
 // Errors: kafka.ErrRebalance, ErrUnknownMember, ErrIllegalGeneration, ErrFencedInstance, ErrClosed.
 func (c *Coordinator) Heartbeat(id Identity) error {
-	g, m, err := c.member(id)
+	g, m, err := c.lockMember(id)
 	if err != nil {
 		return err
 	}
 	defer g.unlock()
-	g.alive(m)
+	g.renewSession(m)
 	if g.state == PreparingRebalance {
 		return kafka.ErrRebalance
 	}
 	return nil
 }
 
-// member finds who a request is from; without an error the group's lock is held.
-func (c *Coordinator) member(id Identity) (*group, *member, error) {
-	g, err := c.enter(id.Group, false)
+// lockMember looks up the sender of a request. On success the group is locked.
+func (c *Coordinator) lockMember(id Identity) (*group, *member, error) {
+	g, err := c.lockGroup(id.Group, false)
 	if err != nil {
 		return nil, nil, err
 	}
 	if g == nil {
 		return nil, nil, fmt.Errorf("%w: %s", kafka.ErrUnknownMember, id.MemberID)
 	}
-	m, err := g.known(id)
+	m, err := g.validateMember(id)
 	if err != nil {
 		g.unlock()
 		return nil, nil, err
@@ -159,8 +160,8 @@ func (c *Coordinator) member(id Identity) (*group, *member, error) {
 	return g, m, nil
 }
 
-// known checks member and generation.
-func (g *group) known(id Identity) (*member, error) {
+// validateMember checks the instance id, the member id and the generation.
+func (g *group) validateMember(id Identity) (*member, error) {
 	if s := g.byInstance(id.InstanceID); s != nil && s.id != id.MemberID {
 		return nil, fencedInstance(id.InstanceID)
 	}
@@ -168,43 +169,44 @@ func (g *group) known(id Identity) (*member, error) {
 	if m == nil || id.InstanceID != "" && m.instance != id.InstanceID {
 		return nil, fmt.Errorf("%w: %s", kafka.ErrUnknownMember, id.MemberID)
 	}
-	if (id.Generation != g.number || m.fresh) && !sabotage.On(sabotage.AnyGeneration) {
-		return nil, fmt.Errorf("%w: %d, the group is in generation %d", kafka.ErrIllegalGeneration, id.Generation, g.number)
+	if (id.Generation != g.generation || m.isNew) && !sabotage.On(sabotage.AnyGeneration) {
+		return nil, fmt.Errorf("%w: %d, the group is in generation %d", kafka.ErrIllegalGeneration, id.Generation, g.generation)
 	}
 	return m, nil
 }
 
-// Fence calls fn if the member may commit at this moment; until fn has returned nothing else happens in the group.
-// Without a member id and with generation -1 it is for a group without members.
+// Fence calls fn if the member may commit now. The group stays locked until fn returns. A caller with no member id and
+// generation -1 may commit only to a group without members.
 //
-// A generation is over for commits when the next one has its assignment for native members, who may still be at work on
-// what they own, and when the next one begins for foreign ones, as in Kafka.
+// A remote member may commit until the next generation starts, as in Kafka. A local member may commit until a later
+// generation has its assignment. A cooperative member keeps reading until it learns what to revoke, and until then no
+// other member owns its partitions.
 //
 // Errors: fn's; kafka.ErrUnknownMember, ErrIllegalGeneration, ErrFencedInstance, ErrRebalance (the next generation has
-// begun, and its assignment is not there), ErrClosed.
+// started but has no assignment yet), ErrClosed.
 func (c *Coordinator) Fence(id Identity, fn func() error) error { return c.fence(id, false, fn) }
 
-// FenceRemoteTxn is Fence for offsets in the transaction of a producer outside this process, which Kafka checks less: a
-// generation may have begun without its assignment, and who does not say which member it is may commit beside members,
-// since clients of older protocols cannot say it (KIP-447).
+// FenceRemoteTxn is Fence for offsets in a remote producer's transaction, with Kafka's weaker checks. The generation
+// need not have its assignment yet. A caller without a member id may commit even if the group has members, because
+// older clients cannot send one (KIP-447).
 func (c *Coordinator) FenceRemoteTxn(id Identity, fn func() error) error {
 	return c.fence(id, true, fn)
 }
 
-func (c *Coordinator) fence(id Identity, foreignTxn bool, fn func() error) error {
+func (c *Coordinator) fence(id Identity, remoteTxn bool, fn func() error) error {
 	if id.MemberID == "" && id.Generation < 0 {
-		g, err := c.enter(id.Group, true)
+		g, err := c.lockGroup(id.Group, true)
 		if err != nil {
 			return err
 		}
 		defer g.unlock()
-		if len(g.members) > 0 && (!foreignTxn || id.InstanceID != "") {
-			return fmt.Errorf("%w: the group has members, and this is none", kafka.ErrUnknownMember)
+		if len(g.members) > 0 && (!remoteTxn || id.InstanceID != "") {
+			return fmt.Errorf("%w: the group has members, and the caller is not one of them", kafka.ErrUnknownMember)
 		}
-		defer g.release()
+		defer g.evictIfEmpty()
 		return fn()
 	}
-	g, err := c.enter(id.Group, false)
+	g, err := c.lockGroup(id.Group, false)
 	if err != nil {
 		return err
 	}
@@ -212,16 +214,17 @@ func (c *Coordinator) fence(id Identity, foreignTxn bool, fn func() error) error
 		return fmt.Errorf("%w: %s", kafka.ErrUnknownMember, id.MemberID)
 	}
 	defer g.unlock()
-	if m := g.byID(id.MemberID); m != nil && m.native && m.last == id.Generation && m.last == g.settled {
+	if m := g.byID(id.MemberID); m != nil && m.local && m.assignedGeneration == id.Generation &&
+		m.assignedGeneration == g.assignedGeneration {
 		return fn()
 	}
-	m, err := g.known(id)
+	m, err := g.validateMember(id)
 	if err != nil {
 		return err
 	}
-	if g.state == CompletingRebalance && !foreignTxn {
+	if g.state == CompletingRebalance && !remoteTxn {
 		return kafka.ErrRebalance
 	}
-	g.alive(m)
+	g.renewSession(m)
 	return fn()
 }

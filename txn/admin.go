@@ -12,7 +12,7 @@ import (
 	"github.com/runnelmq/runnel/internal/meta"
 )
 
-// Description is what a transactional id is at one moment.
+// Description is a snapshot of a transactional id.
 type Description struct {
 	ID         string
 	State      State
@@ -20,7 +20,7 @@ type Description struct {
 	Timeout    time.Duration
 	Started    int64 // ms, of the transaction that is open or being ended; 0: there is none
 	Partitions []meta.PartitionID
-	Offsets    []Offset // that it is about to commit
+	Offsets    []Offset // pending offsets
 }
 
 // Describe describes an id. Errors: kafka.ErrUnknownTxnID.
@@ -79,8 +79,7 @@ func (c *Coordinator) List() ([]Description, error) {
 	return ds, nil
 }
 
-// Stored describes all ids as the store has them, in order. The store does not hear of a transaction that a producer of
-// the engine's own process has open.
+// Stored describes all ids in the store, in order. Open transactions of local producers are not stored.
 func Stored(s *meta.Store) (ds []Description, err error) {
 	err = s.Txns(func(id string, r meta.Txn) error {
 		ds = append(ds, describe(id, r))
@@ -89,10 +88,10 @@ func Stored(s *meta.Store) (ds []Description, err error) {
 	return ds, err
 }
 
-// AddOpenPartition adds to a description from the store that a log has an open transaction of d's producer, whose first
-// record there has this timestamp in ms.
+// AddOpenPartition adds a partition to a description from Stored, when its log has an open transaction of d's producer.
+// time is the timestamp, in ms, of the transaction's first record there.
 func (d *Description) AddOpenPartition(in meta.PartitionID, time int64) {
-	if d.State.deciding() {
+	if d.State.prepared() {
 		return
 	}
 	if d.State.ended() {
@@ -104,9 +103,8 @@ func (d *Description) AddOpenPartition(in meta.PartitionID, time int64) {
 	}
 }
 
-// owner returns the id whose transaction, which is open or has markers to come, has batches of this producer and epoch;
-// nil: nobody knows it.
-func (c *Coordinator) owner(p Producer) *txn {
+// ownerTxn returns the txn that has a transaction of p that is open or awaits markers, or nil.
+func (c *Coordinator) ownerTxn(p Producer) *txn {
 	c.mu.Lock()
 	t := c.mu.owners[p.ID]
 	c.mu.Unlock()
@@ -119,7 +117,7 @@ func (c *Coordinator) owner(p Producer) *txn {
 	if t.mu.state == Ongoing && p == (Producer{r.ProducerID, r.Epoch}) {
 		return t
 	}
-	if r.Last != nil && State(r.State).deciding() && p == (Producer{r.Last.ProducerID, r.Last.Epoch}) {
+	if r.Last != nil && State(r.State).prepared() && p == (Producer{r.Last.ProducerID, r.Last.Epoch}) {
 		return t
 	}
 	if slices.ContainsFunc(r.Unfinished, func(u meta.TxnUnfinished) bool { return p == (Producer{u.ProducerID, u.Epoch}) }) {
@@ -131,7 +129,7 @@ func (c *Coordinator) owner(p Producer) *txn {
 // Verify reports whether a partition is part of the open transaction of a producer. It may be called with the log
 // locked. Errors: kafka.ErrInvalidTxnState.
 func (c *Coordinator) Verify(part meta.PartitionID, p Producer) error {
-	if t := c.owner(p); t != nil {
+	if t := c.ownerTxn(p); t != nil {
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		if t.mu.state == Ongoing && p == (Producer{t.mu.rec.ProducerID, t.mu.rec.Epoch}) && slices.Contains(t.mu.parts, part) {
@@ -141,95 +139,95 @@ func (c *Coordinator) Verify(part meta.PartitionID, p Producer) error {
 	return fmt.Errorf("%w: the partition is not part of an open transaction of %v", kafka.ErrInvalidTxnState, p)
 }
 
-// Decided returns how the transaction that a producer has open in a partition's log was ended, if it was, and the
+// Decided returns the marker for p's open transaction in a partition. ok is true if the transaction is decided and the
 // marker is not known to be durable.
 func (c *Coordinator) Decided(part meta.PartitionID, p Producer) (e Marker, ok bool) {
-	t := c.owner(p)
+	t := c.ownerTxn(p)
 	if t == nil {
 		return e, false
 	}
 	r := t.record()
 	ends := r.Unfinished
-	if State(r.State).deciding() {
+	if State(r.State).prepared() {
 		ends = append(slices.Clone(ends), meta.TxnUnfinished{TxnEnd: *r.Last, Partitions: r.Partitions})
 	}
 	for _, u := range ends {
 		if p == (Producer{u.ProducerID, u.Epoch}) && slices.Contains(u.Partitions, part) {
-			return t.ending(u.TxnEnd), true
+			return t.markerFor(u.TxnEnd), true
 		}
 	}
 	return e, false
 }
 
-// Abort aborts the open transaction of a producer, whose instance hears of it as if it had taken too long. known is
-// false if no id has one: what is open in a log then is Stray.
+// Abort aborts a producer's open transaction. The producer gets the same error as after a timeout. known is false if no
+// id owns such a transaction; see AbortOrphan for that case.
 func (c *Coordinator) Abort(ctx context.Context, p Producer) (known bool, err error) {
-	t := c.owner(p)
+	t := c.ownerTxn(p)
 	if t == nil {
 		return false, nil
 	}
-	return true, c.with(ctx, t.name, false, func(t *txn) error {
-		if t.state() != Ongoing || p != t.now() {
-			return fmt.Errorf("%w: %s has been decided", kafka.ErrInvalidTxnState, t.name)
+	return true, c.withTxn(ctx, t.name, false, func(t *txn) error {
+		if t.state() != Ongoing || p != t.current() {
+			return fmt.Errorf("%w: %s is already committed or aborted", kafka.ErrInvalidTxnState, t.name)
 		}
 		return t.end(ctx, false, true)
 	})
 }
 
-// stray is the end of a transaction in a partition that nobody knows.
-type stray struct {
+// orphan is the abort marker for a transaction without an owner in one partition.
+type orphan struct {
 	p meta.PartitionID
 	e Marker
 }
 
-// Owner is the id whose transaction, which a producer has open in a log, is open, or has markers to come; "" if nobody
-// knows it.
+// Owner returns the id that has a transaction of p that is open or awaits markers, or "".
 func (c *Coordinator) Owner(p Producer) string {
-	if t := c.owner(p); t != nil {
+	if t := c.ownerTxn(p); t != nil {
 		return t.name
 	}
 	return ""
 }
 
-// AbortOrphan aborts a transaction that is open in a log and has no Owner: the process that could have decided it is
-// gone. It is done at once, or as soon as the log can take the marker.
+// AbortOrphan aborts a transaction that is open in a log and has no Owner, because its process has ended. The marker is
+// written as soon as the log accepts it.
 func (c *Coordinator) AbortOrphan(part meta.PartitionID, p Producer) {
-	s := stray{part, Marker{ProducerID: p.ID, Epoch: p.Epoch, MarkerEpoch: p.Epoch, CoordinatorEpoch: c.o.Epoch()}}
+	s := orphan{part, Marker{ProducerID: p.ID, Epoch: p.Epoch, MarkerEpoch: p.Epoch, CoordinatorEpoch: c.o.Epoch()}}
 	c.mu.Lock()
-	c.mu.strays[s] = struct{}{}
+	c.mu.orphans[s] = struct{}{}
 	c.mu.Unlock()
-	c.o.Wheel.Schedule(&c.retry, 0)
+	c.o.Wheel.Schedule(&c.orphanTimer, 0)
 }
 
-func (c *Coordinator) dropStray(s stray) {
+func (c *Coordinator) dropOrphan(s orphan) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	delete(c.mu.strays, s)
+	delete(c.mu.orphans, s)
 }
 
-// markStrays is what the timer does.
-func (c *Coordinator) markStrays() {
+// abortOrphans writes the markers of orphans and schedules a retry for those that fail.
+func (c *Coordinator) abortOrphans() {
 	c.mu.Lock()
-	strays := make([]stray, 0, len(c.mu.strays))
-	for s := range c.mu.strays {
-		strays = append(strays, s)
+	orphans := make([]orphan, 0, len(c.mu.orphans))
+	for s := range c.mu.orphans {
+		orphans = append(orphans, s)
 	}
 	c.mu.Unlock()
 	left := false
-	for _, s := range strays {
-		if c.owner(Producer{s.e.ProducerID, s.e.Epoch}) != nil { // meanwhile somebody has taken it up
-			c.dropStray(s)
+	for _, s := range orphans {
+		if c.ownerTxn(Producer{s.e.ProducerID, s.e.Epoch}) != nil { // it has an owner again
+			c.dropOrphan(s)
 			continue
 		}
 		if _, err := c.o.Logs.AppendMarker(s.p, s.e); err != nil && !errors.Is(err, kafka.ErrFenced) {
-			// the producer has gone on, and so has the log
-			c.o.Logger.Warn("marker is written later", "producer", s.e.ProducerID, "error", err)
+			// ErrFenced needs no retry: the log has already seen a later epoch.
+			c.o.Logger.Warn("cannot write abort marker of orphaned transaction; will retry", "producer", s.e.ProducerID,
+				"error", err)
 			left = true
 			continue
 		}
-		c.dropStray(s)
+		c.dropOrphan(s)
 	}
 	if left {
-		c.o.Wheel.Schedule(&c.retry, time.Second)
+		c.o.Wheel.Schedule(&c.orphanTimer, time.Second)
 	}
 }

@@ -31,11 +31,11 @@ func part(n int32) meta.PartitionID {
 	return meta.PartitionID{Topic: meta.TopicID{1}, Partition: n}
 }
 
-// p0, p1, p2 are the partitions of a bed.
+// p0, p1, p2 are the partitions of a fixture.
 var p0, p1, p2 = part(0), part(1), part(2)
 
-// A bed is a coordinator in virtual time, over a simulated disk and logs in memory.
-type bed struct {
+// A fixture is a coordinator in virtual time, over a simulated disk and logs in memory.
+type fixture struct {
 	testing.TB
 	disk    *vfs.Sim
 	store   *meta.Store
@@ -53,32 +53,32 @@ type issued struct {
 	by map[Producer]string // to whom: the id, and the call
 }
 
-// bubble runs fn with a bed.
-func bubble(t *testing.T, fn func(b *bed)) {
+// bubble runs fn with a fixture.
+func bubble(t *testing.T, fn func(b *fixture)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		b := newBed(t)
+		b := newFixture(t)
 		defer b.stop()
 		fn(b)
 	})
 }
 
-func newBed(t testing.TB) *bed {
+func newFixture(t testing.TB) *fixture {
 	t.Helper()
-	b := &bed{TB: t, disk: vfs.NewSim(1), logs: newFakeLogs(p0, p1, p2), issued: &issued{by: map[Producer]string{}}}
+	b := &fixture{TB: t, disk: vfs.NewSim(1), logs: newFakeLogs(p0, p1, p2), issued: &issued{by: map[Producer]string{}}}
 	b.start()
 	return b
 }
 
 // start begins a life: the store, the coordinator, the logs, and what is left to be done.
-func (b *bed) start() {
+func (b *fixture) start() {
 	b.Helper()
 	b.load()
 	b.c.Recover()
 }
 
 // load is start without Recover.
-func (b *bed) load() {
+func (b *fixture) load() {
 	b.Helper()
 	var err error
 	b.store, err = meta.Open(meta.Options{FS: b.disk, Dir: "/meta", Create: true})
@@ -105,17 +105,17 @@ func (b *bed) load() {
 }
 
 // stop ends the life in order.
-func (b *bed) stop() {
+func (b *fixture) stop() {
 	b.Helper()
-	b.logs.hooked(nil)
-	b.logs.letAllGo()
+	b.logs.setHook(nil)
+	b.logs.releaseAll()
 	b.c.Close(bg)
 	_ = b.store.MarkClean(nil, true) // one that has failed is not
-	b.drop()
+	b.crash()
 }
 
-// drop ends it without a word to the coordinator.
-func (b *bed) drop() {
+// crash ends it without a word to the coordinator.
+func (b *fixture) crash() {
 	b.wheel.Close()
 	_ = b.store.Close() // one that has failed says so
 	synctest.Wait()
@@ -137,7 +137,7 @@ var (
 var losses = []loss{unclean, {"half is lost", 0.5, false}, power, inOrder}
 
 // restart goes on in the next process.
-func (b *bed) restart(how loss) {
+func (b *fixture) restart(how loss) {
 	b.Helper()
 	synctest.Wait()
 	if how.clean {
@@ -146,16 +146,16 @@ func (b *bed) restart(how loss) {
 		b.logs = b.logs.cut(1)
 	} else {
 		disk, logs := b.disk.Cut(vfs.Cut{Seed: 1, Keep: how.share}), b.logs.cut(how.share)
-		b.logs.hooked(nil)
-		b.logs.letAllGo()
-		b.drop()
+		b.logs.setHook(nil)
+		b.logs.releaseAll()
+		b.crash()
 		b.disk, b.logs = disk, logs
 	}
 	b.start()
 }
 
-// pass lets time go by.
-func (b *bed) pass(d time.Duration) {
+// advance lets time go by.
+func (b *fixture) advance(d time.Duration) {
 	time.Sleep(d)
 	synctest.Wait()
 }
@@ -176,8 +176,8 @@ func failSync(op vfs.Op) error {
 	return nil
 }
 
-// down makes the disk refuse to write, and has the store find out.
-func (b *bed) down() {
+// failStore makes the disk refuse to write, and has the store find out.
+func (b *fixture) failStore() {
 	b.Helper()
 	b.disk.Inject(failing)
 	batch := b.store.NewBatch()
@@ -185,8 +185,8 @@ func (b *bed) down() {
 	is(b, batch.Commit(true), kafka.ErrMetaFailed)
 }
 
-// heal makes the disk and the store work again.
-func (b *bed) heal() {
+// repairStore makes the disk and the store work again.
+func (b *fixture) repairStore() {
 	b.Helper()
 	b.disk.Inject(nil)
 	testkit.Check(b, b.store.Recover(b.store.Err()))
@@ -194,27 +194,27 @@ func (b *bed) heal() {
 
 // A producer is an instance of a transactional id, as a test plays it.
 type producer struct {
-	b       *bed
+	b       *fixture
 	id      string
-	native  bool
+	local   bool
 	keep    bool // its protocol keeps the epoch
 	timeout time.Duration
 	now     Producer
 }
 
-func (b *bed) native(id string) *producer {
-	return &producer{b: b, id: id, native: true, timeout: timeout}
+func (b *fixture) local(id string) *producer {
+	return &producer{b: b, id: id, local: true, timeout: timeout}
 }
-func (b *bed) foreign(id string) *producer { return &producer{b: b, id: id, timeout: timeout} }
+func (b *fixture) remote(id string) *producer { return &producer{b: b, id: id, timeout: timeout} }
 
-// keeping makes it one whose epoch stays.
-func (p *producer) keeping() *producer {
+// keepingEpoch makes it one whose epoch stays.
+func (p *producer) keepingEpoch() *producer {
 	p.keep = true
 	return p
 }
 
-// began has the producer begin its life.
-func (p *producer) began() *producer {
+// mustInit has the producer begin its life.
+func (p *producer) mustInit() *producer {
 	p.b.Helper()
 	testkit.Check(p.b, p.init())
 	return p
@@ -224,15 +224,15 @@ func (p *producer) init() error { return p.initAs(nil) }
 
 func (p *producer) initAs(own *Producer) error {
 	p.b.Helper()
-	now, err := p.b.c.Init(bg, InitRequest{ID: p.id, Timeout: p.timeout, Own: own, Local: p.native})
+	now, err := p.b.c.Init(bg, InitRequest{ID: p.id, Timeout: p.timeout, Own: own, Local: p.local})
 	if err == nil {
 		p.now = now
 	}
 	return err
 }
 
-// fresh notes that an Init has handed the producer out, which must be the first time.
-func (p *producer) fresh() {
+// recordIssued notes that an Init has handed the producer out, which must be the first time.
+func (p *producer) recordIssued() {
 	p.b.Helper()
 	p.b.issued.Lock()
 	defer p.b.issued.Unlock()
@@ -296,8 +296,8 @@ func (p *producer) leave() error { return p.b.c.Leave(bg, p.id, p.now) }
 // later is the producer n epochs later.
 func (p Producer) later(n int16) Producer { return Producer{p.ID, p.Epoch + n} }
 
-// state requires what an id is now.
-func (b *bed) state(id string, s State, now Producer) {
+// wantState requires what an id is now.
+func (b *fixture) wantState(id string, s State, now Producer) {
 	b.Helper()
 	synctest.Wait()
 	d, err := b.c.Describe(id)
@@ -307,8 +307,8 @@ func (b *bed) state(id string, s State, now Producer) {
 	}
 }
 
-// reads requires what a reader is told of a value, in all of the partitions.
-func (b *bed) reads(value string, want outcome, parts ...meta.PartitionID) {
+// wantOutcome requires what a reader is told of a value, in all of the partitions.
+func (b *fixture) wantOutcome(value string, want outcome, parts ...meta.PartitionID) {
 	b.Helper()
 	for _, p := range parts {
 		if got := b.logs.outcomes(p)[value]; got != want {
@@ -317,15 +317,15 @@ func (b *bed) reads(value string, want outcome, parts ...meta.PartitionID) {
 	}
 }
 
-// committedOffset requires the offset that a group has in a partition, -1 for none.
-func (b *bed) committedOffset(group string, p meta.PartitionID, want int64) {
+// wantOffset requires the offset that a group has in a partition, -1 for none.
+func (b *fixture) wantOffset(group string, p meta.PartitionID, want int64) {
 	b.Helper()
 	if got := b.offsetOf(group, p); got != want {
 		b.Fatalf("group %s has offset %d, want %d", group, got, want)
 	}
 }
 
-func (b *bed) offsetOf(group string, p meta.PartitionID) int64 {
+func (b *fixture) offsetOf(group string, p meta.PartitionID) int64 {
 	b.Helper()
 	o, ok, err := b.store.Offset(p, group)
 	testkit.Check(b, err)
@@ -335,8 +335,8 @@ func (b *bed) offsetOf(group string, p meta.PartitionID) int64 {
 	return o.Offset
 }
 
-// pending requires whose transaction holds an offset.
-func (b *bed) pending(group string, p meta.PartitionID, want string) {
+// wantPending requires whose transaction holds an offset.
+func (b *fixture) wantPending(group string, p meta.PartitionID, want string) {
 	b.Helper()
 	if got := b.c.Pending(Offset{group, p}); got != want {
 		b.Fatalf("the offset is held by %q, want %q", got, want)
@@ -344,7 +344,7 @@ func (b *bed) pending(group string, p meta.PartitionID, want string) {
 }
 
 // agrees requires that no value has two outcomes, and returns the one of each.
-func (b *bed) agrees() map[string]outcome {
+func (b *fixture) agrees() map[string]outcome {
 	b.Helper()
 	all := map[string]outcome{}
 	for p := range b.logs.logs {
@@ -359,7 +359,7 @@ func (b *bed) agrees() map[string]outcome {
 }
 
 // markers are the markers in a log, in order.
-func (b *bed) markers(p meta.PartitionID) (ms []string) {
+func (b *fixture) markers(p meta.PartitionID) (ms []string) {
 	b.logs.at(p, func(l *fakeLog) {
 		for _, e := range l.entries {
 			if e.marker {
@@ -370,8 +370,8 @@ func (b *bed) markers(p meta.PartitionID) (ms []string) {
 	return ms
 }
 
-// marked requires the markers of a log.
-func (b *bed) marked(p meta.PartitionID, want ...string) {
+// wantMarkers requires the markers of a log.
+func (b *fixture) wantMarkers(p meta.PartitionID, want ...string) {
 	b.Helper()
 	if got := b.markers(p); !slices.Equal(got, want) {
 		b.Fatalf("%v has markers %q, want %q", p, got, want)

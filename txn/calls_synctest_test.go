@@ -8,16 +8,16 @@ import (
 	"github.com/runnelmq/runnel/internal/testkit"
 )
 
-// each runs fn with a producer of each kind.
-func each(t *testing.T, fn func(b *bed, p *producer)) {
+// eachKind runs fn with a producer of each kind.
+func eachKind(t *testing.T, fn func(b *fixture, p *producer)) {
 	t.Helper()
-	for name, make := range map[string]func(b *bed) *producer{
-		"native":               func(b *bed) *producer { return b.native("x") },
-		"foreign":              func(b *bed) *producer { return b.foreign("x") },
-		"foreign, keeps epoch": func(b *bed) *producer { return b.foreign("x").keeping() },
+	for name, make := range map[string]func(b *fixture) *producer{
+		"local":               func(b *fixture) *producer { return b.local("x") },
+		"remote":              func(b *fixture) *producer { return b.remote("x") },
+		"remote, keeps epoch": func(b *fixture) *producer { return b.remote("x").keepingEpoch() },
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(b *bed) { fn(b, make(b)) })
+			bubble(t, func(b *fixture) { fn(b, make(b)) })
 		})
 	}
 }
@@ -33,44 +33,44 @@ func (p *producer) next() Producer {
 // D4: every Init has an epoch of its own. It aborts what the instance before it has left open, with a marker that
 // fences that one in the log, and refuses all that it still says.
 func TestInit(t *testing.T) {
-	each(t, func(b *bed, p *producer) {
-		p.began()
+	eachKind(t, func(b *fixture, p *producer) {
+		p.mustInit()
 		first := p.now
-		b.state("x", Empty, first)
-		p.began()
+		b.wantState("x", Empty, first)
+		p.mustInit()
 		if p.now != first.later(1) {
 			b.Fatalf("%v", p.now)
 		}
 		p.wrote("a", p0, p1)
 		p.offsets("g", p2, 7)
 		old := *p
-		p.began()
+		p.mustInit()
 		if p.now != old.now.later(2) { // one is the marker's
 			b.Fatalf("%v after %v", p.now, old.now)
 		}
-		b.state("x", Empty, p.now)
-		b.reads("a", aborted, p0, p1)
-		b.marked(p0, old.now.later(1).String()+" commit=false")
-		b.committedOffset("g", p2, -1)
-		b.pending("g", p2, "")
+		b.wantState("x", Empty, p.now)
+		b.wantOutcome("a", aborted, p0, p1)
+		b.wantMarkers(p0, old.now.later(1).String()+" commit=false")
+		b.wantOffset("g", p2, -1)
+		b.wantPending("g", p2, "")
 		is(b, b.logs.append(p0, old.now, "late"), kafka.ErrFenced)
 		is(b, old.add(p0), kafka.ErrFenced)
 		is(b, old.offset("g", p2, 8), kafka.ErrFenced)
 		is(b, old.end(true), kafka.ErrFenced)
 		is(b, old.end(false), kafka.ErrFenced)
 		is(b, old.leave(), kafka.ErrFenced)
-		b.state("x", Empty, p.now)
+		b.wantState("x", Empty, p.now)
 		p.wrote("b", p0)
 		p.commit()
-		b.reads("b", committed, p0)
+		b.wantOutcome("b", committed, p0)
 	})
 }
 
 // D4: an instance that goes on (KIP-360) says what it has. If that is current it gets the next epoch, and the same
 // answer if it asks once more, having heard none; if it has been fenced it gets nothing.
 func TestInitOfWhoGoesOn(t *testing.T) {
-	each(t, func(b *bed, p *producer) {
-		p.began()
+	eachKind(t, func(b *fixture, p *producer) {
+		p.mustInit()
 		first := p.now
 		testkit.Check(b, p.initAs(&first))
 		second := p.now
@@ -93,11 +93,11 @@ func TestInitOfWhoGoesOn(t *testing.T) {
 
 // D4: one that has lost the answer to an End, and goes on, has the epoch that the answer would have told.
 func TestInitOfWhoMissedTheEnd(t *testing.T) {
-	each(t, func(b *bed, p *producer) {
+	eachKind(t, func(b *fixture, p *producer) {
 		if p.keep {
 			return // its epoch is current
 		}
-		p.began()
+		p.mustInit()
 		p.wrote("a", p0)
 		old := p.now
 		p.commit()
@@ -106,59 +106,59 @@ func TestInitOfWhoMissedTheEnd(t *testing.T) {
 		if p.now != told {
 			b.Fatalf("%v, want %v", p.now, told)
 		}
-		b.reads("a", committed, p0)
+		b.wantOutcome("a", committed, p0)
 		p.wrote("b", p0)
 		p.commit()
-		b.reads("b", committed, p0)
+		b.wantOutcome("b", committed, p0)
 		is(b, p.initAs(&old), kafka.ErrFenced)
 	})
 }
 
 // D4: one that goes on with a transaction open has it aborted.
 func TestInitOfWhoGoesOnWithATransaction(t *testing.T) {
-	each(t, func(b *bed, p *producer) {
-		p.began()
+	eachKind(t, func(b *fixture, p *producer) {
+		p.mustInit()
 		p.wrote("a", p0)
 		was := p.now
 		testkit.Check(b, p.initAs(&was))
 		if p.now != was.later(2) {
 			b.Fatalf("%v after %v", p.now, was)
 		}
-		b.reads("a", aborted, p0)
-		b.state("x", Empty, p.now)
+		b.wantOutcome("a", aborted, p0)
+		b.wantState("x", Empty, p.now)
 	})
 }
 
 // Timeouts have Kafka's limits.
 func TestInitTimeouts(t *testing.T) {
-	bubble(t, func(b *bed) {
+	bubble(t, func(b *fixture) {
 		for d, want := range map[time.Duration]error{
 			time.Millisecond: nil, MaxTimeout: nil, time.Microsecond: kafka.ErrTxnTimeout, -time.Second: kafka.ErrTxnTimeout,
 			MaxTimeout + 1: kafka.ErrTxnTimeout,
 		} {
-			p := b.native(d.String())
+			p := b.local(d.String())
 			p.timeout = d
 			is(b, p.init(), want)
 			if _, err := b.c.Describe(p.id); want != nil {
 				is(b, err, kafka.ErrUnknownTxnID)
 			}
 		}
-		p := b.native("default")
+		p := b.local("default")
 		p.timeout = 0
-		p.began()
+		p.mustInit()
 		if d, err := b.c.Describe("default"); err != nil || d.Timeout != DefaultTimeout {
 			b.Fatal(d, err)
 		}
-		is(b, b.native("").init(), kafka.ErrUnknownTxnID)
+		is(b, b.local("").init(), kafka.ErrUnknownTxnID)
 	})
 }
 
 // D4: whoever is not the one that may go on changes nothing: not of an id that was never there, nor one of another
 // producer id, nor of an epoch that is to come.
 func TestStrangers(t *testing.T) {
-	each(t, func(b *bed, p *producer) {
-		other := b.foreign("y").began()
-		ghost := b.native("nobody")
+	eachKind(t, func(b *fixture, p *producer) {
+		other := b.remote("y").mustInit()
+		ghost := b.local("nobody")
 		ghost.now = other.now
 		for range 2 { // the first call leaves nothing
 			is(b, ghost.add(p0), kafka.ErrUnknownTxnID)
@@ -167,7 +167,7 @@ func TestStrangers(t *testing.T) {
 			is(b, ghost.end(true), kafka.ErrUnknownTxnID)
 			is(b, ghost.leave(), kafka.ErrUnknownTxnID)
 		}
-		p.began()
+		p.mustInit()
 		p.wrote("a", p0)
 		for _, who := range []Producer{other.now, p.now.later(1), p.now.later(-1), {p.now.ID + 5, p.now.Epoch}, {-1, -1}} {
 			q := *p
@@ -178,11 +178,11 @@ func TestStrangers(t *testing.T) {
 			is(b, q.end(false), kafka.ErrFenced)
 			is(b, q.leave(), kafka.ErrFenced)
 		}
-		b.state("x", Ongoing, p.now)
-		b.pending("g", p2, "")
-		b.marked(p1)
+		b.wantState("x", Ongoing, p.now)
+		b.wantPending("g", p2, "")
+		b.wantMarkers(p1)
 		p.commit()
-		b.reads("a", committed, p0)
+		b.wantOutcome("a", committed, p0)
 	})
 }
 
@@ -190,8 +190,8 @@ func TestStrangers(t *testing.T) {
 // part of only takes an epoch. The same End again has the same answer, one of the other kind is refused, and neither
 // changes anything.
 func TestEnd(t *testing.T) {
-	each(t, func(b *bed, p *producer) {
-		p.began()
+	eachKind(t, func(b *fixture, p *producer) {
+		p.mustInit()
 		for _, commit := range []bool{true, false} {
 			p.endsNothing(commit)
 		}
@@ -204,7 +204,7 @@ func TestEnd(t *testing.T) {
 				b.Fatalf("%v after %v", p.now, old)
 			}
 			for _, wait := range []time.Duration{0, time.Hour} { // also when it is finished
-				b.pass(wait)
+				b.advance(wait)
 				for range 2 {
 					next, err := p.endAs(old, commit)
 					if testkit.Check(b, err); next != want {
@@ -222,7 +222,7 @@ func TestEnd(t *testing.T) {
 				p.endsNothing(commit)
 				p.endsNothing(!commit)
 			}
-			b.reads(value, map[bool]outcome{true: committed, false: aborted}[commit], p0, p1)
+			b.wantOutcome(value, map[bool]outcome{true: committed, false: aborted}[commit], p0, p1)
 			if n := len(b.markers(p0)); n != i+1 {
 				b.Fatalf("%d markers of %d transactions", n, i+1)
 			}
@@ -246,19 +246,19 @@ func (p *producer) endsNothing(commit bool) {
 
 // A transaction without partitions ends like any other.
 func TestEndOfNothing(t *testing.T) {
-	each(t, func(b *bed, p *producer) {
-		p.began()
+	eachKind(t, func(b *fixture, p *producer) {
+		p.mustInit()
 		testkit.Check(b, p.add())
-		b.state("x", Ongoing, p.now)
+		b.wantState("x", Ongoing, p.now)
 		p.commit()
 		p.offsets("g", p2, 3)
 		p.commit()
-		b.committedOffset("g", p2, 3)
+		b.wantOffset("g", p2, 3)
 		p.offsets("g", p2, 4)
 		p.abort()
-		b.committedOffset("g", p2, 3)
-		b.marked(p0)
-		b.marked(p2)
+		b.wantOffset("g", p2, 3)
+		b.wantMarkers(p0)
+		b.wantMarkers(p2)
 	})
 }
 
@@ -267,8 +267,8 @@ func TestEndOfNothing(t *testing.T) {
 func TestEndComesLate(t *testing.T) {
 	for _, first := range []bool{true, false} {
 		for _, late := range []bool{true, false} {
-			each(t, func(b *bed, p *producer) {
-				p.began()
+			eachKind(t, func(b *fixture, p *producer) {
+				p.mustInit()
 				p.wrote("a", p0)
 				old := p.now
 				testkit.Check(b, p.end(first))
@@ -277,7 +277,7 @@ func TestEndComesLate(t *testing.T) {
 				next, err := p.endAs(old, late)
 				if p.keep {
 					testkit.Check(b, err)
-					b.reads("b", map[bool]outcome{true: committed, false: aborted}[late], p0, p1)
+					b.wantOutcome("b", map[bool]outcome{true: committed, false: aborted}[late], p0, p1)
 					return
 				}
 				switch { // it is the answer that it had, or a refusal
@@ -294,12 +294,12 @@ func TestEndComesLate(t *testing.T) {
 				if q.add(p2) == nil || q.offset("g", p2, 9) == nil {
 					b.Fatal("a call of the transaction before became part of this one")
 				}
-				b.state("x", Ongoing, p.now)
-				b.reads("b", open, p0, p1)
+				b.wantState("x", Ongoing, p.now)
+				b.wantOutcome("b", open, p0, p1)
 				p.commit()
-				b.reads("b", committed, p0, p1)
-				b.committedOffset("g", p2, 1)
-				b.reads("a", map[bool]outcome{true: committed, false: aborted}[first], p0)
+				b.wantOutcome("b", committed, p0, p1)
+				b.wantOffset("g", p2, 1)
+				b.wantOutcome("a", map[bool]outcome{true: committed, false: aborted}[first], p0)
 			})
 		}
 	}
@@ -307,13 +307,13 @@ func TestEndComesLate(t *testing.T) {
 
 // D4: so does an abort of nothing, which was sent before the next transaction began.
 func TestEndOfNothingComesLate(t *testing.T) {
-	bubble(t, func(b *bed) {
-		p := b.foreign("x").began()
+	bubble(t, func(b *fixture) {
+		p := b.remote("x").mustInit()
 		first := p.now
 		p.abort() // sent twice
 		p.wrote("a", p0, p1)
 		_, _ = p.endAs(first, false) // the other
 		p.commit()
-		b.reads("a", committed, p0, p1)
+		b.wantOutcome("a", committed, p0, p1)
 	})
 }

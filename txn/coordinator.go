@@ -31,21 +31,21 @@ type Options struct {
 	Now func() int64
 	// NewProducerID returns a producer id that was never used.
 	NewProducerID func() (int64, error)
-	// Epoch is the coordinator's epoch in markers: it rises with every unclean start.
+	// Epoch returns the coordinator epoch for markers. It rises after every unclean shutdown.
 	Epoch func() int32
-	// Unclean: the last stop was not in order, so that records of foreign transactions that are open may be lost.
+	// Unclean reports an unclean shutdown, which may have lost records of open remote transactions.
 	Unclean bool
-	// Decided is called when transactions with offsets have been decided: who waits for offsets may look again.
+	// Decided is called after a transaction with offsets is decided, to wake readers that wait for pending offsets.
 	Decided func()
 }
 
 // Logs are the partitions' logs.
 type Logs interface {
-	// Log returns the log of a partition as it is open now. Two are equal if nothing that was appended can have been lost
-	// between them.
+	// Log returns the current handle of a partition's log. Two handles are equal if no append can have been lost between
+	// the two calls.
 	Log(p meta.PartitionID) (Log, error)
-	// AppendMarker appends the end of a transaction, whatever life the log is in; wait returns when it is durable. An
-	// error means that it has to be tried again. A partition that is gone needs none.
+	// AppendMarker appends a marker to the partition's current log; wait blocks until it is durable. After an error the
+	// caller must retry. A deleted partition needs no marker: both results are nil.
 	AppendMarker(p meta.PartitionID, e Marker) (wait func(ctx context.Context) error, err error)
 }
 
@@ -55,7 +55,7 @@ type Log interface {
 	WaitDurable(ctx context.Context, upto int64) error
 }
 
-// Marker is the end of a transaction in a partition.
+// Marker ends a transaction in one partition.
 type Marker struct {
 	ProducerID         int64
 	Epoch, MarkerEpoch int16 // of its batches, and of the marker
@@ -71,21 +71,21 @@ type Producer struct {
 
 func (p Producer) String() string { return fmt.Sprintf("producer %d epoch %d", p.ID, p.Epoch) }
 
-// Coordinator keeps the transactional ids. Its methods are safe for concurrent use; those with a context wait for the
-// disk, and for other calls for the same id.
+// Coordinator manages transactional ids. Its methods are safe for concurrent use. Those with a context wait for the
+// disk and for other calls on the same id.
 type Coordinator struct {
 	o  Options
 	mu struct {
 		sync.Mutex
 		closed bool
-		ids    map[string]*txn // that are in use, or have something to be done
+		ids    map[string]*txn // ids in use or with unfinished work
 		owners map[int64]*txn  // by the producer id of a transaction that is open, or has markers to be written
-		// held are the transactions that are about to commit an offset.
-		held map[Offset][]*txn
-		// strays are ends of transactions that nobody knows, which could not be marked yet.
-		strays map[stray]struct{}
+		// pendingOffsets lists the open transactions that include each offset.
+		pendingOffsets map[Offset][]*txn
+		// orphans holds the unwritten abort markers of transactions without an owner.
+		orphans map[orphan]struct{}
 	}
-	retry wheel.Timer // of strays
+	orphanTimer wheel.Timer // runs abortOrphans
 }
 
 // Offset names an offset of a group.
@@ -94,63 +94,63 @@ type Offset struct {
 	Partition meta.PartitionID
 }
 
-// New returns a coordinator that knows what the store does. What has been decided is marked by Recover.
+// New returns a coordinator loaded from the store. Call Recover to write the markers of decided transactions.
 func New(o Options) (*Coordinator, error) {
 	c := &Coordinator{o: o}
 	c.mu.ids = map[string]*txn{}
 	c.mu.owners = map[int64]*txn{}
-	c.mu.held = map[Offset][]*txn{}
-	c.mu.strays = map[stray]struct{}{}
-	c.retry.Init(c.markStrays)
+	c.mu.pendingOffsets = map[Offset][]*txn{}
+	c.mu.orphans = map[orphan]struct{}{}
+	c.orphanTimer.Init(c.abortOrphans)
 	return c, o.Store.Txns(func(id string, r meta.Txn) error {
-		if !settled(r) {
+		if !isComplete(r) {
 			c.add(id).load(r)
 		}
 		return nil
 	})
 }
 
-// Recover writes the markers of what was decided before the last stop; those that cannot be written yet come later, by
-// themselves. It is called once, when logs can be opened.
+// Recover writes the markers of transactions decided before the last shutdown. It retries failed writes in the
+// background. Call it once, when logs can be opened.
 func (c *Coordinator) Recover() {
 	for _, t := range c.all() {
-		_ = t.take(context.Background(), func() error {
+		_ = t.exclusive(context.Background(), func() error {
 			if t.state() == Ongoing {
-				t.goOn()
+				t.resume()
 			}
-			c.o.Wheel.Schedule(&t.later, finishAfter)
-			t.mark()
+			c.o.Wheel.Schedule(&t.finishTimer, finishAfter)
+			t.writeMarkers()
 			return nil
 		})
 	}
 }
 
-// Close aborts the transactions that are open, and finishes what has been decided, as far as ctx leaves time.
+// Close aborts the open transactions of local producers and finishes decided transactions, until ctx ends.
 func (c *Coordinator) Close(ctx context.Context) {
 	for _, t := range c.all() {
-		err := t.take(ctx, func() error {
-			if t.gone {
+		err := t.exclusive(ctx, func() error {
+			if t.evicted {
 				return nil
 			}
-			if err := t.settleDoubt(); err != nil {
+			if err := t.resolveDoubt(); err != nil {
 				return err
 			}
-			t.stop()
-			if t.state() == Ongoing && !t.foreign {
+			t.stopTimers()
+			if t.state() == Ongoing && !t.remote {
 				if err := t.end(ctx, false, true); err != nil {
 					return err
 				}
 			}
 			return t.finish(ctx, ctx)
 		})
-		if err != nil && err != errGone {
-			c.o.Logger.Warn("transaction is left to the next start", "id", t.name, "error", err)
+		if err != nil && err != errEvicted {
+			c.o.Logger.Warn("cannot finish transaction; will retry at the next start", "id", t.name, "error", err)
 		}
 	}
 	c.mu.Lock()
 	c.mu.closed = true
 	c.mu.Unlock()
-	c.o.Wheel.Cancel(&c.retry)
+	c.o.Wheel.Cancel(&c.orphanTimer)
 }
 
 func (c *Coordinator) all() (ts []*txn) {
@@ -162,18 +162,17 @@ func (c *Coordinator) all() (ts []*txn) {
 	return ts
 }
 
-// add makes the txn of an id; c.mu is held, or nobody else knows c.
+// add creates the txn of an id. c.mu is held, or c is not shared yet.
 func (c *Coordinator) add(id string) *txn {
 	t := &txn{c: c, name: id, busy: make(chan struct{}, 1)}
-	t.timer.Init(t.timeUp)
-	t.later.Init(t.finishLater)
+	t.timeoutTimer.Init(t.onTimeout)
+	t.finishTimer.Init(t.onFinishTimer)
 	c.mu.ids[id] = t
 	return t
 }
 
-// find returns the txn of an id, read from the store if it is not in memory. One that is not there either is made if
-// make is set.
-func (c *Coordinator) find(id string, make bool) (*txn, error) {
+// find returns the txn of an id from memory or from the store. It creates a missing one if create is set.
+func (c *Coordinator) find(id string, create bool) (*txn, error) {
 	if id == "" {
 		return nil, fmt.Errorf("%w: the transactional id is empty", kafka.ErrUnknownTxnID)
 	}
@@ -190,7 +189,7 @@ func (c *Coordinator) find(id string, make bool) (*txn, error) {
 	if err != nil {
 		return nil, err
 	}
-	if !ok && !make {
+	if !ok && !create {
 		return nil, unknownID(id)
 	}
 	c.mu.Lock()
@@ -205,35 +204,35 @@ func (c *Coordinator) find(id string, make bool) (*txn, error) {
 	return t, nil
 }
 
-// unmapped is err as a producer is told, who says that it has an id.
-func unmapped(err error) error { return fmt.Errorf("%w: %w", kafka.ErrProducerIDMapping, err) }
+// mappingError wraps err for a producer that does not match its transactional id.
+func mappingError(err error) error { return fmt.Errorf("%w: %w", kafka.ErrProducerIDMapping, err) }
 
 func unknownID(id string) error { return fmt.Errorf("%w: %s", kafka.ErrUnknownTxnID, id) }
 
-// with calls fn with an id's txn, one call at a time for each id.
-func (c *Coordinator) with(ctx context.Context, id string, make bool, fn func(t *txn) error) error {
+// withTxn calls fn with an id's txn. Calls for the same id run one at a time.
+func (c *Coordinator) withTxn(ctx context.Context, id string, create bool, fn func(t *txn) error) error {
 	for {
-		t, err := c.find(id, make)
+		t, err := c.find(id, create)
 		if errors.Is(err, kafka.ErrUnknownTxnID) && id != "" {
-			return unmapped(err)
+			return mappingError(err)
 		}
 		if err != nil {
 			return err
 		}
-		err = t.take(ctx, func() error {
-			if t.gone {
-				return errGone
+		err = t.exclusive(ctx, func() error {
+			if t.evicted {
+				return errEvicted
 			}
-			if err := t.settleDoubt(); err != nil {
+			if err := t.resolveDoubt(); err != nil {
 				return err
 			}
-			if !make && t.state() == none { // a first Init that has failed
-				t.forget()
-				return unmapped(unknownID(id))
+			if !create && t.state() == none { // a first Init that has failed
+				t.evict()
+				return mappingError(unknownID(id))
 			}
 			return fn(t)
 		})
-		if err != errGone {
+		if err != errEvicted {
 			return err
 		}
 	}
@@ -243,14 +242,14 @@ func (c *Coordinator) with(ctx context.Context, id string, make bool, fn func(t 
 type InitRequest struct {
 	ID      string
 	Timeout time.Duration // of its transactions; 0: DefaultTimeout
-	// Own is what an instance that goes on has now (KIP-360); nil: it has nothing.
+	// Own is the current producer of an instance that reinitializes (KIP-360), or nil for a new instance.
 	Own *Producer
-	// Native: the producer lives in this process, and says when it Leaves.
+	// Local means that the producer runs in this process and calls Leave when it closes.
 	Local bool
 }
 
-// Init makes the caller the only instance of an id: it gets the producer id and an epoch that nobody has had, earlier
-// ones are fenced, and what they left open is aborted, what was decided finished.
+// Init makes the caller the only instance of an id and returns its producer id with a new epoch. It fences earlier
+// instances, aborts their open transaction and finishes decided ones.
 //
 // Errors: kafka.ErrUnknownTxnID for an empty id, ErrTxnTimeout, ErrFenced, ErrMetaFailed, ctx's, ErrClosed.
 func (c *Coordinator) Init(ctx context.Context, r InitRequest) (p Producer, err error) {
@@ -260,11 +259,11 @@ func (c *Coordinator) Init(ctx context.Context, r InitRequest) (p Producer, err 
 	if r.Timeout < time.Millisecond || r.Timeout > MaxTimeout {
 		return Producer{}, fmt.Errorf("%w: %v is not between 1 ms and %v", kafka.ErrTxnTimeout, r.Timeout, MaxTimeout)
 	}
-	err = c.with(ctx, r.ID, true, func(t *txn) error {
+	err = c.withTxn(ctx, r.ID, true, func(t *txn) error {
 		if p, err = t.init(ctx, r.Timeout, r.Own); err == nil {
-			t.inUse, t.foreign = r.Local, !r.Local
-		} else if t.state() == none && t.doubtful == nil {
-			t.forget()
+			t.inUse, t.remote = r.Local, !r.Local
+		} else if t.state() == none && t.inDoubt == nil {
+			t.evict()
 		}
 		return err
 	})
@@ -276,8 +275,8 @@ func (t *txn) init(ctx context.Context, timeout time.Duration, own *Producer) (P
 	now := Producer{r.ProducerID, r.Epoch}
 	if own != nil && *own != now && State(r.State) != none {
 		before := r.Before != nil && *own == (Producer{r.Before.ProducerID, r.Before.Epoch})
-		if last, _, ok := t.last(); before || ok && *own == last {
-			return now, nil // it has not heard the answer
+		if last, _, ok := t.lastEnded(); before || ok && *own == last {
+			return now, nil // the caller missed the last response
 		}
 		return Producer{}, t.fenced(*own)
 	}
@@ -287,7 +286,7 @@ func (t *txn) init(ctx context.Context, timeout time.Duration, own *Producer) (P
 		}
 		r = t.record()
 	}
-	if err := t.settle(ctx); err != nil {
+	if err := t.flushMarkers(ctx); err != nil {
 		return Producer{}, err
 	}
 	next := meta.Txn{State: string(Empty), ProducerID: r.ProducerID, Epoch: r.Epoch + 1}
@@ -308,10 +307,10 @@ func (t *txn) init(ctx context.Context, timeout time.Duration, own *Producer) (P
 	return Producer{next.ProducerID, next.Epoch}, nil
 }
 
-// Leave is for a native producer that closes: its open transaction is aborted. The id stays, for whoever has it next.
+// Leave aborts the open transaction of a local producer that closes. The id remains for the next instance.
 func (c *Coordinator) Leave(ctx context.Context, id string, p Producer) error {
-	return c.with(ctx, id, false, func(t *txn) error {
-		if err := t.owned(p); err != nil {
+	return c.withTxn(ctx, id, false, func(t *txn) error {
+		if err := t.checkProducer(p); err != nil {
 			return err
 		}
 		if t.state() == Ongoing {
@@ -319,22 +318,22 @@ func (c *Coordinator) Leave(ctx context.Context, id string, p Producer) error {
 				return err
 			}
 		}
-		if t.inUse = false; t.finish(ctx, ctx) == nil { // else the timer does it
-			t.forget()
+		if t.inUse = false; t.finish(ctx, ctx) == nil { // otherwise finishTimer retries
+			t.evict()
 		}
 		return nil
 	})
 }
 
-// settled reports whether nothing is left to be done for an id.
-func settled(r meta.Txn) bool { return State(r.State).ended() && len(r.Unfinished) == 0 }
+// isComplete reports whether nothing is left to be done for an id.
+func isComplete(r meta.Txn) bool { return State(r.State).ended() && len(r.Unfinished) == 0 }
 
-// Expire forgets ids that nobody has used for Expiry. left: there are others.
+// Expire deletes ids that have been unused for Expiry. left reports whether any ids remain.
 func (c *Coordinator) Expire(ctx context.Context) (left bool, err error) {
 	before := c.o.Now() - Expiry.Milliseconds()
 	var old []string
 	if err := c.o.Store.Txns(func(id string, r meta.Txn) error {
-		if r.Updated < before && settled(r) {
+		if r.Updated < before && isComplete(r) {
 			old = append(old, id)
 		} else {
 			left = true
@@ -344,18 +343,18 @@ func (c *Coordinator) Expire(ctx context.Context) (left bool, err error) {
 		return true, err
 	}
 	for _, id := range old {
-		err := c.with(ctx, id, false, func(t *txn) error {
-			if t.inUse || !t.state().ended() || !settled(t.record()) || t.record().Updated >= before {
+		err := c.withTxn(ctx, id, false, func(t *txn) error {
+			if t.inUse || !t.state().ended() || !isComplete(t.record()) || t.record().Updated >= before {
 				left = true
 				return nil
 			}
 			b := c.o.Store.NewBatch()
 			b.DeleteTxn(id)
 			if err := b.Commit(true); err != nil {
-				t.doubtful = &meta.Txn{}
+				t.inDoubt = &meta.Txn{}
 				return err
 			}
-			t.forget()
+			t.evict()
 			return nil
 		})
 		if err != nil && !errors.Is(err, kafka.ErrUnknownTxnID) {

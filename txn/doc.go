@@ -15,31 +15,31 @@
 //
 // How a transaction is committed:
 //
-//	T1  partitions are noted as they are first written to, each with the life of its log
-//	T2  the producer appends, and waits until all is in the logs
-//	T3  everything is durable: the logs of the transaction, and the markers of the one before, but for partitions that are offline
-//	T4  one batch of the store, synced: the decision, the partitions, the offsets of groups, and which earlier markers are missing. This is the commit point
-//	T5  a marker is appended to each partition. Commit returns, and readers see all of it
-//	T6  the markers are durable
-//	T7  the store is told that nothing is left to be done
+//	T1  each partition is added before the first write to it, with the current handle of its log
+//	T2  the producer appends, and waits until all records are in the logs
+//	T3  the records become durable, and so do the previous transaction's markers, except in offline partitions
+//	T4  the commit point: one synced store batch holds the decision, the partitions, the group offsets and the
+//	    earlier markers that are still missing
+//	T5  a marker is appended to each partition; Commit returns, and readers see the whole transaction
+//	T6  the markers become durable
+//	T7  the store records that the transaction is complete
 //
-// T6 and T7 come with the next transaction, or a moment later in the background. Before T4 a stop leaves a transaction
-// that is aborted; after it the markers are written again, as long as T7 is not recorded.
+// T6 and T7 happen with the next transaction, or shortly afterwards in the background. A crash before T4 aborts the
+// transaction. After a crash between T4 and T7 the markers are written again.
 //
-// A native producer's transactions die with its process, so nothing is written of one before T4. What it leaves open in
-// a log is aborted when the log is opened again, since there is no decision and none can come (Strays). Of foreign
-// producers, which may outlive the process, the partitions and offsets are written down, synced, before they are told
-// that they may go on; after a stop that was not in order such a transaction can only be aborted.
+// A local producer's transaction ends with the process, so nothing about it is stored before T4. If it is still open
+// when its log is reopened, no decision can come and it is aborted (AbortOrphan). A remote producer may outlive the
+// process, so its partitions and offsets are synced to the store before the call that adds them returns. After an
+// unclean shutdown its open transaction can only be aborted.
 //
-// The epoch of a producer rises with the end of each transaction, whichever way (KIP-890): its markers carry the new
-// one, so an append or an End of that transaction that comes late is refused. Foreign clients of older protocols keep
-// their epoch, and with it Kafka's weaker guarantee.
+// Every commit and abort bumps the producer's epoch (KIP-890). The markers carry the new epoch, so a late append or End
+// of that transaction is refused. Remote clients of older protocols keep their epoch, and get Kafka's weaker guarantee.
 //
 // Invariants
 //
 //   - Data is durable before the decision, the decision before any marker: no marker without a decision.
 //   - A decision is never changed, and reaches every partition that still exists.
-//   - Offsets of groups become visible with a commit, never without; until a transaction that has offsets is decided,
-//     no consumer begins there (Pending).
-//   - A producer id and epoch are handed out once. Whoever has an older epoch of an id can do nothing.
+//   - Group offsets become visible only with a commit. No consumer starts from an offset that an undecided transaction
+//     includes (Pending).
+//   - Each pair of producer id and epoch is issued once. An instance with an older epoch can change nothing.
 package txn

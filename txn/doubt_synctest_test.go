@@ -13,19 +13,19 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// how is what becomes of a write that failed.
-type how struct {
+// writeOutcome is what becomes of a write that failed.
+type writeOutcome struct {
 	name   string
 	rule   func(vfs.Op) error
 	landed bool
 }
 
-var hows = []how{{"lost", failing, false}, {"kept", failSync, true}}
+var hows = []writeOutcome{{"lost", failing, false}, {"kept", failSync, true}}
 
-// unknown has the store fail at the next write, which is there when it works again, or not.
-func (b *bed) unknown(h how, write func() error) {
+// failNextWrite has the store fail at the next write, which is there when it works again, or not.
+func (b *fixture) failNextWrite(h writeOutcome, write func() error) {
 	b.Helper()
-	b.pass(0) // what the store does in the background is not what fails
+	b.advance(0) // what the store does in the background is not what fails
 	b.disk.Inject(h.rule)
 	if err := write(); !errors.Is(err, kafka.ErrOutcomeUnknown) || !errors.Is(err, kafka.ErrMetaFailed) {
 		b.Fatal(err)
@@ -33,11 +33,11 @@ func (b *bed) unknown(h how, write func() error) {
 }
 
 // eachDoubt runs fn for both, with producers of all kinds.
-func eachDoubt(t *testing.T, fn func(b *bed, p *producer, h how)) {
+func eachDoubt(t *testing.T, fn func(b *fixture, p *producer, h writeOutcome)) {
 	t.Helper()
 	for _, h := range hows {
 		t.Run(h.name, func(t *testing.T) {
-			each(t, func(b *bed, p *producer) { fn(b, p, h) })
+			eachKind(t, func(b *fixture, p *producer) { fn(b, p, h) })
 		})
 	}
 }
@@ -48,20 +48,20 @@ func eachDoubt(t *testing.T, fn func(b *bed, p *producer, h how)) {
 func TestCommitInDoubt(t *testing.T) {
 	for _, again := range []string{"commit", "abort", "nothing", "begin", "init", "close"} {
 		t.Run(again, func(t *testing.T) {
-			eachDoubt(t, func(b *bed, p *producer, h how) {
-				p.began()
+			eachDoubt(t, func(b *fixture, p *producer, h writeOutcome) {
+				p.mustInit()
 				p.wrote("a", p0, p1)
 				p.offsets("g", p2, 7)
 				old := p.now
-				b.unknown(h, func() error { return p.end(true) })
-				b.pass(time.Second)
-				b.reads("a", open, p0, p1)
-				b.pending("g", p2, "x")
+				b.failNextWrite(h, func() error { return p.end(true) })
+				b.advance(time.Second)
+				b.wantOutcome("a", open, p0, p1)
+				b.wantPending("g", p2, "x")
 				is(b, p.end(true), kafka.ErrMetaFailed)
 				is(b, p.end(false), kafka.ErrMetaFailed)
 				is(b, p.add(p2), kafka.ErrMetaFailed)
-				b.marked(p0)
-				b.heal()
+				b.wantMarkers(p0)
+				b.repairStore()
 				want := aborted
 				if h.landed {
 					want = committed
@@ -78,7 +78,7 @@ func TestCommitInDoubt(t *testing.T) {
 						testkit.Check(b, err)
 					}
 				case "nothing":
-					b.pass(timeout) // it is settled, or it is aborted
+					b.advance(timeout) // it is settled, or it is aborted
 				case "begin":
 					err := p.add(p2)
 					switch {
@@ -91,30 +91,30 @@ func TestCommitInDoubt(t *testing.T) {
 						p.abort()
 					}
 				case "init":
-					p.began()
+					p.mustInit()
 				case "close":
-					if !p.native && !h.landed {
-						want = open // a foreign producer outlives the process
+					if !p.local && !h.landed {
+						want = open // a remote producer outlives the process
 					}
 					b.c.Close(bg)
-					b.drop()
+					b.crash()
 					b.start()
-					if !h.landed && p.native { // it was ended in order
-						b.reads("a", aborted, p0, p1)
+					if !h.landed && p.local { // it was ended in order
+						b.wantOutcome("a", aborted, p0, p1)
 					}
 				}
-				b.pass(2 * finishAfter)
-				b.reads("a", want, p0, p1)
+				b.advance(2 * finishAfter)
+				b.wantOutcome("a", want, p0, p1)
 				if want == open {
 					return
 				}
-				b.pending("g", p2, "")
-				b.committedOffset("g", p2, map[outcome]int64{committed: 7, aborted: -1}[want])
+				b.wantPending("g", p2, "")
+				b.wantOffset("g", p2, map[outcome]int64{committed: 7, aborted: -1}[want])
 				if n := len(b.markers(p0)); n != 1 {
 					b.Fatalf("%d markers", n)
 				}
 				if p.now == old && !p.keep {
-					p.began()
+					p.mustInit()
 				}
 			})
 		})
@@ -123,18 +123,18 @@ func TestCommitInDoubt(t *testing.T) {
 
 // An End whose outcome is not known, and which is asked for again, has the answer that it would have had.
 func TestAnswerOfCommitInDoubt(t *testing.T) {
-	eachDoubt(t, func(b *bed, p *producer, h how) {
+	eachDoubt(t, func(b *fixture, p *producer, h writeOutcome) {
 		for _, commit := range []bool{true, false} {
-			p.began()
+			p.mustInit()
 			p.wrote("a", p0)
 			want := p.next()
-			b.unknown(h, func() error { return p.end(commit) })
-			b.heal()
+			b.failNextWrite(h, func() error { return p.end(commit) })
+			b.repairStore()
 			testkit.Check(b, p.end(commit))
 			if p.now != want {
 				b.Fatalf("%v, want %v", p.now, want)
 			}
-			b.reads("a", map[bool]outcome{true: committed, false: aborted}[commit], p0)
+			b.wantOutcome("a", map[bool]outcome{true: committed, false: aborted}[commit], p0)
 		}
 	})
 }
@@ -142,12 +142,12 @@ func TestAnswerOfCommitInDoubt(t *testing.T) {
 // D4: a first Init that failed, whichever way, has made nobody: the id is unknown, or there with an epoch that nobody
 // has got. The next Init is the first that anybody hears of.
 func TestFirstInitInDoubt(t *testing.T) {
-	eachDoubt(t, func(b *bed, p *producer, h how) {
-		other := b.native("other").began() // the first of all producer ids
-		b.unknown(h, p.init)
+	eachDoubt(t, func(b *fixture, p *producer, h writeOutcome) {
+		other := b.local("other").mustInit() // the first of all producer ids
+		b.failNextWrite(h, p.init)
 		ghost := *p
 		is(b, ghost.add(p0), kafka.ErrMetaFailed)
-		b.heal()
+		b.repairStore()
 		for _, who := range []Producer{{}, other.now, {-1, -1}} {
 			ghost.now = who
 			err := ghost.add(p0)
@@ -162,24 +162,24 @@ func TestFirstInitInDoubt(t *testing.T) {
 		}
 		other.wrote("o", p1)
 		other.commit()
-		p.began()
+		p.mustInit()
 		if p.now.ID == other.now.ID {
 			b.Fatalf("%v is %v too", p.now, other.now)
 		}
 		p.wrote("a", p0)
 		p.commit()
-		b.reads("a", committed, p0)
-		b.reads("o", committed, p1)
+		b.wantOutcome("a", committed, p0)
+		b.wantOutcome("o", committed, p1)
 	})
 }
 
 // The same, of an id that is there: its epoch has risen, or not. The instance that goes on is not fenced by itself.
 func TestInitInDoubt(t *testing.T) {
-	eachDoubt(t, func(b *bed, p *producer, h how) {
-		p.began()
+	eachDoubt(t, func(b *fixture, p *producer, h writeOutcome) {
+		p.mustInit()
 		first := p.now
-		b.unknown(h, p.init)
-		b.heal()
+		b.failNextWrite(h, p.init)
+		b.repairStore()
 		testkit.Check(b, p.init())
 		want := first.later(1)
 		if h.landed {
@@ -189,8 +189,8 @@ func TestInitInDoubt(t *testing.T) {
 			b.Fatalf("%v after %v", p.now, first)
 		}
 		first = p.now
-		b.unknown(h, func() error { return p.initAs(&first) })
-		b.heal()
+		b.failNextWrite(h, func() error { return p.initAs(&first) })
+		b.repairStore()
 		testkit.Check(b, p.initAs(&first))
 		if p.now != first.later(1) {
 			b.Fatalf("%v after %v", p.now, first)
@@ -198,46 +198,46 @@ func TestInitInDoubt(t *testing.T) {
 	})
 }
 
-// D1: partitions of a foreign producer's transaction that could not be written down are not part of it: the call fails
+// D1: partitions of a remote producer's transaction that could not be written down are not part of it: the call fails
 // as often as it takes, and once it has not, the transaction ends in them also after a restart.
 func TestPartitionsInDoubt(t *testing.T) {
-	eachDoubt(t, func(b *bed, p *producer, h how) {
-		if p.native {
+	eachDoubt(t, func(b *fixture, p *producer, h writeOutcome) {
+		if p.local {
 			return // it goes with its process
 		}
-		p.began()
+		p.mustInit()
 		p.wrote("a", p0)
-		b.unknown(h, func() error { return p.add(p1) })
+		b.failNextWrite(h, func() error { return p.add(p1) })
 		is(b, p.add(p1), kafka.ErrMetaFailed)
-		b.heal()
+		b.repairStore()
 		p.wrote("a", p1)
 		b.restart(inOrder)
-		b.reads("a", open, p0, p1)
+		b.wantOutcome("a", open, p0, p1)
 		p.commit()
-		b.pass(2 * finishAfter)
-		b.reads("a", committed, p0, p1)
+		b.advance(2 * finishAfter)
+		b.wantOutcome("a", committed, p0, p1)
 	})
 }
 
 // D5: a commit of offsets alone, of a protocol that keeps its epoch, is not taken for the commit before, whose record
 // the store has come back to.
 func TestCommitInDoubtIsNotTheOneBefore(t *testing.T) {
-	bubble(t, func(b *bed) {
-		p := b.foreign("x").keeping().began()
+	bubble(t, func(b *fixture) {
+		p := b.remote("x").keepingEpoch().mustInit()
 		p.wrote("a", p0)
 		p.commit()
 		before, _, err := b.store.Txn("x")
 		testkit.Check(b, err)
-		b.pass(2 * finishAfter)
-		b.state("x", CompleteCommit, p.now)
+		b.advance(2 * finishAfter)
+		b.wantState("x", CompleteCommit, p.now)
 		p.offsets("g", p2, 7)
-		b.unknown(hows[0], func() error { return p.end(true) })
-		b.heal()
+		b.failNextWrite(hows[0], func() error { return p.end(true) })
+		b.repairStore()
 		batch := b.store.NewBatch() // the end of the first was not synced
 		testkit.Check(b, batch.SetTxn("x", before))
 		testkit.Check(b, batch.Commit(true))
 		testkit.Check(b, p.end(true))
-		b.committedOffset("g", p2, 7)
+		b.wantOffset("g", p2, 7)
 	})
 }
 
@@ -246,9 +246,9 @@ func TestCommitInDoubtIsNotTheOneBefore(t *testing.T) {
 func TestEachOperationFails(t *testing.T) {
 	for _, always := range []bool{false, true} {
 		for _, soft := range []bool{false, true} {
-			each(t, func(b *bed, p *producer) {
+			eachKind(t, func(b *fixture, p *producer) {
 				for n := int64(1); ; n++ {
-					p.began()
+					p.mustInit()
 					value := "v" + time.Duration(n).String()
 					var seen atomic.Int64
 					b.disk.Inject(func(op vfs.Op) error {
@@ -272,15 +272,15 @@ func TestEachOperationFails(t *testing.T) {
 					if !told && b.markersOf(value) != "" {
 						b.Fatalf("operation %d: %s: %v", n, b.markersOf(value), err)
 					}
-					b.pass(5 * time.Second)
+					b.advance(5 * time.Second)
 					b.disk.Inject(nil)
 					if b.store.Err() != nil {
-						b.heal()
+						b.repairStore()
 					}
 					if err := p.end(true); err == nil {
 						told = true
 					}
-					b.pass(timeout + 2*finishAfter)
+					b.advance(timeout + 2*finishAfter)
 					outcomes := b.agrees()
 					got := outcomes[value]
 					if got == open || told && got == aborted {
@@ -289,7 +289,7 @@ func TestEachOperationFails(t *testing.T) {
 					if moved := b.offsetOf("g", p2) == n; moved != (got == committed) {
 						b.Fatalf("operation %d: offset moved %v, records %s", n, moved, got)
 					}
-					b.pending("g", p2, "")
+					b.wantPending("g", p2, "")
 					if seen.Load() < n {
 						if n < 2 {
 							b.Fatal("nothing failed")
@@ -303,7 +303,7 @@ func TestEachOperationFails(t *testing.T) {
 }
 
 // markersOf says how a value has ended, "" if it has not.
-func (b *bed) markersOf(value string) string {
+func (b *fixture) markersOf(value string) string {
 	for _, p := range []int32{0, 1} {
 		if o := b.logs.outcomes(part(p))[value]; o == committed || o == aborted {
 			return string(o)
@@ -314,18 +314,18 @@ func (b *bed) markersOf(value string) string {
 
 // The end of a call's context before the decision leaves the transaction open; it can be committed after that.
 func TestCommitIsCancelled(t *testing.T) {
-	each(t, func(b *bed, p *producer) {
-		p.began()
+	eachKind(t, func(b *fixture, p *producer) {
+		p.mustInit()
 		p.wrote("a", p0, p1)
 		letGo := b.logs.hold(p1)
 		ctx, cancel := context.WithTimeout(bg, time.Second)
 		defer cancel()
 		_, err := b.c.End(ctx, EndRequest{ID: "x", Producer: p.now, Commit: true, KeepEpoch: p.keep})
 		is(b, err, context.DeadlineExceeded)
-		b.state("x", Ongoing, p.now)
-		b.marked(p0)
+		b.wantState("x", Ongoing, p.now)
+		b.wantMarkers(p0)
 		letGo()
 		p.commit()
-		b.reads("a", committed, p0, p1)
+		b.wantOutcome("a", committed, p0, p1)
 	})
 }

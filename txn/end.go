@@ -22,63 +22,61 @@ type EndRequest struct {
 	ID       string
 	Producer Producer
 	Commit   bool
-	// KeepEpoch: the producer is of a protocol version in which its epoch stays. Else the answer has the next one.
+	// KeepEpoch is for older protocol versions, which keep the epoch. Otherwise End returns the next epoch.
 	KeepEpoch bool
 }
 
-// End commits or aborts a transaction, and returns the producer that the next one is of. When it returns nil the end is
-// decided, durably, and the markers are in the logs, but for partitions that are offline, which get them later. A
-// second call for the same end is answered like the first.
+// End commits or aborts a transaction and returns the producer for the next one. On success the decision is durable and
+// the markers are in the logs; offline partitions get theirs later. A repeated call gets the same response.
 //
-// To abort what nothing has come to be part of is no error. An error of a commit leaves the transaction open, to be
-// tried again or aborted, unless it matches ErrTxnAborted (then it can only be aborted) or ErrFenced. With
-// ErrOutcomeUnknown it may have been decided: calling again tells.
+// Aborting an empty transaction is not an error. A failed commit leaves the transaction open for a retry or an abort,
+// unless the error matches ErrTxnAborted (only an abort is possible) or ErrFenced. After ErrOutcomeUnknown the
+// transaction may be decided; call again to find out.
 //
-// Errors: kafka.ErrFenced; ErrTxnAborted; ErrInvalidTxnState, none is open, or it has been ended the other way (then
-// the next producer is returned too); ErrMetaFailed; ctx's, before the decision; ErrClosed.
+// Errors: kafka.ErrFenced; ErrTxnAborted; ErrInvalidTxnState (none is open, or it ended with the opposite outcome, in
+// which case the next producer is returned too); ErrMetaFailed; ctx's, before the decision; ErrClosed.
 func (c *Coordinator) End(ctx context.Context, r EndRequest) (next Producer, err error) {
-	err = c.with(ctx, r.ID, false, func(t *txn) error {
-		if last, commit, ok := t.last(); ok && r.Producer == last && (r.Producer != t.now() || t.state() != Ongoing) {
-			// once more
+	err = c.withTxn(ctx, r.ID, false, func(t *txn) error {
+		if last, commit, ok := t.lastEnded(); ok && r.Producer == last && (r.Producer != t.current() || t.state() != Ongoing) {
+			// A repeated request.
 			if commit != r.Commit {
-				if err := t.owned(r.Producer); err != nil && !commit {
+				if err := t.checkProducer(r.Producer); err != nil && !commit {
 					return err
 				}
-				next = t.now()
-				return fmt.Errorf("%w: %s has been ended the other way", kafka.ErrInvalidTxnState, r.ID)
+				next = t.current()
+				return fmt.Errorf("%w: %s has already ended with the opposite outcome", kafka.ErrInvalidTxnState, r.ID)
 			}
-			if next = t.now(); t.state().deciding() {
-				t.mark()
+			if next = t.current(); t.state().prepared() {
+				t.writeMarkers()
 			}
 			return nil
 		}
-		if err := t.owned(r.Producer); err != nil {
+		if err := t.checkProducer(r.Producer); err != nil {
 			return err
 		}
 		if t.state() != Ongoing {
 			if r.Commit || r.KeepEpoch {
 				return fmt.Errorf("%w: %s is %s", kafka.ErrInvalidTxnState, r.ID, t.state())
 			}
-			t.begin() // nothing has come to be part of it, but the epoch rises
+			t.begin() // an empty transaction still bumps the epoch
 		}
 		if err := t.end(ctx, r.Commit, !r.KeepEpoch); err != nil {
 			return err
 		}
-		next = t.now()
+		next = t.current()
 		return nil
 	})
 	return next, err
 }
 
-// end decides an open transaction, and marks it.
+// end decides the open transaction and writes its markers.
 func (t *txn) end(ctx context.Context, commit, bump bool) error {
 	if commit {
-		if err := t.prepare(ctx); err != nil {
+		if err := t.prepareCommit(ctx); err != nil {
 			return err
 		}
 	}
-	if err := t.settle(ctx); err != nil {
-		// the markers of the transaction before: the store is to know of those that are not durable
+	if err := t.flushMarkers(ctx); err != nil {
 		return err
 	}
 	next, err := t.decision(commit, bump)
@@ -87,7 +85,7 @@ func (t *txn) end(ctx context.Context, commit, bump bool) error {
 	}
 	if sabotage.On(sabotage.MarkerFirst) {
 		for _, p := range next.Partitions {
-			_, _ = t.c.o.Logs.AppendMarker(p, t.ending(*next.Last))
+			_, _ = t.c.o.Logs.AppendMarker(p, t.markerFor(*next.Last))
 		}
 	}
 	var offsets map[Offset]meta.Offset
@@ -99,36 +97,36 @@ func (t *txn) end(ctx context.Context, commit, bump bool) error {
 	if err := t.write(next, offsets, !sabotage.On(sabotage.DecisionNoSync)); err != nil {
 		return err
 	}
-	t.decided()
+	t.onDecided()
 	return nil
 }
 
-// prepare makes sure that the transaction can be committed. A disk that hangs does not keep the transaction from being
-// aborted when its time is up.
-func (t *txn) prepare(ctx context.Context) error {
+// prepareCommit makes the transaction's records durable. It waits only until the transaction times out, so that a hung
+// disk cannot block the abort.
+func (t *txn) prepareCommit(ctx context.Context) error {
 	t.mu.Lock()
 	left := t.timeout() - time.Since(t.mu.began)
 	t.mu.Unlock()
-	bounded, cancel := t.bounded(ctx, left)
+	bounded, cancel := t.withTimeout(ctx, left)
 	defer cancel()
-	if t.broken == nil {
-		err := t.makeDurable(bounded)
-		switch { // nothing is known if they have ended
+	if t.abortCause == nil {
+		err := t.syncLogs(bounded)
+		switch { // err says nothing about the logs once a context has ended
 		case ctx.Err() != nil:
 			return kafka.ContextError(ctx)
 		case bounded.Err() != nil:
 			err = fmt.Errorf("it took longer than %v: %w", t.timeout(), kafka.ErrTimeout)
 		}
-		t.broken = err
+		t.abortCause = err
 	}
-	if t.broken != nil {
-		return fmt.Errorf("%w: %w", kafka.ErrTxnAborted, t.broken)
+	if t.abortCause != nil {
+		return fmt.Errorf("%w: %w", kafka.ErrTxnAborted, t.abortCause)
 	}
 	return nil
 }
 
-// bounded is a context that also ends when some time has passed.
-func (t *txn) bounded(ctx context.Context, d time.Duration) (context.Context, func()) {
+// withTimeout is like context.WithTimeout, but uses the timing wheel.
+func (t *txn) withTimeout(ctx context.Context, d time.Duration) (context.Context, func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	late := wheel.NewTimer(func() { cancel(fmt.Errorf("%w: transactional id %s", kafka.ErrTimeout, t.name)) })
 	t.c.o.Wheel.Schedule(late, d)
@@ -138,7 +136,7 @@ func (t *txn) bounded(ctx context.Context, d time.Duration) (context.Context, fu
 	}
 }
 
-// decision is what the store is to know.
+// decision builds the store record that commits or aborts the transaction.
 func (t *txn) decision(commit, bump bool) (meta.Txn, error) {
 	t.mu.Lock()
 	next := t.mu.rec
@@ -165,44 +163,44 @@ func (t *txn) decision(commit, bump bool) (meta.Txn, error) {
 	return next, nil
 }
 
-// decided goes on when the decision is in the store.
-func (t *txn) decided() {
-	t.c.o.Wheel.Cancel(&t.timer)
-	if t.release() {
+// onDecided releases the offsets and writes the markers, once the decision is stored.
+func (t *txn) onDecided() {
+	t.c.o.Wheel.Cancel(&t.timeoutTimer)
+	if t.releaseOffsets() {
 		t.c.o.Decided()
 	}
 	t.mu.Lock()
 	t.mu.state = State(t.mu.rec.State)
 	t.markers = append(t.markers, markersOf(*t.mu.rec.Last, t.mu.rec.Partitions)...)
 	t.mu.Unlock()
-	t.broken, t.backoff = nil, 0
-	t.c.o.Wheel.Schedule(&t.later, finishAfter)
-	t.mark()
+	t.abortCause, t.backoff = nil, 0
+	t.c.o.Wheel.Schedule(&t.finishTimer, finishAfter)
+	t.writeMarkers()
 }
 
-// makeDurable makes what the transaction has appended durable. What a failure has taken meanwhile is not there any
-// more.
-func (t *txn) makeDurable(ctx context.Context) error {
+// syncLogs waits until the transaction's records are durable. It fails if a log was reopened after its partition was
+// added, since records may be lost.
+func (t *txn) syncLogs(ctx context.Context) error {
 	t.mu.Lock()
 	parts := t.mu.parts
 	t.mu.Unlock()
-	return eachBeside(parts, func(p meta.PartitionID) error {
+	return forEachParallel(parts, func(p meta.PartitionID) error {
 		now, err := t.c.o.Logs.Log(p)
 		if errors.Is(err, kafka.ErrUnknownTopic) {
-			return nil // deleted, with all that was written
+			return nil // the topic was deleted with its records
 		}
 		if err != nil {
 			return err
 		}
-		if then, ok := t.lives[p]; ok && then != now {
+		if then, ok := t.logs[p]; ok && then != now {
 			return fmt.Errorf("%w since the transaction wrote to it", kafka.ErrPartitionFailed)
 		}
 		return now.WaitDurable(ctx, now.EndOffset())
 	})
 }
 
-// eachBeside calls fn with all of xs, beside each other, and returns the errors.
-func eachBeside[E any](xs []E, fn func(x E) error) error {
+// forEachParallel calls fn concurrently for all of xs and joins the errors.
+func forEachParallel[E any](xs []E, fn func(x E) error) error {
 	errs := make([]error, len(xs))
 	var wait sync.WaitGroup
 	for i := 1; i < len(xs); i++ {
@@ -215,7 +213,7 @@ func eachBeside[E any](xs []E, fn func(x E) error) error {
 	return errors.Join(errs...)
 }
 
-// write records r, and offsets with it.
+// write stores r and the offsets atomically.
 func (t *txn) write(r meta.Txn, offsets map[Offset]meta.Offset, sync bool) error {
 	b := t.c.o.Store.NewBatch()
 	if err := b.SetTxn(t.name, r); err != nil {
@@ -223,14 +221,14 @@ func (t *txn) write(r meta.Txn, offsets map[Offset]meta.Offset, sync bool) error
 	}
 	for k, o := range offsets {
 		if _, err := t.c.o.Logs.Log(k.Partition); errors.Is(err, kafka.ErrUnknownTopic) {
-			continue // keys of a topic that is gone would stay for ever
+			continue // the keys of a deleted topic would never be removed
 		}
 		b.SetOffset(k.Partition, k.Group, o)
 	}
 	if err := b.Commit(sync); err != nil {
 		if errors.Is(err, kafka.ErrOutcomeUnknown) {
-			t.doubtful = &r
-			t.finishSoon()
+			t.inDoubt = &r
+			t.retryFinish()
 		}
 		return err
 	}
@@ -245,21 +243,21 @@ func (t *txn) write(r meta.Txn, offsets map[Offset]meta.Offset, sync bool) error
 	return nil
 }
 
-// settleDoubt finds out what the last write, whose outcome was unknown, has come to.
-func (t *txn) settleDoubt() error {
-	if t.doubtful == nil {
+// resolveDoubt reads the store to learn whether a write with unknown outcome took effect.
+func (t *txn) resolveDoubt() error {
+	if t.inDoubt == nil {
 		return nil
 	}
 	r, ok, err := t.c.o.Store.Txn(t.name)
 	if err != nil {
 		return err
 	}
-	landed := ok && same(r, *t.doubtful)
-	t.doubtful = nil
+	landed := ok && sameRecord(r, *t.inDoubt)
+	t.inDoubt = nil
 	if !ok {
 		if State(t.record().State) != none {
-			t.forget()
-			return errGone
+			t.evict()
+			return errEvicted
 		}
 		return nil
 	}
@@ -267,47 +265,47 @@ func (t *txn) settleDoubt() error {
 	old := t.mu.rec
 	t.mu.rec = r
 	open := t.mu.state == Ongoing
-	decided := open && landed && State(r.State).deciding()
+	decided := open && landed && State(r.State).prepared()
 	if !open {
 		t.mu.state = State(r.State)
 	}
 	t.mu.Unlock()
 	t.dropOwners(old)
 	if decided {
-		t.decided()
+		t.onDecided()
 	}
 	return nil
 }
 
-// same reports whether two records are.
-func same(a, b meta.Txn) bool {
+// sameRecord reports whether two records have the same encoding.
+func sameRecord(a, b meta.Txn) bool {
 	x, _ := json.Marshal(a)
 	y, _ := json.Marshal(b)
 	return bytes.Equal(x, y)
 }
 
-// timeUp aborts a transaction that has been open for too long. Its producer is told so when it comes.
-func (t *txn) timeUp() {
-	_ = t.take(context.Background(), func() error {
-		if t.gone {
+// onTimeout aborts a transaction that has timed out. The producer learns of it at its next call.
+func (t *txn) onTimeout() {
+	_ = t.exclusive(context.Background(), func() error {
+		if t.evicted {
 			return nil
 		}
-		err := t.settleDoubt()
+		err := t.resolveDoubt()
 		t.mu.Lock()
 		open, left := t.mu.state == Ongoing, t.timeout()-time.Since(t.mu.began)
 		t.mu.Unlock()
-		if err == errGone || !open {
+		if err == errEvicted || !open {
 			return nil
 		}
 		if err == nil && left <= 0 {
-			t.c.o.Logger.Warn("transaction is aborted: it has been open for too long", "id", t.name, "timeout", t.timeout())
+			t.c.o.Logger.Warn("transaction timed out, aborting", "id", t.name, "timeout", t.timeout())
 			err = t.end(context.Background(), false, true)
 		}
 		if err != nil {
 			left = max(left, time.Second)
 		}
 		if left > 0 && !errors.Is(err, kafka.ErrClosed) {
-			t.c.o.Wheel.Schedule(&t.timer, left)
+			t.c.o.Wheel.Schedule(&t.timeoutTimer, left)
 		}
 		return nil
 	})

@@ -12,23 +12,23 @@ import (
 // Expire keeps an id that comes into use between its scan of the store and the deletion.
 func TestExpireKeepsAnIDThatIsUsedMeanwhile(t *testing.T) {
 	for name, use := range map[string]func(p *producer){
-		"new instance":     func(p *producer) { p.began() },
+		"new instance":     func(p *producer) { p.mustInit() },
 		"open transaction": func(p *producer) { p.wrote("v", p0) },
 		"finished transaction": func(p *producer) {
 			p.wrote("v", p0)
 			p.commit()
-			p.b.pass(2 * finishAfter)
+			p.b.advance(2 * finishAfter)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(b *bed) {
-				b.foreign("idle").began()
-				p := b.foreign("used").began()
-				b.pass(Expiry + moment)
+			bubble(t, func(b *fixture) {
+				b.remote("idle").mustInit()
+				p := b.remote("used").mustInit()
+				b.advance(Expiry + moment)
 				var left bool
 				done := make(chan error, 1)
 				// Expire takes the ids in order, so it waits for "idle" after its scan.
-				testkit.Check(b, b.c.with(bg, "idle", false, func(*txn) error {
+				testkit.Check(b, b.c.withTxn(bg, "idle", false, func(*txn) error {
 					go func() {
 						var err error
 						left, err = b.c.Expire(bg)
@@ -51,13 +51,13 @@ func TestExpireKeepsAnIDThatIsUsedMeanwhile(t *testing.T) {
 
 // Expire keeps an id whose transaction is open only in memory, because the store was down when it began.
 func TestExpireKeepsAnUnrecordedTransaction(t *testing.T) {
-	bubble(t, func(b *bed) {
-		p := b.foreign("x").began()
-		b.pass(Expiry + moment)
-		b.down()
+	bubble(t, func(b *fixture) {
+		p := b.remote("x").mustInit()
+		b.advance(Expiry + moment)
+		b.failStore()
 		is(b, p.add(p0), kafka.ErrMetaFailed)
-		b.heal()
-		b.state("x", Ongoing, p.now)
+		b.repairStore()
+		b.wantState("x", Ongoing, p.now)
 		_, err := b.c.Expire(bg)
 		testkit.Check(b, err)
 		if err := p.write("v", p0); err != nil {

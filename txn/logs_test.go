@@ -23,7 +23,7 @@ type fakeLog struct {
 	id      meta.PartitionID
 	entries []entry
 	durable int
-	life    *fakeLife // nil: offline
+	life    *fakeHandle // nil: offline
 	held    chan struct{}
 	deleted bool
 }
@@ -36,8 +36,8 @@ type entry struct {
 	value          string
 }
 
-// fakeLife is a log from one opening to the next.
-type fakeLife struct {
+// fakeHandle is a log from one opening to the next.
+type fakeHandle struct {
 	l    *fakeLog
 	dead chan struct{}
 }
@@ -55,7 +55,7 @@ func newFakeLogs(parts ...meta.PartitionID) *fakeLogs {
 	f := &fakeLogs{logs: map[meta.PartitionID]*fakeLog{}}
 	for _, p := range parts {
 		l := &fakeLog{all: f, id: p}
-		l.life = &fakeLife{l, make(chan struct{})}
+		l.life = &fakeHandle{l, make(chan struct{})}
 		f.logs[p] = l
 	}
 	return f
@@ -83,8 +83,8 @@ func (f *fakeLogs) step(format string, args ...any) error {
 	return hook(fmt.Sprintf(format, args...))
 }
 
-// hooked sets the hook.
-func (f *fakeLogs) hooked(hook func(step string) error) {
+// setHook sets the hook.
+func (f *fakeLogs) setHook(hook func(step string) error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.hook = hook
@@ -252,7 +252,7 @@ func (f *fakeLogs) reopen(c *Coordinator, p meta.PartitionID, epoch int32) {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	l.life = &fakeLife{l, make(chan struct{})}
+	l.life = &fakeHandle{l, make(chan struct{})}
 }
 
 // hold keeps what is appended to a log from becoming durable, until the function that it returns is called.
@@ -269,8 +269,8 @@ func (f *fakeLogs) hold(p meta.PartitionID) (letGo func()) {
 	}
 }
 
-// letAllGo ends every hold.
-func (f *fakeLogs) letAllGo() {
+// releaseAll ends every hold.
+func (f *fakeLogs) releaseAll() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, l := range f.logs {
@@ -284,14 +284,14 @@ func (f *fakeLogs) letAllGo() {
 func (f *fakeLogs) remove(p meta.PartitionID) { f.at(p, func(l *fakeLog) { l.deleted = true }) }
 
 // EndOffset implements Life.
-func (x *fakeLife) EndOffset() int64 {
+func (x *fakeHandle) EndOffset() int64 {
 	x.l.all.mu.Lock()
 	defer x.l.all.mu.Unlock()
 	return int64(len(x.l.entries))
 }
 
 // WaitDurable implements Life.
-func (x *fakeLife) WaitDurable(ctx context.Context, upto int64) error {
+func (x *fakeHandle) WaitDurable(ctx context.Context, upto int64) error {
 	f := x.l.all
 	if err := f.step("durable %v %d", x.l.id, upto); err != nil {
 		return err

@@ -11,25 +11,25 @@ import (
 	"github.com/runnelmq/runnel/internal/meta"
 )
 
-// marker is the end of a transaction in a partition, from its decision until it is known to be durable there.
-type marker struct {
-	p    meta.PartitionID
-	end  meta.TxnEnd
-	wait func(ctx context.Context) error // returns when it is durable; nil: it has not been written
-	told bool                            // that it could not be
-	slow bool                            // it has been waited for in vain
+// pendingMarker tracks one partition's marker from the decision until it is known to be durable.
+type pendingMarker struct {
+	p      meta.PartitionID
+	end    meta.TxnEnd
+	wait   func(ctx context.Context) error // returns when it is durable; nil: it has not been written
+	logged bool                            // a failed write has been logged
+	slow   bool                            // a wait for it has timed out
 }
 
-func markersOf(end meta.TxnEnd, ps []meta.PartitionID) []marker {
-	ms := make([]marker, len(ps))
+func markersOf(end meta.TxnEnd, ps []meta.PartitionID) []pendingMarker {
+	ms := make([]pendingMarker, len(ps))
 	for i, p := range ps {
-		ms[i] = marker{p: p, end: end}
+		ms[i] = pendingMarker{p: p, end: end}
 	}
 	return ms
 }
 
-// unfinished is what the store is to know of markers.
-func unfinished(ms []marker) (us []meta.TxnUnfinished) {
+// unfinished converts pending markers to their stored form.
+func unfinished(ms []pendingMarker) (us []meta.TxnUnfinished) {
 	for _, m := range ms {
 		i := slices.IndexFunc(us, func(u meta.TxnUnfinished) bool { return u.TxnEnd == m.end })
 		if i < 0 {
@@ -41,20 +41,19 @@ func unfinished(ms []marker) (us []meta.TxnUnfinished) {
 	return us
 }
 
-// mark writes the markers that are missing, in each partition in the order of the decisions. What cannot be written now
-// is tried again later.
-func (t *txn) mark() {
+// writeMarkers appends the missing markers, in decision order within each partition. Failed writes are retried later.
+func (t *txn) writeMarkers() {
 	missing := map[meta.PartitionID]bool{}
 	left := t.markers[:0]
 	for _, m := range t.markers {
 		if m.wait == nil && !missing[m.p] {
-			wait, err := t.c.o.Logs.AppendMarker(m.p, t.ending(m.end))
+			wait, err := t.c.o.Logs.AppendMarker(m.p, t.markerFor(m.end))
 			if err == nil && wait == nil {
 				continue // the partition is gone
 			}
-			if err != nil && !m.told {
-				m.told = true
-				t.c.o.Logger.Warn("marker is written later", "id", t.name, "error", err)
+			if err != nil && !m.logged {
+				m.logged = true
+				t.c.o.Logger.Warn("cannot write transaction marker; will retry", "id", t.name, "error", err)
 			}
 			m.wait = wait
 		}
@@ -63,26 +62,26 @@ func (t *txn) mark() {
 	}
 	clear(t.markers[len(left):])
 	t.markers = left
-	if slices.ContainsFunc(left, func(m marker) bool { return m.wait == nil }) {
-		t.finishSoon()
+	if slices.ContainsFunc(left, func(m pendingMarker) bool { return m.wait == nil }) {
+		t.retryFinish()
 	}
 }
 
-func (t *txn) ending(e meta.TxnEnd) Marker {
+func (t *txn) markerFor(e meta.TxnEnd) Marker {
 	return Marker{
 		ProducerID: e.ProducerID, Epoch: e.Epoch, MarkerEpoch: e.MarkerEpoch, Commit: e.Commit, CoordinatorEpoch: t.c.o.Epoch(),
 	}
 }
 
-// flush waits until the markers that have been written are durable, as long as ctx lasts; for those that have been
-// waited for in vain as long as slow does, nil: not at all. What a failure has taken is to be written again.
-func (t *txn) flush(ctx, slow context.Context) {
+// awaitMarkers waits until the written markers are durable or ctx ends. For markers whose wait has timed out before, it
+// uses slow instead, and skips them if slow is nil. A marker that a failure has lost becomes unwritten again.
+func (t *txn) awaitMarkers(ctx, slow context.Context) {
 	done := make([]bool, len(t.markers))
 	at := make([]int, len(t.markers))
 	for i := range at {
 		at[i] = i
 	}
-	_ = eachBeside(at, func(i int) error {
+	_ = forEachParallel(at, func(i int) error {
 		m := &t.markers[i]
 		ctx := ctx
 		if m.slow {
@@ -111,37 +110,38 @@ func (t *txn) flush(ctx, slow context.Context) {
 	t.markers = left
 }
 
-// settle brings the markers as far as they come in a moment: partitions that are offline hold nothing else up, and one
-// that hangs does so once.
-func (t *txn) settle(ctx context.Context) error {
+// flushMarkers writes the pending markers and waits up to finishAfter for them to be durable. An offline partition
+// causes no delay, and a hung one causes the full delay only once. The caller's next store record must list the markers
+// that remain.
+func (t *txn) flushMarkers(ctx context.Context) error {
 	if len(t.markers) == 0 {
 		return nil
 	}
-	bounded, cancel := t.bounded(ctx, finishAfter)
+	bounded, cancel := t.withTimeout(ctx, finishAfter)
 	defer cancel()
-	t.mark()
+	t.writeMarkers()
 	slow := context.Context(nil)
-	if t.foreign { // the next transaction may need it to be durable
-		glancing, cancel := t.bounded(ctx, glance)
+	if t.remote { // the next transaction may need it to be durable
+		probe, cancel := t.withTimeout(ctx, probeTimeout)
 		defer cancel()
-		slow = glancing
+		slow = probe
 	}
-	t.flush(bounded, slow)
-	t.mark() // what was lost
+	t.awaitMarkers(bounded, slow)
+	t.writeMarkers() // rewrite lost markers
 	if ctx.Err() != nil {
 		return kafka.ContextError(ctx)
 	}
 	return nil
 }
 
-// clearFor makes sure that a partition has the markers of earlier transactions before it becomes part of another. Of a
-// producer whose epoch stays they have to be durable: written again, they would end that one.
-func (t *txn) clearFor(ctx context.Context, p meta.PartitionID) error {
-	waits := func(m marker) bool {
-		return m.p == p && (m.wait == nil || t.foreign || m.end.MarkerEpoch == m.end.Epoch)
+// requireMarkers makes sure that a partition has the markers of earlier transactions before it joins a new one. If the
+// producer keeps its epoch they must be durable: rewritten later, they would end the new transaction.
+func (t *txn) requireMarkers(ctx context.Context, p meta.PartitionID) error {
+	waits := func(m pendingMarker) bool {
+		return m.p == p && (m.wait == nil || t.remote || m.end.MarkerEpoch == m.end.Epoch)
 	}
 	if slices.ContainsFunc(t.markers, waits) {
-		if err := t.settle(ctx); err != nil {
+		if err := t.flushMarkers(ctx); err != nil {
 			return err
 		}
 	}
@@ -151,21 +151,21 @@ func (t *txn) clearFor(ctx context.Context, p meta.PartitionID) error {
 	return nil
 }
 
-// finish brings what has been decided to its end; see flush.
+// finish makes all markers durable and records that in the store (T6, T7). See awaitMarkers for ctx and slow.
 func (t *txn) finish(ctx, slow context.Context) error {
-	t.mark()
-	t.flush(ctx, slow)
-	if t.mark(); len(t.markers) > 0 {
+	t.writeMarkers()
+	t.awaitMarkers(ctx, slow)
+	if t.writeMarkers(); len(t.markers) > 0 {
 		if ctx.Err() != nil {
 			return kafka.ContextError(ctx)
 		}
 		return fmt.Errorf("%w: %d markers are not durable yet", kafka.ErrConcurrentTxns, len(t.markers))
 	}
 	r := t.record()
-	if t.state() == Ongoing || !State(r.State).deciding() && len(r.Unfinished) == 0 {
+	if t.state() == Ongoing || !State(r.State).prepared() && len(r.Unfinished) == 0 {
 		return nil
 	}
-	if State(r.State).deciding() {
+	if State(r.State).prepared() {
 		r.Partitions, r.Started = nil, 0
 		if r.State = string(CompleteAbort); r.Last.Commit {
 			r.State = string(CompleteCommit)
@@ -175,43 +175,43 @@ func (t *txn) finish(ctx, slow context.Context) error {
 	if err := t.write(r, nil, false); err != nil {
 		return err
 	}
-	t.c.o.Wheel.Cancel(&t.later)
+	t.c.o.Wheel.Cancel(&t.finishTimer)
 	return nil
 }
 
-// finishAfter is how long the end of a transaction may wait for the next one, which finishes it on its way.
+// finishAfter delays finishing a transaction in the background. If the next one ends sooner, it does that work.
 const finishAfter = time.Second
 
-// glance is how long it takes to see that a log that has hung does so no more.
-const glance = 10 * time.Millisecond
+// probeTimeout bounds the wait that checks whether a hung log has recovered.
+const probeTimeout = 10 * time.Millisecond
 
-// Between two tries of what is left to be done.
+// Backoff between attempts to finish a transaction.
 const (
-	leastBackoff = 100 * time.Millisecond
-	mostBackoff  = 10 * time.Second
+	minBackoff = 100 * time.Millisecond
+	maxBackoff = 10 * time.Second
 )
 
-func (t *txn) finishSoon() {
-	t.backoff = min(max(2*t.backoff, leastBackoff), mostBackoff)
-	t.c.o.Wheel.Schedule(&t.later, t.backoff)
+func (t *txn) retryFinish() {
+	t.backoff = min(max(2*t.backoff, minBackoff), maxBackoff)
+	t.c.o.Wheel.Schedule(&t.finishTimer, t.backoff)
 }
 
-// finishLater is what the timer does.
-func (t *txn) finishLater() {
-	_ = t.take(context.Background(), func() error {
-		if t.gone {
+// onFinishTimer finishes decided transactions in the background.
+func (t *txn) onFinishTimer() {
+	_ = t.exclusive(context.Background(), func() error {
+		if t.evicted {
 			return nil
 		}
-		err := t.settleDoubt()
+		err := t.resolveDoubt()
 		if err == nil {
-			ctx, cancel := t.bounded(context.Background(), finishAfter)
-			slow, cancelSlow := t.bounded(ctx, glance) // the producer may wait for this call
+			ctx, cancel := t.withTimeout(context.Background(), finishAfter)
+			slow, cancelSlow := t.withTimeout(ctx, probeTimeout) // the producer may wait for this call
 			err = t.finish(ctx, slow)
 			cancelSlow()
 			cancel()
 		}
-		if err != nil && err != errGone && !errors.Is(err, kafka.ErrClosed) {
-			t.finishSoon()
+		if err != nil && err != errEvicted && !errors.Is(err, kafka.ErrClosed) {
+			t.retryFinish()
 		}
 		return nil
 	})

@@ -18,8 +18,8 @@ import (
 func TestMarkerIsLost(t *testing.T) {
 	for _, next := range []string{"none", "begun before", "begun after", "goes on for long", "times out"} {
 		t.Run(next, func(t *testing.T) {
-			each(t, func(b *bed, p *producer) {
-				p.began()
+			eachKind(t, func(b *fixture, p *producer) {
+				p.mustInit()
 				p.wrote("a", p0, p1)
 				p.commit()
 				if next == "begun before" {
@@ -27,10 +27,10 @@ func TestMarkerIsLost(t *testing.T) {
 				}
 				b.logs.fail(p0, 0)
 				b.logs.reopen(b.c, p0, b.epoch)
-				if !p.native && next == "begun before" {
-					b.reads("a", committed, p0) // it waited for the first to be finished
+				if !p.local && next == "begun before" {
+					b.wantOutcome("a", committed, p0) // it waited for the first to be finished
 				} else {
-					b.reads("a", open, p0)
+					b.wantOutcome("a", open, p0)
 				}
 				switch next {
 				case "begun before", "begun after":
@@ -43,31 +43,31 @@ func TestMarkerIsLost(t *testing.T) {
 							break
 						}
 						is(b, err, kafka.ErrConcurrentTxns)
-						b.pass(time.Second)
+						b.advance(time.Second)
 					}
 				case "goes on for long":
 					b.eventually(p, "b", p1)
-					b.pass(timeout / 2)
-					b.reads("a", committed, p0, p1)
+					b.advance(timeout / 2)
+					b.wantOutcome("a", committed, p0, p1)
 					p.commit()
 				case "times out":
 					b.eventually(p, "b", p1)
-					b.pass(2 * timeout)
+					b.advance(2 * timeout)
 				}
-				b.pass(2 * mostBackoff)
-				b.reads("a", committed, p0, p1)
+				b.advance(2 * maxBackoff)
+				b.wantOutcome("a", committed, p0, p1)
 				if next != "none" {
-					b.reads("b", map[bool]outcome{true: aborted, false: committed}[next == "times out"], p1)
+					b.wantOutcome("b", map[bool]outcome{true: aborted, false: committed}[next == "times out"], p1)
 				}
 				b.restart(power)
-				b.reads("a", committed, p0, p1)
+				b.wantOutcome("a", committed, p0, p1)
 			})
 		})
 	}
 }
 
 // eventually writes a value, in the next transaction if the last one is not finished.
-func (b *bed) eventually(p *producer, value string, part meta.PartitionID) {
+func (b *fixture) eventually(p *producer, value string, part meta.PartitionID) {
 	b.Helper()
 	for range 100 {
 		err := p.write(value, part)
@@ -75,15 +75,15 @@ func (b *bed) eventually(p *producer, value string, part meta.PartitionID) {
 			return
 		}
 		is(b, err, kafka.ErrConcurrentTxns)
-		b.pass(time.Second)
+		b.advance(time.Second)
 	}
 	b.Fatal("the next transaction cannot begin")
 }
 
 // offline has marks fail in one partition; it counts them.
-func (b *bed) offline(p meta.PartitionID) (tries *atomic.Int32) {
+func (b *fixture) offline(p meta.PartitionID) (tries *atomic.Int32) {
 	tries = new(atomic.Int32)
-	b.logs.hooked(func(step string) error {
+	b.logs.setHook(func(step string) error {
 		if strings.HasPrefix(step, "mark "+fmt.Sprint(p)) {
 			tries.Add(1)
 			return errors.New("offline")
@@ -97,37 +97,37 @@ func (b *bed) offline(p meta.PartitionID) (tries *atomic.Int32) {
 // transaction before; the other partitions can, for this instance and the next.
 func TestMarkerCannotBeWritten(t *testing.T) {
 	for _, commit := range []bool{true, false} {
-		each(t, func(b *bed, p *producer) {
-			p.began()
+		eachKind(t, func(b *fixture, p *producer) {
+			p.mustInit()
 			p.wrote("a", p0, p1)
 			tries := b.offline(p0)
 			testkit.Check(b, p.end(commit)) // it is decided
 			want := map[bool]outcome{true: committed, false: aborted}[commit]
-			b.reads("a", open, p0)
-			b.reads("a", want, p1)
+			b.wantOutcome("a", open, p0)
+			b.wantOutcome("a", want, p1)
 			is(b, p.add(p0), kafka.ErrConcurrentTxns)
 			p.wrote("b", p1)
 			p.commit()
-			p.began()
+			p.mustInit()
 			is(b, p.add(p0), kafka.ErrConcurrentTxns)
 			p.wrote("c", p1)
 			p.abort()
-			b.reads("b", committed, p1)
-			b.reads("c", aborted, p1)
-			b.pass(time.Minute)
+			b.wantOutcome("b", committed, p1)
+			b.wantOutcome("c", aborted, p1)
+			b.advance(time.Minute)
 			tries.Store(0)
-			b.pass(time.Hour)
-			least := int32(time.Hour / mostBackoff)
+			b.advance(time.Hour)
+			least := int32(time.Hour / maxBackoff)
 			if n := tries.Load(); n < least || n > 3*least { // two tries each time
 				b.Fatalf("%d tries in an hour", n)
 			}
-			b.reads("a", open, p0)
-			b.logs.hooked(nil)
-			b.pass(mostBackoff)
-			b.reads("a", want, p0, p1)
+			b.wantOutcome("a", open, p0)
+			b.logs.setHook(nil)
+			b.advance(maxBackoff)
+			b.wantOutcome("a", want, p0, p1)
 			p.wrote("d", p0)
 			p.commit()
-			b.reads("d", committed, p0)
+			b.wantOutcome("d", committed, p0)
 			if n := len(b.markers(p1)); n != 3 {
 				b.Fatalf("%d markers", n)
 			}
@@ -140,8 +140,8 @@ func TestMarkerCannotBeWritten(t *testing.T) {
 func TestMarkerCannotBeWrittenInThisLife(t *testing.T) {
 	for _, commit := range []bool{true, false} {
 		for _, how := range losses {
-			each(t, func(b *bed, p *producer) {
-				p.began()
+			eachKind(t, func(b *fixture, p *producer) {
+				p.mustInit()
 				p.wrote("a", p0, p1)
 				testkit.Check(b, b.logs.hookless(func() error {
 					life, _ := b.logs.Log(p0)
@@ -151,19 +151,19 @@ func TestMarkerCannotBeWrittenInThisLife(t *testing.T) {
 				testkit.Check(b, p.end(commit))
 				p.wrote("b", p1)
 				p.commit()
-				p.began()
+				p.mustInit()
 				p.wrote("c", p2)
 				p.commit()
 				b.restart(how)
-				b.pass(2 * finishAfter)
-				b.reads("a", map[bool]outcome{true: committed, false: aborted}[commit], p0)
+				b.advance(2 * finishAfter)
+				b.wantOutcome("a", map[bool]outcome{true: committed, false: aborted}[commit], p0)
 				if o := b.agrees(); o["b"] != committed || o["c"] != committed {
 					b.Fatal(o)
 				}
-				p.began()
+				p.mustInit()
 				p.wrote("d", p0)
 				p.commit()
-				b.reads("d", committed, p0)
+				b.wantOutcome("d", committed, p0)
 			})
 		}
 	}
@@ -173,8 +173,8 @@ func TestMarkerCannotBeWrittenInThisLife(t *testing.T) {
 // is written again if it is lost.
 func TestMarkerIsNotDurable(t *testing.T) {
 	for _, power := range []bool{false, true} {
-		bubble(t, func(b *bed) {
-			p := b.native("x").began()
+		bubble(t, func(b *fixture) {
+			p := b.local("x").mustInit()
 			p.wrote("a", p0)
 			p.commit()
 			b.logs.hold(p0)
@@ -184,17 +184,17 @@ func TestMarkerIsNotDurable(t *testing.T) {
 			if d := time.Since(began); d > finishAfter {
 				b.Fatal(d)
 			}
-			b.reads("b", committed, p1)
+			b.wantOutcome("b", committed, p1)
 			if power {
 				b.restart(loss{"", 0, false})
 			} else {
 				b.logs.fail(p0, 0)
-				b.reads("a", open, p0)
+				b.wantOutcome("a", open, p0)
 				b.logs.reopen(b.c, p0, b.epoch)
 			}
-			b.pass(2 * mostBackoff)
-			b.reads("a", committed, p0)
-			b.reads("b", committed, p1)
+			b.advance(2 * maxBackoff)
+			b.wantOutcome("a", committed, p0)
+			b.wantOutcome("b", committed, p1)
 		})
 	}
 }
@@ -202,22 +202,22 @@ func TestMarkerIsNotDurable(t *testing.T) {
 // A partition that was deleted needs no marker, and does not keep the others from being committed; nor does one that
 // was deleted between the decision and its marker.
 func TestPartitionIsDeleted(t *testing.T) {
-	each(t, func(b *bed, p *producer) {
-		p.began()
+	eachKind(t, func(b *fixture, p *producer) {
+		p.mustInit()
 		p.wrote("a", p0, p1)
 		b.logs.remove(p0)
 		is(b, p.add(p0, p2), nil)
 		p.commit()
-		b.reads("a", committed, p1)
+		b.wantOutcome("a", committed, p1)
 		p.wrote("b", p1, p2)
 		is(b, p.add(p0), kafka.ErrUnknownTopic)
 		b.offline(p1)
 		p.commit()
 		is(b, p.add(p1), kafka.ErrConcurrentTxns)
 		b.logs.remove(p1)
-		b.logs.hooked(nil)
+		b.logs.setHook(nil)
 		testkit.Check(b, p.add(p2))
-		b.reads("b", committed, p2)
+		b.wantOutcome("b", committed, p2)
 		p.abort()
 	})
 }
@@ -226,8 +226,8 @@ func TestPartitionIsDeleted(t *testing.T) {
 // as it is tried, and aborted is all that it can be.
 func TestLifeHasChanged(t *testing.T) {
 	for _, asked := range []bool{false, true} { // while it was offline
-		each(t, func(b *bed, p *producer) {
-			p.began()
+		eachKind(t, func(b *fixture, p *producer) {
+			p.mustInit()
 			p.wrote("a", p0, p1)
 			b.logs.fail(p0, 0)
 			if asked {
@@ -238,13 +238,13 @@ func TestLifeHasChanged(t *testing.T) {
 				testkit.Check(b, p.add(p0))
 				is(b, p.end(true), kafka.ErrTxnAborted)
 			}
-			b.pass(time.Second)
-			b.marked(p1)
+			b.advance(time.Second)
+			b.wantMarkers(p1)
 			p.abort()
-			b.reads("a", aborted, p1)
+			b.wantOutcome("a", aborted, p1)
 			p.wrote("b", p0, p1)
 			p.commit()
-			b.reads("b", committed, p0, p1)
+			b.wantOutcome("b", committed, p0, p1)
 		})
 	}
 }
@@ -252,32 +252,32 @@ func TestLifeHasChanged(t *testing.T) {
 // D1, F4: a log that has once failed to make the transaction durable is not asked again: a second try may say what is
 // not so.
 func TestCommitIsNotTriedAgain(t *testing.T) {
-	each(t, func(b *bed, p *producer) {
-		p.began()
+	eachKind(t, func(b *fixture, p *producer) {
+		p.mustInit()
 		p.wrote("a", p0, p1)
-		b.logs.hooked(func(step string) error {
+		b.logs.setHook(func(step string) error {
 			if strings.HasPrefix(step, "durable ") {
 				return kafka.ErrPartitionFailed
 			}
 			return nil
 		})
 		is(b, p.end(true), kafka.ErrTxnAborted)
-		b.logs.hooked(nil)
+		b.logs.setHook(nil)
 		is(b, p.end(true), kafka.ErrTxnAborted)
 		p.abort()
-		b.reads("a", aborted, p0, p1)
+		b.wantOutcome("a", aborted, p0, p1)
 		p.wrote("b", p0)
 		p.commit()
-		b.reads("b", committed, p0)
+		b.wantOutcome("b", committed, p0)
 	})
 }
 
-// D1: the same of a foreign producer's transaction that was there when the process began, of a partition that fails
+// D1: the same of a remote producer's transaction that was there when the process began, of a partition that fails
 // after that.
 func TestLifeHasChangedSinceTheRestart(t *testing.T) {
 	for _, again := range []bool{false, true} {
-		bubble(t, func(b *bed) {
-			p := b.foreign("x").began()
+		bubble(t, func(b *fixture) {
+			p := b.remote("x").mustInit()
 			p.wrote("a", p0, p1)
 			b.restart(inOrder)
 			if again {
@@ -289,15 +289,15 @@ func TestLifeHasChangedSinceTheRestart(t *testing.T) {
 			b.logs.reopen(b.c, p0, b.epoch)
 			is(b, p.end(true), kafka.ErrTxnAborted)
 			p.abort()
-			b.reads("a", aborted, p1)
+			b.wantOutcome("a", aborted, p1)
 		})
 	}
 }
 
 // D1: and of one whose acknowledged records the power failure has taken.
 func TestRecordsAreLostWithThePower(t *testing.T) {
-	bubble(t, func(b *bed) {
-		p := b.foreign("x").began()
+	bubble(t, func(b *fixture) {
+		p := b.remote("x").mustInit()
 		p.wrote("a", p0, p1)
 		b.restart(power)
 		if err := p.end(true); err == nil && len(b.logs.outcomes(p0)) == 0 {
@@ -308,82 +308,82 @@ func TestRecordsAreLostWithThePower(t *testing.T) {
 
 // D3: what is open in a log and nobody's is aborted, at once or when the log can take it.
 func TestStray(t *testing.T) {
-	bubble(t, func(b *bed) {
+	bubble(t, func(b *fixture) {
 		nobody := Producer{4711, 3}
 		testkit.Check(b, b.logs.append(p0, nobody, "a"))
 		testkit.Check(b, b.logs.append(p1, nobody, "b"))
 		b.c.AbortOrphan(p0, nobody)
-		b.pass(moment)
-		b.reads("a", aborted, p0)
-		b.logs.hooked(func(string) error { return kafka.ErrPartitionFailed })
+		b.advance(moment)
+		b.wantOutcome("a", aborted, p0)
+		b.logs.setHook(func(string) error { return kafka.ErrPartitionFailed })
 		b.c.AbortOrphan(p1, nobody)
-		b.pass(time.Minute)
-		b.reads("b", open, p1)
-		b.logs.hooked(nil)
-		b.pass(time.Second)
-		b.reads("b", aborted, p1)
-		b.pass(time.Hour)
-		b.marked(p0, "producer 4711 epoch 3 commit=false")
-		b.marked(p1, "producer 4711 epoch 3 commit=false")
+		b.advance(time.Minute)
+		b.wantOutcome("b", open, p1)
+		b.logs.setHook(nil)
+		b.advance(time.Second)
+		b.wantOutcome("b", aborted, p1)
+		b.advance(time.Hour)
+		b.wantMarkers(p0, "producer 4711 epoch 3 commit=false")
+		b.wantMarkers(p1, "producer 4711 epoch 3 commit=false")
 	})
 }
 
 // D3: one that has become somebody's before the log could take the marker is left to him.
 func TestStrayIsSomebodysAgain(t *testing.T) {
-	bubble(t, func(b *bed) {
-		p := b.foreign("x").keeping().began()
-		b.logs.hooked(func(string) error { return kafka.ErrPartitionFailed })
+	bubble(t, func(b *fixture) {
+		p := b.remote("x").keepingEpoch().mustInit()
+		b.logs.setHook(func(string) error { return kafka.ErrPartitionFailed })
 		b.c.AbortOrphan(p0, p.now)
-		b.pass(time.Minute)
+		b.advance(time.Minute)
 		testkit.Check(b, p.add(p0, p1))
-		b.logs.hooked(nil)
+		b.logs.setHook(nil)
 		p.wrote("a", p0, p1)
-		b.pass(timeout / 2)
-		b.reads("a", open, p0, p1)
+		b.advance(timeout / 2)
+		b.wantOutcome("a", open, p0, p1)
 		p.commit()
-		b.reads("a", committed, p0, p1)
+		b.wantOutcome("a", committed, p0, p1)
 	})
 }
 
 // D3: a marker that leaves the producer's epoch as it is has to be durable before the id's next producer writes to that
 // partition: written again, it would come too late, and hold the next one up for ever.
 func TestMarkerThatKeepsTheEpochIsWaitedFor(t *testing.T) {
-	bubble(t, func(b *bed) {
-		old := b.foreign("x").keeping().began()
+	bubble(t, func(b *fixture) {
+		old := b.remote("x").keepingEpoch().mustInit()
 		old.wrote("old", p0)
 		letGo := b.logs.hold(p0)
 		old.abort()
-		p := b.native("x").began()
+		p := b.local("x").mustInit()
 		is(b, p.write("one", p0), kafka.ErrConcurrentTxns)
 		p.abort()
 		b.logs.fail(p0, 0)
 		b.logs.reopen(b.c, p0, b.epoch)
 		letGo()
-		b.pass(2 * mostBackoff)
+		b.advance(2 * maxBackoff)
 		p.wrote("two", p0)
 		p.commit()
-		b.reads("two", committed, p0)
+		b.wantOutcome("two", committed, p0)
 	})
 }
 
 // The marker of a transaction that nobody knows is not tried again when its producer has gone on.
 func TestStrayOfAProducerThatHasGoneOn(t *testing.T) {
-	bubble(t, func(b *bed) {
-		p := b.native("x").began()
+	bubble(t, func(b *fixture) {
+		p := b.local("x").mustInit()
 		p.wrote("one", p0)
 		p.commit()
 		p.wrote("two", p0)
 		p.commit()
 		tries := 0
-		b.logs.hooked(func(step string) error {
+		b.logs.setHook(func(step string) error {
 			if strings.HasPrefix(step, "mark") {
 				tries++
 			}
 			return nil
 		})
 		b.c.AbortOrphan(p0, Producer{p.now.ID, 0})
-		b.pass(time.Hour)
-		b.logs.hooked(nil)
+		b.advance(time.Hour)
+		b.logs.setHook(nil)
 		if tries != 1 {
 			b.Fatalf("%d tries", tries)
 		}

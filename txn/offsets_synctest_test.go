@@ -14,32 +14,32 @@ import (
 // D5: offsets are there with the commit, all of them, and not before. Until it is decided they are pending; whoever
 // waits is told when.
 func TestOffsets(t *testing.T) {
-	each(t, func(b *bed, p *producer) {
-		p.began()
+	eachKind(t, func(b *fixture, p *producer) {
+		p.mustInit()
 		p.wrote("a", p0)
 		p.offsets("g", p1, 1)
 		p.offsets("g", p1, 2) // the last one counts
 		p.offsets("g", p2, 3)
 		p.offsets("h", p1, 4)
 		for _, g := range []string{"g", "h"} {
-			b.pending(g, p1, "x")
-			b.committedOffset(g, p1, -1)
+			b.wantPending(g, p1, "x")
+			b.wantOffset(g, p1, -1)
 		}
-		b.pending("h", p2, "")
-		b.pending("g", p0, "")
+		b.wantPending("h", p2, "")
+		b.wantPending("g", p0, "")
 		if d, err := b.c.Describe("x"); err != nil || len(d.Offsets) != 3 || !slices.Contains(d.Offsets, Offset{"h", p1}) {
 			b.Fatal(d, err)
 		}
 		p.commit()
-		b.committedOffset("g", p1, 2)
-		b.committedOffset("g", p2, 3)
-		b.committedOffset("h", p1, 4)
-		b.pending("g", p1, "")
-		b.pending("g", p2, "")
-		b.pending("h", p1, "")
+		b.wantOffset("g", p1, 2)
+		b.wantOffset("g", p2, 3)
+		b.wantOffset("h", p1, 4)
+		b.wantPending("g", p1, "")
+		b.wantPending("g", p2, "")
+		b.wantPending("h", p1, "")
 		p.wrote("b", p0)
 		p.commit()
-		b.committedOffset("g", p1, 2)
+		b.wantOffset("g", p1, 2)
 		if n := b.decided.Load(); n != 1 {
 			b.Fatalf("told %d times", n)
 		}
@@ -50,9 +50,9 @@ func TestOffsets(t *testing.T) {
 func TestOffsetsAreReleased(t *testing.T) {
 	for name, end := range map[string]func(p *producer){
 		"abort":   func(p *producer) { p.abort() },
-		"timeout": func(p *producer) { p.b.pass(timeout + moment) },
+		"timeout": func(p *producer) { p.b.advance(timeout + moment) },
 		"leave":   func(p *producer) { testkit.Check(p.b, p.leave()) },
-		"init":    func(p *producer) { p.began() },
+		"init":    func(p *producer) { p.mustInit() },
 		"operator": func(p *producer) {
 			known, err := p.b.c.Abort(bg, p.now)
 			testkit.Check(p.b, err)
@@ -64,27 +64,27 @@ func TestOffsetsAreReleased(t *testing.T) {
 			p.b.logs.fail(p0, 1)
 			p.b.logs.reopen(p.b.c, p0, p.b.epoch)
 			is(p.b, p.end(true), kafka.ErrTxnAborted)
-			p.b.pending("g", p2, "x")
+			p.b.wantPending("g", p2, "x")
 			p.abort()
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			each(t, func(b *bed, p *producer) {
-				p.began()
+			eachKind(t, func(b *fixture, p *producer) {
+				p.mustInit()
 				p.wrote("a", p0)
 				p.offsets("g", p2, 7)
 				end(p)
-				b.pass(0)
-				b.pending("g", p2, "")
-				b.committedOffset("g", p2, -1)
-				b.reads("a", aborted, p0)
+				b.advance(0)
+				b.wantPending("g", p2, "")
+				b.wantOffset("g", p2, -1)
+				b.wantOutcome("a", aborted, p0)
 				if n := b.decided.Load(); n != 1 {
 					b.Fatalf("told %d times", n)
 				}
-				p.began()
+				p.mustInit()
 				p.offsets("g", p2, 8)
 				p.commit()
-				b.committedOffset("g", p2, 8)
+				b.wantOffset("g", p2, 8)
 			})
 		})
 	}
@@ -92,42 +92,42 @@ func TestOffsetsAreReleased(t *testing.T) {
 
 // D5: the fence is asked at the moment at which the offsets become part of the transaction; what it refuses does not.
 func TestOffsetsAreFenced(t *testing.T) {
-	each(t, func(b *bed, p *producer) {
-		p.began()
+	eachKind(t, func(b *fixture, p *producer) {
+		p.mustInit()
 		refused := errors.New("another generation")
 		err := b.c.CommitOffsets(bg, "x", p.now, "g", map[meta.PartitionID]meta.Offset{p2: {Offset: 1}},
 			func(_ bool, hold func() error) error {
-				b.pending("g", p2, "")
+				b.wantPending("g", p2, "")
 				return refused
 			})
 		is(b, err, refused)
-		b.pending("g", p2, "")
+		b.wantPending("g", p2, "")
 		testkit.Check(b, b.c.CommitOffsets(bg, "x", p.now, "g", map[meta.PartitionID]meta.Offset{p1: {Offset: 2}},
 			func(_ bool, hold func() error) error {
 				err := hold()
-				b.pending("g", p1, "x")
+				b.wantPending("g", p1, "x")
 				return err
 			}))
 		p.commit()
-		b.committedOffset("g", p2, -1)
-		b.committedOffset("g", p1, 2)
+		b.wantOffset("g", p2, -1)
+		b.wantOffset("g", p1, 2)
 	})
 }
 
 // D5: two transactions may hold one offset: it is pending until both are decided, and has what was committed last.
 func TestOffsetOfTwo(t *testing.T) {
 	for _, first := range []bool{true, false} {
-		bubble(t, func(b *bed) {
-			x, y := b.native("x").began(), b.foreign("y").began()
+		bubble(t, func(b *fixture) {
+			x, y := b.local("x").mustInit(), b.remote("y").mustInit()
 			x.offsets("g", p2, 1)
 			y.offsets("g", p2, 2)
-			b.pending("g", p2, "x")
+			b.wantPending("g", p2, "x")
 			testkit.Check(b, x.end(first))
-			b.pending("g", p2, "y")
-			b.committedOffset("g", p2, map[bool]int64{true: 1, false: -1}[first])
+			b.wantPending("g", p2, "y")
+			b.wantOffset("g", p2, map[bool]int64{true: 1, false: -1}[first])
 			y.commit()
-			b.pending("g", p2, "")
-			b.committedOffset("g", p2, 2)
+			b.wantPending("g", p2, "")
+			b.wantOffset("g", p2, 2)
 			if n := b.decided.Load(); n != 2 {
 				b.Fatalf("told %d times", n)
 			}
@@ -137,68 +137,68 @@ func TestOffsetOfTwo(t *testing.T) {
 
 // D5: an offset in a topic that has been deleted is not kept, and the others are.
 func TestOffsetOfDeletedTopic(t *testing.T) {
-	each(t, func(b *bed, p *producer) {
-		p.began()
+	eachKind(t, func(b *fixture, p *producer) {
+		p.mustInit()
 		p.offsets("g", p1, 1)
 		p.offsets("g", p2, 2)
 		b.logs.remove(p1)
 		p.commit()
-		b.committedOffset("g", p1, -1)
-		b.committedOffset("g", p2, 2)
-		b.pending("g", p1, "")
+		b.wantOffset("g", p1, -1)
+		b.wantOffset("g", p2, 2)
+		b.wantPending("g", p1, "")
 	})
 }
 
 // D5: one of a partition that is offline is committed: it has nothing to do with the log.
 func TestOffsetOfPartitionThatFailed(t *testing.T) {
-	each(t, func(b *bed, p *producer) {
-		p.began()
+	eachKind(t, func(b *fixture, p *producer) {
+		p.mustInit()
 		p.wrote("a", p0)
 		p.offsets("g", p1, 1)
 		b.logs.fail(p1, 0)
 		p.commit()
-		b.committedOffset("g", p1, 1)
-		b.reads("a", committed, p0)
+		b.wantOffset("g", p1, 1)
+		b.wantOutcome("a", committed, p0)
 	})
 }
 
-// D5: offsets of a native producer end with its process; those of a foreign one are pending in the next one, until it
+// D5: offsets of a local producer end with its process; those of a remote one are pending in the next one, until it
 // goes on.
 func TestOffsetsAfterRestart(t *testing.T) {
 	for _, how := range losses {
-		each(t, func(b *bed, p *producer) {
-			p.began()
+		eachKind(t, func(b *fixture, p *producer) {
+			p.mustInit()
 			p.wrote("a", p0)
 			p.offsets("g", p2, 7)
 			b.restart(how)
-			b.pending("g", p2, map[bool]string{true: "", false: "x"}[p.native])
-			b.committedOffset("g", p2, -1)
-			p.began()
-			b.pending("g", p2, "")
-			b.pass(time.Minute)
-			b.committedOffset("g", p2, -1)
+			b.wantPending("g", p2, map[bool]string{true: "", false: "x"}[p.local])
+			b.wantOffset("g", p2, -1)
+			p.mustInit()
+			b.wantPending("g", p2, "")
+			b.advance(time.Minute)
+			b.wantOffset("g", p2, -1)
 		})
 	}
 }
 
-// D5: a foreign producer's transaction that outlives the process has its offsets still, or cannot be committed: what
+// D5: a remote producer's transaction that outlives the process has its offsets still, or cannot be committed: what
 // was added to it is not left behind.
 func TestOffsetsOutliveTheProcess(t *testing.T) {
 	for _, how := range losses {
 		for _, records := range []bool{false, true} {
-			bubble(t, func(b *bed) {
-				p := b.foreign("x").began()
+			bubble(t, func(b *fixture) {
+				p := b.remote("x").mustInit()
 				if records {
 					p.wrote("a", p0)
 				}
 				p.offsets("g", p2, 7)
 				b.restart(how)
 				if err := p.end(true); err == nil {
-					b.committedOffset("g", p2, 7)
+					b.wantOffset("g", p2, 7)
 				} else {
 					is(b, err, kafka.ErrTxnAborted)
 					p.abort()
-					b.committedOffset("g", p2, -1)
+					b.wantOffset("g", p2, -1)
 				}
 			})
 		}

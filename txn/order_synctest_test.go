@@ -20,7 +20,7 @@ type trace struct {
 	steps []string
 }
 
-func (b *bed) trace() *trace {
+func (b *fixture) trace() *trace {
 	tr := &trace{}
 	b.disk.OnOp(func(op vfs.Op) {
 		switch op.Kind {
@@ -30,7 +30,7 @@ func (b *bed) trace() *trace {
 			tr.add("store sync")
 		}
 	})
-	b.logs.hooked(func(step string) error {
+	b.logs.setHook(func(step string) error {
 		for n := range int32(3) {
 			step = strings.ReplaceAll(step, fmt.Sprint(part(n)), fmt.Sprintf("p%d", n))
 		}
@@ -71,11 +71,11 @@ func (tr *trace) took() string {
 func TestOrder(t *testing.T) {
 	for _, tc := range []struct {
 		name                                 string
-		make                                 func(b *bed) *producer
+		make                                 func(b *fixture) *producer
 		begin, commit, begin2, abort, finish string
 	}{
 		{
-			name: "native", make: func(b *bed) *producer { return b.native("x") },
+			name: "local", make: func(b *fixture) *producer { return b.local("x") },
 			begin: `append p0 producer 0 epoch 0
 append p1 producer 0 epoch 0
 append p2 producer 0 epoch 0`,
@@ -96,7 +96,7 @@ store sync
 mark p1 producer 0 epoch 1 commit=false as 2`,
 			finish: `durable p1 4`, // what it writes to the store is written with the next
 		}, {
-			name: "foreign", make: func(b *bed) *producer { return b.foreign("x") },
+			name: "remote", make: func(b *fixture) *producer { return b.remote("x") },
 			begin: `store write
 store sync
 append p0 producer 0 epoch 0
@@ -125,12 +125,12 @@ mark p1 producer 0 epoch 1 commit=false as 2`,
 		},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			bubble(t, func(b *bed) {
-				p := tc.make(b).began()
+			bubble(t, func(b *fixture) {
+				p := tc.make(b).mustInit()
 				tr := b.trace()
 				took := func(what, want string) {
 					b.Helper()
-					b.pass(0)
+					b.advance(0)
 					if got := tr.took(); got != want {
 						b.Errorf("%s:\n%s\nwant:\n%s", what, got, want)
 					}
@@ -144,7 +144,7 @@ mark p1 producer 0 epoch 1 commit=false as 2`,
 				took("the next", tc.begin2)
 				p.abort()
 				took("abort", tc.abort)
-				b.pass(finishAfter)
+				b.advance(finishAfter)
 				took("finish", tc.finish)
 				b.disk.OnOp(nil)
 			})
@@ -156,27 +156,27 @@ mark p1 producer 0 epoch 1 commit=false as 2`,
 // outcome then.
 func TestNoMarkerBeforeData(t *testing.T) {
 	for _, last := range []meta.PartitionID{p0, p1, p2} {
-		each(t, func(b *bed, p *producer) {
-			p.began()
+		eachKind(t, func(b *fixture, p *producer) {
+			p.mustInit()
 			p.wrote("a", p0, p1, p2)
 			p.offsets("g", p2, 7)
 			b.logs.hold(last)
 			done := make(chan error)
 			go func() { done <- p.end(true) }()
-			b.pass(timeout / 2)
+			b.advance(timeout / 2)
 			before, _, err := b.store.Txn("x")
 			testkit.Check(b, err)
-			if State(before.State).deciding() {
+			if State(before.State).prepared() {
 				b.Fatal("decided")
 			}
 			b.logs.fail(last, 0)
 			is(b, <-done, kafka.ErrTxnAborted)
 			b.logs.reopen(b.c, last, b.epoch)
-			b.committedOffset("g", p2, -1)
+			b.wantOffset("g", p2, -1)
 			for _, x := range []meta.PartitionID{p0, p1, p2} {
-				b.marked(x)
+				b.wantMarkers(x)
 			}
-			b.pass(timeout)
+			b.advance(timeout)
 			for v, o := range b.agrees() {
 				if o != aborted {
 					b.Fatal(v, o)
@@ -189,13 +189,13 @@ func TestNoMarkerBeforeData(t *testing.T) {
 // D2: at each marker the store has the decision, durably, with the offsets: a loss of power at that moment changes
 // nothing any more.
 func TestDecisionIsDurableBeforeMarkers(t *testing.T) {
-	each(t, func(b *bed, p *producer) {
-		p.began()
+	eachKind(t, func(b *fixture, p *producer) {
+		p.mustInit()
 		for i, commit := range []bool{true, false, true} {
 			p.wrote("a", p0, p1)
 			p.offsets("g", p2, int64(i))
 			who, marks := p.now, 0
-			b.logs.hooked(func(step string) error {
+			b.logs.setHook(func(step string) error {
 				if !strings.HasPrefix(step, "mark ") {
 					return nil
 				}
@@ -205,7 +205,7 @@ func TestDecisionIsDurableBeforeMarkers(t *testing.T) {
 				defer s.Close()
 				r, _, err := s.Txn("x")
 				testkit.Check(b, err)
-				if !State(r.State).deciding() || r.Last.ProducerID != who.ID || r.Last.Epoch != who.Epoch ||
+				if !State(r.State).prepared() || r.Last.ProducerID != who.ID || r.Last.Epoch != who.Epoch ||
 					r.Last.Commit != commit {
 					b.Errorf("%s: the store has %+v", step, r)
 				}
@@ -215,7 +215,7 @@ func TestDecisionIsDurableBeforeMarkers(t *testing.T) {
 				return nil
 			})
 			testkit.Check(b, p.end(commit))
-			b.logs.hooked(nil)
+			b.logs.setHook(nil)
 			if marks != 2 {
 				b.Fatalf("%d markers", marks)
 			}

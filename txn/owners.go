@@ -6,8 +6,8 @@ import (
 	"github.com/runnelmq/runnel/internal/meta"
 )
 
-// dropOwners removes the entries of the owners map that the record old needed and the current record does not.
-// The caller has taken t and does not hold t.mu.
+// dropOwners removes the entries of the owners map that the record old needed and the current record does not. The
+// caller holds t.busy but not t.mu.
 func (t *txn) dropOwners(old meta.Txn) {
 	now, open := t.record(), t.state() == Ongoing
 	drop := func(id int64) {
@@ -15,7 +15,7 @@ func (t *txn) dropOwners(old meta.Txn) {
 			t.c.setOwner(id, nil)
 		}
 	}
-	if State(old.State).deciding() {
+	if State(old.State).prepared() {
 		drop(old.Last.ProducerID)
 	}
 	for _, u := range old.Unfinished {
@@ -25,6 +25,6 @@ func (t *txn) dropOwners(old meta.Txn) {
 
 // awaitsMarkers reports whether r has a decision for this producer id whose markers may not be durable yet.
 func awaitsMarkers(r meta.Txn, id int64) bool {
-	return State(r.State).deciding() && r.Last.ProducerID == id ||
+	return State(r.State).prepared() && r.Last.ProducerID == id ||
 		slices.ContainsFunc(r.Unfinished, func(u meta.TxnUnfinished) bool { return u.ProducerID == id })
 }

@@ -11,7 +11,7 @@ import (
 )
 
 // owners returns the producer ids in the map of transaction owners.
-func (b *bed) owners() []int64 {
+func (b *fixture) owners() []int64 {
 	b.c.mu.Lock()
 	defer b.c.mu.Unlock()
 	return slices.Sorted(maps.Keys(b.c.mu.owners))
@@ -22,18 +22,18 @@ func TestFinishedTransactionLeavesNoOwner(t *testing.T) {
 	for name, end := range map[string]func(p *producer){
 		"commit":       (*producer).commit,
 		"abort":        (*producer).abort,
-		"timeout":      func(p *producer) { p.b.pass(timeout) },
+		"timeout":      func(p *producer) { p.b.advance(timeout) },
 		"leave":        func(p *producer) { testkit.Check(p.b, p.leave()) },
-		"new instance": func(p *producer) { p.began() },
+		"new instance": func(p *producer) { p.mustInit() },
 		"commit and new instance": func(p *producer) {
 			p.commit()
-			p.began()
+			p.mustInit()
 		},
 		"commit and Init of unknown outcome": func(p *producer) {
 			p.commit()
 			p.b.disk.Inject(failSync)
 			is(p.b, p.init(), kafka.ErrOutcomeUnknown)
-			p.b.heal()
+			p.b.repairStore()
 		},
 		"commit and restart": func(p *producer) {
 			p.commit()
@@ -41,14 +41,14 @@ func TestFinishedTransactionLeavesNoOwner(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(b *bed) {
-				p := b.native("x").began()
+			bubble(t, func(b *fixture) {
+				p := b.local("x").mustInit()
 				p.wrote("v", p0, p1)
 				if ids := b.owners(); !slices.Equal(ids, []int64{p.now.ID}) {
 					b.Fatalf("producer ids %v have an owner, want only %d", ids, p.now.ID)
 				}
 				end(p)
-				b.pass(2 * finishAfter)
+				b.advance(2 * finishAfter)
 				if ids := b.owners(); len(ids) > 0 {
 					b.Fatalf("all transactions are finished, and producer ids %v still have an owner", ids)
 				}
@@ -59,9 +59,9 @@ func TestFinishedTransactionLeavesNoOwner(t *testing.T) {
 
 // A producer id whose epochs have run out leaves the map of owners, even if transactions follow without a pause.
 func TestExhaustedProducerIDLeavesNoOwner(t *testing.T) {
-	bubble(t, func(b *bed) {
-		b.at("x", math.MaxInt16-2)
-		p := b.native("x").began()
+	bubble(t, func(b *fixture) {
+		b.storeEpoch("x", math.MaxInt16-2)
+		p := b.local("x").mustInit()
 		for range 2 {
 			p.wrote("v", p0)
 			p.commit()

@@ -18,7 +18,7 @@ import (
 
 // A crowd is many instances of a few ids, at work at the same time.
 type crowd struct {
-	*bed
+	*fixture
 	mu   sync.Mutex
 	told map[string]outcome
 	had  map[Producer]bool
@@ -115,14 +115,14 @@ func TestCrowd(t *testing.T) {
 	for name, trouble := range map[string]func(c *crowd, rng *rand.Rand){
 		"nothing": func(c *crowd, rng *rand.Rand) {},
 		"markers": func(c *crowd, rng *rand.Rand) {
-			c.logs.hooked(func(step string) error {
+			c.logs.setHook(func(step string) error {
 				if strings.HasPrefix(step, "mark "+fmt.Sprint(p0)) {
 					return kafka.ErrPartitionFailed
 				}
 				return nil
 			})
 			c.rest(rng)
-			c.logs.hooked(nil)
+			c.logs.setHook(nil)
 		},
 		"store": func(c *crowd, rng *rand.Rand) {
 			c.disk.Inject(hows[rng.IntN(2)].rule)
@@ -145,13 +145,13 @@ func TestCrowd(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(b *bed) {
-				c := &crowd{bed: b, told: map[string]outcome{}, had: map[Producer]bool{}}
+			bubble(t, func(b *fixture) {
+				c := &crowd{fixture: b, told: map[string]outcome{}, had: map[Producer]bool{}}
 				var all sync.WaitGroup
 				for i := range uint64(12) {
 					all.Go(func() {
-						p := b.native(fmt.Sprint("x", i%5))
-						p.native = i%2 == 0
+						p := b.local(fmt.Sprint("x", i%5))
+						p.local = i%2 == 0
 						c.work(p, rand.New(rand.NewPCG(first, i)), 60)
 					})
 				}
@@ -172,7 +172,7 @@ func TestCrowd(t *testing.T) {
 				close(done)
 				trouble1.Wait()
 				synctest.Wait()
-				b.pass(2*timeout + 2*mostBackoff)
+				b.advance(2*timeout + 2*maxBackoff)
 				got := b.agrees()
 				n := 0
 				for v, o := range got {
@@ -187,7 +187,7 @@ func TestCrowd(t *testing.T) {
 					}
 				}
 				for _, p := range []meta.PartitionID{p0, p1, p2} {
-					b.pending("g", p, "")
+					b.wantPending("g", p, "")
 				}
 				if n < 50 {
 					b.Errorf("%d transactions", n)

@@ -97,7 +97,7 @@ func (m *model) decide(commit, bump bool) {
 }
 
 // deliver gives a message to the coordinator, or the logs, and to the model.
-func (m *model) deliver(b *bed, p *producer, x message, n int) {
+func (m *model) deliver(b *fixture, p *producer, x message, n int) {
 	b.Helper()
 	q := *p
 	epoch := x.txn
@@ -168,20 +168,20 @@ func sent(rng *rand.Rand, wild bool) (order []message) {
 // that keeps its epoch, whatever is accepted is part of the one that is open, and ends with that.
 func TestReorderedMessages(t *testing.T) {
 	first := testkit.Seed(t)
-	bubble(t, func(b *bed) {
+	bubble(t, func(b *fixture) {
 		saw := map[error]int{}
 		n := *interleavings
 		for s := range uint64(n) {
 			rng := rand.New(rand.NewPCG(first, s))
 			id := fmt.Sprint("x", s)
-			p := []*producer{b.native(id), b.foreign(id), b.foreign(id).keeping()}[rng.IntN(3)].began()
+			p := []*producer{b.local(id), b.remote(id), b.remote(id).keepingEpoch()}[rng.IntN(3)].mustInit()
 			m := newModel(p)
 			wild := rng.IntN(2) == 0
 			order := sent(rng, wild)
 			func() {
 				defer func() {
 					if t.Failed() {
-						t.Logf("interleaving %d, keep %v, native %v: %v", s, p.keep, p.native, order)
+						t.Logf("interleaving %d, keep %v, local %v: %v", s, p.keep, p.local, order)
 					}
 				}()
 				for n, x := range order {
@@ -190,10 +190,10 @@ func TestReorderedMessages(t *testing.T) {
 					}
 					m.deliver(b, p, x, n)
 					if rng.IntN(50) == 0 {
-						b.pass(2 * finishAfter)
+						b.advance(2 * finishAfter)
 					}
 					if rng.IntN(100) == 0 {
-						b.pass(timeout + moment)
+						b.advance(timeout + moment)
 						if m.open {
 							m.decide(false, true)
 						}
@@ -206,10 +206,10 @@ func TestReorderedMessages(t *testing.T) {
 						}
 					}
 				}
-				b.committedOffset(id, p2, m.moved)
+				b.wantOffset(id, p2, m.moved)
 				saw[m.owned(0)]++
 			}()
-			p.began() // what is open is no more
+			p.mustInit() // what is open is no more
 			testkit.Check(b, p.leave())
 			for _, at := range []meta.PartitionID{p0, p1} {
 				b.logs.at(at, func(l *fakeLog) { l.entries, l.durable = nil, 0 })

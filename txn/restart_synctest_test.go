@@ -48,7 +48,7 @@ type script struct {
 }
 
 type play struct {
-	b  *bed
+	b  *fixture
 	mu sync.Mutex // timers take images too
 	notes
 }
@@ -66,7 +66,7 @@ func (s *play) write(p *producer, value string, parts ...meta.PartitionID) {
 }
 
 func (s *play) began(p *producer) *producer {
-	p.began()
+	p.mustInit()
 	s.note(func() { s.had[p.id] = p.now })
 	return p
 }
@@ -96,38 +96,38 @@ func offsetOf(value string) (o int64) {
 
 var scripts = []script{
 	{"one commit", func(s *play) {
-		s.txn(s.began(s.b.native("n")), "t1", 1, true, p0, p1, p2)
+		s.txn(s.began(s.b.local("n")), "t1", 1, true, p0, p1, p2)
 	}},
 	{"commit, abort, commit", func(s *play) {
-		p := s.began(s.b.native("n"))
+		p := s.began(s.b.local("n"))
 		s.txn(p, "t1", 1, true, p0, p1)
 		s.txn(p, "t2", 2, false, p1, p2)
 		s.txn(p, "t3", 3, true, p0, p2)
-		s.b.pass(2 * finishAfter)
+		s.b.advance(2 * finishAfter)
 	}},
-	{"of a foreign producer", func(s *play) {
-		p := s.began(s.b.foreign("f"))
+	{"of a remote producer", func(s *play) {
+		p := s.began(s.b.remote("f"))
 		s.txn(p, "t1", 1, true, p0, p1)
 		s.txn(p, "t2", 2, false, p0, p2)
 		s.write(p, "t3", p1, p2)
-		s.b.pass(timeout + 2*finishAfter)
+		s.b.advance(timeout + 2*finishAfter)
 	}},
 	{"of one that keeps its epoch", func(s *play) {
-		p := s.began(s.b.foreign("f").keeping())
+		p := s.began(s.b.remote("f").keepingEpoch())
 		s.txn(p, "t1", 1, true, p0, p1)
 		s.txn(p, "t2", 2, false, p0, p1)
 		s.txn(p, "t3", 3, true, p0, p1)
 	}},
 	{"instances and leaving", func(s *play) {
-		p := s.began(s.b.native("n"))
+		p := s.began(s.b.local("n"))
 		s.write(p, "t1", p0, p1)
-		p = s.began(s.b.native("n"))
+		p = s.began(s.b.local("n"))
 		s.txn(p, "t2", 2, true, p0, p1)
 		testkit.Check(s.b, p.leave())
-		s.txn(s.began(s.b.foreign("n")), "t3", 3, true, p0, p1)
+		s.txn(s.began(s.b.remote("n")), "t3", 3, true, p0, p1)
 	}},
 	{"two", func(s *play) {
-		p, q := s.began(s.b.native("n")), s.began(s.b.foreign("f"))
+		p, q := s.began(s.b.local("n")), s.began(s.b.remote("f"))
 		s.write(p, "t1", p0, p1)
 		s.write(q, "t2", p0, p1)
 		s.txn(p, "t1", 1, true, p2)
@@ -138,7 +138,7 @@ var scripts = []script{
 // record plays a script, and returns what a stop after each operation of it may leave.
 func record(t *testing.T, sc script, share float64, seed uint64) (images []image) {
 	t.Helper()
-	bubble(t, func(b *bed) {
+	bubble(t, func(b *fixture) {
 		s := &play{b: b, notes: newNotes()}
 		take := func(after string) {
 			s.note(func() { // one at a time: pebble has goroutines of its own
@@ -148,7 +148,7 @@ func record(t *testing.T, sc script, share float64, seed uint64) (images []image
 			})
 		}
 		b.disk.OnOp(func(op vfs.Op) { take(op.String()) })
-		b.logs.hooked(func(step string) error { take("before " + step); return nil })
+		b.logs.setHook(func(step string) error { take("before " + step); return nil })
 		sc.play(s)
 		take("the end")
 		b.disk.OnOp(nil)
@@ -158,8 +158,8 @@ func record(t *testing.T, sc script, share float64, seed uint64) (images []image
 
 // D1, D3, D5: a process may stop after any operation, with any share of what was not synced. In the next one each
 // transaction has one outcome in all of its partitions and for its offsets, which is the one that its producer has been
-// told; what was decided is brought to its end by itself, what a native producer has left open is aborted at once, and
-// a foreign one goes on. Nobody is handed an epoch that somebody has had.
+// told; what was decided is brought to its end by itself, what a local producer has left open is aborted at once, and
+// a remote one goes on. Nobody is handed an epoch that somebody has had.
 func TestStopAnywhere(t *testing.T) {
 	first := testkit.Seed(t)
 	for _, sc := range scripts {
@@ -172,7 +172,7 @@ func TestStopAnywhere(t *testing.T) {
 			for i, share := range shares {
 				images := record(t, sc, share, first+uint64(i)<<20)
 				for _, im := range images {
-					bubbleOf(t, im, func(b *bed) { b.recovers(im) })
+					bubbleOf(t, im, func(b *fixture) { b.recovers(im) })
 				}
 				n += len(images)
 			}
@@ -182,10 +182,10 @@ func TestStopAnywhere(t *testing.T) {
 }
 
 // bubbleOf is bubble in the process after a stop.
-func bubbleOf(t *testing.T, im image, fn func(b *bed)) {
+func bubbleOf(t *testing.T, im image, fn func(b *fixture)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		b := &bed{TB: t, disk: im.disk, logs: im.logs}
+		b := &fixture{TB: t, disk: im.disk, logs: im.logs}
 		defer func() {
 			if t.Failed() {
 				t.Logf("after %s", im.after)
@@ -197,35 +197,35 @@ func bubbleOf(t *testing.T, im image, fn func(b *bed)) {
 	})
 }
 
-func (b *bed) recovers(im image) {
+func (b *fixture) recovers(im image) {
 	b.Helper()
-	foreign := map[string]Description{}
+	remote := map[string]Description{}
 	ds, err := b.c.List()
 	testkit.Check(b, err)
 	for _, d := range ds {
 		if d.State == Ongoing {
-			foreign[d.ID] = d
+			remote[d.ID] = d
 		}
 	}
-	b.pass(2 * finishAfter)
+	b.advance(2 * finishAfter)
 	for p := range b.logs.logs {
 		b.logs.at(p, func(l *fakeLog) {
 			for _, who := range l.openTxns() {
-				if d, ok := foreign[b.c.Owner(who)]; !ok || d.Producer != who {
+				if d, ok := remote[b.c.Owner(who)]; !ok || d.Producer != who {
 					b.Errorf("%v is open in %v", who, p)
 				}
 			}
 		})
 	}
-	for _, d := range foreign { // it goes on, if it has heard that it may
+	for _, d := range remote { // it goes on, if it has heard that it may
 		if im.had[d.ID] != d.Producer || d.ID != "f" {
 			continue
 		}
-		p := b.foreign(d.ID)
+		p := b.remote(d.ID)
 		p.now = d.Producer
 		testkit.Check(b, p.add(p0))
 	}
-	b.pass(timeout + 2*finishAfter)
+	b.advance(timeout + 2*finishAfter)
 	outcomes := b.agrees()
 	newest := int64(-1)
 	for v, o := range outcomes {
@@ -249,14 +249,14 @@ func (b *bed) recovers(im image) {
 	if got := b.offsetOf("g", p2); got > newest || got < im.offset {
 		b.Errorf("the group has offset %d, the newest commit is %d, and it was told of %d", got, newest, im.offset)
 	}
-	for _, kind := range []*producer{b.native("n"), b.foreign("f")} {
-		kind.began()
+	for _, kind := range []*producer{b.local("n"), b.remote("f")} {
+		kind.mustInit()
 		if had, ok := im.had[kind.id]; ok && (kind.now.ID < had.ID || kind.now.ID == had.ID && kind.now.Epoch <= had.Epoch) {
 			b.Errorf("%s: %v was handed out, and now %v", kind.id, had, kind.now)
 		}
 		kind.wrote("after "+kind.id, p0, p1, p2)
 		kind.commit()
-		b.reads("after "+kind.id, committed, p0, p1, p2)
+		b.wantOutcome("after "+kind.id, committed, p0, p1, p2)
 	}
 }
 
@@ -266,15 +266,15 @@ func TestManyAreFinished(t *testing.T) {
 	const n = 1000
 	var disk *vfs.Sim
 	var logs *fakeLogs
-	bubble(t, func(b *bed) {
-		b.logs.hooked(func(step string) error {
+	bubble(t, func(b *fixture) {
+		b.logs.setHook(func(step string) error {
 			if strings.HasPrefix(step, "mark ") {
 				return kafka.ErrPartitionFailed
 			}
 			return nil
 		})
 		for i := range n {
-			p := b.native(fmt.Sprint("x", i)).began()
+			p := b.local(fmt.Sprint("x", i)).mustInit()
 			p.wrote(p.id, p0, part(int32(1+i%2)))
 			testkit.Check(b, p.end(i%3 != 1))
 		}
@@ -283,7 +283,7 @@ func TestManyAreFinished(t *testing.T) {
 	began := time.Now() // the real one
 	var took time.Duration
 	synctest.Test(t, func(t *testing.T) {
-		b := &bed{TB: t, disk: disk, logs: logs}
+		b := &fixture{TB: t, disk: disk, logs: logs}
 		b.load()
 		defer b.stop()
 		if got := b.agrees(); len(got) != n || got["x0"] != open {
@@ -297,8 +297,8 @@ func TestManyAreFinished(t *testing.T) {
 				t.Fatalf("%s is %s", v, o)
 			}
 		}
-		b.pass(2 * finishAfter)
-		b.state("x999", CompleteCommit, Producer{999, 1})
+		b.advance(2 * finishAfter)
+		b.wantState("x999", CompleteCommit, Producer{999, 1})
 	})
 	took = time.Since(began)
 	t.Logf("%d transactions were finished in %v", n, took)
@@ -306,10 +306,10 @@ func TestManyAreFinished(t *testing.T) {
 
 // D3: one that cannot be marked when the process begins is marked later, by itself.
 func TestDecidedIsMarkedLater(t *testing.T) {
-	each(t, func(b *bed, p *producer) {
-		p.began()
+	eachKind(t, func(b *fixture, p *producer) {
+		p.mustInit()
 		p.wrote("a", p0, p1)
-		b.logs.hooked(func(step string) error {
+		b.logs.setHook(func(step string) error {
 			if strings.HasPrefix(step, "mark ") {
 				return kafka.ErrPartitionFailed
 			}
@@ -317,18 +317,18 @@ func TestDecidedIsMarkedLater(t *testing.T) {
 		})
 		p.commit()
 		disk, logs := b.disk.Cut(vfs.Cut{}), b.logs.cut(0)
-		b.logs.hooked(nil)
-		b.drop()
+		b.logs.setHook(nil)
+		b.crash()
 		b.disk, b.logs = disk, logs
 		b.load()
-		b.logs.hooked(func(string) error { return kafka.ErrPartitionFailed })
+		b.logs.setHook(func(string) error { return kafka.ErrPartitionFailed })
 		b.c.Recover()
-		b.pass(time.Minute)
-		b.reads("a", open, p0, p1)
+		b.advance(time.Minute)
+		b.wantOutcome("a", open, p0, p1)
 		is(b, p.add(p0), kafka.ErrConcurrentTxns)
-		b.logs.hooked(nil)
-		b.pass(mostBackoff)
-		b.reads("a", committed, p0, p1)
+		b.logs.setHook(nil)
+		b.advance(maxBackoff)
+		b.wantOutcome("a", committed, p0, p1)
 	})
 }
 
@@ -338,15 +338,15 @@ func TestStopOftenAtRandom(t *testing.T) {
 	first := testkit.Seed(t)
 	for s := range testkit.Size[uint64](4, 20) {
 		rng := rand.New(rand.NewPCG(first, s))
-		bubble(t, func(b *bed) {
+		bubble(t, func(b *fixture) {
 			told := map[string]outcome{}
 			n := 0
 			for range 15 {
-				ps := []*producer{b.native("n"), b.foreign("f"), b.native("m"), b.foreign("k").keeping()}
+				ps := []*producer{b.local("n"), b.remote("f"), b.local("m"), b.remote("k").keepingEpoch()}
 				writes := map[*producer][]string{}
 				for _, p := range ps {
-					p.began()
-					p.fresh()
+					p.mustInit()
+					p.recordIssued()
 				}
 				end := func(p *producer, commit bool) {
 					b.Helper()
@@ -369,7 +369,7 @@ func TestStopOftenAtRandom(t *testing.T) {
 						end(p, false)
 					case 1: // it stays open
 					case 2:
-						b.pass(timeout + moment)
+						b.advance(timeout + moment)
 						for _, p := range ps {
 							if len(writes[p]) > 0 {
 								is(b, p.end(true), kafka.ErrTxnAborted)
@@ -381,7 +381,7 @@ func TestStopOftenAtRandom(t *testing.T) {
 					}
 				}
 				b.restart(losses[rng.IntN(len(losses))])
-				b.pass(2*finishAfter + timeout)
+				b.advance(2*finishAfter + timeout)
 				got := b.agrees()
 				for v, o := range told {
 					if got[v] != o && (o == committed || got[v] != "") {

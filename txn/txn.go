@@ -13,7 +13,7 @@ import (
 	"github.com/runnelmq/runnel/internal/wheel"
 )
 
-// State is the state of a transactional id, by Kafka's names.
+// State is the state of a transactional id. The names are Kafka's.
 type State string
 
 const (
@@ -26,48 +26,48 @@ const (
 	CompleteAbort  State = "CompleteAbort"
 )
 
-// deciding: it is decided, and the markers are on their way.
-func (s State) deciding() bool { return s == PrepareCommit || s == PrepareAbort }
+// prepared reports whether the transaction is decided and its markers may not be durable yet.
+func (s State) prepared() bool { return s == PrepareCommit || s == PrepareAbort }
 
-// ended: nothing is open, and nothing is left to be done.
-func (s State) ended() bool { return s != Ongoing && !s.deciding() }
+// ended reports whether no transaction is open or prepared.
+func (s State) ended() bool { return s != Ongoing && !s.prepared() }
 
-var errGone = errors.New("transactional id has been forgotten")
+var errEvicted = errors.New("transactional id was evicted from memory")
 
 // txn is a transactional id that is in use.
 type txn struct {
 	c    *Coordinator
 	name string
-	busy chan struct{} // has room for the one call that is at it
+	busy chan struct{} // a lock that serializes calls; see exclusive
 
-	// Of whoever is at it.
-	gone     bool      // out of the coordinator's map
-	doubtful *meta.Txn // nobody knows whether this has reached the store; nil: all is known
-	inUse    bool      // a native producer has it
-	foreign  bool      // the producer may outlive the process
-	backoff  time.Duration
-	// lives are the logs that the transaction writes to, as they were when it began to; nil: of a transaction that was
-	// there when the store was opened.
-	lives   map[meta.PartitionID]Log
-	markers []marker // that are not known to be durable, in the order of the decisions
-	broken  error    // why the transaction can only be aborted
+	// Guarded by busy.
+	evicted bool      // removed from the coordinator's map
+	inDoubt *meta.Txn // a store write with unknown outcome, or nil
+	inUse   bool      // a local producer has the id
+	remote  bool      // the producer may outlive the process
+	backoff time.Duration
+	// logs holds the handle of each log from when its partition was added. For a transaction loaded from the store it is
+	// nil until resume.
+	logs       map[meta.PartitionID]Log
+	markers    []pendingMarker // not known to be durable, in decision order
+	abortCause error           // why the transaction can only be aborted
 
-	// mu is held, for a moment, also by those who only look.
+	// mu is held only briefly, so readers can take it without busy.
 	mu struct {
 		sync.Mutex
-		state   State    // now
-		rec     meta.Txn // in the store
+		state   State    // current
+		rec     meta.Txn // as stored
 		parts   []meta.PartitionID
 		offsets map[Offset]meta.Offset
 		began   time.Time
 		started int64 // ms
 	}
-	timer wheel.Timer // of the transaction's timeout
-	later wheel.Timer // of what is left to be done
+	timeoutTimer wheel.Timer // runs onTimeout
+	finishTimer  wheel.Timer // runs onFinishTimer
 }
 
-// take calls fn when nobody else is at it.
-func (t *txn) take(ctx context.Context, fn func() error) error {
+// exclusive calls fn with t.busy held.
+func (t *txn) exclusive(ctx context.Context, fn func() error) error {
 	select {
 	case t.busy <- struct{}{}:
 	default:
@@ -93,32 +93,32 @@ func (t *txn) record() meta.Txn {
 	return t.mu.rec
 }
 
-// load takes over what the store says; nobody else knows t, or whoever is at it calls.
+// load initializes t from its stored record. t is not shared yet, or the caller holds t.busy.
 func (t *txn) load(r meta.Txn) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.mu.rec, t.mu.state = r, State(r.State)
-	t.foreign = true // until a native producer takes it
+	t.remote = true // until a local producer calls Init
 	for _, u := range r.Unfinished {
 		t.markers = append(t.markers, markersOf(u.TxnEnd, u.Partitions)...)
-		t.c.own(u.ProducerID, t)
+		t.c.setOwnerLocked(u.ProducerID, t)
 	}
 	switch {
 	case t.mu.state == Ongoing:
 		t.mu.parts = r.Partitions
 		t.mu.began, t.mu.started = time.Now(), r.Started
-		t.c.o.Wheel.Schedule(&t.timer, t.timeout())
-		t.c.own(r.ProducerID, t)
-	case t.mu.state.deciding():
+		t.c.o.Wheel.Schedule(&t.timeoutTimer, t.timeout())
+		t.c.setOwnerLocked(r.ProducerID, t)
+	case t.mu.state.prepared():
 		t.markers = append(t.markers, markersOf(*r.Last, r.Partitions)...)
-		t.c.own(r.Last.ProducerID, t)
+		t.c.setOwnerLocked(r.Last.ProducerID, t)
 	}
 }
 
 func (t *txn) timeout() time.Duration { return time.Duration(t.mu.rec.Timeout) * time.Millisecond }
 
-// own notes whose transactions a producer id's are; nil: nobody's any more.
-func (c *Coordinator) own(producerID int64, t *txn) {
+// setOwnerLocked maps a producer id to t, or removes the entry if t is nil. c.mu is held, or c is not shared yet.
+func (c *Coordinator) setOwnerLocked(producerID int64, t *txn) {
 	if t == nil {
 		delete(c.mu.owners, producerID)
 	} else {
@@ -129,14 +129,14 @@ func (c *Coordinator) own(producerID int64, t *txn) {
 func (c *Coordinator) setOwner(producerID int64, t *txn) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.own(producerID, t)
+	c.setOwnerLocked(producerID, t)
 }
 
-// forget takes the id out of memory.
-func (t *txn) forget() {
-	t.gone = true
-	t.stop()
-	t.release()
+// evict drops the id from memory.
+func (t *txn) evict() {
+	t.evicted = true
+	t.stopTimers()
+	t.releaseOffsets()
 	c := t.c
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -145,66 +145,66 @@ func (t *txn) forget() {
 	}
 }
 
-func (t *txn) stop() {
-	t.c.o.Wheel.Cancel(&t.timer)
-	t.c.o.Wheel.Cancel(&t.later)
+func (t *txn) stopTimers() {
+	t.c.o.Wheel.Cancel(&t.timeoutTimer)
+	t.c.o.Wheel.Cancel(&t.finishTimer)
 }
 
 func (t *txn) fenced(p Producer) error {
-	err := fmt.Errorf("%w: transactional id %s has %v now, the caller %v", kafka.ErrFenced, t.name, t.now(), p)
-	if p.ID != t.now().ID {
-		err = unmapped(err)
+	err := fmt.Errorf("%w: transactional id %s has %v now, the caller %v", kafka.ErrFenced, t.name, t.current(), p)
+	if p.ID != t.current().ID {
+		err = mappingError(err)
 	}
 	return err
 }
 
-// now is the producer that may go on.
-func (t *txn) now() Producer {
+// current returns the id's current producer id and epoch.
+func (t *txn) current() Producer {
 	r := t.record()
 	return Producer{r.ProducerID, r.Epoch}
 }
 
-// last is the transaction that was ended last, if there was one since the last Init.
-func (t *txn) last() (p Producer, commit, ok bool) {
+// lastEnded describes the last transaction that ended since Init, if any.
+func (t *txn) lastEnded() (p Producer, commit, ok bool) {
 	if l := t.record().Last; l != nil {
 		return Producer{l.ProducerID, l.Epoch}, l.Commit, true
 	}
 	return p, false, false
 }
 
-// owned checks that p is the producer that may go on.
-func (t *txn) owned(p Producer) error {
-	if p == t.now() {
+// checkProducer returns an error unless p is the current producer.
+func (t *txn) checkProducer(p Producer) error {
+	if p == t.current() {
 		return nil
 	}
-	if last, commit, ok := t.last(); ok && p == last && !commit {
-		return fmt.Errorf("%w: it took longer than %v, or somebody has ended it", kafka.ErrTxnAborted, t.timeout())
+	if last, commit, ok := t.lastEnded(); ok && p == last && !commit {
+		return fmt.Errorf("%w: it took longer than %v, or another call aborted it", kafka.ErrTxnAborted, t.timeout())
 	}
 	return t.fenced(p)
 }
 
-// begin makes sure that a transaction is open.
+// begin opens a transaction if none is open.
 func (t *txn) begin() {
 	if t.state() == Ongoing {
 		return
 	}
-	t.lives, t.broken = map[meta.PartitionID]Log{}, nil
-	t.c.setOwner(t.now().ID, t)
+	t.logs, t.abortCause = map[meta.PartitionID]Log{}, nil
+	t.c.setOwner(t.current().ID, t)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.mu.state, t.mu.parts, t.mu.offsets = Ongoing, nil, nil
 	t.mu.began, t.mu.started = time.Now(), t.c.o.Now()
-	t.c.o.Wheel.Schedule(&t.timer, t.timeout())
+	t.c.o.Wheel.Schedule(&t.timeoutTimer, t.timeout())
 }
 
-// AddPartitions makes partitions part of the id's transaction, which begins with that if none is open. It comes before
-// the first append to each.
+// AddPartitions adds partitions to the id's transaction and opens one if needed. Call it before the first append to
+// each partition.
 //
-// Errors: kafka.ErrFenced; ErrTxnAborted, the transaction took too long; ErrConcurrentTxns, a partition has not got the
-// marker of an earlier one; ErrUnknownTopic; ErrMetaFailed; ctx's; ErrClosed.
+// Errors: kafka.ErrFenced; ErrTxnAborted (timed out); ErrConcurrentTxns (a partition lacks the marker of an earlier
+// transaction); ErrUnknownTopic; ErrMetaFailed; ctx's; ErrClosed.
 func (c *Coordinator) AddPartitions(ctx context.Context, id string, p Producer, parts ...meta.PartitionID) error {
-	return c.with(ctx, id, false, func(t *txn) error {
-		if err := t.owned(p); err != nil {
+	return c.withTxn(ctx, id, false, func(t *txn) error {
+		if err := t.checkProducer(p); err != nil {
 			return err
 		}
 		t.begin()
@@ -213,18 +213,18 @@ func (c *Coordinator) AddPartitions(ctx context.Context, id string, p Producer, 
 			if slices.Contains(all, part) {
 				continue
 			}
-			if err := t.clearFor(ctx, part); err != nil {
+			if err := t.requireMarkers(ctx, part); err != nil {
 				return err
 			}
-			life, err := c.o.Logs.Log(part)
+			handle, err := c.o.Logs.Log(part)
 			if err != nil {
 				return err
 			}
-			t.lives[part] = life
+			t.logs[part] = handle
 			all = append(all, part)
 		}
 		if len(all) > len(t.mu.parts) {
-			if err := t.note(all); err != nil {
+			if err := t.saveOngoing(all); err != nil {
 				return err
 			}
 		}
@@ -235,15 +235,15 @@ func (c *Coordinator) AddPartitions(ctx context.Context, id string, p Producer, 
 	})
 }
 
-// note writes down what a transaction consists of, if its producer may outlive the process.
-func (t *txn) note(parts []meta.PartitionID) error {
-	if !t.foreign {
+// saveOngoing stores the partitions and offsets of a remote producer's open transaction.
+func (t *txn) saveOngoing(parts []meta.PartitionID) error {
+	if !t.remote {
 		return nil
 	}
 	r := t.record()
 	r.State, r.Started, r.Updated, r.Partitions, r.Offsets, r.Before = string(Ongoing), t.mu.started, t.c.o.Now(), parts, nil, nil
 	if r.Unfinished = unfinished(t.markers); r.Last != nil && r.Last.MarkerEpoch == r.Last.Epoch {
-		r.Last = nil // it could be taken for this one
+		r.Last = nil // it has the same epoch and could be mistaken for this transaction
 	}
 	for k, o := range t.mu.offsets {
 		r.Offsets = append(r.Offsets, meta.TxnOffset{
@@ -253,51 +253,51 @@ func (t *txn) note(parts []meta.PartitionID) error {
 	return t.write(r, nil, true)
 }
 
-// goOn takes up a transaction that was open when the store was opened.
-func (t *txn) goOn() {
-	t.lives = map[meta.PartitionID]Log{}
+// resume continues a transaction that was open at the last shutdown.
+func (t *txn) resume() {
+	t.logs = map[meta.PartitionID]Log{}
 	for _, o := range t.record().Offsets {
-		t.hold(o.Group, map[meta.PartitionID]meta.Offset{
+		t.holdOffsets(o.Group, map[meta.PartitionID]meta.Offset{
 			o.Partition: {Offset: o.Offset, LeaderEpoch: o.Epoch, Time: o.Time, Metadata: o.Metadata},
 		})
 	}
 	if t.c.o.Unclean {
-		t.broken = errors.New("the engine was stopped while it was open, and what it had written may be lost")
+		t.abortCause = errors.New("it was open during an unclean shutdown, and its records may be lost")
 	}
 	for _, p := range t.mu.parts {
-		life, err := t.c.o.Logs.Log(p)
+		handle, err := t.c.o.Logs.Log(p)
 		if err != nil && !errors.Is(err, kafka.ErrUnknownTopic) {
-			t.broken = err
+			t.abortCause = err
 		}
-		t.lives[p] = life
+		t.logs[p] = handle
 	}
 }
 
-// CommitOffsets makes offsets of a group part of the transaction. fence calls hold if the caller may commit for the
-// group at that moment (see group.Coordinator.Fence); from then on until the transaction is decided the offsets are
-// Pending. foreign: the producer is outside this process. The logs are durable up to the offsets.
+// CommitOffsets adds a group's offsets to the transaction. The logs must be durable up to them. fence calls hold if the
+// caller may commit for the group now (see group.Coordinator.Fence); remote tells it that the producer is outside this
+// process. The offsets are then Pending until the transaction is decided.
 //
 // Errors: those of AddPartitions; fence's.
 func (c *Coordinator) CommitOffsets(
 	ctx context.Context, id string, p Producer, group string, offsets map[meta.PartitionID]meta.Offset,
-	fence func(foreign bool, hold func() error) error,
+	fence func(remote bool, hold func() error) error,
 ) error {
-	return c.with(ctx, id, false, func(t *txn) error {
-		if err := t.owned(p); err != nil {
+	return c.withTxn(ctx, id, false, func(t *txn) error {
+		if err := t.checkProducer(p); err != nil {
 			return err
 		}
 		t.begin()
-		if err := fence(t.foreign, func() error {
-			t.hold(group, offsets)
+		if err := fence(t.remote, func() error {
+			t.holdOffsets(group, offsets)
 			return nil
 		}); err != nil {
 			return err
 		}
-		return t.note(t.mu.parts)
+		return t.saveOngoing(t.mu.parts)
 	})
 }
 
-func (t *txn) hold(group string, offsets map[meta.PartitionID]meta.Offset) {
+func (t *txn) holdOffsets(group string, offsets map[meta.PartitionID]meta.Offset) {
 	c := t.c
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -309,14 +309,14 @@ func (t *txn) hold(group string, offsets map[meta.PartitionID]meta.Offset) {
 	for p, o := range offsets {
 		k := Offset{group, p}
 		if _, ok := t.mu.offsets[k]; !ok {
-			c.mu.held[k] = append(c.mu.held[k], t)
+			c.mu.pendingOffsets[k] = append(c.mu.pendingOffsets[k], t)
 		}
 		t.mu.offsets[k] = o
 	}
 }
 
-// release ends hold, and reports whether there was something.
-func (t *txn) release() bool {
+// releaseOffsets undoes holdOffsets and reports whether any offsets were pending.
+func (t *txn) releaseOffsets() bool {
 	c := t.c
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -326,20 +326,20 @@ func (t *txn) release() bool {
 		return false
 	}
 	for k := range t.mu.offsets {
-		c.mu.held[k] = slices.DeleteFunc(c.mu.held[k], func(o *txn) bool { return o == t })
-		if len(c.mu.held[k]) == 0 {
-			delete(c.mu.held, k)
+		c.mu.pendingOffsets[k] = slices.DeleteFunc(c.mu.pendingOffsets[k], func(o *txn) bool { return o == t })
+		if len(c.mu.pendingOffsets[k]) == 0 {
+			delete(c.mu.pendingOffsets, k)
 		}
 	}
 	t.mu.offsets = nil
 	return true
 }
 
-// Pending returns the id of a transaction that may be about to commit this offset; "": none.
+// Pending returns the id of an undecided transaction that includes this offset, or "".
 func (c *Coordinator) Pending(o Offset) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if ts := c.mu.held[o]; len(ts) > 0 {
+	if ts := c.mu.pendingOffsets[o]; len(ts) > 0 {
 		return ts[0].name
 	}
 	return ""
