@@ -16,7 +16,7 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// javaBytes is a text of Kafka's client in its bytes, and what was put in.
+// javaBytes is a message encoded by Kafka's client, with its input.
 type javaBytes struct {
 	kind, name string
 	version    int64
@@ -63,8 +63,8 @@ func data(t *testing.T, s string) []byte {
 	return b
 }
 
-// What Kafka's client says in any version is understood, and what is written is, to the byte, what the client writes in
-// version 3. Kafka puts topics in order; here they are written as they are given.
+// Subscriptions of Kafka's client parse in every version, and ours match its version 3 byte for byte. Kafka sorts
+// topics; Append keeps their order.
 func TestSubscriptionAsJava(t *testing.T) {
 	for _, j := range readJavaBytes(t, "subscription") {
 		want := group.Subscription{Topics: list(j.meaning[0]), UserData: data(t, j.meaning[1]), Generation: -1}
@@ -91,8 +91,8 @@ func TestSubscriptionAsJava(t *testing.T) {
 	}
 }
 
-// What Kafka's client is told in any version is understood. What is written is what the client writes in version 0,
-// which has no other fields than the newest.
+// Assignments of Kafka's client parse in every version. Ours match its version 0, which has the same fields as the
+// newest.
 func TestAssignmentAsJava(t *testing.T) {
 	for _, j := range readJavaBytes(t, "assignment") {
 		want := tps(j.meaning[1])
@@ -108,9 +108,8 @@ func TestAssignmentAsJava(t *testing.T) {
 	}
 }
 
-// The user data of the sticky assignor is, to the byte, what Kafka's client writes (which has topics in the order of
-// their hashes: here that is the order of their names), and is read back as what the member owns: who has it alone
-// keeps it.
+// Sticky user data matches Kafka's byte for byte and is read back as the member's claim: a sole owner keeps its
+// partitions. Kafka orders topics by hash, which equals name order in these cases.
 func TestStickyUserDataAsJava(t *testing.T) {
 	for _, j := range readJavaBytes(t, "sticky") {
 		owned, generation := tps(j.meaning[0]), int32(number(t, j.meaning[1]))
@@ -134,15 +133,14 @@ func contains(all, some []kafka.TopicPartition) bool {
 	return !slices.ContainsFunc(some, func(tp kafka.TopicPartition) bool { return !slices.Contains(all, tp) })
 }
 
-// User data without a generation is of a client before there were any: it counts less than all others. What does not
-// parse is no claim.
+// User data without a generation, from old clients, loses against all other claims. Malformed user data claims nothing.
 func TestStickyUserDataOfOldAndBroken(t *testing.T) {
 	full := group.NewSubscription(group.Sticky(), nil, tps("a-0"), 7).UserData
 	more := group.NewSubscription(group.Sticky(), nil, tps("a-0 b-0"), 7).UserData
 	for _, c := range []struct {
 		name        string
 		data        []byte
-		keeps, wins bool // without anybody else, and against somebody of generation 0
+		keeps, wins bool // alone, and against a member of generation 0
 	}{
 		{"full", full, true, true},
 		{"without generation", full[:len(full)-4], true, false},
@@ -163,7 +161,7 @@ func TestStickyUserDataOfOldAndBroken(t *testing.T) {
 	}
 }
 
-// Of a version to come, what this one has is read. No bytes are an empty assignment, but no subscription.
+// The known fields of a future version are read. Empty input is a valid assignment but not a valid subscription.
 func TestParseNewerAndNothing(t *testing.T) {
 	want := group.Subscription{Topics: []string{"a"}, Owned: tps("a-1"), Generation: 4, Rack: "r"}
 	b := want.Append(nil)
@@ -184,7 +182,7 @@ func TestParseNewerAndNothing(t *testing.T) {
 	}
 }
 
-// Every cut of a text is an error, and none is a panic.
+// Every truncation of a message gives an error, never a panic.
 func TestParseCut(t *testing.T) {
 	s := group.Subscription{
 		Topics: []string{"a", "b"}, UserData: []byte("x"), Owned: tps("a-0 b-1"), Generation: 3, Rack: "r",
@@ -203,8 +201,7 @@ func TestParseCut(t *testing.T) {
 	}
 }
 
-// Of what does not parse nothing is believed: a member whose subscription is cut gets nothing, since no topic of it is
-// known.
+// A truncated subscription yields no topics, so its member gets no partitions.
 func TestNothingOfWhatIsCut(t *testing.T) {
 	s := group.Subscription{Topics: []string{"a", "b"}, Owned: tps("a-0 b-1"), Generation: 3}
 	b := s.Append(nil)
@@ -221,7 +218,7 @@ func TestNothingOfWhatIsCut(t *testing.T) {
 	}
 }
 
-// A great count in a few bytes costs nothing but the error.
+// A huge count in a short message gives an error and no large allocation.
 func TestHugeCounts(t *testing.T) {
 	for _, count := range []string{"\x7f\xff\xff\xff", "\x00\x0f\xff\xff"} {
 		testHugeCount(t, count)
@@ -258,7 +255,7 @@ func testHugeCount(t *testing.T, huge string) {
 	}
 }
 
-// Whatever parses is no greater than its bytes, and is the same when it has been written and read again.
+// A parsed subscription is no larger than its input and survives a round trip.
 func FuzzSubscription(f *testing.F) {
 	for _, j := range readJavaBytes(f, "subscription") {
 		f.Add(j.bytes)
@@ -285,7 +282,7 @@ func FuzzSubscription(f *testing.F) {
 	})
 }
 
-// The same for assignments, and for what a sticky member says of what it owned: any bytes are a claim or none.
+// A parsed assignment is no larger than its input and survives a round trip. Any bytes are safe as sticky user data.
 func FuzzAssignment(f *testing.F) {
 	for _, kind := range []string{"assignment", "sticky"} {
 		for _, j := range readJavaBytes(f, kind) {

@@ -15,8 +15,8 @@ func eachKind(t *testing.T, fn func(b *fixture, member func(string) *actor)) {
 	t.Run("local", func(t *testing.T) { bubble(t, Options{}, func(b *fixture) { fn(b, b.local) }) })
 }
 
-// E2: a static member that comes back has its assignment again, and nobody else notices; its life before is fenced
-// everywhere, and told if it lives here.
+// A restarted static member gets its assignment back without a rebalance. The old instance is fenced in every call, and
+// notified if it is local (E2).
 func TestStaticMemberComesBack(t *testing.T) {
 	eachKind(t, func(b *fixture, member func(string) *actor) {
 		leader, s := b.local("leader"), member("s").withInstanceID("i")
@@ -49,7 +49,7 @@ func TestStaticMemberComesBack(t *testing.T) {
 	})
 }
 
-// E2: whoever waits in the life before is told that it is over.
+// The waiting calls of a static member's old instance are fenced (E2).
 func TestStaticMemberComesBackWhileItsLastLifeWaits(t *testing.T) {
 	eachKind(t, func(b *fixture, member func(string) *actor) {
 		leader, s := b.local("leader"), member("s").withInstanceID("i")
@@ -75,7 +75,7 @@ func TestStaticMemberComesBackWhileItsLastLifeWaits(t *testing.T) {
 	})
 }
 
-// A static leader that comes back leads on, and is told that the assignment stands: it is not to make another one.
+// A restarted static leader stays the leader and is told to skip the assignment.
 func TestStaticLeaderComesBack(t *testing.T) {
 	eachKind(t, func(b *fixture, member func(string) *actor) {
 		s, f := member("s").withInstanceID("i"), b.local("f")
@@ -102,8 +102,7 @@ func TestStaticLeaderComesBack(t *testing.T) {
 	})
 }
 
-// A static member that comes back and subscribes to something else, or brings other protocols so that another one is
-// chosen, begins a rebalance.
+// A restarted static member causes a rebalance if its topics or the selected protocol change.
 func TestStaticMemberComesBackChanged(t *testing.T) {
 	subscription := func(user string, topics ...string) []Protocol {
 		s := Subscription{Topics: topics, UserData: []byte(user)}
@@ -148,8 +147,7 @@ func TestStaticMemberComesBackChanged(t *testing.T) {
 	}
 }
 
-// A static member that has gone without a word, or a local one that has been detached, keeps its place for its session
-// timeout; then the others share what it had.
+// A silent or detached static member stays in the group for its session timeout. Then the others share its partitions.
 func TestStaticMemberIsAwaited(t *testing.T) {
 	gone := func(t *testing.T, fn func(b *fixture, leader, s *actor)) {
 		t.Helper()
@@ -212,8 +210,8 @@ func TestStaticMemberIsAwaited(t *testing.T) {
 	})
 }
 
-// A static member that does not join in time stays in the next generation, which its leader may give something, and may
-// ask for it when it comes back. If all are like that, the group waits for them, as long as their sessions last.
+// A static member that does not join in time stays in the next generation and can fetch its assignment later. If all
+// members are absent, the group waits until their sessions expire.
 func TestStaticMembersMissAGeneration(t *testing.T) {
 	bubble(t, Options{}, func(b *fixture) {
 		leader, s := b.local("leader"), b.remote("s").withInstanceID("i")
@@ -254,8 +252,8 @@ func TestStaticMembersMissAGeneration(t *testing.T) {
 	})
 }
 
-// Local members are told of every rebalance that they have to join, once, and when they are out; not when they know
-// already. Of a static one that somebody else removes by its instance id, the member itself does not know.
+// A local member is notified once of each rebalance and of its removal, unless it knows already. That includes a static
+// member that another caller removes by instance id.
 func TestNativeMembersAreTold(t *testing.T) {
 	bubble(t, Options{}, func(b *fixture) {
 		a, f, n := b.local("a"), b.local("f"), b.local("n")
@@ -302,13 +300,13 @@ func TestNativeMembersAreTold(t *testing.T) {
 	})
 }
 
-// Detach answers what waits, is nothing for who is not there, and ends what the coordinator tells the member.
+// Detach answers waiting calls, stops notifications and ignores unknown members.
 func TestDetach(t *testing.T) {
 	bubble(t, Options{}, func(b *fixture) {
 		a, s := b.local("a"), b.local("s").withInstanceID("i")
-		b.c.Detach("nothing", "nobody")
+		b.c.Detach("nothing", "unknown")
 		b.stable(a)
-		b.c.Detach(groupName, "nobody")
+		b.c.Detach(groupName, "unknown")
 		join := s.join()
 		b.detach(s)
 		b.wantErr(join.answer().Err, kafka.ErrClosed)

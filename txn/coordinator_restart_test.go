@@ -156,10 +156,9 @@ func record(t *testing.T, sc script, share float64, seed uint64) (images []image
 	return images
 }
 
-// D1, D3, D5: a process may stop after any operation, with any share of what was not synced. In the next one each
-// transaction has one outcome in all of its partitions and for its offsets, which is the one that its producer has been
-// told; what was decided is brought to its end by itself, what a local producer has left open is aborted at once, and
-// a remote one goes on. Nobody is handed an epoch that somebody has had.
+// Transactions survive a crash after any operation, with any share of unsynced data. Each has the outcome reported to
+// its producer, in all partitions and for its offsets. After the restart decided transactions finish, open local ones
+// are aborted at once, and remote ones continue. No epoch is issued twice (D1, D3, D5).
 func TestStopAnywhere(t *testing.T) {
 	first := testkit.Seed(t)
 	for _, sc := range scripts {
@@ -210,9 +209,9 @@ func (b *fixture) recovers(im image) {
 	b.advance(2 * finishAfter)
 	for p := range b.logs.logs {
 		b.logs.at(p, func(l *fakeLog) {
-			for _, who := range l.openTxns() {
-				if d, ok := remote[b.c.Owner(who)]; !ok || d.Producer != who {
-					b.Errorf("%v is open in %v", who, p)
+			for _, prod := range l.openTxns() {
+				if d, ok := remote[b.c.Owner(prod)]; !ok || d.Producer != prod {
+					b.Errorf("%v is open in %v", prod, p)
 				}
 			}
 		})
@@ -260,8 +259,7 @@ func (b *fixture) recovers(im image) {
 	}
 }
 
-// D3: a thousand transactions that are decided, without a marker in any of their partitions, are brought to their end
-// when the process begins.
+// Startup finishes a thousand decided transactions that have no markers yet (D3).
 func TestManyAreFinished(t *testing.T) {
 	const n = 1000
 	var disk *vfs.Sim
@@ -304,7 +302,7 @@ func TestManyAreFinished(t *testing.T) {
 	t.Logf("%d transactions were finished in %v", n, took)
 }
 
-// D3: one that cannot be marked when the process begins is marked later, by itself.
+// A marker that cannot be written at startup is written later in the background (D3).
 func TestDecidedIsMarkedLater(t *testing.T) {
 	eachKind(t, func(b *fixture, p *producer) {
 		p.mustInit()
@@ -332,8 +330,8 @@ func TestDecidedIsMarkedLater(t *testing.T) {
 	})
 }
 
-// D1, D3, D5: the same as TestStopAnywhere for random work of several producers, with stops at random moments, over
-// many lives.
+// The guarantees of TestStopAnywhere hold for random work of several producers, over many restarts at random moments
+// (D1, D3, D5).
 func TestStopOftenAtRandom(t *testing.T) {
 	first := testkit.Seed(t)
 	for s := range testkit.Size[uint64](4, 20) {

@@ -11,8 +11,8 @@ import (
 	"github.com/runnelmq/runnel/internal/testkit"
 )
 
-// D5: offsets are there with the commit, all of them, and not before. Until it is decided they are pending; whoever
-// waits is told when.
+// All offsets become visible with the commit, and none before. They are pending until the decision, which wakes waiting
+// readers (D5).
 func TestOffsets(t *testing.T) {
 	eachKind(t, func(b *fixture, p *producer) {
 		p.mustInit()
@@ -46,7 +46,7 @@ func TestOffsets(t *testing.T) {
 	})
 }
 
-// D5: whatever ends a transaction but a commit takes its offsets with it, and they are nobody's after that.
+// Every ending other than a commit discards and releases the transaction's offsets (D5).
 func TestOffsetsAreReleased(t *testing.T) {
 	for name, end := range map[string]func(p *producer){
 		"abort":   func(p *producer) { p.abort() },
@@ -90,7 +90,7 @@ func TestOffsetsAreReleased(t *testing.T) {
 	}
 }
 
-// D5: the fence is asked at the moment at which the offsets become part of the transaction; what it refuses does not.
+// The fence is checked when offsets are added. Refused offsets do not join the transaction (D5).
 func TestOffsetsAreFenced(t *testing.T) {
 	eachKind(t, func(b *fixture, p *producer) {
 		p.mustInit()
@@ -114,7 +114,7 @@ func TestOffsetsAreFenced(t *testing.T) {
 	})
 }
 
-// D5: two transactions may hold one offset: it is pending until both are decided, and has what was committed last.
+// Two transactions may hold one offset: it is pending until both are decided, and has what was committed last (D5).
 func TestOffsetOfTwo(t *testing.T) {
 	for _, first := range []bool{true, false} {
 		bubble(t, func(b *fixture) {
@@ -135,7 +135,7 @@ func TestOffsetOfTwo(t *testing.T) {
 	}
 }
 
-// D5: an offset in a topic that has been deleted is not kept, and the others are.
+// An offset in a topic that has been deleted is not kept, and the others are (D5).
 func TestOffsetOfDeletedTopic(t *testing.T) {
 	eachKind(t, func(b *fixture, p *producer) {
 		p.mustInit()
@@ -149,7 +149,7 @@ func TestOffsetOfDeletedTopic(t *testing.T) {
 	})
 }
 
-// D5: one of a partition that is offline is committed: it has nothing to do with the log.
+// An offset in an offline partition is committed, since that does not involve the log (D5).
 func TestOffsetOfPartitionThatFailed(t *testing.T) {
 	eachKind(t, func(b *fixture, p *producer) {
 		p.mustInit()
@@ -162,8 +162,7 @@ func TestOffsetOfPartitionThatFailed(t *testing.T) {
 	})
 }
 
-// D5: offsets of a local producer end with its process; those of a remote one are pending in the next one, until it
-// goes on.
+// A restart discards a local producer's pending offsets. A remote producer's stay pending until it continues (D5).
 func TestOffsetsAfterRestart(t *testing.T) {
 	for _, how := range losses {
 		eachKind(t, func(b *fixture, p *producer) {
@@ -181,8 +180,7 @@ func TestOffsetsAfterRestart(t *testing.T) {
 	}
 }
 
-// D5: a remote producer's transaction that outlives the process has its offsets still, or cannot be committed: what
-// was added to it is not left behind.
+// A remote transaction that survives a restart keeps its offsets or cannot commit. It never commits without them (D5).
 func TestOffsetsOutliveTheProcess(t *testing.T) {
 	for _, how := range losses {
 		for _, records := range []bool{false, true} {

@@ -11,13 +11,12 @@ import (
 	"github.com/runnelmq/runnel/internal/testkit"
 )
 
-// D4: a transaction is aborted when its timeout has passed since it began, and not a tick before, whatever it has done
-// meanwhile. The epoch rises: its batches that come late are refused, a commit of it is told that it was aborted, an
-// abort is answered, with the epoch that goes on.
+// A transaction is aborted exactly one timeout after it began, regardless of activity. The epoch rises: late batches
+// are refused, a commit reports the abort, and an abort returns the new epoch (D4).
 func TestTimeout(t *testing.T) {
 	eachKind(t, func(b *fixture, p *producer) {
 		p.mustInit()
-		b.advance(time.Hour) // only what is open takes time
+		b.advance(time.Hour) // only an open transaction can time out
 		p.wrote("a", p0)
 		b.advance(timeout / 2)
 		p.wrote("a", p0, p1)
@@ -32,7 +31,7 @@ func TestTimeout(t *testing.T) {
 		b.wantPending("g", p2, "")
 		b.wantOffset("g", p2, -1)
 		if n := b.decided.Load(); n != 1 {
-			b.Fatalf("those who wait for offsets were told %d times", n)
+			b.Fatalf("offset waiters were woken %d times", n)
 		}
 		is(b, b.logs.append(p0, p.now, "late"), kafka.ErrFenced)
 		old := p.now
@@ -59,7 +58,7 @@ func TestTimeout(t *testing.T) {
 	})
 }
 
-// Each transaction has its own time: what is left of the last one's is not the next one's.
+// Each transaction gets a full timeout of its own.
 func TestTimeoutOfTheNext(t *testing.T) {
 	eachKind(t, func(b *fixture, p *producer) {
 		p.mustInit()
@@ -79,8 +78,8 @@ func TestTimeoutOfTheNext(t *testing.T) {
 	})
 }
 
-// D4: a commit that waits for the disk when the time is up is told so, and is no commit: the transaction is aborted.
-// One that has waited for less is.
+// A commit that still waits for the disk at the timeout fails, and the transaction is aborted. A shorter wait succeeds
+// (D4).
 func TestTimeoutWhileACommitWaits(t *testing.T) {
 	eachKind(t, func(b *fixture, p *producer) {
 		p.mustInit()
@@ -102,7 +101,7 @@ func TestTimeoutWhileACommitWaits(t *testing.T) {
 		err := <-done
 		is(b, err, kafka.ErrTimeout)
 		if errors.Is(err, context.Canceled) {
-			b.Fatal(err) // nobody has cancelled anything
+			b.Fatal(err) // no context was cancelled
 		}
 		b.wantOutcome("b", aborted, p0, p1)
 		b.wantState("x", PrepareAbort, old.later(1))
@@ -115,7 +114,7 @@ func TestTimeoutWhileACommitWaits(t *testing.T) {
 	})
 }
 
-// D4: an End at the very tick at which the time is up has one of two answers, and the records have its outcome.
+// An End at the exact tick of the timeout may win or lose. The records match its response (D4).
 func TestTimeoutRacesEnd(t *testing.T) {
 	bubble(t, func(b *fixture) {
 		saw := map[bool]int{}
@@ -150,8 +149,8 @@ func TestTimeoutRacesEnd(t *testing.T) {
 	})
 }
 
-// D4: a transaction whose time is up while the store is down is aborted when it works again, and nothing is decided
-// before. Its producer may come first: then it has been committed, or it is told so, as ever.
+// A transaction that times out while the store is down is aborted after the repair, not before. If its producer calls
+// first, it commits or learns of the abort (D4).
 func TestTimeoutWhileTheStoreIsDown(t *testing.T) {
 	for _, commits := range []bool{false, true} {
 		eachKind(t, func(b *fixture, p *producer) {
@@ -182,7 +181,7 @@ func TestTimeoutWhileTheStoreIsDown(t *testing.T) {
 	}
 }
 
-// D4: a failure of the store that is over before the time is up takes nothing of it, and adds nothing.
+// A store failure that ends before the timeout does not move the timeout (D4).
 func TestTimeoutIsLongerThanTheStoresFailure(t *testing.T) {
 	eachKind(t, func(b *fixture, p *producer) {
 		p.mustInit()
@@ -199,8 +198,7 @@ func TestTimeoutIsLongerThanTheStoresFailure(t *testing.T) {
 	})
 }
 
-// D4: the time is up, and the marker of the transaction before is not durable yet, since a log hangs: a moment later it
-// is aborted all the same.
+// A timeout aborts after a short delay even if a hung log has not synced the previous transaction's marker (D4).
 func TestTimeoutBehindAMarker(t *testing.T) {
 	bubble(t, func(b *fixture) {
 		p := b.local("x").mustInit()
@@ -216,7 +214,8 @@ func TestTimeoutBehindAMarker(t *testing.T) {
 	})
 }
 
-// D4: a timeout whose decision cannot be marked in one partition is marked there later; the producer is told meanwhile.
+// If a timeout's abort marker cannot be written to one partition, it is written later. The producer learns of the abort
+// meanwhile (D4).
 func TestTimeoutCannotBeMarked(t *testing.T) {
 	eachKind(t, func(b *fixture, p *producer) {
 		p.mustInit()

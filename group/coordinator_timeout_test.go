@@ -8,8 +8,8 @@ import (
 	"github.com/runnelmq/runnel/internal/testkit"
 )
 
-// E2, E6: a remote member that gives no sign of life for its session timeout is out, at that very tick, and the others
-// hear of it. Every heartbeat, join, sync and commit begins the session anew.
+// A silent remote member is removed exactly at its session timeout, and the others are told. Every heartbeat, join,
+// sync and commit renews the session (E2, E6).
 func TestSessionTimeout(t *testing.T) {
 	signs := map[string]func(b *fixture, a *actor){
 		"heartbeat": func(b *fixture, a *actor) { b.wantErr(a.heartbeat(), nil) },
@@ -39,8 +39,8 @@ func TestSessionTimeout(t *testing.T) {
 	}
 }
 
-// E6: a remote member that is told of its first generation, and does not ask for its assignment, is out after its
-// session timeout, if that is over before the rebalance timeout.
+// A remote member that joins its first generation but does not sync is removed at its session timeout, if that comes
+// before the rebalance timeout (E6).
 func TestSessionBeginsWithTheGeneration(t *testing.T) {
 	bubble(t, Options{}, func(b *fixture) {
 		slow, f := b.local("slow"), b.remote("f")
@@ -54,7 +54,7 @@ func TestSessionBeginsWithTheGeneration(t *testing.T) {
 	})
 }
 
-// E2: what is refused is no sign of life.
+// A refused request does not renew the session (E2).
 func TestRefusalsDoNotProlongTheSession(t *testing.T) {
 	bubble(t, Options{}, func(b *fixture) {
 		other, a := b.local("other"), b.remote("a")
@@ -66,7 +66,7 @@ func TestRefusalsDoNotProlongTheSession(t *testing.T) {
 		b.wantErr(b.fence(id), kafka.ErrIllegalGeneration)
 		b.c.Sync(SyncRequest{Identity: id}, func(s Synced) { b.wantErr(s.Err, kafka.ErrIllegalGeneration) })
 		r := a.r
-		r.Protocols = protocols("nobody knows")
+		r.Protocols = protocols("unsupported")
 		b.c.Join(r, func(j Joined) { b.wantErr(j.Err, kafka.ErrInconsistentProtocol) })
 		b.wantAfter(moment, "member is out", func() bool { return !b.has(a) })
 	})
@@ -84,7 +84,7 @@ func TestNativeMembersHaveNoSession(t *testing.T) {
 	})
 }
 
-// E6: who waits in its Join or Sync does not expire, and has a whole session from the answer on.
+// A member does not expire while it waits in Join or Sync. Its session restarts with the response (E6).
 func TestWaitingMembersDoNotExpire(t *testing.T) {
 	bubble(t, Options{}, func(b *fixture) {
 		a, slow := b.remote("a"), b.local("slow")
@@ -115,8 +115,8 @@ func TestWaitingMembersDoNotExpire(t *testing.T) {
 	})
 }
 
-// E6: the first phase of a rebalance takes as long as the most patient member allows and not a tick longer. Dynamic
-// members that have not joined are out; a static one stays.
+// The join phase ends exactly at the longest rebalance timeout. Dynamic members that have not joined are removed;
+// static ones stay (E6).
 func TestJoinPhaseEnds(t *testing.T) {
 	bubble(t, Options{}, func(b *fixture) {
 		patient := b.remote("patient")
@@ -126,7 +126,7 @@ func TestJoinPhaseEnds(t *testing.T) {
 			x.r.SessionTimeout = 10 * rebalance // so that it is not this one
 		}
 		b.stable(a, late, gone, static, patient)
-		late.wantNotified(3) // whoever came
+		late.wantNotified(3) // regardless of which members joined
 		testkit.Check(b, patient.leave())
 		late.wantNotified(1)
 		a.r.RebalanceTimeout = 90 * time.Second
@@ -143,7 +143,7 @@ func TestJoinPhaseEnds(t *testing.T) {
 	})
 }
 
-// The most patient member counts for the join phase.
+// The join phase uses the longest rebalance timeout of all members.
 func TestJoinPhaseWaitsForTheMostPatient(t *testing.T) {
 	bubble(t, Options{}, func(b *fixture) {
 		a, late, patient := b.local("a"), b.local("late"), b.local("patient")
@@ -156,8 +156,7 @@ func TestJoinPhaseWaitsForTheMostPatient(t *testing.T) {
 	})
 }
 
-// E6: members that have joined and do not ask for their assignment within the rebalance timeout are out, and the others
-// begin anew; whether it is the leader or another one.
+// A leader or follower that does not sync within the rebalance timeout is removed, and the others rebalance (E6).
 func TestSyncPhaseEnds(t *testing.T) {
 	t.Run("leader", func(t *testing.T) {
 		bubble(t, Options{}, func(b *fixture) {
@@ -169,7 +168,7 @@ func TestSyncPhaseEnds(t *testing.T) {
 			b.wantErr(waiting.answer().Err, kafka.ErrRebalance)
 			b.wantState(PreparingRebalance, a)
 			a.wantNotified(1)
-			leader.wantNotified(2) // that a came, that it is out
+			leader.wantNotified(2) // once for a's arrival, once for its own removal
 			b.wantErr(leader.sync().answer().Err, kafka.ErrUnknownMember)
 			testkit.Check(b, a.join().answer().Err)
 			b.syncAll(a)
@@ -206,8 +205,8 @@ func TestSyncPhaseEnds(t *testing.T) {
 	})
 }
 
-// The first rebalance of a group waits for more members, if the first one is remote: once, or as long as there are
-// arrivals, up to the first one's rebalance timeout.
+// A group's first rebalance waits for more members if the first is remote. Arrivals extend the wait, up to the first
+// member's rebalance timeout.
 func TestInitialDelay(t *testing.T) {
 	const delay = 3 * time.Second
 	o := Options{InitialDelay: delay}
@@ -278,7 +277,7 @@ func TestInitialDelay(t *testing.T) {
 			testkit.Check(b, b.local("a").join().answer().Err)
 		})
 	})
-	t.Run("nobody is left", func(t *testing.T) {
+	t.Run("no member is left", func(t *testing.T) {
 		bubble(t, o, func(b *fixture) {
 			a := b.remote("a")
 			j := a.join()
@@ -291,8 +290,7 @@ func TestInitialDelay(t *testing.T) {
 	})
 }
 
-// A remote member that has never been in a generation is believed to wait in its Join for five minutes; also when it
-// has asked twice.
+// A new remote member expires after five minutes in Join, even if it repeats the request.
 func TestNewMemberExpiresInJoin(t *testing.T) {
 	for name, twice := range map[string]bool{"once": false, "twice": true} {
 		t.Run(name, func(t *testing.T) {

@@ -16,8 +16,8 @@ func eachStop(t *testing.T, fn func(t *testing.T, how stop)) {
 	}
 }
 
-// E2: remote members of a stable group go on as if nothing had happened: with their heartbeats, commits and
-// assignments. Each has its session timeout from the start on.
+// Remote members of a stable group keep their heartbeats, commits and assignments across a restart. Their session
+// timeouts start over (E2).
 func TestRestartOfForeignMembers(t *testing.T) {
 	eachStop(t, func(t *testing.T, how stop) {
 		bubble(t, Options{}, func(b *fixture) {
@@ -54,8 +54,7 @@ func TestRestartOfForeignMembers(t *testing.T) {
 	})
 }
 
-// Dynamic local members have gone with their process. If they were all, the group is empty; else the others are to
-// share what they had.
+// A restart removes dynamic local members. The group becomes empty, or the other members rebalance.
 func TestRestartWithoutNativeMembers(t *testing.T) {
 	eachStop(t, func(t *testing.T, how stop) {
 		bubble(t, Options{InitialDelay: time.Hour}, func(b *fixture) {
@@ -96,7 +95,7 @@ func TestRestartWithoutNativeMembers(t *testing.T) {
 	})
 }
 
-// E6: that rebalance, too, ends when the rebalance timeout is over.
+// A rebalance caused by a restart ends at the rebalance timeout (E6).
 func TestRestartBeginsARebalanceThatEnds(t *testing.T) {
 	bubble(t, Options{}, func(b *fixture) {
 		a, f, g := b.local("a"), b.remote("f"), b.remote("g")
@@ -109,8 +108,7 @@ func TestRestartBeginsARebalanceThatEnds(t *testing.T) {
 	})
 }
 
-// Static members, local ones too, have their session timeout to come back, and then go on with the assignment that
-// they had.
+// After a restart, static members, local ones too, have their session timeout to return and keep their assignment.
 func TestRestartOfStaticMembers(t *testing.T) {
 	eachStop(t, func(t *testing.T, how stop) {
 		eachKind(t, func(b *fixture, member func(string) *actor) {
@@ -133,7 +131,7 @@ func TestRestartOfStaticMembers(t *testing.T) {
 				b.wantErr(x.was.fence(), fenced)
 			}
 			b.wantState(Stable, lead, next)
-			b.restart(how) // the ids that are fenced are so for ever
+			b.restart(how) // fenced ids stay fenced
 			b.wantErr(s.fence(), fenced)
 			b.wantErr(leader.heartbeat(), fenced)
 			b.wantState(Stable, lead, next)
@@ -143,8 +141,8 @@ func TestRestartOfStaticMembers(t *testing.T) {
 	})
 }
 
-// The assignment that was not written is not believed: of a rebalance that was under way there is nothing but the
-// generation before it, whose members have to join again.
+// A restart during a rebalance restores the previous generation, whose members must rejoin. An unsaved assignment does
+// not count.
 func TestRestartInTheMiddleOfARebalance(t *testing.T) {
 	eachStop(t, func(t *testing.T, how stop) {
 		bubble(t, Options{}, func(b *fixture) {
@@ -188,7 +186,7 @@ func TestRestartInTheMiddleOfARebalance(t *testing.T) {
 	})
 }
 
-// A group that was never stable is not there after a stop; its members have to begin anew.
+// A group that was never stable does not survive a restart. Its members must start over.
 func TestRestartBeforeTheFirstAssignment(t *testing.T) {
 	eachStop(t, func(t *testing.T, how stop) {
 		bubble(t, Options{}, func(b *fixture) {
@@ -206,8 +204,7 @@ func TestRestartBeforeTheFirstAssignment(t *testing.T) {
 	})
 }
 
-// An empty group stays one, with its generation; if that was not written yet when the process ended, it is found out
-// again.
+// An empty group stays empty and keeps its generation across a restart, even if that was not saved yet.
 func TestRestartOfAnEmptyGroup(t *testing.T) {
 	eachStop(t, func(t *testing.T, how stop) {
 		bubble(t, Options{}, func(b *fixture) {
@@ -230,51 +227,5 @@ func TestRestartOfAnEmptyGroup(t *testing.T) {
 				b.Fatalf("%+v after %d", n.joined(), generation)
 			}
 		})
-	})
-}
-
-// Names and descriptions are of all groups, whether they have members or only a past.
-func TestNamesAndDescriptions(t *testing.T) {
-	bubble(t, Options{}, func(b *fixture) {
-		a, s := b.local("a"), b.remote("s").withInstanceID("i")
-		b.stable(a, s)
-		other := b.local("other")
-		other.r.Group = "new"
-		other.join()
-		past := b.local("past")
-		past.r.Group = "past"
-		past.join()
-		past.sync()
-		testkit.Check(b, past.leave())
-		names, err := b.c.Names()
-		testkit.Check(b, err)
-		got := map[string]State{}
-		for _, n := range names {
-			d, err := b.c.Describe(n)
-			testkit.Check(b, err)
-			got[n] = d.State
-		}
-		if want := map[string]State{
-			groupName: Stable, "new": CompletingRebalance, "past": Empty,
-		}; fmt.Sprint(got) != fmt.Sprint(want) || len(names) != 3 {
-			b.Fatalf("%v %v, want %v", names, got, want)
-		}
-		d := b.describe()
-		if d.Leader != a.r.MemberID || d.Protocol != "range" || d.ProtocolType != ConsumerProtocol || d.Generation != 2 ||
-			d.EmptySince != 0 {
-			b.Fatalf("%+v", d)
-		}
-		for i, x := range []*actor{a, s} {
-			m := d.Members[i]
-			if m.InstanceID != x.r.InstanceID || m.ClientID != x.r.ClientID || m.Host != x.r.Host || m.Local != (x == a) ||
-				m.Waiting ||
-				string(m.Metadata) != "says to range" || string(m.Assignment) != string(share(2, x.r.MemberID)) {
-				b.Fatalf("%+v", m)
-			}
-		}
-		a.join()
-		if d := b.describe(); !d.Members[0].Waiting || d.Members[1].Waiting {
-			b.Fatalf("%+v", d)
-		}
 	})
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/runnelmq/runnel/internal/testkit"
 )
 
-// D3: a marker that is lost with the life of its log is written again: when the next transaction ends, or before, and
-// the transaction has one outcome in all of its partitions.
+// A marker lost in a log failure is rewritten by the end of the next transaction. All partitions get the same outcome
+// (D3).
 func TestMarkerIsLost(t *testing.T) {
 	for _, next := range []string{"none", "begun before", "begun after", "goes on for long", "times out"} {
 		t.Run(next, func(t *testing.T) {
@@ -80,7 +80,7 @@ func (b *fixture) eventually(p *producer, value string, part meta.PartitionID) {
 	b.Fatal("the next transaction cannot begin")
 }
 
-// offline has marks fail in one partition; it counts them.
+// offline makes marker appends fail in one partition, and counts them.
 func (b *fixture) offline(p meta.PartitionID) (tries *atomic.Int32) {
 	tries = new(atomic.Int32)
 	b.logs.setHook(func(step string) error {
@@ -93,8 +93,8 @@ func (b *fixture) offline(p meta.PartitionID) (tries *atomic.Int32) {
 	return tries
 }
 
-// A partition that is offline gets its marker later, by itself, with a backoff. It cannot be part of another
-// transaction before; the other partitions can, for this instance and the next.
+// An offline partition gets its marker in the background, with backoff. Until then it cannot join another transaction.
+// Other partitions can, for this instance and the next.
 func TestMarkerCannotBeWritten(t *testing.T) {
 	for _, commit := range []bool{true, false} {
 		eachKind(t, func(b *fixture, p *producer) {
@@ -135,8 +135,7 @@ func TestMarkerCannotBeWritten(t *testing.T) {
 	}
 }
 
-// D3: what could not be marked is not forgotten for the transactions, and the instances, that have come after it: the
-// next process knows of it.
+// An unwritten marker survives later transactions, later instances and a restart (D3).
 func TestMarkerCannotBeWrittenInThisLife(t *testing.T) {
 	for _, commit := range []bool{true, false} {
 		for _, how := range losses {
@@ -144,8 +143,8 @@ func TestMarkerCannotBeWrittenInThisLife(t *testing.T) {
 				p.mustInit()
 				p.wrote("a", p0, p1)
 				testkit.Check(b, b.logs.hookless(func() error {
-					life, _ := b.logs.Log(p0)
-					return life.WaitDurable(bg, life.EndOffset())
+					handle, _ := b.logs.Log(p0)
+					return handle.WaitDurable(bg, handle.EndOffset())
 				}))
 				b.offline(p0)
 				testkit.Check(b, p.end(commit))
@@ -169,8 +168,7 @@ func TestMarkerCannotBeWrittenInThisLife(t *testing.T) {
 	}
 }
 
-// A log that hangs holds a commit of others up for no longer than a moment, and the marker that it has not made durable
-// is written again if it is lost.
+// A hung log delays commits in other partitions only briefly. Its unsynced marker is rewritten if it is lost.
 func TestMarkerIsNotDurable(t *testing.T) {
 	for _, power := range []bool{false, true} {
 		bubble(t, func(b *fixture) {
@@ -222,101 +220,17 @@ func TestPartitionIsDeleted(t *testing.T) {
 	})
 }
 
-// D1: when a log has failed since the transaction wrote to it, something may be missing: a commit is refused, as often
-// as it is tried, and aborted is all that it can be.
-func TestLifeHasChanged(t *testing.T) {
-	for _, asked := range []bool{false, true} { // while it was offline
-		eachKind(t, func(b *fixture, p *producer) {
-			p.mustInit()
-			p.wrote("a", p0, p1)
-			b.logs.fail(p0, 0)
-			if asked {
-				is(b, p.end(true), kafka.ErrTxnAborted)
-			}
-			b.logs.reopen(b.c, p0, b.epoch)
-			for range 2 {
-				testkit.Check(b, p.add(p0))
-				is(b, p.end(true), kafka.ErrTxnAborted)
-			}
-			b.advance(time.Second)
-			b.wantMarkers(p1)
-			p.abort()
-			b.wantOutcome("a", aborted, p1)
-			p.wrote("b", p0, p1)
-			p.commit()
-			b.wantOutcome("b", committed, p0, p1)
-		})
-	}
-}
-
-// D1, F4: a log that has once failed to make the transaction durable is not asked again: a second try may say what is
-// not so.
-func TestCommitIsNotTriedAgain(t *testing.T) {
-	eachKind(t, func(b *fixture, p *producer) {
-		p.mustInit()
-		p.wrote("a", p0, p1)
-		b.logs.setHook(func(step string) error {
-			if strings.HasPrefix(step, "durable ") {
-				return kafka.ErrPartitionFailed
-			}
-			return nil
-		})
-		is(b, p.end(true), kafka.ErrTxnAborted)
-		b.logs.setHook(nil)
-		is(b, p.end(true), kafka.ErrTxnAborted)
-		p.abort()
-		b.wantOutcome("a", aborted, p0, p1)
-		p.wrote("b", p0)
-		p.commit()
-		b.wantOutcome("b", committed, p0)
-	})
-}
-
-// D1: the same of a remote producer's transaction that was there when the process began, of a partition that fails
-// after that.
-func TestLifeHasChangedSinceTheRestart(t *testing.T) {
-	for _, again := range []bool{false, true} {
-		bubble(t, func(b *fixture) {
-			p := b.remote("x").mustInit()
-			p.wrote("a", p0, p1)
-			b.restart(inOrder)
-			if again {
-				p.wrote("b", p0)
-			} else {
-				testkit.Check(b, b.logs.append(p0, p.now, "b"))
-			}
-			b.logs.fail(p0, 0)
-			b.logs.reopen(b.c, p0, b.epoch)
-			is(b, p.end(true), kafka.ErrTxnAborted)
-			p.abort()
-			b.wantOutcome("a", aborted, p1)
-		})
-	}
-}
-
-// D1: and of one whose acknowledged records the power failure has taken.
-func TestRecordsAreLostWithThePower(t *testing.T) {
-	bubble(t, func(b *fixture) {
-		p := b.remote("x").mustInit()
-		p.wrote("a", p0, p1)
-		b.restart(power)
-		if err := p.end(true); err == nil && len(b.logs.outcomes(p0)) == 0 {
-			b.Fatal("a transaction was committed whose records are gone")
-		}
-	})
-}
-
-// D3: what is open in a log and nobody's is aborted, at once or when the log can take it.
+// An orphaned transaction is aborted as soon as its log accepts the marker (D3).
 func TestStray(t *testing.T) {
 	bubble(t, func(b *fixture) {
-		nobody := Producer{4711, 3}
-		testkit.Check(b, b.logs.append(p0, nobody, "a"))
-		testkit.Check(b, b.logs.append(p1, nobody, "b"))
-		b.c.AbortOrphan(p0, nobody)
+		orphaned := Producer{4711, 3}
+		testkit.Check(b, b.logs.append(p0, orphaned, "a"))
+		testkit.Check(b, b.logs.append(p1, orphaned, "b"))
+		b.c.AbortOrphan(p0, orphaned)
 		b.advance(moment)
 		b.wantOutcome("a", aborted, p0)
 		b.logs.setHook(func(string) error { return kafka.ErrPartitionFailed })
-		b.c.AbortOrphan(p1, nobody)
+		b.c.AbortOrphan(p1, orphaned)
 		b.advance(time.Minute)
 		b.wantOutcome("b", open, p1)
 		b.logs.setHook(nil)
@@ -328,7 +242,7 @@ func TestStray(t *testing.T) {
 	})
 }
 
-// D3: one that has become somebody's before the log could take the marker is left to him.
+// An orphan is not aborted if it gains an owner before its marker is written (D3).
 func TestStrayIsSomebodysAgain(t *testing.T) {
 	bubble(t, func(b *fixture) {
 		p := b.remote("x").keepingEpoch().mustInit()
@@ -345,8 +259,8 @@ func TestStrayIsSomebodysAgain(t *testing.T) {
 	})
 }
 
-// D3: a marker that leaves the producer's epoch as it is has to be durable before the id's next producer writes to that
-// partition: written again, it would come too late, and hold the next one up for ever.
+// A marker that keeps the epoch must be durable before the id's next producer writes to that partition. Lost and
+// rewritten late, it would keep the next transaction open forever (D3).
 func TestMarkerThatKeepsTheEpochIsWaitedFor(t *testing.T) {
 	bubble(t, func(b *fixture) {
 		old := b.remote("x").keepingEpoch().mustInit()
@@ -366,7 +280,7 @@ func TestMarkerThatKeepsTheEpochIsWaitedFor(t *testing.T) {
 	})
 }
 
-// The marker of a transaction that nobody knows is not tried again when its producer has gone on.
+// An orphan's marker is not retried once its producer has a later epoch.
 func TestStrayOfAProducerThatHasGoneOn(t *testing.T) {
 	bubble(t, func(b *fixture) {
 		p := b.local("x").mustInit()

@@ -3,8 +3,9 @@ package group
 import (
 	"errors"
 	"reflect"
+	"runtime"
 	"testing"
-	"time"
+	"testing/synctest"
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/testkit"
@@ -44,7 +45,9 @@ func onScene(t *testing.T, state State, fn func(s *scene)) {
 			continue
 		}
 		bubble(t, Options{}, func(b *fixture) {
-			s := &scene{fixture: b, leader: b.local("leader"), remote: b.remote("remote"), static: b.remote("static").withInstanceID("i")}
+			s := &scene{
+				fixture: b, leader: b.local("leader"), remote: b.remote("remote"), static: b.remote("static").withInstanceID("i"),
+			}
 			sc.make(s)
 			d := b.describe()
 			if d.State != state {
@@ -56,7 +59,7 @@ func onScene(t *testing.T, state State, fn func(s *scene)) {
 	}
 }
 
-// identities are the identities that a request may come with.
+// identities lists the senders that a request may claim.
 var identities = []struct {
 	name string
 	id   func(s *scene) Identity
@@ -65,27 +68,27 @@ var identities = []struct {
 	{"right static", func(s *scene) Identity { return s.of(s.static) }},
 	{"right local", func(s *scene) Identity { return s.of(s.leader) }},
 	{"static without its instance id", func(s *scene) Identity { id := s.of(s.static); id.InstanceID = ""; return id }},
-	{"unknown", func(s *scene) Identity { id := s.of(s.remote); id.MemberID = "nobody"; return id }},
+	{"unknown", func(s *scene) Identity { id := s.of(s.remote); id.MemberID = "unknown"; return id }},
 	{"none", func(s *scene) Identity { id := s.of(s.remote); id.MemberID = ""; return id }},
 	{"stale", func(s *scene) Identity { id := s.of(s.remote); id.Generation--; return id }},
 	{"future", func(s *scene) Identity { id := s.of(s.remote); id.Generation++; return id }},
 	{"no generation", func(s *scene) Identity { id := s.of(s.remote); id.Generation = -1; return id }},
-	{"fenced", func(s *scene) Identity { id := s.of(s.static); id.MemberID = "its last life"; return id }},
+	{"fenced", func(s *scene) Identity { id := s.of(s.static); id.MemberID = "old instance"; return id }},
 	{"another instance", func(s *scene) Identity { id := s.of(s.remote); id.InstanceID = "j"; return id }},
 	{"another's instance", func(s *scene) Identity { id := s.of(s.remote); id.InstanceID = "i"; return id }},
 	{"stale local", func(s *scene) Identity { id := s.of(s.leader); id.Generation--; return id }},
 }
 
-// of is what a member of the scene says of itself.
+// of returns the identity of a member of the scene.
 func (s *scene) of(a *actor) Identity {
 	id := Identity{Group: groupName, MemberID: a.r.MemberID, InstanceID: a.r.InstanceID, Generation: s.generation}
 	if id.MemberID == "" { // there is no group
-		id.MemberID = "nobody"
+		id.MemberID = "unknown"
 	}
 	return id
 }
 
-// Short names of what a request is answered with.
+// Short names for responses.
 var (
 	unknown = kafka.ErrUnknownMember
 	illegal = kafka.ErrIllegalGeneration
@@ -95,15 +98,15 @@ var (
 	waiting = &kafka.Error{} // no answer yet
 )
 
-// answers holds, for a state, what each of who gets.
+// answers holds, by state, the expected response for each of identities.
 type answers map[State][]*kafka.Error
 
-var nobody = []*kafka.Error{
+var allUnknown = []*kafka.Error{
 	unknown, unknown, unknown, unknown, unknown, unknown, unknown, unknown, unknown, unknown, unknown, unknown, unknown,
 }
 
-// E2: a stale generation or member, or a fenced instance, can neither heartbeat, nor get an assignment, nor commit, in
-// any state; and what is refused changes nothing.
+// A stale generation, an unknown member or a fenced instance cannot heartbeat, sync or commit in any state. A refused
+// request changes nothing (E2).
 func TestWhoIsAnswered(t *testing.T) {
 	for _, verb := range []struct {
 		name string
@@ -111,7 +114,7 @@ func TestWhoIsAnswered(t *testing.T) {
 		want answers
 	}{
 		{"Heartbeat", func(s *scene, id Identity) error { return s.c.Heartbeat(id) }, answers{
-			Dead: nobody, Empty: nobody,
+			Dead: allUnknown, Empty: allUnknown,
 			PreparingRebalance: {
 				again, again, again, again, unknown, unknown, illegal, illegal, illegal, fenced, unknown, fenced, illegal,
 			},
@@ -130,7 +133,7 @@ func TestWhoIsAnswered(t *testing.T) {
 			}
 			return c.answer().Err
 		}, answers{
-			Dead: nobody, Empty: nobody,
+			Dead: allUnknown, Empty: allUnknown,
 			PreparingRebalance: {
 				again, again, again, again, unknown, unknown, illegal, illegal, illegal, fenced, unknown, fenced, illegal,
 			},
@@ -142,12 +145,12 @@ func TestWhoIsAnswered(t *testing.T) {
 			},
 		}},
 		{"Fence", func(s *scene, id Identity) error { return s.fence(id) }, answers{
-			Dead: nobody, Empty: nobody,
-			// The rebalance may not have been heard of.
+			Dead: allUnknown, Empty: allUnknown,
+			// The member may not know of the rebalance yet.
 			PreparingRebalance: {
 				fine, fine, fine, fine, unknown, unknown, illegal, illegal, illegal, fenced, unknown, fenced, illegal,
 			},
-			// Nobody in the scene has had an assignment yet.
+			// No member of the scene has had an assignment yet.
 			CompletingRebalance: {
 				again, again, again, again, unknown, unknown, illegal, illegal, illegal, fenced, unknown, fenced, illegal,
 			},
@@ -156,7 +159,7 @@ func TestWhoIsAnswered(t *testing.T) {
 			},
 		}},
 		{"Leave", func(s *scene, id Identity) error { return s.c.Leave(id.Group, id.MemberID, id.InstanceID) }, answers{
-			Dead: nobody, Empty: nobody,
+			Dead: allUnknown, Empty: allUnknown,
 			PreparingRebalance:  {fine, fine, fine, fine, unknown, unknown, fine, fine, fine, fenced, unknown, fenced, fine},
 			CompletingRebalance: {fine, fine, fine, fine, unknown, unknown, fine, fine, fine, fenced, unknown, fenced, fine},
 			Stable:              {fine, fine, fine, fine, unknown, unknown, fine, fine, fine, fenced, unknown, fenced, fine},
@@ -172,7 +175,7 @@ func TestWhoIsAnswered(t *testing.T) {
 							s.Fatalf("%v, want %v", err, want[i])
 						}
 						if want[i] == fenced && !errors.Is(err, kafka.ErrFenced) {
-							s.Fatalf("%v does not say that its life is over", err)
+							s.Fatalf("%v does not say that the instance is fenced", err)
 						}
 						if after := s.describe(); err != nil && want[i] != waiting && !reflect.DeepEqual(before, after) {
 							s.Fatalf("%+v\nwas %+v", after, before)
@@ -184,91 +187,7 @@ func TestWhoIsAnswered(t *testing.T) {
 	}
 }
 
-// E2: a Join is refused for the same reasons, and for a member that the group has no use for.
-func TestWhoMayJoin(t *testing.T) {
-	for name, tc := range map[string]struct {
-		change func(s *scene, r *JoinRequest)
-		want   *kafka.Error
-		in     []State
-	}{
-		"unknown": {
-			func(s *scene, r *JoinRequest) { r.MemberID = "nobody" }, unknown,
-			[]State{Dead, Empty, PreparingRebalance, CompletingRebalance, Stable},
-		},
-		"unknown static": {func(s *scene, r *JoinRequest) {
-			r.MemberID, r.InstanceID = "nobody", "j"
-		}, unknown, []State{Dead, Empty, PreparingRebalance, CompletingRebalance, Stable}},
-		"fenced": {func(s *scene, r *JoinRequest) {
-			r.MemberID, r.InstanceID = "its last life", "i"
-		}, fenced, []State{PreparingRebalance, CompletingRebalance, Stable}},
-		"another instance": {
-			func(s *scene, r *JoinRequest) { r.InstanceID = "j" }, unknown,
-			[]State{PreparingRebalance, CompletingRebalance, Stable},
-		},
-		"another's": {
-			func(s *scene, r *JoinRequest) { r.InstanceID = "i" }, fenced,
-			[]State{PreparingRebalance, CompletingRebalance, Stable},
-		},
-		"protocol type": {
-			func(s *scene, r *JoinRequest) { r.ProtocolType = "connect" }, kafka.ErrInconsistentProtocol,
-			[]State{PreparingRebalance, CompletingRebalance, Stable},
-		},
-		"protocol": {func(s *scene, r *JoinRequest) {
-			r.Protocols = protocols("x", "y")
-		}, kafka.ErrInconsistentProtocol, []State{PreparingRebalance, CompletingRebalance, Stable}},
-		"new protocol": {func(s *scene, r *JoinRequest) { r.MemberID, r.Protocols = "", protocols("x", "y") },
-			kafka.ErrInconsistentProtocol,
-			[]State{PreparingRebalance, CompletingRebalance, Stable}},
-		"no protocol type": {func(s *scene, r *JoinRequest) { r.MemberID, r.ProtocolType = "", "" },
-			kafka.ErrInconsistentProtocol,
-			[]State{Dead, Empty, PreparingRebalance, CompletingRebalance, Stable}},
-		"no protocols": {func(s *scene, r *JoinRequest) { r.MemberID, r.Protocols = "", nil }, kafka.ErrInconsistentProtocol,
-			[]State{Dead, Empty, PreparingRebalance, CompletingRebalance, Stable}},
-		"short session": {func(s *scene, r *JoinRequest) {
-			r.SessionTimeout = MinSessionTimeout - 1
-		}, kafka.ErrSessionTimeout, []State{Dead, Empty, Stable}},
-		"long session": {func(s *scene, r *JoinRequest) {
-			r.SessionTimeout = MaxSessionTimeout + 1
-		}, kafka.ErrSessionTimeout, []State{Dead, Empty, Stable}},
-		"no group": {func(s *scene, r *JoinRequest) { r.Group = "" }, kafka.ErrInvalidGroup, []State{Dead, Stable}},
-	} {
-		for _, state := range tc.in {
-			t.Run(name+"/"+state.String(), func(t *testing.T) {
-				onScene(t, state, func(s *scene) {
-					before := s.describe()
-					a := s.fixture.remote("a")
-					a.r.MemberID = s.remote.r.MemberID
-					tc.change(s, &a.r)
-					j := a.join().answer()
-					s.wantErr(j.Err, tc.want)
-					if j.Generation != -1 || j.MemberID != a.r.MemberID {
-						s.Fatalf("%+v", j)
-					}
-					if after := s.describe(); !reflect.DeepEqual(before, after) {
-						s.Fatalf("%+v\nwas %+v", after, before)
-					}
-				})
-			})
-		}
-	}
-}
-
-// The bounds of a session are good ones, and do not bind local members.
-func TestSessionTimeoutBounds(t *testing.T) {
-	bubble(t, Options{}, func(b *fixture) {
-		for i, d := range []time.Duration{MinSessionTimeout, MaxSessionTimeout, time.Millisecond} {
-			a := b.remote("a")
-			if i == 2 {
-				a = b.local("a")
-			}
-			a.r.SessionTimeout = d
-			testkit.Check(b, a.join().answer().Err)
-			testkit.Check(b, a.leave())
-		}
-	})
-}
-
-// E2: without a member, offsets are committed only while the group has no members.
+// Without a member, offsets are committed only while the group has no members (E2).
 func TestFenceWithoutMember(t *testing.T) {
 	for state, want := range map[State]*kafka.Error{
 		Dead: fine, Empty: fine, PreparingRebalance: unknown, CompletingRebalance: unknown, Stable: unknown,
@@ -285,8 +204,8 @@ func TestFenceWithoutMember(t *testing.T) {
 	}
 }
 
-// Remote transactions: clients of older protocols do not say who the member is, and a generation counts from its
-// beginning. Whoever says who it is, is fenced.
+// A remote transaction may commit offsets without a member id, as older clients do, and from the start of a generation.
+// A caller that does send an identity is checked (E2).
 func TestFenceOfForeignTransactions(t *testing.T) {
 	for _, state := range []State{Dead, Empty, PreparingRebalance, CompletingRebalance, Stable} {
 		t.Run(state.String(), func(t *testing.T) {
@@ -302,7 +221,7 @@ func TestFenceOfForeignTransactions(t *testing.T) {
 					old.Generation--
 					s.wantErr(fence(old), kafka.ErrIllegalGeneration)
 				}
-				s.wantErr(fence(Identity{Group: groupName, MemberID: "nobody", Generation: 1}), kafka.ErrUnknownMember)
+				s.wantErr(fence(Identity{Group: groupName, MemberID: "unknown", Generation: 1}), kafka.ErrUnknownMember)
 				if ran != want {
 					s.Fatalf("ran %d times, want %d", ran, want)
 				}
@@ -311,7 +230,7 @@ func TestFenceOfForeignTransactions(t *testing.T) {
 	}
 }
 
-// E2: what fn returns is what Fence returns, and it has run once.
+// Fence runs fn once and returns its error (E2).
 func TestFenceReturnsTheErrorOfWhatItGuards(t *testing.T) {
 	onScene(t, Stable, func(s *scene) {
 		reason := errors.New("reason")
@@ -321,7 +240,7 @@ func TestFenceReturnsTheErrorOfWhatItGuards(t *testing.T) {
 	})
 }
 
-// E2: whatever protocol a Sync says it is for is the group's.
+// The protocol named in a Sync must be the group's (E2).
 func TestSyncSaysTheProtocol(t *testing.T) {
 	for _, state := range []State{CompletingRebalance, Stable} {
 		onScene(t, state, func(s *scene) {
@@ -342,8 +261,8 @@ func TestSyncSaysTheProtocol(t *testing.T) {
 	}
 }
 
-// E2: a local member may commit what it owns until the next generation has its assignment, whatever becomes of
-// generations between that never have one; a remote one until the next generation begins.
+// A local member may commit until a later generation has its assignment, even across generations that never get one. A
+// remote member may commit until the next generation starts (E2).
 func TestHowLongAGenerationLasts(t *testing.T) {
 	bubble(t, Options{}, func(b *fixture) {
 		a, f, n, m := b.local("a"), b.remote("f"), b.local("n"), b.local("m")
@@ -381,8 +300,7 @@ func TestHowLongAGenerationLasts(t *testing.T) {
 	})
 }
 
-// E1, E2: a member that has slept through a whole generation cannot commit what it owned before: that is somebody
-// else's by now.
+// A member that missed a whole generation cannot commit its old partitions, which have other owners by now (E1, E2).
 func TestNoCommitPastAGenerationThatWasMissed(t *testing.T) {
 	bubble(t, Options{}, func(b *fixture) {
 		lead, slow, n := b.local("lead"), b.local("slow"), b.local("n")
@@ -392,7 +310,7 @@ func TestNoCommitPastAGenerationThatWasMissed(t *testing.T) {
 		for _, j := range joins {
 			testkit.Check(b, j.answer().Err)
 		}
-		b.wantErr(b.fence(before), nil) // nobody has anything of it yet
+		b.wantErr(b.fence(before), nil) // no member has its assignment yet
 		testkit.Check(b, lead.sync().answer().Err)
 		testkit.Check(b, n.sync().answer().Err)
 		b.wantErr(n.fence(), nil)
@@ -406,5 +324,76 @@ func TestNoCommitPastAGenerationThatWasMissed(t *testing.T) {
 		b.wantState(CompletingRebalance, lead, slow, n)
 		b.wantErr(b.fence(before), illegal)
 		b.wantErr(n.fence(), again)
+	})
+}
+
+// The group stays locked while Fence runs its function, even if it has no members.
+func TestNothingHappensWhileFenceRuns(t *testing.T) {
+	for _, sc := range scenes {
+		if sc.state != Dead && sc.state != Empty && sc.state != Stable {
+			continue
+		}
+		t.Run(sc.state.String(), func(t *testing.T) {
+			onScene(t, sc.state, func(s *scene) {
+				id := s.of(s.remote)
+				if sc.state != Stable {
+					id = Identity{Group: groupName, Generation: -1}
+				}
+				entered := make(chan struct{})
+				n := s.local("n")
+				joins := newCall[Joined](s.fixture, nil)
+				err := s.c.Fence(id, func() error {
+					go func() {
+						s.c.Join(n.r, joins.done)
+						close(entered)
+					}()
+					for range 1000 {
+						runtime.Gosched()
+						select {
+						case <-entered:
+							s.Error("a member has joined")
+							return nil
+						default:
+						}
+					}
+					return nil
+				})
+				testkit.Check(s, err)
+				<-entered
+				synctest.Wait()
+			})
+		})
+	}
+}
+
+// Every Sync returns what the leader first sent for the member. Assignments from followers, and the leader's second,
+// are ignored.
+func TestAssignmentIsTheLeaders(t *testing.T) {
+	bubble(t, Options{}, func(b *fixture) {
+		leader, f, n := b.local("leader"), b.remote("f"), b.local("n")
+		b.joinAll(leader, f, n)
+		send := func(a *actor, what string) *call[Synced] {
+			c := newCall[Synced](b, nil)
+			as := map[string][]byte{"unknown": []byte("x"), n.r.MemberID: nil}
+			for _, to := range []*actor{leader, f} {
+				as[to.r.MemberID] = []byte(what + " to " + to.r.ClientID)
+			}
+			b.c.Sync(SyncRequest{Identity: a.identity(), Assignments: as}, c.done)
+			return c
+		}
+		early := send(f, "follower")
+		early.waits()
+		gets := func(c *call[Synced], want string) {
+			b.Helper()
+			if s := c.answer(); s.Err != nil || string(s.Assignment) != want || s.Protocol != "range" ||
+				s.ProtocolType != ConsumerProtocol {
+				b.Fatalf("%+v, want %s", s, want)
+			}
+		}
+		gets(send(leader, "leader"), "leader to leader")
+		gets(early, "leader to f")
+		gets(n.sync(), "")
+		gets(send(leader, "second"), "leader to leader")
+		gets(send(f, "second"), "leader to f")
 	})
 }

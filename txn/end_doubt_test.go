@@ -1,7 +1,6 @@
 package txn
 
 import (
-	"context"
 	"errors"
 	"sync/atomic"
 	"syscall"
@@ -13,7 +12,7 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// writeOutcome is what becomes of a write that failed.
+// writeOutcome is what becomes of a failed write.
 type writeOutcome struct {
 	name   string
 	rule   func(vfs.Op) error
@@ -22,17 +21,17 @@ type writeOutcome struct {
 
 var hows = []writeOutcome{{"lost", failing, false}, {"kept", failSync, true}}
 
-// failNextWrite has the store fail at the next write, which is there when it works again, or not.
+// failNextWrite makes the next store write fail. The write may still be there after the repair.
 func (b *fixture) failNextWrite(h writeOutcome, write func() error) {
 	b.Helper()
-	b.advance(0) // what the store does in the background is not what fails
+	b.advance(0) // keep the failure away from the store's background work
 	b.disk.Inject(h.rule)
 	if err := write(); !errors.Is(err, kafka.ErrOutcomeUnknown) || !errors.Is(err, kafka.ErrMetaFailed) {
 		b.Fatal(err)
 	}
 }
 
-// eachDoubt runs fn for both, with producers of all kinds.
+// eachDoubt runs fn for both write outcomes and all kinds of producers.
 func eachDoubt(t *testing.T, fn func(b *fixture, p *producer, h writeOutcome)) {
 	t.Helper()
 	for _, h := range hows {
@@ -42,9 +41,9 @@ func eachDoubt(t *testing.T, fn func(b *fixture, p *producer, h writeOutcome)) {
 	}
 }
 
-// D2, D5: a commit of which the store cannot say whether it was written has no marker before that is known, and the
-// offsets are held until then. The next call tells, or it settles by itself; both partitions and the offset have one
-// outcome.
+// A commit with unknown outcome writes no marker and keeps its offsets pending until the next call or a timer resolves
+// it. Both partitions and the offset get the same outcome. In particular, Close must not overwrite a commit that took
+// effect with an abort (D1, D2, D5).
 func TestCommitInDoubt(t *testing.T) {
 	for _, again := range []string{"commit", "abort", "nothing", "begin", "init", "close"} {
 		t.Run(again, func(t *testing.T) {
@@ -78,7 +77,7 @@ func TestCommitInDoubt(t *testing.T) {
 						testkit.Check(b, err)
 					}
 				case "nothing":
-					b.advance(timeout) // it is settled, or it is aborted
+					b.advance(timeout) // it is resolved or aborted
 				case "begin":
 					err := p.add(p2)
 					switch {
@@ -99,7 +98,7 @@ func TestCommitInDoubt(t *testing.T) {
 					b.c.Close(bg)
 					b.crash()
 					b.start()
-					if !h.landed && p.local { // it was ended in order
+					if !h.landed && p.local { // it ended cleanly
 						b.wantOutcome("a", aborted, p0, p1)
 					}
 				}
@@ -121,7 +120,7 @@ func TestCommitInDoubt(t *testing.T) {
 	}
 }
 
-// An End whose outcome is not known, and which is asked for again, has the answer that it would have had.
+// Retrying an End with unknown outcome returns the response that the first call would have had.
 func TestAnswerOfCommitInDoubt(t *testing.T) {
 	eachDoubt(t, func(b *fixture, p *producer, h writeOutcome) {
 		for _, commit := range []bool{true, false} {
@@ -139,8 +138,8 @@ func TestAnswerOfCommitInDoubt(t *testing.T) {
 	})
 }
 
-// D4: a first Init that failed, whichever way, has made nobody: the id is unknown, or there with an epoch that nobody
-// has got. The next Init is the first that anybody hears of.
+// A failed first Init issues no producer: the id is unknown, or stored with an epoch that no caller got. The next Init
+// issues the first one (D4).
 func TestFirstInitInDoubt(t *testing.T) {
 	eachDoubt(t, func(b *fixture, p *producer, h writeOutcome) {
 		other := b.local("other").mustInit() // the first of all producer ids
@@ -148,8 +147,8 @@ func TestFirstInitInDoubt(t *testing.T) {
 		ghost := *p
 		is(b, ghost.add(p0), kafka.ErrMetaFailed)
 		b.repairStore()
-		for _, who := range []Producer{{}, other.now, {-1, -1}} {
-			ghost.now = who
+		for _, prod := range []Producer{{}, other.now, {-1, -1}} {
+			ghost.now = prod
 			err := ghost.add(p0)
 			if !h.landed {
 				is(b, err, kafka.ErrUnknownTxnID)
@@ -173,7 +172,7 @@ func TestFirstInitInDoubt(t *testing.T) {
 	})
 }
 
-// The same, of an id that is there: its epoch has risen, or not. The instance that goes on is not fenced by itself.
+// A failed Init of an existing id may or may not bump the epoch. An instance that retries does not fence itself.
 func TestInitInDoubt(t *testing.T) {
 	eachDoubt(t, func(b *fixture, p *producer, h writeOutcome) {
 		p.mustInit()
@@ -198,8 +197,8 @@ func TestInitInDoubt(t *testing.T) {
 	})
 }
 
-// D1: partitions of a remote producer's transaction that could not be written down are not part of it: the call fails
-// as often as it takes, and once it has not, the transaction ends in them also after a restart.
+// Partitions that cannot be stored do not join a remote producer's transaction. Once the call succeeds, the transaction
+// ends in them even after a restart (D1).
 func TestPartitionsInDoubt(t *testing.T) {
 	eachDoubt(t, func(b *fixture, p *producer, h writeOutcome) {
 		if p.local {
@@ -219,8 +218,8 @@ func TestPartitionsInDoubt(t *testing.T) {
 	})
 }
 
-// D5: a commit of offsets alone, of a protocol that keeps its epoch, is not taken for the commit before, whose record
-// the store has come back to.
+// An offsets-only commit that keeps the epoch is not mistaken for the previous commit when the store falls back to that
+// one's record (D5).
 func TestCommitInDoubtIsNotTheOneBefore(t *testing.T) {
 	bubble(t, func(b *fixture) {
 		p := b.remote("x").keepingEpoch().mustInit()
@@ -241,8 +240,8 @@ func TestCommitInDoubtIsNotTheOneBefore(t *testing.T) {
 	})
 }
 
-// D2: each storage operation of a commit fails, once or until the disk is mended: never is there a marker that is not
-// of the decision, and all that was written has one outcome, which is a commit if anybody was told so.
+// A commit stays atomic when any of its storage operations fails, once or until repair. Every marker matches the
+// decision, and a commit that was acknowledged holds (D2).
 func TestEachOperationFails(t *testing.T) {
 	for _, always := range []bool{false, true} {
 		for _, soft := range []bool{false, true} {
@@ -310,22 +309,4 @@ func (b *fixture) markersOf(value string) string {
 		}
 	}
 	return ""
-}
-
-// The end of a call's context before the decision leaves the transaction open; it can be committed after that.
-func TestCommitIsCancelled(t *testing.T) {
-	eachKind(t, func(b *fixture, p *producer) {
-		p.mustInit()
-		p.wrote("a", p0, p1)
-		letGo := b.logs.hold(p1)
-		ctx, cancel := context.WithTimeout(bg, time.Second)
-		defer cancel()
-		_, err := b.c.End(ctx, EndRequest{ID: "x", Producer: p.now, Commit: true, KeepEpoch: p.keep})
-		is(b, err, context.DeadlineExceeded)
-		b.wantState("x", Ongoing, p.now)
-		b.wantMarkers(p0)
-		letGo()
-		p.commit()
-		b.wantOutcome("a", committed, p0, p1)
-	})
 }

@@ -2,11 +2,14 @@ package group
 
 import (
 	"errors"
+	"fmt"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
@@ -16,7 +19,7 @@ var (
 	errMetaFailed = kafka.ErrMetaFailed
 )
 
-// failStore makes the disk refuse to write, and has the store find out.
+// failStore makes disk writes fail and lets the store notice.
 func (b *fixture) failStore() {
 	b.Helper()
 	b.disk.Inject(func(op vfs.Op) error {
@@ -37,8 +40,8 @@ func (b *fixture) repairStore() {
 	testkit.Check(b, b.store.Recover(b.store.Err()))
 }
 
-// E2, F4: an assignment that cannot be written is nobody's: every Sync is answered with the reason, and the group
-// rebalances, as often as it takes; when the store works again, so does the group, in the same process and the next.
+// No member gets an assignment that cannot be saved. Every Sync gets the error, and the group rebalances as often as
+// needed. It recovers with the store, in the same process and after a restart (E2, F4).
 func TestAssignmentCannotBeWritten(t *testing.T) {
 	bubble(t, Options{}, func(b *fixture) {
 		leader, f, n, s := b.local("leader"), b.remote("f"), b.local("n"), b.remote("s").withInstanceID("i")
@@ -97,8 +100,8 @@ func TestAssignmentCannotBeWritten(t *testing.T) {
 	})
 }
 
-// E6: after an assignment that could not be written, who does not join again is out when the rebalance timeout or its
-// session is over.
+// After an assignment could not be saved, a member that does not rejoin is removed at the rebalance or session timeout
+// (E6).
 func TestAssignmentCannotBeWrittenAndNobodyCares(t *testing.T) {
 	bubble(t, Options{}, func(b *fixture) {
 		leader, f := b.local("leader"), b.remote("f")
@@ -118,8 +121,8 @@ func TestAssignmentCannotBeWrittenAndNobodyCares(t *testing.T) {
 	})
 }
 
-// A static member that comes back while the new id cannot be written is told so. It keeps its place, if it tries again
-// within its session timeout, and not for ever.
+// A restarted static member gets an error if its new id cannot be saved. It keeps its membership only if it retries
+// within its session timeout.
 func TestStaticMemberCannotBeWritten(t *testing.T) {
 	comesBack := func(b *fixture, member func(string) *actor) (leader, next *actor) {
 		leader, s := b.local("leader"), member("s").withInstanceID("i")
@@ -150,7 +153,7 @@ func TestStaticMemberCannotBeWritten(t *testing.T) {
 	t.Run("returns no id", func(t *testing.T) {
 		bubble(t, Options{}, func(b *fixture) {
 			if _, next := comesBack(b, b.local); next.r.MemberID != "" {
-				// who joins with it is taken for a member, and the id is never written
+				// a Join with that id would count as a member's, and the id would never be saved
 				b.Fatal(next.r.MemberID)
 			}
 		})
@@ -165,8 +168,8 @@ func TestStaticMemberCannotBeWritten(t *testing.T) {
 	})
 }
 
-// E2: a group whose end could not be written has ended all the same: whatever else fails after that, none of its
-// members is there again when the store works.
+// A group stays empty even if that could not be saved. Whatever fails later, its members do not return when the store
+// recovers (E2, E6).
 func TestEmptinessCannotBeWritten(t *testing.T) {
 	for name, then := range map[string]func(b *fixture){
 		"nothing": func(b *fixture) {},
@@ -214,7 +217,7 @@ func TestEmptinessCannotBeWritten(t *testing.T) {
 	}
 }
 
-// A group cannot be joined while nobody can tell what it was.
+// A group cannot be joined while its stored state is unreadable.
 func TestGroupCannotBeRead(t *testing.T) {
 	bubble(t, Options{}, func(b *fixture) {
 		b.failStore()
@@ -227,4 +230,118 @@ func TestGroupCannotBeRead(t *testing.T) {
 		b.repairStore()
 		b.stable(b.local("a"))
 	})
+}
+
+// endings each create a group and return a function that removes its last member.
+var endings = map[string]func(b *fixture) (end func()){
+	"it leaves": func(b *fixture) func() {
+		f := b.remote("f")
+		b.stable(f)
+		return func() { testkit.Check(b, f.leave()) }
+	},
+	"its session ends": func(b *fixture) func() {
+		b.stable(b.remote("f"))
+		return func() { b.advance(session) }
+	},
+	"it does not join again": func(b *fixture) func() {
+		a, n := b.local("a"), b.local("n")
+		b.stable(a)
+		n.join()
+		testkit.Check(b, n.leave()) // the rebalance that it has begun waits for a
+		return func() { b.advance(rebalance) }
+	},
+	"it goes into a rebalance and leaves": func(b *fixture) func() {
+		a, f := b.local("a"), b.remote("f")
+		b.stable(a, f)
+		testkit.Check(b, a.leave())
+		return func() { testkit.Check(b, f.leave()) }
+	},
+}
+
+func eachEnding(t *testing.T, fn func(b *fixture, end func())) {
+	for name, ending := range endings {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, Options{}, func(b *fixture) { fn(b, ending(b)) })
+		})
+	}
+}
+
+// The removal of the last member is durable at once. Otherwise a power loss would bring back dead members, and the next
+// member would wait for them (E2, E6).
+func TestEmptinessIsDurable(t *testing.T) {
+	eachEnding(t, func(b *fixture, end func()) {
+		end()
+		before := b.describe()
+		b.wantState(Empty)
+		b.restart(power)
+		if after := b.describe(); fmt.Sprint(after) != fmt.Sprint(before) {
+			b.Fatalf("%+v\nwas %+v", after, before)
+		}
+	})
+}
+
+// A group stays empty if a store failure loses that write. The old members in the store are ignored, and no rebalance
+// waits for them (E2, E6).
+func TestEmptinessThatTheStoreLoses(t *testing.T) {
+	eachEnding(t, func(b *fixture, end func()) {
+		b.disk.Inject(func(op vfs.Op) error { // nothing has told the store yet
+			if op.Kind == vfs.OpRead || op.Kind == vfs.OpWindow {
+				return nil
+			}
+			return syscall.EIO
+		})
+		end()
+		last := b.describe().Generation
+		b.failStore()
+		b.repairStore()
+		b.wantState(Empty)
+		n := b.local("n")
+		j := n.join().answer()
+		if testkit.Check(b, j.Err); j.Generation <= last || len(j.Members) != 1 {
+			b.Fatalf("%+v after %d", j, last)
+		}
+		b.syncAll(n)
+	})
+}
+
+// Startup does not sync each group whose members ended with the last process. If the writes are lost, the next start
+// reaches the same state, and no generation is used twice for members.
+func TestStartDoesNotSyncEachGroup(t *testing.T) {
+	syncs := func(groups int) (n int32) {
+		bubble(t, Options{}, func(b *fixture) {
+			batch := b.store.NewBatch()
+			for i := range groups {
+				testkit.Check(b, batch.SetGroup(fmt.Sprint("g", i), meta.Group{Type: ConsumerProtocol, Protocol: "range",
+					Generation: 7, Leader: "m",
+					Members: []meta.GroupMember{
+						{ID: "m", Local: true, RebalanceTimeout: rebalance.Milliseconds(), SessionTimeout: session.Milliseconds()},
+					}}))
+			}
+			testkit.Check(b, batch.Commit(true))
+			b.end()
+			b.disk = b.disk.Cut(vfs.Cut{})
+			var count atomic.Int32
+			b.disk.OnOp(func(op vfs.Op) {
+				if op.Kind == vfs.OpSync {
+					count.Add(1)
+				}
+			})
+			b.open()
+			n = count.Load()
+			b.disk.OnOp(nil)
+			for range 2 {
+				for i := range groups {
+					d, err := b.c.Describe(fmt.Sprint("g", i))
+					if testkit.Check(b, err); d.State != Empty || d.Generation != 8 || len(d.Members) > 0 {
+						b.Fatalf("%+v", d)
+					}
+				}
+				b.restart(power)
+			}
+		})
+		return n
+	}
+	if one, many := syncs(1), syncs(50); many > one {
+		t.Errorf("%d syncs for one group, %d for fifty", one, many)
+	}
 }

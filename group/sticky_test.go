@@ -11,18 +11,18 @@ import (
 	"github.com/runnelmq/runnel/internal/testkit"
 )
 
-// noOwner owns a partition, or more than one member says so.
+// noOwner marks a partition that no member claims, or that several do.
 const noOwner = -1
 
-// item is a partition that can be assigned: to whom, and who owned it.
+// item is an assignable partition with its subscribers and its previous owner.
 type item struct {
 	tp        kafka.TopicPartition
 	subs      []int
 	owner     int
-	contested bool // several say so in the highest generation
+	contested bool // several members claim it in the highest generation
 }
 
-// cost is 1 if m's having it takes it from its owner.
+// cost is 1 if assigning the partition to m takes it from its owner.
 func (it *item) cost(m int) int {
 	if it.owner == noOwner || it.owner == m {
 		return 0
@@ -30,8 +30,7 @@ func (it *item) cost(m int) int {
 	return 1
 }
 
-// items lists the partitions that can be assigned. The owner is who says so in the highest generation, if it is one
-// member and it subscribes.
+// items lists the assignable partitions. The owner is the only claimant in the highest generation, if it subscribes.
 func (top *topology) items() (items []item) {
 	for t, n := range top.partitions {
 		for p := range n {
@@ -236,4 +235,25 @@ func (top *topology) assertBest(t *testing.T, a group.Assignor, out map[string][
 	if got := top.reached(items, out); got != want {
 		t.Errorf("%s: %+v, the best is %+v\n%v%v", a.Name(), got, want, top, out)
 	}
+}
+
+// The sticky assignors are optimal, checked without the oracle: by brute force in small groups and by formula in
+// uniform ones.
+func TestStickyIsBestOfAll(t *testing.T) {
+	eachSeed(t, func(t *testing.T, rng *rand.Rand) {
+		top := randomTopology(rng)
+		top.own(rng)
+		items := top.items()
+		got := top.reached(items, group.Assign(group.Sticky(), top.members, top.partitions))
+		if fewEnough(items) {
+			if want := tryAll(items, len(top.members)); got != want {
+				t.Errorf("%+v, the best of all is %+v\n%v", got, want, top)
+			}
+		}
+		if top.uniform {
+			if want := evenScore(items, len(top.members)); got != want {
+				t.Errorf("%+v, by the formula %+v\n%v", got, want, top)
+			}
+		}
+	})
 }

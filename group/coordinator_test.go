@@ -1,0 +1,87 @@
+package group
+
+import (
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+)
+
+// Callbacks run with no lock held: each can call the coordinator before the triggering call has returned.
+func TestCallbacksMayCallBack(t *testing.T) {
+	bubble(t, Options{}, func(b *fixture) {
+		rounds := 0
+		a := b.local("a")
+		var joined func(Joined)
+		synced := func(s Synced) {
+			b.wantErr(s.Err, nil)
+			if rounds++; rounds < 5 {
+				b.c.Join(a.r, joined)
+			}
+		}
+		joined = func(j Joined) {
+			b.wantErr(j.Err, nil)
+			a.r.MemberID = j.MemberID
+			id := Identity{Group: groupName, MemberID: j.MemberID, Generation: j.Generation}
+			b.wantErr(b.c.Heartbeat(id), nil)
+			if _, err := b.c.Describe(groupName); err != nil {
+				b.Error(err)
+			}
+			b.c.Sync(SyncRequest{Identity: id, Assignments: map[string][]byte{}}, synced)
+		}
+		b.c.Join(a.r, joined)
+		if rounds != 5 {
+			b.Fatal(rounds)
+		}
+		told := 0
+		a.r.Notify = func() {
+			told++
+			_, _ = b.c.Describe(groupName)
+			_ = b.c.Heartbeat(Identity{Group: groupName, MemberID: a.r.MemberID})
+		}
+		b.c.Join(a.r, func(Joined) {})
+		f := b.remote("f")
+		f.join()
+		if told != 1 {
+			b.Fatal(told)
+		}
+	})
+}
+
+// Close answers all waiting calls and refuses later ones.
+func TestClose(t *testing.T) {
+	for _, sc := range scenes {
+		onScene(t, sc.state, func(s *scene) {
+			more := s.local("more")
+			waits := more.join()
+			s.remote.sync()
+			id := s.of(s.remote)
+			s.c.Close()
+			s.c.Close()
+			if sc.state != Dead && sc.state != Empty {
+				s.wantErr(waits.answer().Err, kafka.ErrClosed)
+				if more.told.Load() == 0 {
+					s.Fatal("not told")
+				}
+			}
+			s.wantErr(s.remote.join().answer().Err, kafka.ErrClosed)
+			c := newCall[Synced](s.fixture, nil)
+			s.c.Sync(SyncRequest{Identity: id}, c.done)
+			s.wantErr(c.answer().Err, kafka.ErrClosed)
+			s.wantErr(s.c.Heartbeat(id), kafka.ErrClosed)
+			s.wantErr(s.fence(id), kafka.ErrClosed)
+			s.wantErr(s.fence(Identity{Group: groupName, Generation: -1}), kafka.ErrClosed)
+			s.wantErr(s.c.Leave(groupName, id.MemberID, ""), kafka.ErrClosed)
+			s.wantErr(s.c.Hold(groupName, func(Description) (bool, error) {
+				s.Fatal("called")
+				return false, nil
+			}), kafka.ErrClosed)
+			s.c.Detach(groupName, s.static.r.MemberID)
+			_, err := s.c.Describe(groupName)
+			s.wantErr(err, kafka.ErrClosed)
+			_, err = s.c.Names()
+			s.wantErr(err, kafka.ErrClosed)
+			s.advance(time.Hour) // no timer is left
+		})
+	}
+}

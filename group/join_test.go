@@ -1,0 +1,590 @@
+package group
+
+import (
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/testkit"
+)
+
+// A generation uses the protocol that most members prefer among those that all support.
+func TestVote(t *testing.T) {
+	for _, tc := range []struct {
+		members string // each member's protocols by preference; spaces separate members
+		want    string
+	}{
+		{"a", "a"},
+		{"ab", "a"},
+		{"ab ba ba", "b"},
+		{"ab ab ba", "a"},
+		{"ab b", "b"},
+		{"ab ab b", "b"},
+		{"abc bca cba", "a"},       // the oldest member breaks a tie
+		{"cba abc bca", "c"},       //
+		{"abc ac ca ca", "a"},      // b is known to one only
+		{"bac ac ca", "a"},         // and its vote goes to what it likes next
+		{"xab yab zba wba", "a"},   // two each
+		{"xba yab zba wab", "b"},   //
+		{"xab yab zba wba b", "b"}, //
+	} {
+		t.Run(tc.members, func(t *testing.T) {
+			bubble(t, Options{}, func(b *fixture) {
+				var as []*actor
+				for i, ps := range strings.Fields(tc.members) {
+					a := b.local(fmt.Sprint(i))
+					a.r.Protocols = protocols(strings.Split(ps, "")...)
+					as = append(as, a)
+				}
+				b.joinAll(as...)
+				for _, a := range as {
+					if j := a.joined(); j.Protocol != tc.want || j.ProtocolType != ConsumerProtocol {
+						b.Fatalf("%+v, want %s", j, tc.want)
+					}
+				}
+				for _, m := range as[0].joined().Members {
+					if string(m.Metadata) != "says to "+tc.want {
+						b.Fatalf("%s", m.Metadata)
+					}
+				}
+			})
+		})
+	}
+}
+
+// A member may change its protocols as long as all current members still have one in common.
+func TestProtocolsChange(t *testing.T) {
+	bubble(t, Options{}, func(b *fixture) {
+		a, f := b.local("a"), b.local("f")
+		a.r.Protocols, f.r.Protocols = protocols("x", "y"), protocols("x", "y")
+		b.stable(a, f)
+		f.r.Protocols = protocols("y")
+		joins := []*call[Joined]{f.join(), a.join()}
+		for _, j := range joins {
+			if j.answer().Protocol != "y" {
+				b.Fatalf("%+v", j.answer())
+			}
+		}
+		a.r.Protocols = protocols("x")
+		b.wantErr(a.join().answer().Err, kafka.ErrInconsistentProtocol)
+		b.wantState(CompletingRebalance, a, f) // refused, but still a member
+		testkit.Check(b, f.leave())
+		if j := a.join().answer(); j.Err != nil || j.Protocol != "x" {
+			b.Fatalf("%+v", j)
+		}
+		testkit.Check(b, a.leave())
+		c := b.local("c")
+		c.r.ProtocolType, c.r.Protocols = "connect", protocols("eager")
+		if j := c.join().answer(); j.Err != nil || j.ProtocolType != "connect" || j.Protocol != "eager" {
+			b.Fatalf("%+v", j)
+		}
+	})
+}
+
+// If a group has only a pending member id, the next member to join sets the protocol type, whatever the group's state.
+func TestProtocolTypeOfAGroupThatSomebodyIsAboutToJoin(t *testing.T) {
+	bubble(t, Options{}, func(b *fixture) {
+		a, slow, p := b.local("a"), b.local("slow"), b.remote("p")
+		b.stable(a, slow)
+		p.r.RequireMemberID, p.r.ProtocolType = true, ConsumerProtocol
+		p.r.MemberID = p.join().answer().MemberID
+		testkit.Check(b, a.leave())
+		testkit.Check(b, slow.leave()) // the last one; the rebalance waits for p
+		p.r.ProtocolType = "connect"
+		j := p.join()
+		b.advance(rebalance)
+		if a := j.answer(); a.Err == nil && a.ProtocolType != "connect" {
+			b.Fatalf("%+v", a)
+		}
+	})
+}
+
+// MaxSize counts members and pending ids. A member that leaves frees a slot.
+func TestGroupSize(t *testing.T) {
+	bubble(t, Options{MaxSize: 3}, func(b *fixture) {
+		a, s, p := b.local("a"), b.remote("s").withInstanceID("i"), b.remote("p")
+		p.r.RequireMemberID = true
+		b.stable(a, s)
+		p.r.MemberID = p.join().answer().MemberID
+		for _, more := range []*actor{b.local("more"), b.remote("more"), b.remote("more").withInstanceID("j")} {
+			b.wantErr(more.join().answer().Err, kafka.ErrGroupFull)
+		}
+		b.wantState(Stable, a, s)
+		next := s.nextInstance() // reuses a slot
+		testkit.Check(b, next.join().answer().Err)
+		joins := []*call[Joined]{p.join(), a.join(), next.join()}
+		for _, j := range joins {
+			testkit.Check(b, j.answer().Err) // members of a full group go on
+		}
+		b.wantErr(b.local("more").join().answer().Err, kafka.ErrGroupFull)
+		testkit.Check(b, a.leave())
+		n := b.local("n")
+		n.join()
+		if !b.has(n) {
+			b.Fatal("no place")
+		}
+	})
+}
+
+// Each generation has one leader: the previous one if it joins, otherwise the oldest member. A local member that joined
+// last takes precedence, since it is not busy. Only the leader gets the member list, in a fixed order.
+func TestLeader(t *testing.T) {
+	bubble(t, Options{}, func(b *fixture) {
+		as := []*actor{b.remote("0"), b.remote("1"), b.remote("2").withInstanceID("i"), b.remote("3")}
+		for _, a := range as {
+			a.r.SessionTimeout = 10 * rebalance
+		}
+		leads := func(want *actor, as ...*actor) {
+			b.Helper()
+			generation := b.describe().Generation
+			for _, a := range as {
+				j := a.joined()
+				if j.Generation != generation || j.Leader != want.r.MemberID || j.SkipAssignment ||
+					(len(j.Members) > 0) != (a == want) {
+					b.Fatalf("%s: %+v", a.r.ClientID, j)
+				}
+			}
+			for i, m := range want.joined().Members {
+				if a := as[i]; m.ID != a.r.MemberID || m.InstanceID != a.r.InstanceID || string(m.Metadata) != "says to range" {
+					b.Fatalf("%d: %+v", i, m)
+				}
+			}
+		}
+		b.stable(as...)
+		leads(as[0], as...)
+		testkit.Check(b, as[0].leave())
+		joins := []*call[Joined]{as[3].join(), as[2].join(), as[1].join()}
+		for _, j := range joins {
+			testkit.Check(b, j.answer().Err)
+		}
+		leads(as[1], as[1:]...)
+		b.syncAll(as[1:]...)
+		as[3].r.Protocols = []Protocol{{"range", []byte("says to range")}, {"other", nil}} // changed
+		joins = []*call[Joined]{as[3].join(), as[2].join()}
+		b.advance(rebalance) // the leader does not come
+		for _, j := range joins {
+			testkit.Check(b, j.answer().Err)
+		}
+		leads(as[2], as[2:]...)
+		n, m := b.local("n"), b.local("m")
+		as = append(as[2:], n, m)
+		joins = []*call[Joined]{n.join(), m.join(), as[0].join(), as[1].join()}
+		for _, j := range joins {
+			testkit.Check(b, j.answer().Err)
+		}
+		leads(as[0], as...)
+		for _, last := range []*actor{n, m} {
+			as[1].r.Protocols = protocols("range", last.r.ClientID) // changed
+			joins = []*call[Joined]{as[1].join(), as[0].join()}
+			for _, a := range []*actor{n, m} {
+				if a != last {
+					joins = append(joins, a.join())
+				}
+			}
+			joins = append(joins, last.join())
+			for _, j := range joins {
+				testkit.Check(b, j.answer().Err)
+			}
+			leads(last, as...)
+		}
+	})
+}
+
+// A follower that rejoins unchanged gets the current generation. A changed follower, or the leader, starts a new one.
+func TestRejoinOfAStableGroup(t *testing.T) {
+	bubble(t, Options{}, func(b *fixture) {
+		leader, f := b.local("leader"), b.remote("f")
+		b.stable(leader, f)
+		leader.wantNotified(1)
+		before := f.joined()
+		if j := f.join().answer(); j.Err != nil || j.Generation != before.Generation || j.Leader != leader.r.MemberID ||
+			len(j.Members) > 0 {
+			b.Fatalf("%+v", j)
+		}
+		if s := f.sync().answer(); s.Err != nil || string(s.Assignment) != string(share(before.Generation, f.r.MemberID)) {
+			b.Fatalf("%+v", s)
+		}
+		b.wantState(Stable, leader, f)
+		leader.wantNotified(0)
+		for _, change := range []func(){
+			func() { f.r.Protocols = []Protocol{{"range", []byte("something else")}} },
+			func() { f.r.Protocols = append(slices.Clone(f.r.Protocols), Protocol{"other", nil}) },
+			func() { f.r.Protocols = slices.Clone(f.r.Protocols); slices.Reverse(f.r.Protocols) },
+		} {
+			change()
+			j := f.join()
+			j.waits()
+			b.wantState(PreparingRebalance, leader, f)
+			leader.wantNotified(1)
+			leader.join()
+			if a := j.answer(); a.Generation != before.Generation+1 {
+				b.Fatalf("%+v", a)
+			}
+			b.syncAll(leader, f)
+			before = f.joined()
+		}
+		j := leader.join()
+		j.waits()
+		b.wantErr(f.heartbeat(), kafka.ErrRebalance)
+		f.join()
+		if a := j.answer(); a.Generation != before.Generation+1 || len(a.Members) != 2 {
+			b.Fatalf("%+v", a)
+		}
+	})
+}
+
+// In CompletingRebalance an unchanged Join gets the same response again, with the member list for the leader. A changed
+// one starts a new generation.
+func TestRejoinWhileTheAssignmentIsMade(t *testing.T) {
+	bubble(t, Options{}, func(b *fixture) {
+		leader, f := b.local("leader"), b.remote("f")
+		b.joinAll(leader, f)
+		leader.wantNotified(1)
+		for _, a := range []*actor{leader, f} {
+			before := a.joined()
+			if j := a.join().answer(); fmt.Sprint(j) != fmt.Sprint(before) {
+				b.Fatalf("%+v, was %+v", j, before)
+			}
+		}
+		leader.wantNotified(0)
+		waiting := f.sync()
+		n := b.local("n")
+		n.join()
+		b.wantErr(waiting.answer().Err, kafka.ErrRebalance)
+		leader.wantNotified(1)
+		leader.join()
+		f.join()
+		b.wantState(CompletingRebalance, leader, f, n)
+		waiting = f.sync()
+		leader.r.Protocols = protocols("range", "more")
+		leader.join()
+		b.wantErr(waiting.answer().Err, kafka.ErrRebalance)
+		b.wantState(PreparingRebalance, leader, f, n)
+	})
+}
+
+// A repeated Join or Sync replaces the earlier one. Each is answered once.
+func TestDuplicates(t *testing.T) {
+	bubble(t, Options{}, func(b *fixture) {
+		leader, f := b.local("leader"), b.remote("f")
+		b.stable(leader, f)
+		n := b.local("n")
+		joins := []*call[Joined]{n.join(), n.join(), f.join(), f.join(), n.join()}
+		for _, j := range []int{0, 1, 2} {
+			b.wantErr(joins[j].answer().Err, kafka.ErrRebalance)
+		}
+		joins[3].waits()
+		joins[4].waits()
+		b.wantState(PreparingRebalance, leader, f, n)
+		leader.join()
+		for _, j := range joins[3:] {
+			testkit.Check(b, j.answer().Err)
+		}
+		syncs := []*call[Synced]{f.sync(), f.sync(), n.sync()}
+		b.wantErr(syncs[0].answer().Err, kafka.ErrRebalance)
+		testkit.Check(b, leader.sync().answer().Err)
+		for _, s := range syncs[1:] {
+			testkit.Check(b, s.answer().Err)
+		}
+		testkit.Check(b, f.sync().answer().Err) // once more
+		b.wantState(Stable, leader, f, n)
+	})
+}
+
+// Every generation reports the earliest subscription time of each topic, until the group becomes empty.
+func TestSince(t *testing.T) {
+	bubble(t, Options{}, func(b *fixture) {
+		a, f := b.local("a"), b.local("f")
+		a.r.Since = map[string]int64{"x": 7, "y": 8}
+		f.r.Since = map[string]int64{"y": 5, "z": 9}
+		b.stable(a)
+		first := a.joined().Since
+		b.joinAll(a, f)
+		want := map[string]int64{"x": 7, "y": 5, "z": 9}
+		if !maps.Equal(first, a.r.Since) || !maps.Equal(a.joined().Since, want) || !maps.Equal(f.joined().Since, want) {
+			b.Fatalf("%v, then %v and %v", first, a.joined().Since, f.joined().Since)
+		}
+		testkit.Check(b, a.leave())
+		testkit.Check(b, f.leave())
+		if j := a.nextInstance().join().answer(); !maps.Equal(j.Since, a.r.Since) {
+			b.Fatalf("%+v", j)
+		}
+	})
+}
+
+// The generation rises through every change of a group, including becoming empty (E2).
+func TestGenerationsRise(t *testing.T) {
+	bubble(t, Options{}, func(b *fixture) {
+		last := int32(0)
+		for range 5 {
+			a, f := b.local("a"), b.remote("f")
+			for _, j := range []Joined{a.join().answer(), func() Joined { c := f.join(); a.join(); return c.answer() }()} {
+				if j.Generation <= last {
+					b.Fatalf("%d after %d", j.Generation, last)
+				}
+				last = j.Generation
+			}
+			testkit.Check(b, a.leave())
+			testkit.Check(b, f.leave())
+			d := b.describe()
+			if d.State != Empty || d.Generation <= last || d.EmptySince != time.Now().UnixMilli() {
+				b.Fatalf("%+v", d)
+			}
+		}
+	})
+}
+
+// A new remote member gets an id to join with, valid for its session timeout. A rebalance waits for it as for a member;
+// a stable group is unaffected.
+func TestPendingMember(t *testing.T) {
+	pend := func(b *fixture) *actor {
+		b.Helper()
+		p := b.remote("p")
+		p.r.RequireMemberID = true
+		j := p.join().answer()
+		b.wantErr(j.Err, kafka.ErrMemberIDRequired)
+		if j.MemberID == "" || j.Generation != -1 {
+			b.Fatalf("%+v", j)
+		}
+		p.r.MemberID = j.MemberID
+		return p
+	}
+	t.Run("joins", func(t *testing.T) {
+		bubble(t, Options{}, func(b *fixture) {
+			p := pend(b)
+			b.advance(session - moment)
+			id := p.r.MemberID
+			j := p.join().answer()
+			if testkit.Check(b, j.Err); j.MemberID != id {
+				b.Fatalf("%+v, want %s", j, id)
+			}
+			b.advance(session - moment)
+			b.wantState(CompletingRebalance, p)
+		})
+	})
+	t.Run("too late", func(t *testing.T) {
+		bubble(t, Options{}, func(b *fixture) {
+			p := pend(b)
+			b.advance(session)
+			b.wantErr(p.join().answer().Err, kafka.ErrUnknownMember)
+			if d := b.describe(); d.State != Dead {
+				b.Fatalf("%+v", d) // nothing is left of it
+			}
+		})
+	})
+	t.Run("stable", func(t *testing.T) {
+		bubble(t, Options{}, func(b *fixture) {
+			a := b.local("a")
+			b.stable(a)
+			pend(b)
+			b.advance(2 * session)
+			b.wantState(Stable, a)
+			a.wantNotified(0)
+		})
+	})
+	t.Run("leaves a stable group", func(t *testing.T) {
+		bubble(t, Options{}, func(b *fixture) {
+			a := b.local("a")
+			b.stable(a)
+			testkit.Check(b, pend(b).leave())
+			b.wantState(Stable, a)
+			a.wantNotified(0)
+		})
+	})
+	t.Run("while the assignment is made", func(t *testing.T) {
+		bubble(t, Options{}, func(b *fixture) {
+			a := b.local("a")
+			b.joinAll(a)
+			pend(b)
+			b.advance(2 * session)
+			b.wantState(CompletingRebalance, a)
+		})
+	})
+	t.Run("a rebalance waits", func(t *testing.T) {
+		bubble(t, Options{}, func(b *fixture) {
+			a, n := b.local("a"), b.local("n")
+			b.stable(a)
+			p := pend(b)
+			b.advance(time.Second)
+			calls := []*call[Joined]{n.join(), a.join()}
+			calls[0].waits()
+			b.wantAfter(session-time.Second, "generation begins", calls[0].answered)
+			b.wantState(CompletingRebalance, a, n)
+			b.wantErr(p.join().answer().Err, kafka.ErrUnknownMember)
+		})
+	})
+	t.Run("a rebalance goes on when it leaves", func(t *testing.T) {
+		bubble(t, Options{}, func(b *fixture) {
+			a, n := b.local("a"), b.local("n")
+			b.stable(a)
+			p := pend(b)
+			calls := []*call[Joined]{n.join(), a.join()}
+			calls[0].waits()
+			testkit.Check(b, p.leave())
+			testkit.Check(b, calls[0].answer().Err)
+			b.wantState(CompletingRebalance, a, n)
+		})
+	})
+	t.Run("no longer than the rebalance timeout", func(t *testing.T) {
+		bubble(t, Options{}, func(b *fixture) {
+			a, p := b.local("a"), b.remote("p")
+			b.stable(a)
+			p.r.RequireMemberID, p.r.SessionTimeout = true, 10*rebalance
+			p.r.MemberID = p.join().answer().MemberID
+			n := b.local("n")
+			calls := []*call[Joined]{n.join(), a.join()}
+			b.wantAfter(rebalance, "generation begins", calls[0].answered)
+			b.wantState(CompletingRebalance, a, n)
+			p.join().waits() // its id is still good
+			b.wantState(PreparingRebalance, a, n, p)
+		})
+	})
+	t.Run("a static one needs none", func(t *testing.T) {
+		bubble(t, Options{}, func(b *fixture) {
+			s := b.remote("s").withInstanceID("i")
+			s.r.RequireMemberID = true
+			testkit.Check(b, s.join().answer().Err)
+		})
+	})
+}
+
+// The Sync that comes with a Join is answered once, with the assignment of that Join's generation. It is not answered
+// again when a static member misses the next generation.
+func TestSyncThatCameWithAJoinIsAnsweredOnce(t *testing.T) {
+	bubble(t, Options{}, func(b *fixture) {
+		leader, s, n := b.remote("leader"), b.local("s").withInstanceID("i"), b.remote("n")
+		leader.r.SessionTimeout = 10 * rebalance
+		testkit.Check(b, leader.join().answer().Err)
+		synced := newCall[Synced](b, nil)
+		s.r.Synced = synced.done
+		joins := []*call[Joined]{s.join(), leader.join()}
+		for _, j := range joins {
+			testkit.Check(b, j.answer().Err)
+		}
+		synced.waits()
+		generation := leader.joined().Generation
+		testkit.Check(b, leader.sync().answer().Err)
+		if y := synced.answer(); string(y.Assignment) != string(share(generation, s.r.MemberID)) {
+			b.Fatalf("%+v", y)
+		}
+		joins = []*call[Joined]{n.join(), leader.join()}
+		b.advance(rebalance)
+		for _, j := range joins {
+			if a := j.answer(); a.Err != nil || a.Generation != generation+1 {
+				b.Fatalf("%+v", a)
+			}
+		}
+		b.syncAmong(leader, n)
+		b.wantState(Stable, leader, s, n)
+		synced.answer() // one and no more
+		// It has missed a generation, and does not join in the next one either.
+		joins = []*call[Joined]{leader.join(), n.join()}
+		b.advance(rebalance)
+		for _, j := range joins {
+			testkit.Check(b, j.answer().Err)
+		}
+		synced.answer()
+		// When it joins again it is answered anew.
+		again := newCall[Synced](b, nil)
+		s.r.Synced = again.done
+		joins = []*call[Joined]{s.join(), leader.join(), n.join()}
+		for _, j := range joins {
+			testkit.Check(b, j.answer().Err)
+		}
+		generation = leader.joined().Generation
+		b.syncAmong(leader, n)
+		if y := again.answer(); string(y.Assignment) != string(share(generation, s.r.MemberID)) {
+			b.Fatalf("%+v", y)
+		}
+		synced.answer()
+	})
+}
+
+// Join refuses unknown members, fenced instances and members that do not fit the group (E2).
+func TestWhoMayJoin(t *testing.T) {
+	for name, tc := range map[string]struct {
+		change func(s *scene, r *JoinRequest)
+		want   *kafka.Error
+		in     []State
+	}{
+		"unknown": {
+			func(s *scene, r *JoinRequest) { r.MemberID = "unknown" }, unknown,
+			[]State{Dead, Empty, PreparingRebalance, CompletingRebalance, Stable},
+		},
+		"unknown static": {func(s *scene, r *JoinRequest) {
+			r.MemberID, r.InstanceID = "unknown", "j"
+		}, unknown, []State{Dead, Empty, PreparingRebalance, CompletingRebalance, Stable}},
+		"fenced": {func(s *scene, r *JoinRequest) {
+			r.MemberID, r.InstanceID = "old instance", "i"
+		}, fenced, []State{PreparingRebalance, CompletingRebalance, Stable}},
+		"another instance": {
+			func(s *scene, r *JoinRequest) { r.InstanceID = "j" }, unknown,
+			[]State{PreparingRebalance, CompletingRebalance, Stable},
+		},
+		"another's": {
+			func(s *scene, r *JoinRequest) { r.InstanceID = "i" }, fenced,
+			[]State{PreparingRebalance, CompletingRebalance, Stable},
+		},
+		"protocol type": {
+			func(s *scene, r *JoinRequest) { r.ProtocolType = "connect" }, kafka.ErrInconsistentProtocol,
+			[]State{PreparingRebalance, CompletingRebalance, Stable},
+		},
+		"protocol": {func(s *scene, r *JoinRequest) {
+			r.Protocols = protocols("x", "y")
+		}, kafka.ErrInconsistentProtocol, []State{PreparingRebalance, CompletingRebalance, Stable}},
+		"new protocol": {func(s *scene, r *JoinRequest) { r.MemberID, r.Protocols = "", protocols("x", "y") },
+			kafka.ErrInconsistentProtocol,
+			[]State{PreparingRebalance, CompletingRebalance, Stable}},
+		"no protocol type": {func(s *scene, r *JoinRequest) { r.MemberID, r.ProtocolType = "", "" },
+			kafka.ErrInconsistentProtocol,
+			[]State{Dead, Empty, PreparingRebalance, CompletingRebalance, Stable}},
+		"no protocols": {func(s *scene, r *JoinRequest) { r.MemberID, r.Protocols = "", nil }, kafka.ErrInconsistentProtocol,
+			[]State{Dead, Empty, PreparingRebalance, CompletingRebalance, Stable}},
+		"short session": {func(s *scene, r *JoinRequest) {
+			r.SessionTimeout = MinSessionTimeout - 1
+		}, kafka.ErrSessionTimeout, []State{Dead, Empty, Stable}},
+		"long session": {func(s *scene, r *JoinRequest) {
+			r.SessionTimeout = MaxSessionTimeout + 1
+		}, kafka.ErrSessionTimeout, []State{Dead, Empty, Stable}},
+		"no group": {func(s *scene, r *JoinRequest) { r.Group = "" }, kafka.ErrInvalidGroup, []State{Dead, Stable}},
+	} {
+		for _, state := range tc.in {
+			t.Run(name+"/"+state.String(), func(t *testing.T) {
+				onScene(t, state, func(s *scene) {
+					before := s.describe()
+					a := s.fixture.remote("a")
+					a.r.MemberID = s.remote.r.MemberID
+					tc.change(s, &a.r)
+					j := a.join().answer()
+					s.wantErr(j.Err, tc.want)
+					if j.Generation != -1 || j.MemberID != a.r.MemberID {
+						s.Fatalf("%+v", j)
+					}
+					if after := s.describe(); !reflect.DeepEqual(before, after) {
+						s.Fatalf("%+v\nwas %+v", after, before)
+					}
+				})
+			})
+		}
+	}
+}
+
+// The session timeout bounds are inclusive and do not apply to local members.
+func TestSessionTimeoutBounds(t *testing.T) {
+	bubble(t, Options{}, func(b *fixture) {
+		for i, d := range []time.Duration{MinSessionTimeout, MaxSessionTimeout, time.Millisecond} {
+			a := b.remote("a")
+			if i == 2 {
+				a = b.local("a")
+			}
+			a.r.SessionTimeout = d
+			testkit.Check(b, a.join().answer().Err)
+			testkit.Check(b, a.leave())
+		}
+	})
+}

@@ -1,0 +1,201 @@
+package txn
+
+import (
+	"context"
+	"slices"
+	"testing"
+	"testing/synctest"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/testkit"
+)
+
+// ids lists the known transactional ids.
+func (b *fixture) ids() (ids []string) {
+	b.Helper()
+	ds, err := b.c.List()
+	testkit.Check(b, err)
+	for _, d := range ds {
+		ids = append(ids, d.ID)
+	}
+	return ids
+}
+
+func (b *fixture) expire(left bool, want ...string) {
+	b.Helper()
+	got, err := b.c.Expire(context.Background())
+	testkit.Check(b, err)
+	if got != left {
+		b.Fatalf("left %v, want %v", got, left)
+	}
+	if got := b.ids(); len(got) != len(want) {
+		b.Fatalf("%q, want %q", got, want)
+	}
+}
+
+// An id expires after exactly Expiry without use; a transaction counts as use. It stays while it has a local producer
+// or an open transaction.
+func TestExpire(t *testing.T) {
+	bubble(t, func(b *fixture) {
+		b.expire(false)
+		idle, used := b.remote("idle").mustInit(), b.remote("used").mustInit()
+		b.advance(Expiry / 2)
+		used.wrote("a", p0)
+		used.commit()
+		b.advance(Expiry / 2)
+		b.expire(true, "idle", "used")
+		b.advance(moment)
+		b.expire(true, "used")
+		is(b, idle.add(p0), kafka.ErrUnknownTxnID)
+		is(b, idle.end(true), kafka.ErrUnknownTxnID)
+		_, err := b.c.Describe("idle")
+		is(b, err, kafka.ErrUnknownTxnID)
+		b.advance(Expiry/2 + 2*finishAfter)
+		b.expire(false)
+		b.restart(power)
+		if ids := b.ids(); len(ids) > 0 {
+			b.Fatal(ids)
+		}
+		was := idle.now
+		idle.mustInit()
+		if idle.now.ID == was.ID {
+			b.Fatalf("%v after %v", idle.now, was)
+		}
+	})
+}
+
+// Expire keeps an id that a local producer has, and reports that ids are left.
+func TestExpireInUse(t *testing.T) {
+	bubble(t, func(b *fixture) {
+		p := b.local("x").mustInit()
+		b.advance(Expiry + moment)
+		b.expire(true, "x")
+		p.wrote("a", p0)
+		b.expire(true, "x")
+		p.commit()
+		b.advance(Expiry + 2*finishAfter)
+		b.expire(true, "x")
+		testkit.Check(b, p.leave())
+		b.expire(false)
+	})
+}
+
+// Expire keeps an id whose transaction has only offsets, which are not stored yet. They are released when it ends.
+func TestExpireWithOffsets(t *testing.T) {
+	bubble(t, func(b *fixture) {
+		p := b.remote("x").mustInit()
+		b.advance(Expiry + moment)
+		p.offsets("g", p2, 7)
+		if _, err := b.c.Expire(context.Background()); err != nil {
+			b.Fatal(err)
+		}
+		b.wantPending("g", p2, "x")
+		p.commit()
+		b.wantOffset("g", p2, 7)
+		b.wantPending("g", p2, "")
+	})
+}
+
+// A store failure during Expire is harmless, whether or not the id was deleted.
+func TestExpireInDoubt(t *testing.T) {
+	for _, h := range hows {
+		bubble(t, func(b *fixture) {
+			p := b.remote("x").mustInit()
+			was := p.now
+			b.advance(Expiry + moment)
+			b.failNextWrite(h, func() error { _, err := b.c.Expire(context.Background()); return err })
+			b.repairStore()
+			err := p.add(p0)
+			if h.landed {
+				is(b, err, kafka.ErrUnknownTxnID)
+				p.mustInit()
+				if p.now.ID == was.ID {
+					b.Fatal(p.now)
+				}
+			} else {
+				testkit.Check(b, err)
+			}
+			p.wrote("a", p0)
+			p.commit()
+			b.wantOutcome("a", committed, p0)
+		})
+	}
+}
+
+// An instance that reinitializes after its id has expired starts over. No other producer is mistaken for it.
+func TestInitOfWhoWasForgotten(t *testing.T) {
+	bubble(t, func(b *fixture) {
+		first := b.local("first").mustInit() // the first of all producer ids
+		p := b.remote("x").mustInit()
+		old := p.now
+		b.advance(Expiry + moment)
+		b.expire(true, "first")
+		testkit.Check(b, p.initAs(&old))
+		if p.now.ID == old.ID || p.now.Epoch != 0 {
+			b.Fatalf("%v after %v", p.now, old)
+		}
+		q := *p
+		is(b, q.initAs(&first.now), kafka.ErrFenced)
+		p.wrote("a", p0)
+		p.commit()
+		b.wantOutcome("a", committed, p0)
+	})
+}
+
+// Expire keeps an id that comes into use between its scan of the store and the deletion.
+func TestExpireKeepsAnIDThatIsUsedMeanwhile(t *testing.T) {
+	for name, use := range map[string]func(p *producer){
+		"new instance":     func(p *producer) { p.mustInit() },
+		"open transaction": func(p *producer) { p.wrote("v", p0) },
+		"finished transaction": func(p *producer) {
+			p.wrote("v", p0)
+			p.commit()
+			p.b.advance(2 * finishAfter)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, func(b *fixture) {
+				b.remote("idle").mustInit()
+				p := b.remote("used").mustInit()
+				b.advance(Expiry + moment)
+				var left bool
+				done := make(chan error, 1)
+				// Expire takes the ids in order, so it waits for "idle" after its scan.
+				testkit.Check(b, b.c.withTxn(bg, "idle", false, func(*txn) error {
+					go func() {
+						var err error
+						left, err = b.c.Expire(bg)
+						done <- err
+					}()
+					synctest.Wait()
+					use(p)
+					return nil
+				}))
+				testkit.Check(b, <-done)
+				if ids := b.ids(); !left || !slices.Equal(ids, []string{"used"}) {
+					b.Fatalf("Expire kept %q and reported left=%t, want only the id that was used meanwhile", ids, left)
+				}
+				p.wrote("next", p0)
+				p.commit()
+			})
+		})
+	}
+}
+
+// Expire keeps an id whose transaction is open only in memory, because the store was down when it began.
+func TestExpireKeepsAnUnrecordedTransaction(t *testing.T) {
+	bubble(t, func(b *fixture) {
+		p := b.remote("x").mustInit()
+		b.advance(Expiry + moment)
+		b.failStore()
+		is(b, p.add(p0), kafka.ErrMetaFailed)
+		b.repairStore()
+		b.wantState("x", Ongoing, p.now)
+		_, err := b.c.Expire(bg)
+		testkit.Check(b, err)
+		if err := p.write("v", p0); err != nil {
+			b.Fatalf("the open transaction cannot go on after Expire: %v", err)
+		}
+		p.commit()
+	})
+}
