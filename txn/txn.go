@@ -241,7 +241,8 @@ func (t *txn) saveOngoing(parts []meta.PartitionID) error {
 		return nil
 	}
 	r := t.record()
-	r.State, r.Started, r.Updated, r.Partitions, r.Offsets, r.Before = string(Ongoing), t.mu.started, t.c.o.Now(), parts, nil, nil
+	r.State, r.Started, r.Updated = string(Ongoing), t.mu.started, t.c.o.Now()
+	r.Partitions, r.Offsets, r.Before = parts, nil, nil
 	if r.Unfinished = unfinished(t.markers); r.Last != nil && r.Last.MarkerEpoch == r.Last.Epoch {
 		r.Last = nil // it has the same epoch and could be mistaken for this transaction
 	}
