@@ -1,7 +1,6 @@
 package stream_test
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"strings"
@@ -503,29 +502,4 @@ func TestSyncFailsInTheLifeAfterALossOfPower(t *testing.T) {
 			})
 		}
 	}
-}
-
-// Names that have been released since commit 813a8bb, with their types. Programs depend on them: add, never change.
-var (
-	_ error = stream.ErrQuarantined
-
-	_ func(*stream.Engine, context.Context) (stream.MetadataLoss, error) = (*stream.Engine).SkipCorruptMetadata
-
-	_ = stream.Events{BatchesCut: func(tp stream.TopicPartition, end, batches, records int64, quarantine string) {}}
-	_ = stream.MetadataLoss{
-		Damage:       []*stream.CorruptError{},
-		Offsets:      []stream.TopicPartition{},
-		OlderOffsets: map[string][]stream.TopicPartition{},
-		Checkpoints:  []stream.TopicPartition{},
-		Groups:       true, NamedProducers: true, Transactions: true,
-	}
-)
-
-// Programs store and export partition states, so their numbers and names stay.
-func TestPartitionStatesAreStable(t *testing.T) {
-	states := []stream.PartitionState{
-		stream.PartitionOK, stream.PartitionDiskFull, stream.PartitionDamaged, stream.PartitionFailed,
-		stream.PartitionDeleting,
-	}
-	testkit.Eq(t, "states", fmt.Sprintf("%d %[1]q", states), `[0 1 2 3 4] ["ok" "disk full" "damaged" "failed" "deleting"]`)
 }

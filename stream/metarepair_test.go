@@ -403,3 +403,17 @@ func TestVitalMetadataLostWhileOpen(t *testing.T) {
 		testkit.Eq(f, "new producer id", f.newestProducer().ProducerID > before, true)
 	})
 }
+
+// A partition whose directory is away does not become an empty one when its recovery point is given up.
+func TestLostRecoveryPointOfAMissingLog(t *testing.T) {
+	withMetaFixture(t, func(f *metaFixture) {
+		f.lose(f.prefix[f.a]+"r", f.prefix[f.a]+"r")
+		dir := "/data/topics/" + f.a.String()
+		testkit.Check(f, f.sim.Rename(dir, "/away"))
+		f.open()
+		f.wantCorrupt(f.eng.SkipCorruptMetadata(f.Context()))
+		testkit.Check(f, f.sim.Rename("/away", dir))
+		f.skip()
+		testkit.Eq(f, "end", endOf(f, f.eng, f.a), 20)
+	})
+}

@@ -139,6 +139,13 @@ func (p *Partition) repairKeys(ctx context.Context, r *meta.Repair, loss *Metada
 		r.SetBounds(p.id, f.l.StartOffset(), f.l.EndOffset())
 		return f.l.Flush(ctx)
 	}
+	if lost.RecoveryPoint && p.dirMissing() {
+		// A leader epoch shows that the partition was written. Without its files it would pass for an empty one.
+		if epochs, _ := p.b.meta.Epochs(p.id); len(epochs) > 0 {
+			return fmt.Errorf("%w: the recovery point is lost and %s is missing; put it back, or delete the topic",
+				kafka.ErrCorrupt, p.dir())
+		}
+	}
 	loss.Checkpoints = append(loss.Checkpoints, p.tp)
 	start, point, err := log.RebuildCheckpoints(ctx, log.Options{
 		FS: p.b.o.FS, Dir: p.dir(), TopicID: p.id.Topic.String(),
