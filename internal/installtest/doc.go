@@ -4,4 +4,7 @@
 // short form runs the program against the working tree. With -long, Runnel is also installed from a git repository and
 // from a module zip, both made from the working tree. That needs git, and no network: dependencies come from the
 // module cache, which "go mod download" fills.
+//
+// The short form also checks the pages under docs/: their Go examples compile, their relative links resolve, and the
+// tests that they cite exist.
 package installtest

@@ -40,9 +40,7 @@ type readme struct {
 
 func readReadme(t *testing.T) readme {
 	t.Helper()
-	text, err := os.ReadFile(filepath.Join(root, "README.md"))
-	testkit.Check(t, err)
-	_, section, _ := strings.Cut(strings.ReplaceAll(string(text), "\r\n", "\n"), heading+"\n")
+	_, section, _ := strings.Cut(readFile(t, "README.md"), heading+"\n")
 	section, _, _ = strings.Cut(section, "\n## ")
 	find := func(what, pattern string, n int) (found []string) {
 		for _, m := range regexp.MustCompile(pattern).FindAllStringSubmatch(section, -1) {
