@@ -10,142 +10,146 @@ import (
 	"github.com/runnelmq/runnel/internal/wheel"
 )
 
-// accumulator holds the batches of a lane on their way: one is open, and filled by callers; those before it are closed,
-// and wait for their turn; those before them have been handed over, and wait until they are durable. The lane's lock
-// guards it, except where a batch is handed over: flushing keeps others away from that then.
+// accumulator holds the unacknowledged batches of one partition. Callers fill the open batch. Closed batches wait to be
+// appended. Batches in flight are in the log and wait for a sync. partitionProducer.mu guards it; while the lock is
+// released for an append, draining keeps other goroutines from appending.
 type accumulator struct {
-	open     *producerBatch
-	due      bool // the open batch goes as soon as it can
-	closed   fifo[*producerBatch]
-	inflight fifo[*producerBatch]
-	flushing bool           // somebody hands batches over, and looks here before he ends
-	leaving  *producerBatch // that is handed over now
-	quiet    chan struct{}  // closed when flushing ends; made by Close
-	watches  []watched      // contexts that are watched while batches wait
-	stalled  bool           // until the next try of what failed
-	acking   bool           // somebody waits for the first one in flight
-	asked    bool           // a sender has been asked to look
-	filled   bool           // a batch has become full since then
-	busy     bool           // linger is armed for busyDelay
-	accepted int64          // greatest sequence of a named producer in the log or here
+	open         *producerBatch
+	due          bool // append the open batch as soon as possible
+	closed       fifo[*producerBatch]
+	inflight     fifo[*producerBatch]
+	draining     bool           // a goroutine is in drain, and checks for more work before it returns
+	appending    *producerBatch // the batch being appended now
+	drained      chan struct{}  // closed when draining ends; created by Close
+	watches      []contextWatch // contexts that are watched while batches wait
+	backingOff   bool           // waiting for the retry timer
+	acking       bool           // an acker is responsible for the batches in flight
+	senderQueued bool           // the partition is in the senders' queue
+	filled       bool           // a batch has filled up since it was queued there
+	busy         bool           // linger is armed for busyDelay
+	accepted     int64          // a named producer's highest sequence, appended or buffered
 
 	linger, retry, deadline wheel.Timer
-	armed                   bool // deadline is
+	deadlineArmed           bool
 }
 
-// idle reports whether nothing waits to be handed over.
+// idle reports whether nothing waits to be appended.
 func (a *accumulator) idle() bool {
-	return a.open == nil && a.closed.len() == 0 && !a.flushing
+	return a.open == nil && a.closed.len() == 0 && !a.draining
 }
 
-// accumulate returns the lane's accumulator, which is made when there is something to accumulate. The lane is locked.
-func (p *producer) accumulate(ln *partitionProducer) *accumulator {
-	a := ln.mu.acc
+// accumulatorFor returns the partition's accumulator, creating it on first use. pp.mu is held.
+func (p *producer) accumulatorFor(pp *partitionProducer) *accumulator {
+	a := pp.mu.acc
 	if a == nil {
 		a = &accumulator{}
-		a.linger.Init(func() { p.look(ln) })
-		a.retry.Init(func() { p.again(ln) })
-		a.deadline.Init(func() { p.expire(ln) })
-		ln.mu.acc = a
+		a.linger.Init(func() { p.sendLingered(pp) })
+		a.retry.Init(func() { p.retryNow(pp) })
+		a.deadline.Init(func() { p.expireBatches(pp) })
+		pp.mu.acc = a
 	}
 	return a
 }
 
-// buffer puts a record into the open batch of its lane, waiting for memory if there is none. An error means that it is
-// not there and has no answer.
-func (p *producer) buffer(ctx context.Context, ln *partitionProducer, r *Record, e entry) error {
+// bufferRecord adds a record to the partition's open batch, waiting for buffer memory if necessary. After an error the
+// record is not buffered, and the caller must report it.
+func (p *producer) bufferRecord(ctx context.Context, pp *partitionProducer, r *Record, e batchEntry) error {
 	e.acks = p.acks(r)
-	ln.mu.Lock()
-	if p.fill(ctx, ln, r, &e) {
-		ln.mu.Unlock()
+	pp.mu.Lock()
+	if p.putFast(ctx, pp, r, &e) {
+		pp.mu.Unlock()
 		return nil
 	}
-	need, err := p.putOrMiss(ctx, ln, r, e, 0)
+	need, err := p.putAndDrain(ctx, pp, r, e, 0)
 	for need > 0 {
-		ln.mu.Unlock()
-		err = p.memory.take(ctx, need, p.c.MaxBlock, p.e.b.Wheel(), p.press)
-		ln.mu.Lock()
+		pp.mu.Unlock()
+		err = p.pool.acquire(ctx, need, p.c.MaxBlock, p.e.b.Wheel(), p.flushForMemory)
+		pp.mu.Lock()
 		if err != nil {
-			p.miss(ln, r, err)
+			p.markMissed(pp, r, err)
 			break
 		}
-		need, err = p.putOrMiss(ctx, ln, r, e, need)
+		need, err = p.putAndDrain(ctx, pp, r, e, need)
 	}
-	ln.mu.Unlock()
+	pp.mu.Unlock()
 	return err
 }
 
-// putOrMiss is put, and hands over what is full then.
-func (p *producer) putOrMiss(
-	ctx context.Context, ln *partitionProducer, r *Record, e entry, held int64,
+// putAndDrain calls put and then sends any closed batches. The caller that fills a batch appends it: the bytes are in
+// its CPU cache, and no goroutine has to be woken.
+func (p *producer) putAndDrain(
+	ctx context.Context, pp *partitionProducer, r *Record, e batchEntry, held int64,
 ) (need int64, err error) {
-	if need, err = p.put(ctx, ln, r, e, held); err != nil {
-		p.miss(ln, r, err)
+	if need, err = p.put(ctx, pp, r, e, held); err != nil {
+		p.markMissed(pp, r, err)
 	}
-	switch a := ln.mu.acc; {
+	switch a := pp.mu.acc; {
 	case a.closed.len() == 0:
 	case p.c.Compression == CompressionNone:
-		p.drain(ln, inlineBatches)
-	case !a.flushing: // to compress takes longer than to fill the next one: both go on at once
-		p.ask(ln)
+		p.drain(pp, inlineBatches)
+	case !a.draining: // compressing takes longer than filling the next batch, so a sender does it in parallel
+		p.wakeSender(pp)
 	}
 	return need, err
 }
 
-// miss takes note of a record that is not sent. The lane is locked.
-func (p *producer) miss(ln *partitionProducer, r *Record, err error) {
-	ln.mu.missed.note(r.Sequence, err)
-	p.dropMissed(ln)
+// markMissed records that r is not sent, and fails the buffered sequences after it. pp.mu is held.
+func (p *producer) markMissed(pp *partitionProducer, r *Record, err error) {
+	pp.mu.missed.record(r.Sequence, err)
+	p.dropMissed(pp)
 }
 
-// fill is put of most records: of a producer without a name, with neither headers nor a time nor a context of their
-// own, into a batch that has room. It reports whether it has done so.
-func (p *producer) fill(ctx context.Context, ln *partitionProducer, r *Record, e *entry) bool {
-	a := ln.mu.acc
+// putFast is the fast path of put: an unnamed producer, an open batch with room, and a keyed record without headers,
+// timestamp or a context of its own. It reports whether it added the record.
+func (p *producer) putFast(ctx context.Context, pp *partitionProducer, r *Record, e *batchEntry) bool {
+	a := pp.mu.acc
 	if a == nil || a.open == nil {
 		return false
 	}
 	b := a.open
 	const overhead = 32 // of a record with short deltas, lengths included
 	switch {
-	case b.b.Len()+len(r.Key)+len(r.Value)+overhead > b.full || b.count() >= b.most,
+	case b.b.Len()+len(r.Key)+len(r.Value)+overhead > b.maxBytes || b.count() >= b.maxRecords,
 		r.Key == nil, len(r.Headers) > 0, !r.Timestamp.IsZero(), r.Sequence != 0,
 		e.acks != b.acks, e.call != nil, len(b.entries) > 0,
-		p.name != nil, !b.contexts.fits(ctx), p.closed.Load(), ln.p.Topic().Deleted():
+		p.named != nil, !b.contexts.fits(ctx), p.closed.Load(), pp.p.Topic().Deleted():
 		return false
 	}
 	b.b.Append(b.clock, r.Key, r.Value, nil)
-	b.plain = append(b.plain, e.promise)
+	b.plain = append(b.plain, e.fn)
 	return true
 }
 
-// put puts a record into the open batch, if there is memory: held bytes of it are the caller's and become the batch's,
-// or are given back; need is how much has to be waited for otherwise. The lane is locked.
-func (p *producer) put(ctx context.Context, ln *partitionProducer, r *Record, e entry, held int64) (need int64, err error) {
-	a := p.accumulate(ln)
-	headers, size, err := p.admit(ctx, ln, r, &e)
+// put adds a record to the open batch, opening one if necessary. held is buffer memory that the caller has acquired;
+// put passes it to the new batch or releases it. If need > 0, the caller must acquire that much and call again. pp.mu
+// is held.
+func (p *producer) put(
+	ctx context.Context, pp *partitionProducer, r *Record, e batchEntry, held int64,
+) (need int64, err error) {
+	a := p.accumulatorFor(pp)
+	headers, size, err := p.admit(ctx, pp, r, &e)
 	b := a.open
-	if err == nil && b != nil && b.b.Count() > 0 && b.b.Len()+size > b.full {
+	if err == nil && b != nil && b.b.Count() > 0 && b.b.Len()+size > b.maxBytes {
 		a.closeFull()
 		b = nil
 	}
 	if err == nil && b == nil {
 		want := int64(max(p.c.BatchSize, batch.HeaderSize+size))
 		switch {
-		case want > p.memory.total:
-			err = fmt.Errorf("%w: %d bytes, ProducerConfig.BufferMemory is %d", kafka.ErrRecordTooLarge, want, p.memory.total)
-		case held >= want || p.memory.tryTake(want-held):
+		case want > p.pool.total:
+			err = fmt.Errorf("%w: %d bytes, ProducerConfig.BufferMemory is %d", kafka.ErrRecordTooLarge, want, p.pool.total)
+		case held >= want || p.pool.tryAcquire(want-held):
 			held = max(held-want, 0)
-			b = p.openBatch(ln, want)
-			if e.call == nil || p.memory.waits.Load() > 0 {
-				p.arm(ln)
+			b = p.openBatch(pp, want)
+			if e.call == nil || p.pool.numWaiters.Load() > 0 {
+				p.armLinger(pp)
 			}
 		default:
 			need = want
 		}
 	}
 	if held > 0 {
-		p.memory.give(held)
+		p.pool.release(held)
 	}
 	if err != nil || need > 0 {
 		return need, err
@@ -153,28 +157,28 @@ func (p *producer) put(ctx context.Context, ln *partitionProducer, r *Record, e 
 	if e.ms = b.clock; !r.Timestamp.IsZero() {
 		e.ms = r.Timestamp.UnixMilli()
 	}
-	if e.bytes {
+	if e.encoded {
 		b.b.Append(e.ms, r.Key, r.Value, headers)
 	}
 	a.accepted = max(a.accepted, e.sequence)
 	if e.acks == AcksNone {
 		b.epoch = p.e.b.Epoch()
-		p.answer(&e, b.receipt(&e, -1), nil)
-		e.call, e.promise, e.told = nil, nil, true
+		p.reportRecord(&e, b.receipt(&e, -1), nil)
+		e.call, e.fn, e.reported = nil, nil, true
 	}
 	b.add(ctx, e)
-	if a.stalled || p.c.Linger > 0 {
-		p.watch(ln, b)
+	if a.backingOff || p.c.Linger > 0 {
+		p.watchBatch(pp, b)
 	}
-	if b.b.Len() >= b.full || b.count() >= b.most {
+	if b.b.Len() >= b.maxBytes || b.count() >= b.maxRecords {
 		a.closeFull()
 	}
 	return 0, nil
 }
 
-// admit says whether a record can be sent: with which headers, and how many bytes it takes at most.
+// admit checks that a record can be buffered. It returns the headers to encode and an upper bound on the size.
 func (p *producer) admit(
-	ctx context.Context, ln *partitionProducer, r *Record, e *entry,
+	ctx context.Context, pp *partitionProducer, r *Record, e *batchEntry,
 ) (headers []Header, size int, err error) {
 	if p.closed.Load() {
 		return nil, 0, kafka.ErrClosed
@@ -182,41 +186,41 @@ func (p *producer) admit(
 	if err := ctx.Err(); err != nil {
 		return nil, 0, kafka.ContextError(ctx)
 	}
-	if ln.p.Topic().Deleted() { // nobody flushes a lane of an older life of the topic
-		return nil, 0, ln.p.DeletedError()
+	if pp.p.Topic().Deleted() { // Flush may no longer reach the partitions of a deleted topic
+		return nil, 0, pp.p.DeletedError()
 	}
-	a := ln.mu.acc
-	if p.name != nil && a.idle() {
-		// Nobody else writes under the name: what the log says now is true until the batches here are handed over.
-		if err := p.enter(ln); err != nil {
+	a := pp.mu.acc
+	if p.named != nil && a.idle() {
+		// Only this producer writes under its name, so the log's last sequence holds until its own next append.
+		if err := p.beginAppend(pp); err != nil {
 			return nil, 0, err
 		}
-		a.accepted = ln.mu.state.LastSequence()
-		p.leave(ln)
+		a.accepted = pp.mu.state.LastSequence()
+		p.endAppend(pp)
 	}
 	e.sequence = r.Sequence
-	headers, err = p.check(ln, r, a.accepted)
+	headers, err = p.validateRecord(pp, r, a.accepted)
 	if err == errDuplicate {
 		return nil, 0, nil
 	}
-	e.bytes = true
+	e.encoded = true
 	if err == nil {
-		size, err = p.size(ln, r, headers)
+		size, err = p.checkSize(pp, r, headers)
 	}
 	return headers, size, err
 }
 
-// leastRecord bounds the number of records in a batch, whose bookkeeping takes memory too: as if each took so many
-// bytes.
-const leastRecord = 8
+// minRecordBytes limits a batch to BatchSize/minRecordBytes records. This bounds the memory for callbacks even if the
+// records are empty.
+const minRecordBytes = 8
 
-// full is the size at which a batch is full.
-func (p *producer) full(ln *partitionProducer) int {
-	return min(p.c.BatchSize, p.limit, ln.p.Topic().MaxMessageBytes())
+// batchLimit returns the size at which a batch is full.
+func (p *producer) batchLimit(pp *partitionProducer) int {
+	return min(p.c.BatchSize, p.maxRecordBytes, pp.p.Topic().MaxMessageBytes())
 }
 
-// openBatch opens a batch that holds so much of the producer's memory.
-func (p *producer) openBatch(ln *partitionProducer, held int64) *producerBatch {
+// openBatch opens a batch that owns held bytes of buffer memory.
+func (p *producer) openBatch(pp *partitionProducer, held int64) *producerBatch {
 	b := p.batches.Get().(*producerBatch)
 	if held == int64(p.c.BatchSize) {
 		b.buf = p.buffers.Get().(*[]byte)
@@ -224,54 +228,56 @@ func (p *producer) openBatch(ln *partitionProducer, held int64) *producerBatch {
 	} else {
 		b.b.Reset(make([]byte, 0, held))
 	}
-	b.ln, b.held, b.clock, b.opened = ln, held, p.e.b.NowMillis(), time.Now()
-	b.full, b.most = p.full(ln), max(1, p.c.BatchSize/leastRecord)
-	ln.mu.acc.open = b
+	b.pp, b.held, b.clock, b.opened = pp, held, p.e.b.NowMillis(), time.Now()
+	b.maxBytes, b.maxRecords = p.batchLimit(pp), max(1, p.c.BatchSize/minRecordBytes)
+	pp.mu.acc.open = b
 	return b
 }
 
-// close closes the open batch.
-func (a *accumulator) close() {
+// closeOpen moves the open batch to the closed queue.
+func (a *accumulator) closeOpen() {
 	a.closed.push(a.open)
-	a.open.ln.waiting.Add(1)
+	a.open.pp.waiting.Add(1)
 	a.open, a.due = nil, false
 }
 
-// bulkBytes is the size from which it is worth it to let promises of batches wait for each other.
+// bulkBytes is the batch size from which it pays to run the callbacks of several batches together.
 const bulkBytes = 8 << 10
 
-// closeFull closes the open batch since it is full.
+// closeFull closes the open batch because it is full.
 func (a *accumulator) closeFull() {
-	a.open.bulk = a.filled && min(a.open.full, a.open.b.Len()) >= bulkBytes
+	a.open.bulk = a.filled && min(a.open.maxBytes, a.open.b.Len()) >= bulkBytes
 	a.filled = true
-	a.close()
+	a.closeOpen()
 }
 
-// arm sees to it that the open batch goes when it has lingered.
-func (p *producer) arm(ln *partitionProducer) {
-	a := ln.mu.acc
-	if p.c.Linger > 0 && p.memory.waits.Load() == 0 {
+// armLinger arranges for the open batch to be sent after Linger. A partial batch needs a timer or a sender, because no
+// caller is certain to return for it.
+func (p *producer) armLinger(pp *partitionProducer) {
+	a := pp.mu.acc
+	if p.c.Linger > 0 && p.pool.numWaiters.Load() == 0 {
 		p.e.b.Wheel().Schedule(&a.linger, p.c.Linger)
 		return
 	}
 	if !a.busy {
-		p.ask(ln)
+		p.wakeSender(pp)
 	}
 }
 
-// busyDelay is how long the rest of a batch waits while batches become full without it: until then callers are faster
-// than any goroutine that could be woken.
+// busyDelay is how long a partial batch waits, with Linger 0, while callers keep filling batches. Otherwise every new
+// batch would wake a sender, which would arrive after the callers had filled and appended it.
 const busyDelay = time.Millisecond
 
-// look hands over what has lingered.
-func (p *producer) look(ln *partitionProducer) {
-	ln.mu.Lock()
-	defer ln.mu.Unlock()
-	a := ln.mu.acc
-	a.asked, a.busy = false, false
+// sendLingered drains the partition, including the open batch if it has lingered long enough. Senders and the linger
+// timer call it.
+func (p *producer) sendLingered(pp *partitionProducer) {
+	pp.mu.Lock()
+	defer pp.mu.Unlock()
+	a := pp.mu.acc
+	a.senderQueued, a.busy = false, false
 	switch {
 	case a.open == nil:
-	case a.due || p.memory.waits.Load() > 0:
+	case a.due || p.pool.numWaiters.Load() > 0:
 		a.due = true
 	case p.c.Linger == 0 && a.filled:
 		a.busy, a.filled = true, false
@@ -283,37 +289,37 @@ func (p *producer) look(ln *partitionProducer) {
 			a.due = true
 		}
 	}
-	p.drain(ln, senderBatches)
+	p.drain(pp, senderBatches)
 }
 
-// press hands over all open batches, since somebody waits for their memory.
-func (p *producer) press() {
-	p.promises.hurry()
-	p.eachLane(func(ln *partitionProducer) {
-		ln.mu.Lock()
-		defer ln.mu.Unlock()
-		if a := ln.mu.acc; a != nil && a.open != nil {
+// flushForMemory sends all open batches, because a caller needs their memory.
+func (p *producer) flushForMemory() {
+	p.callbacks.startNow()
+	p.eachPartition(func(pp *partitionProducer) {
+		pp.mu.Lock()
+		defer pp.mu.Unlock()
+		if a := pp.mu.acc; a != nil && a.open != nil {
 			a.due = true
-			p.ask(ln)
+			p.wakeSender(pp)
 		}
 	})
 }
 
-// ask makes a sender look at a lane, which is locked.
-func (p *producer) ask(ln *partitionProducer) {
-	if a := ln.mu.acc; !a.asked {
-		a.asked, a.filled = true, false
-		p.senders.add(ln)
+// wakeSender queues the partition for a sender. pp.mu is held.
+func (p *producer) wakeSender(pp *partitionProducer) {
+	if a := pp.mu.acc; !a.senderQueued {
+		a.senderQueued, a.filled = true, false
+		p.senders.enqueue(pp)
 	}
 }
 
-// lasts are the last batches in flight, being handed over, and waiting for that; nil where there is none. When they
-// have their answers, all before them have.
-func (a *accumulator) lasts() (bs [3]*producerBatch) {
+// newestBatches returns the newest batch of each stage (in flight, being appended, buffered), or nil for an empty
+// stage. Once these are acknowledged, so are all earlier ones.
+func (a *accumulator) newestBatches() (bs [3]*producerBatch) {
 	if n := a.inflight.len(); n > 0 {
 		bs[0] = a.inflight.all()[n-1]
 	}
-	bs[1], bs[2] = a.leaving, a.open
+	bs[1], bs[2] = a.appending, a.open
 	if n := a.closed.len(); n > 0 && bs[2] == nil {
 		bs[2] = a.closed.all()[n-1]
 	}

@@ -8,71 +8,71 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// maxAckers is how many goroutines of a producer wait for syncs at once: no disk gains from more.
+// maxAckers limits the goroutines of a producer that wait for syncs. No disk gains from more.
 const maxAckers = 4
 
-// acknowledge waits until the first batch in flight of a lane is durable, and answers all that are. It is an acker's
-// work, who has the lane's acking.
-func (p *producer) acknowledge(ln *partitionProducer) {
-	ln.mu.Lock()
-	defer ln.mu.Unlock()
-	a := ln.mu.acc
-	if p.answerUpTo(ln, nil, 0, nil); a.inflight.len() > 0 {
+// awaitSync waits until the partition's oldest batch in flight is durable, then acknowledges all durable batches. It
+// runs on an acker, with accumulator.acking set.
+func (p *producer) awaitSync(pp *partitionProducer) {
+	pp.mu.Lock()
+	defer pp.mu.Unlock()
+	a := pp.mu.acc
+	if p.acknowledgeUpTo(pp, nil, 0, nil); a.inflight.len() > 0 {
 		first := a.inflight.all()[0]
-		life, upto := first.life, first.upto
-		ln.mu.Unlock()
-		err := life.WaitDurable(p.ctx, upto)
-		ln.mu.Lock()
-		p.answerUpTo(ln, life, upto, err)
+		handle, upto := first.log, first.upto
+		pp.mu.Unlock()
+		err := handle.WaitDurable(p.ctx, upto)
+		pp.mu.Lock()
+		p.acknowledgeUpTo(pp, handle, upto, err)
 	}
-	p.drain(ln, senderBatches)
+	p.drain(pp, senderBatches)
 	if a.acking = a.inflight.len() > 0; a.acking {
-		p.ackers.add(ln)
+		p.ackers.enqueue(pp)
 	}
 }
 
-// answerUpTo answers the batches in flight that are durable in a life, or that were waited for in vain: those up to an
-// offset, if err says why.
-func (p *producer) answerUpTo(ln *partitionProducer, life *broker.LogHandle, upto int64, err error) {
-	a := ln.mu.acc
+// acknowledgeUpTo acknowledges batches in flight, oldest first, while their outcome is decided. A non-nil err means
+// that waiting for handle to sync up to upto failed: the outcome of those batches is unknown.
+func (p *producer) acknowledgeUpTo(pp *partitionProducer, handle *broker.LogHandle, upto int64, err error) {
+	a := pp.mu.acc
 	for a.inflight.len() > 0 {
 		b := a.inflight.all()[0]
 		switch {
 		case b.err != nil || b.upto == 0:
-		case b.life.DurableEnd() >= b.upto:
-		case err != nil && b.life == life && b.upto <= upto:
+		case b.log.DurableEnd() >= b.upto:
+		case err != nil && b.log == handle && b.upto <= upto:
 			b.err = kafka.OutcomeUnknown(err)
 		default:
 			return
 		}
-		p.complete(a.inflight.pop())
+		p.acknowledge(a.inflight.pop())
 	}
 }
 
-// complete lets the promises of a batch run. The lane is locked.
-func (p *producer) complete(b *producerBatch) {
-	b.ln.waiting.Add(-1)
+// acknowledge reports a batch's outcome to waiting callers and queues its callbacks. pp.mu is held.
+func (p *producer) acknowledge(b *producerBatch) {
+	b.pp.waiting.Add(-1)
 	b.err = p.failTxn(b.err)
-	b.ln.mu.counts.answered(b)
+	b.pp.mu.stats.countOutcome(b)
 	flushes := b.flushes
 	b.flushes = nil
-	if b.called && b.onlyCalls() {
-		p.memory.give(b.held) // before its callers go on, and need it again
+	if b.hasCall && b.onlyCalls() {
+		p.pool.release(b.held) // before the callers wake up and need it again
 		b.held = 0
-		b.resolve()
+		b.resolveCalls()
 		p.recycle(b)
 	} else {
-		b.resolve()
-		p.promises.add(pending{b: b})
+		b.resolveCalls()
+		p.callbacks.enqueue(callback{b: b})
 	}
 	for _, f := range flushes {
 		f.done()
 	}
 }
 
-// recycle gives back what a batch has held, when all has been said of it.
+// recycle releases a batch and its buffer memory after all its records have been reported.
 func (p *producer) recycle(b *producerBatch) {
-	p.memory.give(b.held)
+	p.pool.release(b.held)
 	clear(b.entries)
 	clear(b.plain)
 	b.contexts.reset()
@@ -80,20 +80,20 @@ func (p *producer) recycle(b *producerBatch) {
 	p.batches.Put(b)
 }
 
-// answer tells what became of a record that is not in a batch, or not any more.
-func (p *producer) answer(e *entry, rec Receipt, err error) {
+// reportRecord reports the outcome of one record, independently of any batch.
+func (p *producer) reportRecord(e *batchEntry, rec Receipt, err error) {
 	if e.call != nil {
-		e.call.resolve(int(e.at), rec, err)
+		e.call.resolve(int(e.index), rec, err)
 		return
 	}
-	if e.promise != nil || len(p.c.Interceptors) > 0 {
-		p.promises.add(pending{promise: e.promise, rec: rec, err: err})
+	if e.fn != nil || len(p.c.Interceptors) > 0 {
+		p.callbacks.enqueue(callback{fn: e.fn, rec: rec, err: err})
 	}
 }
 
-// armDeadline has the lane looked at when its oldest batch is too old.
-func (p *producer) armDeadline(ln *partitionProducer) {
-	a := ln.mu.acc
+// armDeadline schedules expireBatches for when the oldest batch reaches DeliveryTimeout.
+func (p *producer) armDeadline(pp *partitionProducer) {
+	a := pp.mu.acc
 	oldest := a.open
 	if a.closed.len() > 0 {
 		oldest = a.closed.all()[0]
@@ -101,28 +101,28 @@ func (p *producer) armDeadline(ln *partitionProducer) {
 	if a.inflight.len() > 0 {
 		oldest = a.inflight.all()[0]
 	}
-	if a.armed = oldest != nil; a.armed {
+	if a.deadlineArmed = oldest != nil; a.deadlineArmed {
 		p.e.b.Wheel().Schedule(&a.deadline, p.c.DeliveryTimeout-time.Since(oldest.opened))
 	}
 }
 
 func (p *producer) disarmDeadline(a *accumulator) {
-	if a.armed {
-		a.armed = false
+	if a.deadlineArmed {
+		a.deadlineArmed = false
 		p.e.b.Wheel().Cancel(&a.deadline)
 	}
 }
 
-// expire answers what has been on its way for longer than DeliveryTimeout.
-func (p *producer) expire(ln *partitionProducer) {
-	ln.mu.Lock()
-	defer ln.mu.Unlock()
-	a := ln.mu.acc
+// expireBatches fails the batches that are older than DeliveryTimeout.
+func (p *producer) expireBatches(pp *partitionProducer) {
+	pp.mu.Lock()
+	defer pp.mu.Unlock()
+	a := pp.mu.acc
 	old := func(b *producerBatch) bool { return time.Since(b.opened) >= p.c.DeliveryTimeout }
 	late := func(b *producerBatch) error {
 		err := fmt.Errorf("%w: ProducerConfig.DeliveryTimeout, %v, has passed", kafka.ErrTimeout, p.c.DeliveryTimeout)
 		if b.err != nil {
-			err = fmt.Errorf("%w; the last try: %w", err, b.err)
+			err = fmt.Errorf("%w; last attempt: %w", err, b.err)
 		}
 		return err
 	}
@@ -131,34 +131,36 @@ func (p *producer) expire(ln *partitionProducer) {
 		if b.err == nil && b.upto > 0 {
 			b.err = kafka.OutcomeUnknown(late(b))
 		}
-		p.complete(b)
+		p.acknowledge(b)
 	}
-	p.answerUpTo(ln, nil, 0, nil) // those that only waited for their turn
-	p.fail(ln, old, late)
-	p.armDeadline(ln)
+	p.acknowledgeUpTo(pp, nil, 0, nil) // batches that only waited for the expired ones
+	p.failBuffered(pp, old, late)
+	p.armDeadline(pp)
 }
 
-// fail answers batches that have not been handed over. The lane is locked.
-func (p *producer) fail(ln *partitionProducer, which func(b *producerBatch) bool, why func(b *producerBatch) error) {
-	a := ln.mu.acc
+// failBuffered fails batches that have not been appended, oldest first, while which returns true. pp.mu is held.
+func (p *producer) failBuffered(
+	pp *partitionProducer, which func(b *producerBatch) bool, why func(b *producerBatch) error,
+) {
+	a := pp.mu.acc
 	for {
 		if a.closed.len() == 0 && a.open != nil && which(a.open) {
-			a.close()
+			a.closeOpen()
 		}
 		if a.closed.len() == 0 || !which(a.closed.all()[0]) {
 			return
 		}
 		b := a.closed.pop()
 		b.contexts.unwatch()
-		p.settled(ln, b, why(b))
+		p.finish(pp, b, why(b))
 	}
 }
 
-// giveUp answers all that is in a lane with kafka.ErrClosed: Close waits no longer.
-func (p *producer) giveUp(ln *partitionProducer) {
-	ln.mu.Lock()
-	defer ln.mu.Unlock()
-	a := ln.mu.acc
+// failAll fails the partition's batches with kafka.ErrClosed. Close calls it when its context has ended.
+func (p *producer) failAll(pp *partitionProducer) {
+	pp.mu.Lock()
+	defer pp.mu.Unlock()
+	a := pp.mu.acc
 	if a == nil {
 		return
 	}
@@ -167,25 +169,25 @@ func (p *producer) giveUp(ln *partitionProducer) {
 		if b.err == nil && b.upto > 0 {
 			b.err = kafka.OutcomeUnknown(kafka.ErrClosed)
 		}
-		p.complete(b)
+		p.acknowledge(b)
 	}
-	p.fail(ln, func(*producerBatch) bool { return true }, func(*producerBatch) error { return kafka.ErrClosed })
+	p.failBuffered(pp, func(*producerBatch) bool { return true }, func(*producerBatch) error { return kafka.ErrClosed })
 }
 
-// rest ends what goes on in a lane by itself, after the last batch that somebody hands over has its answer.
-func (p *producer) rest(ln *partitionProducer) {
-	ln.mu.Lock()
-	defer ln.mu.Unlock()
-	a := ln.mu.acc
+// stopPartition waits for a running drain, then cancels the partition's timers and context watches.
+func (p *producer) stopPartition(pp *partitionProducer) {
+	pp.mu.Lock()
+	defer pp.mu.Unlock()
+	a := pp.mu.acc
 	if a == nil {
 		return
 	}
-	if a.flushing {
+	if a.draining {
 		quiet := make(chan struct{})
-		a.quiet = quiet
-		ln.mu.Unlock()
+		a.drained = quiet
+		pp.mu.Unlock()
 		<-quiet
-		ln.mu.Lock()
+		pp.mu.Lock()
 	}
 	p.e.b.Wheel().Cancel(&a.linger)
 	p.e.b.Wheel().Cancel(&a.retry)

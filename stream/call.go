@@ -8,65 +8,65 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// call is what a caller waits for: the records of a ProduceSync or ProduceAll, or the batches of a Flush.
-type call struct {
+// syncCall tracks what a blocked caller waits for: the records of ProduceSync or ProduceAll, or the batches of Flush.
+type syncCall struct {
 	mu struct {
 		sync.Mutex
-		left int
-		out  []Result      // of records; those that are not resolved have the error errPending
-		done chan struct{} // made when somebody waits and something is left
+		remaining int
+		out       []Result      // one per record; errPending until resolved
+		done      chan struct{} // created when wait has to block
 	}
 }
 
 // errPending marks a result that is still to come. No caller sees it.
 var errPending = errors.New("pending")
 
-// newCall waits for the results in out.
-func newCall(out []Result) *call {
-	c := &call{}
+// newSyncCall returns a call that collects its results in out.
+func newSyncCall(out []Result) *syncCall {
+	c := &syncCall{}
 	c.mu.out = out
-	c.mu.left = len(out)
+	c.mu.remaining = len(out)
 	for i := range out {
 		out[i].Err = errPending
 	}
 	return c
 }
 
-// resolve sets the i-th result, if nobody has.
-func (c *call) resolve(i int, rec Receipt, err error) {
+// resolve sets the i-th result, unless it is already set.
+func (c *syncCall) resolve(i int, rec Receipt, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.mu.out == nil || c.mu.out[i].Err != errPending {
 		return
 	}
 	c.mu.out[i] = Result{rec, err}
-	c.less()
+	c.decrementLocked()
 }
 
-// add has one more to wait for, that done is called for.
-func (c *call) add() {
+// expect makes the call wait for one more call of done.
+func (c *syncCall) expect() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.mu.left++
+	c.mu.remaining++
 }
 
-func (c *call) done() {
+func (c *syncCall) done() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.less()
+	c.decrementLocked()
 }
 
-func (c *call) less() {
-	c.mu.left--
-	if c.mu.left == 0 && c.mu.done != nil {
+func (c *syncCall) decrementLocked() {
+	c.mu.remaining--
+	if c.mu.remaining == 0 && c.mu.done != nil {
 		close(c.mu.done)
 	}
 }
 
-// wait waits for all, or for the end of ctx.
-func (c *call) wait(ctx context.Context) error {
+// wait blocks until nothing remains or ctx ends.
+func (c *syncCall) wait(ctx context.Context) error {
 	c.mu.Lock()
-	if c.mu.left == 0 {
+	if c.mu.remaining == 0 {
 		c.mu.Unlock()
 		return nil
 	}
@@ -83,9 +83,9 @@ func (c *call) wait(ctx context.Context) error {
 	}
 }
 
-// abandon gives those that are left up: their outcome is unknown. Nobody looks at the results afterwards, which are the
-// caller's.
-func (c *call) abandon(err error) {
+// abandon marks the outcome of unresolved records as unknown. The results belong to the caller afterwards, and resolve
+// no longer touches them.
+func (c *syncCall) abandon(err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for i := range c.mu.out {

@@ -10,88 +10,88 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// Client is what a program needs of a stream: an *Engine in this process, or a cluster. It may gain methods.
+// Client is the interface to a stream: an *Engine in this process, or a cluster. It may gain methods.
 type Client interface {
-	// NewProducer returns a producer. A Name or a TransactionalID fences its older self here.
+	// NewProducer returns a producer. It fences an older producer with the same Name or TransactionalID.
 	NewProducer(ctx context.Context, c ProducerConfig) (Producer, error)
 	// NewConsumer returns a consumer. Consumers with the same Group share the partitions of what they subscribe to.
 	NewConsumer(ctx context.Context, c ConsumerConfig) (Consumer, error)
 	// Process runs consume, transform, produce exactly once; see Engine.Process.
 	Process(ctx context.Context, c ProcessConfig, fn func(ctx context.Context, tx Txn, rs []Record) error) error
-	// Admin returns the verbs that manage topics and groups.
+	// Admin returns the interface that manages topics and groups.
 	Admin() Admin
 	// Close closes the client; see Engine.Close.
 	Close() error
 }
 
-// Sender takes records.
+// Sender sends records. Producer and Txn implement it.
 type Sender interface {
-	// Produce sends a record and calls promise (which may be nil) once with what became of it. It keeps and changes
-	// nothing of r after it returns. It waits only for buffer memory, up to ProducerConfig.MaxBlock and as long as ctx
-	// lasts. While the record has not been handed to the log, the end of ctx takes it back.
+	// Produce sends a record and calls callback, which may be nil, once with the outcome. It neither keeps nor changes r
+	// after it returns. It blocks only for buffer memory, up to ProducerConfig.MaxBlock or until ctx ends. If ctx ends
+	// before the record is appended to the log, the record fails.
 	//
-	// Promises run one at a time per producer, in the order of the offsets of each partition, on an unspecified
-	// goroutine. They may Produce, which is ErrBufferFull there where it would wait, but must not call Flush, Close,
-	// ProduceSync or ProduceAll. A panic in one is contained and logged.
-	Produce(ctx context.Context, r *Record, promise func(Receipt, error))
-	// ProduceSync sends a record and waits for what its Acks asks for. When an error matches ErrOutcomeUnknown the record
-	// may be kept; after every other error it is not.
+	// Callbacks run one at a time per producer, in offset order within a partition, on an unspecified goroutine. They
+	// must not call Flush, Close, ProduceSync or ProduceAll. They may call Produce, which then fails with ErrBufferFull
+	// instead of blocking. A panic in a callback is recovered and logged.
+	Produce(ctx context.Context, r *Record, callback func(Receipt, error))
+	// ProduceSync sends a record and waits until it is as durable as its Acks requires. If the error matches
+	// ErrOutcomeUnknown, the record may be in the log. After any other error it is not.
 	ProduceSync(ctx context.Context, r *Record) (Receipt, error)
-	// ProduceAll sends records and waits for all of them. out is overwritten from 0 and grown: one result for each
-	// record, in order. The error is the first of the results'.
+	// ProduceAll sends records and waits for all of them. It returns one result per record, in order, overwriting out and
+	// growing it if necessary. The error is the first error among the results.
 	ProduceAll(ctx context.Context, rs []Record, out []Result) ([]Result, error)
 }
 
 // Producer sends records. It is safe for concurrent use. Producers are idempotent: a batch is in the log once.
 type Producer interface {
 	Sender
-	// Flush returns after the promises of all earlier records have run.
+	// Flush returns after the callbacks of all earlier records have run.
 	Flush(ctx context.Context) error
-	// LastSequence returns the Sequence of the last record of this producer's name in a partition, 0 if there is none. It
-	// survives restarts and crashes. For producers without a name: ErrUnsupported.
+	// LastSequence returns the Sequence of the last record written to a partition under this producer's name, or 0. It
+	// survives restarts and crashes. A producer without a name returns ErrUnsupported.
 	//
-	// When a record with a Sequence fails, later ones of its partition fail too, with its error, so that it can be sent
-	// again without being taken for a duplicate. Sending again what has failed, in order, or calling LastSequence, lets
-	// others through. A record that can never be written (ErrRecordTooLarge, ErrInvalidRecord) holds nothing back.
+	// When a record with a Sequence fails, later ones in its partition fail with the same error, so that it can be resent
+	// without being mistaken for a duplicate. To unblock them, resend the failed records in order or call LastSequence. A
+	// record that can never be written (ErrRecordTooLarge, ErrInvalidRecord) blocks nothing.
 	LastSequence(ctx context.Context, tp TopicPartition) (int64, error)
-	// Begin opens a transaction of a producer with a TransactionalID, which has one at a time. Nothing is written before
-	// its first record or offsets. Errors: ErrInvalidTxnState, the last one is open, or the producer is not
-	// transactional; ErrClosed.
+	// Begin opens a transaction. A producer has at most one at a time. Nothing is written before its first record or
+	// offsets. Errors: ErrInvalidTxnState if one is still open or the producer has no TransactionalID; ErrClosed.
 	Begin(ctx context.Context) (Txn, error)
-	// Metrics returns a snapshot of what the producer has done.
+	// Metrics returns a snapshot of the producer's counters.
 	Metrics() ProducerMetrics
-	// Close flushes and ends the producer; what ctx leaves no time for fails with ErrClosed. Idempotent.
+	// Close flushes and closes the producer. If ctx ends first, the remaining records fail with ErrClosed. It is
+	// idempotent.
 	Close(ctx context.Context) error
 }
 
-// Txn is an open transaction: records in any number of partitions, and offsets of groups, that readers of committed
-// records see all together, or never. It is safe for concurrent use.
+// Txn is an open transaction. It holds records in any number of partitions, and group offsets. ReadCommitted consumers
+// see all of it or none. It is safe for concurrent use.
 //
-// A record that is not written, for whatever reason, leaves the transaction fit for nothing but Abort (NeedsAbort), and
-// so does a group that does not take the offsets. ErrFenced: another producer has the id now, and nothing can be done
-// any more.
+// If any record fails, or the group rejects the offsets, the transaction can only be aborted (NeedsAbort). ErrFenced
+// means that another producer has the id now, and this one can do nothing more.
 type Txn interface {
 	Sender
-	// SendOffsets makes the offsets of a group part of the transaction; g is Consumer.Group's word, and the offsets are
-	// those of the next records to be read (sendOffsetsToTransaction). Until the transaction has ended, nobody begins to
-	// read for the group in these partitions. Errors: ErrTxnAborted with ErrUnknownMember, ErrIllegalGeneration or
-	// ErrRebalance; ErrOffsetOutOfRange.
+	// SendOffsets adds a group's offsets to the transaction (sendOffsetsToTransaction). g comes from Consumer.Group, and
+	// the offsets are those of the next records to read. No member of the group starts reading these partitions until the
+	// transaction ends. Errors: ErrTxnAborted with ErrUnknownMember, ErrIllegalGeneration or ErrRebalance;
+	// ErrOffsetOutOfRange.
 	SendOffsets(ctx context.Context, g GroupMetadata, o Offsets) error
-	// Commit waits for all records and ends the transaction: when it returns nil all of it is durable and visible, and
-	// everything that is called afterwards is ErrTxnDone. An error leaves it open: to be committed again (IsRetriable, a
-	// context that has ended, and ErrOutcomeUnknown, which the next call clears up), or aborted (ErrTxnAborted).
+	// Commit waits for all records and commits the transaction. If it returns nil, everything is durable and visible, and
+	// later calls return ErrTxnDone. An error leaves the transaction open. After ErrTxnAborted, call Abort. After a
+	// retriable error (IsRetriable), a context error or ErrOutcomeUnknown, call Commit again; that also resolves an
+	// unknown outcome.
 	Commit(ctx context.Context) error
-	// Abort ends the transaction as if it had never been. Records that have not been handed over are answered with
-	// ErrTxnAborted. An error leaves it open, to be aborted again; what nobody ends, TransactionTimeout does.
-	// ErrInvalidTxnState: a Commit whose outcome was not known has committed it; it has ended then.
+	// Abort discards the transaction. Records that have not been appended fail with ErrTxnAborted. An error leaves the
+	// transaction open until Abort succeeds or TransactionTimeout passes. The exception is ErrInvalidTxnState: an earlier
+	// Commit with an unknown outcome succeeded, and the transaction has ended.
 	Abort(ctx context.Context) error
 }
 
 // Consumer reads records, in order within each partition.
 type Consumer interface {
-	// Poll returns up to max records. It blocks until there is one, until ConsumerConfig.MaxWait has passed (none, and no
-	// error), or until ctx ends (its error). A failed Poll moved no position. max below 1 means 500 (max.poll.records);
-	// above 10000 it is 10000.
+	// Poll returns up to max records. It blocks until a record is available, ConsumerConfig.MaxWait passes (no records
+	// and no error), or ctx ends (its error). A failed Poll moves no position. max below 1 means 500 (max.poll.records),
+	// and max is capped at 10000.
 	Poll(ctx context.Context, max int) ([]Record, error)
 	// PollInto is Poll into dst, whose length is the limit.
 	PollInto(ctx context.Context, dst []Record) (int, error)
@@ -99,36 +99,35 @@ type Consumer interface {
 	// last. Every other error is yielded and the loop goes on. Records that were fetched but not yielded when the loop is
 	// left are delivered again by the next call.
 	Records(ctx context.Context) iter.Seq2[Record, error]
-	// Batches yields slices of up to max records (below 1: 500): what is there, and what comes within wait after that.
-	// Everything else is as with Records: a slice counts as unfinished while its loop body runs. With Borrow it does not
-	// wait for more.
+	// Batches yields slices of up to max records (below 1: 500): those available, plus those that arrive within wait.
+	// With Borrow it does not wait for more. Otherwise it behaves like Records: a slice counts as unfinished while its
+	// loop body runs.
 	Batches(ctx context.Context, max int, wait time.Duration) iter.Seq2[[]Record, error]
-	// Commit commits what Poll has returned, or every record yielded by Records so far, the one in the loop body
-	// included. It returns when the commit is durable, which waits for the log to be durable up to there.
+	// Commit commits the records that Poll has returned or Records has yielded, including the one in the loop body. It
+	// returns when the commit is durable, which requires the log to be durable up to those offsets.
 	//
-	// Errors of this and the other commits: ErrUnknownMember, ErrIllegalGeneration, ErrRebalance, if the group has gone
-	// on without the consumer, and ErrNotAssigned for a partition that it has not any more: the next owner reads on from
-	// the last commit, and there is nothing to be done but to poll. ErrFenced: another one has its InstanceID.
-	// ErrOffsetOutOfRange, ErrUnknownTopic, those of storage, and ErrOutcomeUnknown.
+	// All commit methods share these errors. ErrUnknownMember, ErrIllegalGeneration and ErrRebalance mean that the group
+	// has moved on without this consumer, and ErrNotAssigned that it no longer owns a partition. Keep polling in those
+	// cases: the next owner resumes from the last commit. ErrFenced means that another consumer has its InstanceID.
+	// Others: ErrOffsetOutOfRange, ErrUnknownTopic, ErrOutcomeUnknown and storage errors.
 	Commit(ctx context.Context) error
-	// CommitRecords commits the positions behind these records: in each partition the greatest.
+	// CommitRecords commits, for each partition, the offset after the highest of these records.
 	CommitRecords(ctx context.Context, rs ...Record) error
 	// CommitOffsets commits these positions, which may lie anywhere in the log.
 	CommitOffsets(ctx context.Context, o Offsets) error
-	// CommitAsync commits without waiting; nil means what Commit would cover. It never overtakes an earlier commit, and
-	// later ones wait for it. done (which may be nil) is called with what became of it, in the order of the calls, on an
-	// unspecified goroutine; there CommitAsync may be called again; what waits for commits, Close among it, is
-	// ErrUnsupported.
+	// CommitAsync commits without waiting. A nil o means the offsets that Commit would use. It never overtakes an earlier
+	// commit, and later ones wait for it. done, which may be nil, receives the outcome, in call order, on an unspecified
+	// goroutine. done may call CommitAsync; methods that wait for commits, including Close, return ErrUnsupported there.
 	CommitAsync(o Offsets, done func(Offsets, error))
-	// Subscribe reads the partitions of these topics, those too that are added later; in a group, those that the group
-	// gives it. It replaces an earlier subscription or assignment.
+	// Subscribe reads the partitions of these topics, including partitions added later. In a group it reads those that
+	// the group assigns to it. It replaces an earlier subscription or assignment.
 	Subscribe(topics ...string) error
-	// SubscribeRegexp reads all topics whose whole name matches, those too that are made later.
+	// SubscribeRegexp reads all topics whose whole name matches, including topics created later.
 	SubscribeRegexp(re *regexp.Regexp) error
 	// Assign reads these partitions. It replaces an earlier subscription or assignment; partitions that stay keep their
 	// position.
 	Assign(tps ...TopicPartition) error
-	// Unsubscribe reads nothing.
+	// Unsubscribe clears the subscription or assignment.
 	Unsubscribe() error
 	// Seek sets the position of an assigned partition. The offset need not exist; the reset policy applies at the next
 	// poll.
@@ -145,13 +144,12 @@ type Consumer interface {
 	// Committed returns the group's committed offsets; a partition without one is absent. Without tps: of the assigned
 	// partitions.
 	Committed(ctx context.Context, tps ...TopicPartition) (Offsets, error)
-	// Lag returns how far positions are behind: how many records a reader of this consumer's kind has not been given, and
-	// how long ago the first of them was written; without tps, in all assigned partitions. Where compaction has left
-	// holes it goes through every batch.
+	// Lag returns, per partition, how many records visible to this consumer are still undelivered, and the age of the
+	// first. Without tps it covers all assigned partitions. Where compaction has left gaps it scans every batch.
 	Lag(ctx context.Context, tps ...TopicPartition) (map[TopicPartition]Lag, error)
 	// Assignment returns the assigned partitions, by topic and number.
 	Assignment() []TopicPartition
-	// Group says who this consumer is in its group; generation -1 while it is not a member.
+	// Group returns the consumer's identity in its group. The generation is -1 while it is not a member.
 	Group() GroupMetadata
 	// Pause keeps polls from returning records of these partitions; positions stay. Unassigned ones are ignored.
 	Pause(tps ...TopicPartition)
@@ -159,16 +157,18 @@ type Consumer interface {
 	Resume(tps ...TopicPartition)
 	// Paused returns the paused partitions, by topic and number.
 	Paused() []TopicPartition
-	// Close commits what earlier polls returned, unless ManualCommit, and leaves the group. A record of Records whose
-	// loop body was left by break, return or a panic is taken as unfinished and not covered; Commit covers it. Records of
-	// the last poll count as finished: call Close when they are. With a ctx that has ended already nothing is committed,
-	// and they are read again: use context.WithoutCancel. Idempotent. A poll that is running gets ErrClosed.
+	// Close commits the records that polls have returned, unless ManualCommit is set, and leaves the group. It is
+	// idempotent. A running poll returns ErrClosed.
+	//
+	// Records of the last poll count as processed, so call Close only when they are. A record of Records whose loop body
+	// ended in break, return or a panic counts as unfinished: Close does not commit it, but Commit does. If ctx has
+	// already ended, nothing is committed and the records are read again: use context.WithoutCancel.
 	Close(ctx context.Context) error
 }
 
 // Admin manages topics, groups and transactions. It is safe for concurrent use.
 type Admin interface {
-	// CreateTopic makes a topic, durably. Errors: ErrTopicExists, ErrInvalidTopic, ErrInvalidConfig,
+	// CreateTopic creates a topic, durably. Errors: ErrTopicExists, ErrInvalidTopic, ErrInvalidConfig,
 	// ErrInvalidPartitions.
 	CreateTopic(ctx context.Context, name string, c TopicConfig) error
 	// DeleteTopic ends a topic and removes its records and all offsets in it. Readers and writers get ErrUnknownTopic.
@@ -180,12 +180,12 @@ type Admin interface {
 	Topics(ctx context.Context, names ...string) ([]TopicInfo, error)
 	// AddPartitions raises the number of partitions to total. Keys may move to other partitions.
 	AddPartitions(ctx context.Context, topic string, total int) error
-	// AlterTopic changes settings, by Kafka's names, durably and from now on; those in unset get their defaults again.
-	// All faults are reported at once, and then nothing changes.
+	// AlterTopic durably changes settings, given by their Kafka names, with immediate effect. Those in unset return to
+	// their defaults. If any are invalid, it reports them all and changes nothing.
 	AlterTopic(ctx context.Context, topic string, set map[string]string, unset ...string) error
-	// DeleteRecords makes these offsets the log start offsets of their partitions, durably: what lies before is not read
-	// any more, and its space is freed segment by segment. -1 is the log end. An offset before the log start changes
-	// nothing, one behind the log end is ErrOffsetOutOfRange. What an error leaves undone can be done again.
+	// DeleteRecords durably moves the log start offsets to the given offsets. Earlier records can no longer be read, and
+	// their space is freed segment by segment. -1 means the log end. An offset before the log start changes nothing; one
+	// after the log end returns ErrOffsetOutOfRange. The call can be repeated after an error.
 	DeleteRecords(ctx context.Context, before map[TopicPartition]int64) error
 	// StartOffsets returns the log start offsets.
 	StartOffsets(ctx context.Context, tps ...TopicPartition) (Offsets, error)
@@ -193,53 +193,56 @@ type Admin interface {
 	EndOffsets(ctx context.Context, tps ...TopicPartition) (Offsets, error)
 	// OffsetsForTime returns the first records at or after t, in offset order; a partition without one is absent.
 	OffsetsForTime(ctx context.Context, t time.Time, tps ...TopicPartition) (Offsets, error)
-	// Groups describes consumer groups; without names, all that have members, offsets or a past, by name. Errors:
-	// ErrUnknownGroup for a name that is none.
+	// Groups describes consumer groups. Without names it lists, sorted by name, all that have offsets or have ever had
+	// members. Errors: ErrUnknownGroup.
 	Groups(ctx context.Context, names ...string) ([]GroupInfo, error)
 	// DeleteGroup removes a group without members, and its offsets, durably. Errors: ErrUnknownGroup, ErrGroupNotEmpty.
 	DeleteGroup(ctx context.Context, group string) error
-	// SetOffsets sets committed offsets of a group without members, durably and together; they may go back. Errors:
-	// ErrGroupNotEmpty, ErrOffsetOutOfRange.
+	// SetOffsets sets the committed offsets of a group without members, durably and atomically. They may move backwards.
+	// Errors: ErrGroupNotEmpty, ErrOffsetOutOfRange.
 	SetOffsets(ctx context.Context, group string, o Offsets) error
-	// ResetOffsets sets them to a place in the log and returns them; of the partitions that the group has offsets in, if
-	// none is named. What lies outside the log becomes its start or end.
+	// ResetOffsets is SetOffsets to the position given by to, and returns the new offsets. Without tps it covers the
+	// partitions in which the group has offsets. A position outside the log is clamped to its start or end.
 	ResetOffsets(ctx context.Context, group string, to OffsetSpec, tps ...TopicPartition) (Offsets, error)
 	// DeleteOffsets removes committed offsets, durably. Errors: ErrUnknownGroup, ErrGroupSubscribed.
 	DeleteOffsets(ctx context.Context, group string, tps ...TopicPartition) error
-	// Explain says in a sentence for each partition of a group, with the cause and the number, why its records are or are
-	// not being delivered now. A partition that several consumers have has one for each.
+	// Explain returns a sentence for each partition of a group that says why its records are or are not being delivered,
+	// with the relevant figure. A partition read by several consumers has one entry for each.
 	Explain(ctx context.Context, group string) ([]Explanation, error)
-	// Transactions describes the transactional ids that are known, in order. Of an engine that is read only beside
-	// another one, ErrLocked.
+	// Transactions describes the known transactional ids, sorted. A read-only engine returns ErrLocked if another engine
+	// has the directory open.
 	Transactions(ctx context.Context) ([]TxnInfo, error)
-	// Producers describes the producers that partitions remember, by id; of all partitions that can be read, if none is
-	// named.
+	// Producers describes the producers in each partition's state, sorted by id. Without tps it covers all readable
+	// partitions.
 	Producers(ctx context.Context, tps ...TopicPartition) ([]ProducerInfo, error)
-	// AbortTransaction aborts the transaction that a producer has open in a partition, in all of its partitions: the
-	// producer hears of it as if it had taken too long. Readers of committed records, which it has held, go on. Errors:
-	// ErrNoTxn; ErrInvalidTxnState, its end is decided.
+	// AbortTransaction aborts, in all its partitions, the transaction that a producer has open in tp. To the producer it
+	// looks like a transaction timeout. ReadCommitted consumers that it blocked continue. Errors: ErrNoTxn;
+	// ErrInvalidTxnState if its outcome is already decided.
 	AbortTransaction(ctx context.Context, tp TopicPartition, producerID int64) error
-	// Health says what partitions can do, as far as anybody has noticed; of all partitions if none is named. It opens and
-	// reads none. The list of all partitions ends with those in PartitionDeleting, so a name appears twice if its topic
-	// was created again. A partition that is named has one entry: the live topic's, if there is one.
+	// Health returns the last known state of partitions, without opening or reading them. Without tps it lists all
+	// partitions, with those in PartitionDeleting last, so a name appears twice if its topic was created again. A
+	// partition given in tps has one entry: the live topic's, if there is one.
 	Health(ctx context.Context, tps ...TopicPartition) ([]PartitionHealth, error)
 }
 
-// PartitionState says what a partition can do.
+// PartitionState says which operations a partition supports now. It is an int32 with one method:
+//
+//	func (s PartitionState) String() string // "ok", "disk full", "damaged", "failed" or "deleting"
 type PartitionState = kafka.PartitionState
 
 const (
-	// PartitionOK takes appends and is read.
+	// PartitionOK accepts appends and reads.
 	PartitionOK = kafka.PartitionOK
-	// PartitionDiskFull refused its last append: ErrDiskFull. Reads, commits and deletions go on, and so do appends, by
-	// themselves, when there is space.
+	// PartitionDiskFull refused its last append with ErrDiskFull. Reads, commits and deletions still work. Appends
+	// succeed again as soon as there is space.
 	PartitionDiskFull = kafka.PartitionDiskFull
-	// PartitionDamaged has records that are lost or damaged: reading those is ErrCorrupt, with a CorruptError that says
-	// which. The others are read. Appends go on, unless the end of the log is lost: then they are ErrCorrupt too.
+	// PartitionDamaged has lost or damaged records. Reading them returns ErrCorrupt, with a CorruptError that gives their
+	// offsets. Other records are readable. Appends work unless the end of the log is lost; then they return ErrCorrupt
+	// too.
 	PartitionDamaged = kafka.PartitionDamaged
-	// PartitionFailed was taken offline by a storage error. Appends, and commits of what is not durable, are
-	// ErrPartitionFailed, and so is reading on from the durable end. The engine opens the partition again by itself when
-	// the disk works, through recovery: what was acknowledged as synced is there, of the rest the end may be missing.
+	// PartitionFailed was taken offline by a storage error. Appends return ErrPartitionFailed, as do reads and commits
+	// beyond the durable end. The engine reopens and recovers the partition when the disk works again. Records
+	// acknowledged as synced survive; the unsynced tail may be lost.
 	PartitionFailed = kafka.PartitionFailed
 	// PartitionDeleting belongs to a deleted topic, and its directory could not be removed yet. The engine retries at
 	// least every 10 s and at each Open. When it succeeds, Events.PartitionState reports PartitionOK, unless a new
@@ -251,13 +254,13 @@ const (
 type PartitionHealth struct {
 	TopicPartition
 	State PartitionState
-	Err   error // why, nil with PartitionOK
+	Err   error // the cause; nil with PartitionOK
 }
 
 // TopicInfo describes a topic.
 type TopicInfo struct {
 	Name       string
-	ID         [16]byte // of this life of the topic
+	ID         [16]byte // changes if the topic is deleted and created again
 	Partitions int
 	Config     map[string]string // settings that differ from the defaults, by Kafka's names
 }
@@ -271,8 +274,8 @@ type GroupInfo struct {
 	Leader     string // member id
 	Members    []MemberInfo
 	Offsets    Offsets
-	// Lag is what lies between the committed offset, or the log start if there is none, and the log end, for partitions
-	// that a member has or that have an offset. A partition that cannot be read is absent.
+	// Lag is the distance from the committed offset, or the log start if there is none, to the log end. It covers
+	// partitions that are assigned or have an offset, and omits unreadable ones.
 	Lag map[TopicPartition]Lag
 }
 
@@ -285,14 +288,14 @@ type MemberInfo struct {
 // TxnInfo describes a transactional id.
 type TxnInfo struct {
 	TransactionalID string
-	// State is Empty, Ongoing, PrepareCommit, PrepareAbort, CompleteCommit or CompleteAbort: while its end is being
-	// written to the partitions it is prepared.
+	// State is Empty, Ongoing, PrepareCommit, PrepareAbort, CompleteCommit or CompleteAbort. The Prepare states last
+	// while markers are being written to the partitions.
 	State         string
 	ProducerID    int64
 	ProducerEpoch int16
 	Timeout       time.Duration
 	Started       time.Time        // of the transaction that is open or prepared; zero: there is none
-	Partitions    []TopicPartition // of that one
+	Partitions    []TopicPartition // of that transaction
 }
 
 // ProducerInfo describes a producer that wrote to a partition.
@@ -317,7 +320,7 @@ func (i ProducerInfo) String() string {
 // Explanation says why records of a partition are or are not being delivered.
 type Explanation struct {
 	TopicPartition
-	Member string // who has the partition, "" if nobody
+	Member string // the partition's owner, or ""
 	Text   string
 }
 

@@ -9,7 +9,7 @@ import (
 	"reflect"
 )
 
-// BytesCodec leaves bytes as they are (ByteArraySerializer). What it decodes is a copy.
+// BytesCodec passes bytes through unchanged (ByteArraySerializer). Decode returns a copy.
 func BytesCodec() Codec[[]byte] { return bytesCodec{} }
 
 type bytesCodec struct{}
@@ -27,7 +27,7 @@ func (stringCodec) Append(dst []byte, v string) ([]byte, error) { return append(
 
 func (stringCodec) Decode(src []byte) (string, error) { return string(src), nil }
 
-// JSONCodec encodes values by package encoding/json.
+// JSONCodec encodes values with encoding/json.
 func JSONCodec[T any]() Codec[T] { return jsonCodec[T]{} }
 
 type jsonCodec[T any] struct{}
@@ -42,8 +42,8 @@ func (jsonCodec[T]) Decode(src []byte) (v T, err error) {
 	return v, err
 }
 
-// BinaryCodec encodes values of a type that does so itself, such as time.Time: BinaryCodec[time.Time](). An
-// encoding.BinaryAppender appends, any other encoding.BinaryMarshaler is copied.
+// BinaryCodec encodes types that implement encoding.BinaryMarshaler, for example BinaryCodec[time.Time](). It saves a
+// copy if the type also implements encoding.BinaryAppender.
 func BinaryCodec[T any, P interface {
 	*T
 	encoding.BinaryMarshaler
@@ -71,8 +71,7 @@ func (binaryCodec[T, P]) Decode(src []byte) (v T, err error) {
 	return v, err
 }
 
-// IntegerCodec encodes numbers in 2, 4 or 8 bytes, the highest first (ShortSerializer, IntegerSerializer,
-// LongSerializer).
+// IntegerCodec encodes integers in 2, 4 or 8 bytes, big-endian (ShortSerializer, IntegerSerializer, LongSerializer).
 func IntegerCodec[T ~int16 | ~int32 | ~int64 | ~uint16 | ~uint32 | ~uint64]() Codec[T] {
 	return integerCodec[T]{int(reflect.TypeFor[T]().Size())}
 }

@@ -6,24 +6,25 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// contexts are those of a batch's records. Most batches have one for all of their records, or none that can end.
-type contexts struct {
-	all     context.Context   // of all records, if there is one that can end
-	done    <-chan struct{}   // of all; nil: none
-	each    []context.Context // of the records, if they have different ones
-	watched int               // each is watched up to here
-	seen    bool              // all is watched
-	stops   []func() bool     // end the watching of each
+// batchContexts holds the contexts of a batch's records. In most batches all records share one context, or none can be
+// cancelled.
+type batchContexts struct {
+	all        context.Context   // the shared context, if it can be cancelled
+	done       <-chan struct{}   // all.Done(), or nil
+	each       []context.Context // one per record, if they differ
+	watched    int               // each is watched up to here
+	allWatched bool              // all is being watched
+	stops      []func() bool     // cancel the batch's own watches
 }
 
-// fits reports whether a record with this context can join, without making the contexts different.
-func (c *contexts) fits(ctx context.Context) bool {
+// fits reports whether ctx is the shared context and has not ended.
+func (c *batchContexts) fits(ctx context.Context) bool {
 	done := ctx.Done()
 	return done == c.done && len(c.each) == 0 && (done == nil || ctx.Err() == nil)
 }
 
-// add enters the context of a record behind n others.
-func (c *contexts) add(ctx context.Context, n int) {
+// add stores the context of the record at index n.
+func (c *batchContexts) add(ctx context.Context, n int) {
 	done := ctx.Done()
 	switch {
 	case n == 0 && done != nil:
@@ -38,11 +39,11 @@ func (c *contexts) add(ctx context.Context, n int) {
 	}
 }
 
-// watch calls changed when a context ends of those that are each of one record, from now on.
-func (c *contexts) watch(changed func()) {
+// watch arranges for changed to be called when one of the per-record contexts ends.
+func (c *batchContexts) watch(changed func()) {
 	var last <-chan struct{}
 	for _, ctx := range c.each[c.watched:] {
-		if ctx != nil && ctx.Done() != last { // neighbours often have the same
+		if ctx != nil && ctx.Done() != last { // adjacent records often share one
 			if last = ctx.Done(); last != nil {
 				c.stops = append(c.stops, context.AfterFunc(ctx, changed))
 			}
@@ -51,7 +52,7 @@ func (c *contexts) watch(changed func()) {
 	c.watched = len(c.each)
 }
 
-func (c *contexts) unwatch() {
+func (c *batchContexts) unwatch() {
 	for _, stop := range c.stops {
 		stop()
 	}
@@ -60,12 +61,12 @@ func (c *contexts) unwatch() {
 }
 
 // reset forgets the contexts, and keeps the memory.
-func (c *contexts) reset() {
+func (c *batchContexts) reset() {
 	clear(c.each)
-	*c = contexts{each: c.each[:0], stops: c.stops[:0]}
+	*c = batchContexts{each: c.each[:0], stops: c.stops[:0]}
 }
 
-// dropCancelled answers the records whose contexts have ended.
+// dropCancelled fails the records whose contexts have ended.
 func (b *producerBatch) dropCancelled(p *producer) {
 	c := &b.contexts
 	if len(c.each) == 0 {
@@ -74,38 +75,38 @@ func (b *producerBatch) dropCancelled(p *producer) {
 		}
 		b.expand()
 		for i := range b.entries {
-			b.miss(p, i, kafka.ContextError(c.all))
+			b.dropAsMissed(p, i, kafka.ContextError(c.all))
 		}
 		return
 	}
 	for i, ctx := range c.each {
 		if ctx != nil && ctx.Err() != nil {
 			c.each[i] = nil
-			b.miss(p, i, kafka.ContextError(ctx))
+			b.dropAsMissed(p, i, kafka.ContextError(ctx))
 		}
 	}
 }
 
-// watched is a context that ends for batches of a lane that wait.
-type watched struct {
+// contextWatch is one watch on a context, shared by the buffered batches of a partition.
+type contextWatch struct {
 	done <-chan struct{}
 	stop func() bool
 }
 
-// maxWatched bounds the contexts that a lane watches for all of its batches.
+// maxWatched limits the shared watches of a partition. Further ones belong to their batch.
 const maxWatched = 8
 
-// watch answers records of the batch when their contexts end, from now on. The lane is locked.
-func (p *producer) watch(ln *partitionProducer, b *producerBatch) {
-	c, a := &b.contexts, ln.mu.acc
-	changed := func() { p.cancelled(ln) }
+// watchBatch arranges for the batch's records to fail when their contexts end. pp.mu is held.
+func (p *producer) watchBatch(pp *partitionProducer, b *producerBatch) {
+	c, a := &b.contexts, pp.mu.acc
+	changed := func() { p.onContextDone(pp) }
 	if c.watched < len(c.each) {
 		c.watch(changed)
 	}
-	if c.done == nil || c.seen || len(c.each) > 0 {
+	if c.done == nil || c.allWatched || len(c.each) > 0 {
 		return
 	}
-	c.seen = true
+	c.allWatched = true
 	for _, w := range a.watches {
 		if w.done == c.done {
 			return
@@ -113,13 +114,13 @@ func (p *producer) watch(ln *partitionProducer, b *producerBatch) {
 	}
 	stop := context.AfterFunc(c.all, changed)
 	if len(a.watches) < maxWatched {
-		a.watches = append(a.watches, watched{c.done, stop})
+		a.watches = append(a.watches, contextWatch{c.done, stop})
 	} else {
 		c.stops = append(c.stops, stop)
 	}
 }
 
-// unwatch ends what watch has begun for all batches of a lane, of which none waits any more.
+// unwatch cancels the shared watches, once no batch is waiting.
 func (a *accumulator) unwatch() {
 	for _, w := range a.watches {
 		w.stop()
@@ -128,10 +129,10 @@ func (a *accumulator) unwatch() {
 	a.watches = a.watches[:0]
 }
 
-// cancelled answers the records whose contexts have ended, and that have not been handed over.
-func (p *producer) cancelled(ln *partitionProducer) {
-	ln.mu.Lock()
-	defer ln.mu.Unlock()
-	ln.mu.acc.each(func(b *producerBatch) { b.dropCancelled(p) })
-	p.dropMissed(ln)
+// onContextDone fails the buffered records whose contexts have ended.
+func (p *producer) onContextDone(pp *partitionProducer) {
+	pp.mu.Lock()
+	defer pp.mu.Unlock()
+	pp.mu.acc.eachBuffered(func(b *producerBatch) { b.dropCancelled(p) })
+	p.dropMissed(pp)
 }

@@ -2,31 +2,31 @@ package stream
 
 import "sync"
 
-// crew are goroutines that are made when there is work, and end when there is none: nobody waits for a lane that has
-// nothing to do.
-type crew struct {
-	work func(ln *partitionProducer)
-	most int // goroutines
-	mu   struct {
+// workerPool calls work for queued partitions. Its goroutines start on demand and exit when the queue is empty, so an
+// idle producer has none.
+type workerPool struct {
+	work       func(pp *partitionProducer)
+	maxWorkers int
+	mu         struct {
 		sync.Mutex
 		queue   fifo[*partitionProducer]
 		running int
-		ended   chan struct{} // closed when the last one has ended; made by who waits
+		ended   chan struct{} // closed when the last worker exits; created by wait
 	}
 }
 
-// add makes somebody work on a lane.
-func (c *crew) add(ln *partitionProducer) {
+// enqueue queues a partition, and starts a worker if the limit allows.
+func (c *workerPool) enqueue(pp *partitionProducer) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.mu.queue.push(ln)
-	if c.mu.running < c.most {
+	c.mu.queue.push(pp)
+	if c.mu.running < c.maxWorkers {
 		c.mu.running++
 		go c.run()
 	}
 }
 
-func (c *crew) run() {
+func (c *workerPool) run() {
 	for {
 		c.mu.Lock()
 		if c.mu.queue.len() == 0 {
@@ -38,14 +38,14 @@ func (c *crew) run() {
 			c.mu.Unlock()
 			return
 		}
-		ln := c.mu.queue.pop()
+		pp := c.mu.queue.pop()
 		c.mu.Unlock()
-		c.work(ln)
+		c.work(pp)
 	}
 }
 
-// wait waits until nobody works. It is called once, by Close.
-func (c *crew) wait() {
+// wait blocks until all workers have exited. Close calls it once.
+func (c *workerPool) wait() {
 	c.mu.Lock()
 	if c.mu.running == 0 {
 		c.mu.Unlock()

@@ -51,16 +51,16 @@ type closer interface {
 
 var _ Client = (*Engine)(nil)
 
-// Open opens the engine in a directory, making it if it is missing; nil options are good options. The directory is
-// locked: a second opener, in this or another process, gets ErrLocked at once. After a crash Open recovers what was
-// being written; see Events.TailCut.
+// Open opens the engine in a directory, creating it if necessary. Nil options mean the defaults. The directory is
+// locked: a second Open, in this or another process, returns ErrLocked at once. After an unclean shutdown Open recovers
+// the logs that were being written; see Events.TailCut.
 //
 // Other errors: ErrCorrupt if the metadata is missing, or so damaged that the topics, the leader epoch or the next
 // producer id are unknown (for other damage see SkipCorruptMetadata); ErrUnsupported if the directory has a newer
-// format; ErrInvalidConfig; those of the file system.
+// format; ErrInvalidConfig; file system errors.
 func Open(dir string, o *Options) (*Engine, error) {
 	if dir == "" {
-		return nil, fmt.Errorf("%w: the directory has no name", kafka.ErrInvalidConfig)
+		return nil, fmt.Errorf("%w: the directory path is empty", kafka.ErrInvalidConfig)
 	}
 	abs, err := filepath.Abs(dir)
 	if err != nil {
@@ -77,8 +77,8 @@ func Open(dir string, o *Options) (*Engine, error) {
 	return open(opts, filepath.ToSlash(abs), opts.FS)
 }
 
-// OpenMemory opens an engine whose storage is the heap: the same engine, and nothing of it is left after Close. For
-// tests, and for streams that need not survive.
+// OpenMemory opens the same engine with its storage on the heap. Close discards all data. Use it for tests and for
+// streams that need not persist.
 func OpenMemory(o *Options) (*Engine, error) {
 	var opts Options
 	if o != nil {
@@ -138,7 +138,7 @@ func open(o Options, dir string, own vfs.FS) (_ *Engine, err error) {
 	return e, nil
 }
 
-// minFree is the default of Options.MinFree: of the file system that will hold dir.
+// minFree returns the default Options.MinFree for the file system that will hold dir.
 func minFree(fsys vfs.FS, dir string) int64 {
 	for {
 		if _, total, err := fsys.Free(dir); err == nil {
@@ -152,7 +152,7 @@ func minFree(fsys vfs.FS, dir string) int64 {
 	}
 }
 
-// Broker is the engine's server half, for the other faces in this module.
+// Broker returns the engine's server half, for other packages of this module.
 func (e *Engine) Broker() *broker.Broker { return e.b }
 
 // Close flushes producers for up to Options.CloseTimeout and fails the rest of their records with ErrClosed, aborts
@@ -186,7 +186,7 @@ func (e *Engine) Close() error {
 	return errors.Join(errs...)
 }
 
-// waitFor waits for a Close that runs already.
+// waitFor waits for a Close that is already running.
 func waitFor(ctx context.Context, ended chan struct{}) error {
 	select {
 	case <-ended:
@@ -220,7 +220,7 @@ func (e *Engine) unregister(c closer) {
 	}
 }
 
-// consumers returns the open ones of a group.
+// consumers returns the open consumers of a group.
 func (e *Engine) consumers(group string) (cs []*consumer) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -232,7 +232,7 @@ func (e *Engine) consumers(group string) (cs []*consumer) {
 	return cs
 }
 
-// topic finds a topic, making it if Options.AutoCreate says so.
+// topic finds a topic, creating it if Options.AutoCreate is set.
 func (e *Engine) topic(name string) (*broker.Topic, error) {
 	t, err := e.b.Topic(name)
 	if err == nil || e.o.AutoCreate == nil {
@@ -248,12 +248,12 @@ func (e *Engine) topic(name string) (*broker.Topic, error) {
 // Backup copies the engine into a directory. In this version: ErrUnsupported.
 func (e *Engine) Backup(ctx context.Context, dir string) error { return unsupported("Backup") }
 
-// SkipCorrupt gives up what is damaged in offsets [from, to) of a partition, those of a CorruptError, durably:
-// consumers pass over it in silence from now on, and those that have paused the partition for it go on. Bytes stay in
-// place, and records in the range that can be read are read. A partition whose end is lost can be used again, if all
-// that is lost is given up; no offset is used twice.
+// SkipCorrupt durably accepts the loss of the damaged records in offsets [from, to) of a partition. Take the range from
+// a CorruptError. Consumers then skip the damage without an error, and resume the partition if the damage had paused
+// it. The bytes stay on disk, and readable records in the range are still delivered. A partition that has lost its end
+// is usable again once all of the loss is skipped. No offset is used twice.
 //
-// Errors: ErrUnknownTopic; ErrOffsetOutOfRange if that is no range; the partition's own, if it cannot be opened for
+// Errors: ErrUnknownTopic; ErrOffsetOutOfRange for an invalid range; the partition's error if it cannot be opened for
 // another reason.
 func (e *Engine) SkipCorrupt(ctx context.Context, tp TopicPartition, from, to int64) error {
 	if err := ctx.Err(); err != nil {
@@ -270,16 +270,17 @@ func (e *Engine) SkipCorrupt(ctx context.Context, tp TopicPartition, from, to in
 	return nil
 }
 
-// Verify reads everything that the engine has stored, records, indexes, producer snapshots and metadata, and calls
-// report for all damage, one call at a time. Damage of a file that only helps to find records has no offsets (From
-// equals To); that of the metadata has neither partition nor offsets (-1). The engine is used as before meanwhile. An
-// error says why Verify did not come to the end; nil says that everything was read, and whatever is wrong reported.
+// Verify reads all records, indexes, producer snapshots and metadata, and calls report for each damaged place, one call
+// at a time. Damage to an auxiliary file, such as an index, affects no offsets (From equals To). Damage to the metadata
+// has no partition, and its offsets are -1. The engine stays usable meanwhile. An error means that Verify could not
+// finish; nil means that everything was read and all damage reported.
 //
 // Verify also logs every file in quarantine/, and reports those that hold whole batches: see ErrQuarantined.
 func (e *Engine) Verify(ctx context.Context, report func(*CorruptError)) error {
 	return kafka.Storage(e.b.Verify(ctx, report))
 }
 
+// contained calls fn, which is user code, and logs a panic instead of propagating it.
 func (e *Engine) contained(fn func()) {
 	defer func() {
 		if v := recover(); v != nil {

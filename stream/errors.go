@@ -7,7 +7,7 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// Errors to decide on, with errors.Is. The facts are in the message, and for some in a struct for errors.As.
+// Sentinel errors for errors.Is. The details are in the message and, for some, in a struct for errors.As.
 var (
 	// ErrClosed: the engine, producer or consumer is closed.
 	ErrClosed error = kafka.ErrClosed
@@ -17,13 +17,13 @@ var (
 	ErrReadOnly error = kafka.ErrReadOnly
 	// ErrUnknownTopic: no such topic or partition (UNKNOWN_TOPIC_OR_PARTITION).
 	ErrUnknownTopic error = kafka.ErrUnknownTopic
-	// ErrTopicExists: a topic of that name is there; names are compared without case.
+	// ErrTopicExists: a topic with that name exists. Names are compared case-insensitively.
 	ErrTopicExists error = kafka.ErrTopicExists
-	// ErrInvalidTopic: the name is not one that Kafka and every file system can hold.
+	// ErrInvalidTopic: the name is not valid in Kafka or on some file system.
 	ErrInvalidTopic error = kafka.ErrInvalidTopic
-	// ErrInvalidPartitions: a number of partitions that cannot be, or that would lower it.
+	// ErrInvalidPartitions: the partition count is out of range, or lower than the current one.
 	ErrInvalidPartitions error = kafka.ErrInvalidPartitions
-	// ErrInvalidConfig: a setting has a value that it cannot have.
+	// ErrInvalidConfig: a setting has an invalid value.
 	ErrInvalidConfig error = kafka.ErrInvalidConfig
 	// ErrInvalidRecord: a record that cannot be stored, such as one with a negative timestamp.
 	ErrInvalidRecord error = kafka.ErrInvalidRecord
@@ -33,9 +33,9 @@ var (
 	ErrOffsetOutOfRange error = kafka.ErrOffsetOutOfRange
 	// ErrNoOffset: the group has committed nothing, and the reset policy is ResetNone.
 	ErrNoOffset error = kafka.ErrNoOffset
-	// ErrNotAssigned: the partition is not this consumer's.
+	// ErrNotAssigned: the partition is not assigned to this consumer.
 	ErrNotAssigned error = kafka.ErrNotAssigned
-	// ErrNoSubscription: a poll of a consumer that was given neither topics nor partitions.
+	// ErrNoSubscription: the consumer polled without a subscription or assignment.
 	ErrNoSubscription error = kafka.ErrNoSubscription
 	// ErrFenced: a newer instance with the same name has taken over.
 	ErrFenced error = kafka.ErrFenced
@@ -47,7 +47,7 @@ var (
 	ErrUnknownMember error = kafka.ErrUnknownMember
 	// ErrIllegalGeneration: the group has had a rebalance that the member has not taken part in.
 	ErrIllegalGeneration error = kafka.ErrIllegalGeneration
-	// ErrInconsistentProtocol: the member knows no assignor that all other members know.
+	// ErrInconsistentProtocol: the member has no assignor that all other members support.
 	ErrInconsistentProtocol error = kafka.ErrInconsistentProtocol
 	// ErrGroupNotEmpty: the group has members.
 	ErrGroupNotEmpty error = kafka.ErrGroupNotEmpty
@@ -57,16 +57,16 @@ var (
 	ErrGroupSubscribed error = kafka.ErrGroupSubscribed
 	// ErrMetadataTooLarge: the metadata of an offset has more than 4096 bytes (offset.metadata.max.bytes).
 	ErrMetadataTooLarge error = kafka.ErrMetadataTooLarge
-	// ErrDiskFull: the append would leave less than Options.MinFree. Reads and commits go on; appends succeed again by
-	// themselves.
+	// ErrDiskFull: the append would leave less than Options.MinFree. Reads and commits still work, and appends succeed
+	// again when there is space.
 	ErrDiskFull error = kafka.ErrDiskFull
-	// ErrPartitionFailed: a storage error has taken the partition offline. The engine opens it again by itself when the
-	// disk works; see Admin.Health.
+	// ErrPartitionFailed: a storage error has taken the partition offline. The engine reopens it when the disk works
+	// again; see Admin.Health.
 	ErrPartitionFailed error = kafka.ErrPartitionFailed
-	// ErrMetaFailed: a storage error has stopped the metadata store. The engine opens it again by itself when the disk
-	// works; see Events.MetaFailed.
+	// ErrMetaFailed: a storage error has stopped the metadata store. The engine reopens it when the disk works again; see
+	// Events.MetaFailed.
 	ErrMetaFailed error = kafka.ErrMetaFailed
-	// ErrStorage: the disk could not be read or written; the message says where. What else can be read, can.
+	// ErrStorage: the disk could not be read or written; the message says where. Other data stays readable.
 	ErrStorage error = kafka.ErrStorage
 	// ErrCorrupt: bytes on the disk are not what was written; see CorruptError. It is not retriable:
 	// see Engine.SkipCorrupt and Engine.SkipCorruptMetadata.
@@ -74,7 +74,7 @@ var (
 	// ErrQuarantined is the reason of a CorruptError with which Engine.Verify reports a file in quarantine/ that holds
 	// whole batches. The partition works without them. Removing the file ends the report.
 	ErrQuarantined error = kafka.ErrQuarantined
-	// ErrTimeout: a configured time has passed.
+	// ErrTimeout: a configured timeout has expired.
 	ErrTimeout error = kafka.ErrTimeout
 	// ErrOutcomeUnknown: the record may or may not be kept.
 	ErrOutcomeUnknown error = kafka.ErrOutcomeUnknown
@@ -86,8 +86,8 @@ var (
 	ErrNoTxn error = kafka.ErrNoTxn
 	// ErrTxnDone: the transaction has ended.
 	ErrTxnDone error = kafka.ErrTxnDone
-	// ErrTxnAborted: the transaction can only be aborted, or has been: a record of it was not written, it took too long,
-	// or somebody has ended it (TRANSACTION_ABORTABLE).
+	// ErrTxnAborted: the transaction must be aborted, or already has been: one of its records failed, it timed out, or
+	// another call aborted it (TRANSACTION_ABORTABLE).
 	ErrTxnAborted error = kafka.ErrTxnAborted
 	// ErrUnstableOffset: a transaction is about to commit an offset of the group in this partition; polls wait for it
 	// (UNSTABLE_OFFSET_COMMIT).
@@ -95,18 +95,30 @@ var (
 	// ErrInvalidTxnState: the producer has no transaction open, or one that is being ended, or has been ended the other
 	// way (INVALID_TXN_STATE).
 	ErrInvalidTxnState error = kafka.ErrInvalidTxnState
-	// ErrConcurrentTransactions: an earlier transaction of the id has not reached this partition, which was offline; the
-	// same succeeds later, in another transaction (CONCURRENT_TRANSACTIONS).
+	// ErrConcurrentTransactions: the marker of the id's previous transaction has not reached this partition, which was
+	// offline. Retry later in a new transaction (CONCURRENT_TRANSACTIONS).
 	ErrConcurrentTransactions error = kafka.ErrConcurrentTxns
-	// ErrUnsupported: this version, or this kind of client, does not do that.
+	// ErrUnsupported: this version, or this kind of client, does not support the operation.
 	ErrUnsupported error = kafka.ErrUnsupported
 )
 
-// CorruptError says which offsets of a partition cannot be read, and where their bytes lie. It matches ErrCorrupt.
+// CorruptError says which offsets of a partition cannot be read, and where their bytes are. It matches ErrCorrupt.
+// Damage to the metadata has no partition, and From and To are -1. Its fields and methods are:
+//
+//	type CorruptError struct {
+//		TopicPartition
+//		From, To int64  // offsets [From, To) are affected; To is -1 if unknown
+//		File     string // path of the damaged file
+//		Pos      int64  // byte position in File
+//		Reason   error
+//	}
+//
+//	func (e *CorruptError) Error() string
+//	func (e *CorruptError) Unwrap() []error // ErrCorrupt and Reason
 type CorruptError = kafka.CorruptError
 
-// PartitionError is what Poll returns when one partition cannot be read. The position has not moved; the partition is
-// paused until Seek, Resume or, if it is damaged, Engine.SkipCorrupt, and the others go on. Unwrap gives the reason.
+// PartitionError is returned by Poll when one partition cannot be read. The position has not moved. The partition is
+// paused until Seek, Resume or, if it is damaged, Engine.SkipCorrupt. Other partitions are not affected.
 type PartitionError struct {
 	TopicPartition
 	Offset int64 // the consumer's position
@@ -120,18 +132,17 @@ func (e *PartitionError) Error() string {
 // Unwrap returns the reason.
 func (e *PartitionError) Unwrap() error { return e.Err }
 
-// PollTimeoutError says which member is out of its group, since it has not polled for longer than
-// ConsumerConfig.MaxPollInterval, and what it had in hand. Poll returns it once; the next one joins again. It matches
-// ErrTimeout.
+// PollTimeoutError reports that a member was removed from its group because it did not poll within
+// ConsumerConfig.MaxPollInterval. Poll returns it once, and the next Poll rejoins. It matches ErrTimeout.
 type PollTimeoutError struct {
 	Member         string
-	TopicPartition       // of the record that was handed over last
+	TopicPartition       // of the last delivered record
 	Offset         int64 // its offset, -1 if there was none
 	Elapsed, Limit time.Duration
 }
 
 func (e *PollTimeoutError) Error() string {
-	at := "with no record in hand"
+	at := "with no record delivered"
 	if e.Offset >= 0 {
 		at = fmt.Sprintf("last at %s offset %d", e.TopicPartition, e.Offset)
 	}
@@ -145,13 +156,13 @@ func (e *PollTimeoutError) Unwrap() error { return kafka.ErrTimeout }
 // unknown is not retriable: the record may already be kept. Nor is one that NeedsAbort.
 func IsRetriable(err error) bool { return kafka.IsRetriable(err) }
 
-// IsFatal reports whether the producer, consumer or engine that returned err is finished and has to be made anew.
+// IsFatal reports whether the producer, consumer or engine that returned err is unusable and must be replaced.
 func IsFatal(err error) bool { return kafka.IsFatal(err) }
 
-// NeedsAbort reports whether err leaves the open transaction fit for nothing but Abort.
+// NeedsAbort reports whether the open transaction must be aborted after err.
 func NeedsAbort(err error) bool { return kafka.NeedsAbort(err) }
 
-// unsupported is the error of a verb that a later version delivers.
+// unsupported returns the error of a method that is not implemented yet.
 func unsupported(what string) error {
 	return fmt.Errorf("%s: %w in this version", what, kafka.ErrUnsupported)
 }

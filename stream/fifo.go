@@ -1,6 +1,6 @@
 package stream
 
-// fifo is a queue. Its memory is used again, and let go of when it is empty and was large.
+// fifo is a queue. It reuses its memory, but frees a large backing array when it becomes empty.
 type fifo[T any] struct {
 	items []T
 	head  int
@@ -8,7 +8,7 @@ type fifo[T any] struct {
 
 func (q *fifo[T]) len() int { return len(q.items) - q.head }
 
-// all are the items, first one first, in the queue's own memory.
+// all returns the items, oldest first. The slice aliases the queue.
 func (q *fifo[T]) all() []T { return q.items[q.head:] }
 
 func (q *fifo[T]) push(v T) {

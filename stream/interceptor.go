@@ -1,17 +1,18 @@
 package stream
 
-// ProducerInterceptor sees a producer's records on their way (interceptor.classes). It is called by all goroutines that
-// produce, and by the one that runs promises. A panic in it is contained and logged; the record goes on.
+// ProducerInterceptor observes and may change a producer's records (interceptor.classes). It is called by every
+// goroutine that produces and by the one that runs callbacks. A panic in it is recovered and logged, and does not fail
+// the record.
 type ProducerInterceptor interface {
 	// OnSend is called before the partition is chosen. r is a copy of the caller's record that may be changed; the bytes
 	// that it points to may not.
 	OnSend(r *Record)
-	// OnAcknowledgement is called with what became of a record, before its promise, or before the call returns.
+	// OnAcknowledgement is called with a record's outcome, before its callback runs or its call returns.
 	OnAcknowledgement(r Receipt, err error)
 }
 
-// intercepted is the record that is sent in place of r.
-func (p *producer) intercepted(r *Record) *Record {
+// interceptSend runs OnSend and returns the record to send in place of r.
+func (p *producer) interceptSend(r *Record) *Record {
 	if len(p.c.Interceptors) == 0 {
 		return r
 	}
@@ -22,8 +23,8 @@ func (p *producer) intercepted(r *Record) *Record {
 	return &own
 }
 
-// acknowledged tells the interceptors what became of a record.
-func (p *producer) acknowledged(rec Receipt, err error) {
+// interceptAck passes a record's outcome to the interceptors.
+func (p *producer) interceptAck(rec Receipt, err error) {
 	for _, i := range p.c.Interceptors {
 		p.e.contained(func() { i.OnAcknowledgement(rec, err) })
 	}

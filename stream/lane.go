@@ -18,71 +18,72 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// topicProducer is a topic as a producer sees it.
+// topicProducer holds one producer's state for one topic.
 type topicProducer struct {
-	t      *broker.Topic
-	lanes  atomic.Pointer[[]*partitionProducer]
-	sticky sticky // of records without a key
+	t          *broker.Topic
+	partitions atomic.Pointer[[]*partitionProducer]
+	sticky     stickyPartition // for records without a key
 }
 
-// partitionProducer is a producer's way into one partition. One at a time hands batches to the partition, so that
-// sequences, records of a named producer and promises have one order: either who holds the lock and finds nothing
-// accumulated, or who has the accumulator's flushing.
+// partitionProducer buffers one producer's records for one partition and appends them to the log. Only one goroutine
+// appends at a time, which keeps batches, sequences and callbacks in order: the holder of mu if nothing is buffered,
+// otherwise the goroutine that set accumulator.draining.
 type partitionProducer struct {
 	p       *broker.Partition
-	waiting atomic.Int32 // batches that are closed and have no answer
+	waiting atomic.Int32 // batches that are closed but not acknowledged
 	mu      struct {
 		sync.Mutex
-		acc    *accumulator // nil until something is accumulated
-		buf    []byte       // of a record that goes by itself
-		missed missed
-		counts laneCounts
-		// Of whoever hands over.
-		life     *broker.LogHandle          // of the partition, which the rest is of
-		sequence int32                      // of the next batch
-		state    *broker.NamedProducerState // of a named producer
-		unsynced []sent                     // records of a named producer that a failure of the partition may lose
-		headers  []Header
-		number   [8]byte
+		acc    *accumulator // nil until a record is buffered
+		buf    []byte       // reused by appendDirect
+		missed missedSequences
+		stats  partitionStats
+		// Owned by the appending goroutine.
+		log         *broker.LogHandle          // the log that the fields below refer to
+		sequence    int32                      // of the next batch
+		state       *broker.NamedProducerState // of a named producer
+		unsynced    []sequenceRange            // a named producer's records that a partition failure may lose
+		headers     []Header
+		sequenceBuf [8]byte
 	}
 }
 
-// missed are the records of a named producer that were not written, by sequence, lowest first. Later sequences of the
-// partition are refused until those before them have been sent again, or until the caller has asked for LastSequence:
-// were they written, a retry of the missed record would be taken for a duplicate, and be lost.
-type missed []miss
+// missedSequences lists a named producer's unwritten records in one partition, lowest sequence first. Later sequences
+// fail with the same error until the missed ones are sent again or the caller calls LastSequence. Otherwise, if 5
+// failed and 6 were written, a retry of 5 would be dropped as a duplicate.
+type missedSequences []missedSequence
 
-type miss struct {
+type missedSequence struct {
 	sequence int64
 	err      error
 }
 
-// maxMissed bounds what is remembered of a caller who goes on and on and sends nothing again.
+// maxMissed bounds the list if a caller keeps producing and never resends.
 const maxMissed = 1 << 16
 
-// note remembers the outcome of a record that has a sequence. One that can never be written is a gap, and holds nothing
-// back.
-func (m *missed) note(sequence int64, err error) {
+// record notes the outcome of a record that has a sequence. A record that can never be written leaves a gap and blocks
+// nothing.
+func (m *missedSequences) record(sequence int64, err error) {
 	switch {
 	case sequence == 0 || errors.Is(err, kafka.ErrRecordTooLarge) || errors.Is(err, kafka.ErrInvalidRecord):
 		return
 	case err == nil && len(*m) == 0:
 		return
 	}
-	i, found := slices.BinarySearchFunc(*m, sequence, func(a miss, s int64) int { return cmp.Compare(a.sequence, s) })
+	i, found := slices.BinarySearchFunc(*m, sequence, func(a missedSequence, s int64) int {
+		return cmp.Compare(a.sequence, s)
+	})
 	switch {
 	case err == nil && found:
 		*m = slices.Delete(*m, 0, i+1)
 	case err == nil:
 		*m = slices.Delete(*m, 0, i)
 	case !found && len(*m) < maxMissed:
-		*m = slices.Insert(*m, i, miss{sequence, err})
+		*m = slices.Insert(*m, i, missedSequence{sequence, err})
 	}
 }
 
-// refuse returns an error for a sequence behind a missed one, if that one is not written after all: last is the
-// sequence before.
-func (m missed) refuse(sequence, last int64) error {
+// checkOrder returns an error if a missed record lies between last, the previous accepted sequence, and sequence.
+func (m missedSequences) checkOrder(sequence, last int64) error {
 	for _, e := range m {
 		if sequence <= e.sequence {
 			return nil
@@ -94,209 +95,211 @@ func (m missed) refuse(sequence, last int64) error {
 	return nil
 }
 
-// lane finds the way of a record, and announces it to the transaction.
-func (p *producer) lane(ctx context.Context, r *Record) (*partitionProducer, error) {
-	ln, err := p.choose(r)
+// partitionFor chooses a record's partition and adds it to the open transaction, if there is one.
+func (p *producer) partitionFor(ctx context.Context, r *Record) (*partitionProducer, error) {
+	pp, err := p.choosePartition(r)
 	if tx := p.txn.Load(); tx != nil && err == nil {
-		err = tx.join(ctx, ln.p)
+		err = tx.addPartition(ctx, pp.p)
 	}
-	return ln, err
+	return pp, err
 }
 
-// choose finds the way of a record.
-func (p *producer) choose(r *Record) (*partitionProducer, error) {
+// choosePartition looks up the record's topic and applies the partitioner.
+func (p *producer) choosePartition(r *Record) (*partitionProducer, error) {
 	if p.closed.Load() {
 		return nil, kafka.ErrClosed
 	}
-	rt := p.recent.Load()
-	if rt == nil || rt.t.Name() != r.Topic || rt.t.Deleted() {
+	topic := p.lastTopic.Load()
+	if topic == nil || topic.t.Name() != r.Topic || topic.t.Deleted() {
 		var err error
-		if rt, err = p.findRoute(r.Topic); err != nil {
+		if topic, err = p.topicFor(r.Topic); err != nil {
 			return nil, err
 		}
-		p.recent.Store(rt)
+		p.lastTopic.Store(topic)
 	}
-	lanes := *rt.lanes.Load()
-	if n := len(rt.t.Partitions()); n != len(lanes) {
-		lanes = p.widen(rt)
+	pps := *topic.partitions.Load()
+	if n := len(topic.t.Partitions()); n != len(pps) {
+		pps = p.growPartitions(topic)
 	}
 	var n int32
-	if r.Key == nil && p.sticks {
-		n = rt.stick(r, p.c.BatchSize, lanes)
+	if r.Key == nil && p.sticky {
+		n = topic.chooseSticky(r, p.c.BatchSize, pps)
 	} else {
-		n = p.c.Partitioner.Partition(r, len(lanes))
+		n = p.c.Partitioner.Partition(r, len(pps))
 	}
-	if n < 0 || int(n) >= len(lanes) {
-		return nil, fmt.Errorf("%w: %s-%d, the topic has %d partitions", kafka.ErrUnknownTopic, r.Topic, n, len(lanes))
+	if n < 0 || int(n) >= len(pps) {
+		return nil, fmt.Errorf("%w: %s-%d, the topic has %d partitions", kafka.ErrUnknownTopic, r.Topic, n, len(pps))
 	}
-	return lanes[n], nil
+	return pps[n], nil
 }
 
-// laneOf is the way into a partition.
-func (p *producer) laneOf(bp *broker.Partition) (*partitionProducer, error) {
-	rt, err := p.findRoute(bp.TopicPartition().Topic)
+// lookupPartition returns the partitionProducer for bp.
+func (p *producer) lookupPartition(bp *broker.Partition) (*partitionProducer, error) {
+	topic, err := p.topicFor(bp.TopicPartition().Topic)
 	if err != nil {
 		return nil, err
 	}
-	lanes := *rt.lanes.Load()
-	if n := bp.TopicPartition().Partition; int(n) >= len(lanes) {
-		lanes = p.widen(rt)
+	pps := *topic.partitions.Load()
+	if n := bp.TopicPartition().Partition; int(n) >= len(pps) {
+		pps = p.growPartitions(topic)
 	}
-	return lanes[bp.TopicPartition().Partition], nil
+	return pps[bp.TopicPartition().Partition], nil
 }
 
-// findRoute returns the route to a topic. There is one for each life of a topic: two would begin their sequences twice.
-func (p *producer) findRoute(topic string) (*topicProducer, error) {
-	if v, ok := p.routes.Load(topic); ok && !v.(*topicProducer).t.Deleted() {
+// topicFor returns the topicProducer for a topic name. There is exactly one per topic id: a second would restart the
+// batch sequences.
+func (p *producer) topicFor(name string) (*topicProducer, error) {
+	if v, ok := p.topics.Load(name); ok && !v.(*topicProducer).t.Deleted() {
 		return v.(*topicProducer), nil
 	}
 	for {
-		t, err := p.e.topic(topic)
+		t, err := p.e.topic(name)
 		if err != nil {
 			return nil, err
 		}
-		if rt := p.addRoute(t); rt != nil {
-			return rt, nil
+		if topic := p.addTopic(t); topic != nil {
+			return topic, nil
 		}
 	}
 }
 
-// addRoute returns the route to a topic, and nil if the topic has been deleted meanwhile.
-func (p *producer) addRoute(t *broker.Topic) *topicProducer {
-	p.routing.Lock()
-	defer p.routing.Unlock()
-	if v, ok := p.routes.Load(t.Name()); ok && !v.(*topicProducer).t.Deleted() {
+// addTopic finds or creates the topicProducer for t. It returns nil if t has been deleted meanwhile.
+func (p *producer) addTopic(t *broker.Topic) *topicProducer {
+	p.topicsMu.Lock()
+	defer p.topicsMu.Unlock()
+	if v, ok := p.topics.Load(t.Name()); ok && !v.(*topicProducer).t.Deleted() {
 		return v.(*topicProducer)
 	}
 	if t.Deleted() {
 		return nil
 	}
-	rt := &topicProducer{t: t}
-	rt.sticky.state.Store(rand.Uint64N(uint64(len(t.Partitions()))) << stickyBits)
-	rt.lanes.Store(&[]*partitionProducer{})
-	if old, ok := p.routes.Swap(t.Name(), rt); ok {
-		p.bury(old.(*topicProducer))
+	topic := &topicProducer{t: t}
+	topic.sticky.state.Store(rand.Uint64N(uint64(len(t.Partitions()))) << stickyBits)
+	topic.partitions.Store(&[]*partitionProducer{})
+	if old, ok := p.topics.Swap(t.Name(), topic); ok {
+		p.retireTopic(old.(*topicProducer))
 	}
-	return rt
+	return topic
 }
 
-// widen gives a route the lanes of partitions that it does not know.
-func (p *producer) widen(rt *topicProducer) []*partitionProducer {
-	p.routing.Lock()
-	defer p.routing.Unlock()
-	parts := rt.t.Partitions()
-	lanes := append([]*partitionProducer(nil), *rt.lanes.Load()...)
-	for _, bp := range parts[min(len(lanes), len(parts)):] {
-		lanes = append(lanes, &partitionProducer{p: bp})
+// growPartitions creates partitionProducers for the topic's new partitions and returns the full list.
+func (p *producer) growPartitions(topic *topicProducer) []*partitionProducer {
+	p.topicsMu.Lock()
+	defer p.topicsMu.Unlock()
+	parts := topic.t.Partitions()
+	pps := append([]*partitionProducer(nil), *topic.partitions.Load()...)
+	for _, bp := range parts[min(len(pps), len(parts)):] {
+		pps = append(pps, &partitionProducer{p: bp})
 	}
-	rt.lanes.Store(&lanes)
-	return lanes
+	topic.partitions.Store(&pps)
+	return pps
 }
 
-// bury ends the route to a topic that has been deleted. What is on its way there has its answer soon; until then it is
-// remembered. routing is held.
-func (p *producer) bury(rt *topicProducer) {
-	for _, ln := range *rt.lanes.Load() {
-		ln.mu.Lock()
-		if ln.mu.acc != nil {
-			p.fail(ln, func(*producerBatch) bool { return true }, func(*producerBatch) error { return ln.p.DeletedError() })
+// retireTopic fails the buffered batches of a deleted topic. The topic stays in p.retired until its other batches have
+// been acknowledged. topicsMu is held.
+func (p *producer) retireTopic(topic *topicProducer) {
+	for _, pp := range *topic.partitions.Load() {
+		pp.mu.Lock()
+		if pp.mu.acc != nil {
+			p.failBuffered(pp, func(*producerBatch) bool { return true }, func(*producerBatch) error {
+				return pp.p.DeletedError()
+			})
 		}
-		ln.mu.Unlock()
+		pp.mu.Unlock()
 	}
-	p.buried = slices.DeleteFunc(append(p.buried, rt), func(rt *topicProducer) bool {
-		if !rt.atRest() {
+	p.retired = slices.DeleteFunc(append(p.retired, topic), func(topic *topicProducer) bool {
+		if !topic.idle() {
 			return false
 		}
-		rt.count(&p.past)
+		topic.addMetrics(&p.retiredMetrics)
 		return true
 	})
 }
 
-// atRest reports whether nothing is on its way to the topic.
-func (rt *topicProducer) atRest() bool {
-	return !slices.ContainsFunc(*rt.lanes.Load(), func(ln *partitionProducer) bool {
-		ln.mu.Lock()
-		defer ln.mu.Unlock()
-		a := ln.mu.acc
+// idle reports whether the topic has no unacknowledged batches.
+func (topic *topicProducer) idle() bool {
+	return !slices.ContainsFunc(*topic.partitions.Load(), func(pp *partitionProducer) bool {
+		pp.mu.Lock()
+		defer pp.mu.Unlock()
+		a := pp.mu.acc
 		return a != nil && (!a.idle() || a.inflight.len() > 0)
 	})
 }
 
-// eachLane calls fn with all lanes that have been made before, those to topics that have been deleted too, if something
-// is on its way there.
-func (p *producer) eachLane(fn func(ln *partitionProducer)) {
-	p.routing.Lock()
-	all := slices.Clone(p.buried)
-	p.routing.Unlock()
-	p.routes.Range(func(_, v any) bool {
+// eachPartition calls fn for every existing partitionProducer, including those of retired topics.
+func (p *producer) eachPartition(fn func(pp *partitionProducer)) {
+	p.topicsMu.Lock()
+	all := slices.Clone(p.retired)
+	p.topicsMu.Unlock()
+	p.topics.Range(func(_, v any) bool {
 		all = append(all, v.(*topicProducer))
 		return true
 	})
-	for _, rt := range all {
-		for _, ln := range *rt.lanes.Load() {
-			fn(ln)
+	for _, topic := range all {
+		for _, pp := range *topic.partitions.Load() {
+			fn(pp)
 		}
 	}
 }
 
-// enter must succeed before a batch is appended, by whoever hands over; leave follows. It takes up the life of the
-// partition, and a named producer's state, which stays locked until then.
-func (p *producer) enter(ln *partitionProducer) error {
-	life, err := ln.p.Log()
+// beginAppend must succeed before a batch is appended, and endAppend must follow. It attaches to the partition's
+// current log and locks a named producer's state. Only the appending goroutine calls it.
+func (p *producer) beginAppend(pp *partitionProducer) error {
+	handle, err := pp.p.Log()
 	if err != nil {
 		return err
 	}
-	if life != ln.mu.life {
-		if err := p.enterLife(ln, life); err != nil {
+	if handle != pp.mu.log {
+		if err := p.attachLog(pp, handle); err != nil {
 			return err
 		}
 	}
-	if p.name == nil {
+	if p.named == nil {
 		return nil
 	}
-	if err := ln.mu.life.Err(); err != nil {
-		return err // what it remembers, the disk may not have
+	if err := pp.mu.log.Err(); err != nil {
+		return err // the state in memory may be ahead of the disk
 	}
-	ln.mu.state.Lock()
-	if _, err := p.name.CheckEpoch(p.who().Epoch); err != nil {
-		ln.mu.state.Unlock()
+	pp.mu.state.Lock()
+	if _, err := p.named.CheckEpoch(p.identity().Epoch); err != nil {
+		pp.mu.state.Unlock()
 		return err
 	}
 	return nil
 }
 
-// enterLife takes up where the partition's log says that the producer stands: what it had sent before, another life may
-// have lost.
-func (p *producer) enterLife(ln *partitionProducer, life *broker.LogHandle) error {
+// attachLog loads the producer's sequences from the log. A log that was reopened after a failure may have lost records
+// that were appended earlier.
+func (p *producer) attachLog(pp *partitionProducer, handle *broker.LogHandle) error {
 	var st *broker.NamedProducerState
-	if p.name != nil {
+	if p.named != nil {
 		var err error
-		if st, err = p.name.State(ln.p, p.who().Epoch); err != nil {
+		if st, err = p.named.State(pp.p, p.identity().Epoch); err != nil {
 			return err
 		}
-		life = st.Log()
+		handle = st.Log()
 	}
 	if st != nil {
 		st.Lock()
 		last := st.LastSequence()
 		st.Unlock()
-		ln.findLost(last)
+		pp.markLost(last)
 	}
-	ln.mu.life, ln.mu.state = life, st
-	ln.mu.sequence = life.NextSequence(p.who().ID, p.who().Epoch)
+	pp.mu.log, pp.mu.state = handle, st
+	pp.mu.sequence = handle.NextSequence(p.identity().ID, p.identity().Epoch)
 	return nil
 }
 
-// sent is a run of batches of a named producer that follow one another: no sequence lies between two of them.
-type sent struct {
+// sequenceRange covers batches of a named producer that have no sequence gap between them.
+type sequenceRange struct {
 	first, last int64 // sequences
-	upto        int64 // offset behind the last record
+	upto        int64 // offset after the last record
 }
 
-// remember notes a batch that is in the log and may not be durable.
-func (ln *partitionProducer) remember(first, last, upto int64) {
-	u := ln.mu.unsynced
-	durable := ln.mu.life.DurableEnd()
+// trackUnsynced notes a batch that is in the log but may not be durable.
+func (pp *partitionProducer) trackUnsynced(first, last, upto int64) {
+	u := pp.mu.unsynced
+	durable := pp.mu.log.DurableEnd()
 	n := 0
 	for n < len(u) && u[n].upto <= durable {
 		n++
@@ -305,76 +308,78 @@ func (ln *partitionProducer) remember(first, last, upto int64) {
 	if k := len(u) - 1; k >= 0 && u[k].last+1 == first {
 		u[k].last, u[k].upto = last, upto
 	} else {
-		u = append(u, sent{first, last, upto})
+		u = append(u, sequenceRange{first, last, upto})
 	}
-	ln.mu.unsynced = u
+	pp.mu.unsynced = u
 }
 
-// findLost finds the records that were sent and that another life of the partition does not have: last is the greatest
-// sequence that it has. They are missed, like those that were never written.
-func (ln *partitionProducer) findLost(last int64) {
-	err := fmt.Errorf("%s: %w", ln.p.TopicPartition(), kafka.ErrPartitionFailed)
-	if st := ln.mu.state; st != nil {
+// markLost marks the appended records that a reopened log has lost as missed. last is the highest sequence that the log
+// still has.
+func (pp *partitionProducer) markLost(last int64) {
+	err := fmt.Errorf("%s: %w", pp.p.TopicPartition(), kafka.ErrPartitionFailed)
+	if st := pp.mu.state; st != nil {
 		st.Lock()
-		if st.LastSequence() > last { // also what an earlier instance has sent, and this one knows of
-			ln.mu.missed.note(st.LastSequence(), err)
+		if st.LastSequence() > last { // includes known records of an earlier instance
+			pp.mu.missed.record(st.LastSequence(), err)
 		}
 		st.Unlock()
 	}
-	for _, s := range ln.mu.unsynced {
-		if s.last > last { // what lies between, nobody remembers
-			ln.mu.missed.note(max(s.first, last+1), err)
-			ln.mu.missed.note(s.last, err)
+	for _, s := range pp.mu.unsynced {
+		if s.last > last { // only the ends of the range are known
+			pp.mu.missed.record(max(s.first, last+1), err)
+			pp.mu.missed.record(s.last, err)
 		}
 	}
-	ln.mu.unsynced = nil
+	pp.mu.unsynced = nil
 }
 
-// leave ends what enter began.
-func (p *producer) leave(ln *partitionProducer) {
-	if p.name != nil {
-		ln.mu.state.Unlock()
+// endAppend releases the lock that beginAppend took.
+func (p *producer) endAppend(pp *partitionProducer) {
+	if p.named != nil {
+		pp.mu.state.Unlock()
 	}
 }
 
-// errDuplicate says that a record of a named producer is there already.
+// errDuplicate means that a named producer's record is already appended or buffered.
 var errDuplicate = errors.New("duplicate")
 
-// check says whether a record can be sent, and with which headers; last is the sequence before it. The lane is locked,
-// and the headers are its own.
-func (p *producer) check(ln *partitionProducer, r *Record, last int64) ([]Header, error) {
+// validateRecord checks a record's fields and sequence, and returns the headers to encode. last is the previous
+// accepted sequence. pp.mu is held, and the headers may alias pp's scratch space.
+func (p *producer) validateRecord(pp *partitionProducer, r *Record, last int64) ([]Header, error) {
 	switch {
 	case !r.Timestamp.IsZero() && r.Timestamp.UnixMilli() < 0:
 		return nil, fmt.Errorf("%w: timestamp %v is before 1970", kafka.ErrInvalidRecord, r.Timestamp)
 	case r.Acks < AcksDefault || r.Acks > AcksSynced:
 		return nil, fmt.Errorf("%w: Acks is %v", kafka.ErrInvalidRecord, r.Acks)
-	case r.Key == nil && ln.p.Topic().Compacted():
-		return nil, fmt.Errorf("%w: no key, in a topic that is compacted", kafka.ErrInvalidRecord)
-	case r.Sequence != 0 && (p.name == nil || r.Sequence < 0):
-		return nil, fmt.Errorf("%w: Sequence %d (of a named producer, above 0)", kafka.ErrInvalidRecord, r.Sequence)
-	case p.name == nil:
+	case r.Key == nil && pp.p.Topic().Compacted():
+		return nil, fmt.Errorf("%w: a compacted topic requires a key", kafka.ErrInvalidRecord)
+	case r.Sequence != 0 && (p.named == nil || r.Sequence < 0):
+		return nil, fmt.Errorf("%w: Sequence %d: must be positive and needs a named producer",
+			kafka.ErrInvalidRecord, r.Sequence)
+	case p.named == nil:
 		return r.Headers, nil
 	}
-	headers := ln.withoutSequence(r.Headers)
+	headers := pp.withoutSequence(r.Headers)
 	if r.Sequence == 0 {
 		return headers, nil
 	}
 	if r.Sequence <= last {
 		return nil, errDuplicate
 	}
-	if err := ln.mu.missed.refuse(r.Sequence, last); err != nil {
+	if err := pp.mu.missed.checkOrder(r.Sequence, last); err != nil {
 		return nil, err
 	}
-	binary.BigEndian.PutUint64(ln.mu.number[:], uint64(r.Sequence))
-	ln.mu.headers = append(append(ln.mu.headers[:0], headers...), Header{Key: broker.SequenceHeader, Value: ln.mu.number[:]})
-	return ln.mu.headers, nil
+	binary.BigEndian.PutUint64(pp.mu.sequenceBuf[:], uint64(r.Sequence))
+	pp.mu.headers = append(append(pp.mu.headers[:0], headers...),
+		Header{Key: broker.SequenceHeader, Value: pp.mu.sequenceBuf[:]})
+	return pp.mu.headers, nil
 }
 
-// size is the most bytes that a record takes in a batch. One that has no room in a batch of its own is
-// kafka.ErrRecordTooLarge.
-func (p *producer) size(ln *partitionProducer, r *Record, headers []Header) (int, error) {
+// checkSize returns an upper bound on the record's encoded size, or kafka.ErrRecordTooLarge if it does not fit in a
+// batch of its own.
+func (p *producer) checkSize(pp *partitionProducer, r *Record, headers []Header) (int, error) {
 	size := batch.SizeBound(r.Key, r.Value, headers)
-	limit := min(p.limit, ln.p.Topic().MaxMessageBytes())
+	limit := min(p.maxRecordBytes, pp.p.Topic().MaxMessageBytes())
 	if batch.HeaderSize+size <= limit {
 		return size, nil
 	}
@@ -385,82 +390,82 @@ func (p *producer) size(ln *partitionProducer, r *Record, headers []Header) (int
 	return size, nil
 }
 
-// withoutSequence leaves out sequences that came with a record from another producer: they are not this one's.
-func (ln *partitionProducer) withoutSequence(headers []Header) []Header {
-	foreign := func(h Header) bool { return h.Key == broker.SequenceHeader }
-	if !slices.ContainsFunc(headers, foreign) {
+// withoutSequence removes sequence headers that a forwarded record carries from another producer.
+func (pp *partitionProducer) withoutSequence(headers []Header) []Header {
+	isSequence := func(h Header) bool { return h.Key == broker.SequenceHeader }
+	if !slices.ContainsFunc(headers, isSequence) {
 		return headers
 	}
-	return slices.DeleteFunc(slices.Clone(headers), foreign)
+	return slices.DeleteFunc(slices.Clone(headers), isSequence)
 }
 
-// appended is a batch in the log.
-type appended struct {
+// appendResult describes a batch in the log.
+type appendResult struct {
 	base  int64
 	epoch int32
 	bytes int64
-	time  int64 // that the records have been given, in ms; 0: they keep their own
+	time  int64 // log append time in ms; 0 if the records keep their timestamps
 }
 
-// send seals a batch and appends it, as whoever hands over, between enter and leave. first and last are the sequences
-// of the first and last record that have one, or 0.
-func (p *producer) send(ln *partitionProducer, records *batch.Builder, first, last int64) (appended, error) {
-	m := &ln.mu
+// sealAndAppend seals, compresses and appends a batch, between beginAppend and endAppend. first and last are the lowest
+// and highest Record.Sequence in it, or 0.
+func (p *producer) sealAndAppend(pp *partitionProducer, records *batch.Builder, first, last int64) (appendResult, error) {
+	m := &pp.mu
 	count := int32(records.Count())
-	who := p.who()
+	id := p.identity()
 	b := records.Seal(batch.Stamp{
-		ProducerID: who.ID, ProducerEpoch: who.Epoch, BaseSequence: m.sequence, Attributes: p.attributes(),
+		ProducerID: id.ID, ProducerEpoch: id.Epoch, BaseSequence: m.sequence, Attributes: p.attributes(),
 	})
 	if p.c.Compression != CompressionNone {
-		pk := p.packers.Get().(*packer)
-		defer p.packers.Put(pk)
+		comp := p.compressors.Get().(*compressor)
+		defer p.compressors.Put(comp)
 		var err error
-		if b, err = pk.pack(b); err != nil {
-			return appended{}, err
+		if b, err = comp.compress(b); err != nil {
+			return appendResult{}, err
 		}
 	}
-	a, err := p.append(ln, b, last)
+	a, err := p.appendToLog(pp, b, last)
 	if err != nil {
-		return appended{}, err
+		return appendResult{}, err
 	}
 	if a.Duplicate {
-		return appended{}, fmt.Errorf("%w: the log has a batch with sequence %d already",
+		return appendResult{}, fmt.Errorf("%w: the log has a batch with sequence %d already",
 			kafka.ErrOutOfOrderSequence, m.sequence)
 	}
 	// A batch that failed used no sequence.
 	m.sequence = (m.sequence + count) & (1<<31 - 1)
 	if last != 0 {
-		ln.remember(first, last, a.Last+1)
+		pp.trackUnsynced(first, last, a.Last+1)
 	}
-	return appended{a.Base, a.LeaderEpoch, int64(len(b)), a.Time}, nil
+	return appendResult{a.Base, a.LeaderEpoch, int64(len(b)), a.Time}, nil
 }
 
-// packer compresses batches.
-type packer struct {
+// compressor compresses batches into a reusable buffer.
+type compressor struct {
 	c   *batch.Compressor
 	buf []byte
 }
 
-// pack returns b compressed, in memory that is the packer's, or as it is if it does not become smaller.
-func (pk *packer) pack(b batch.Batch) (batch.Batch, error) {
-	packed, err := pk.c.Compress(pk.buf, b)
+// compress returns b compressed, valid until the next call, or b itself if it does not shrink.
+func (comp *compressor) compress(b batch.Batch) (batch.Batch, error) {
+	compressed, err := comp.c.Compress(comp.buf, b)
 	if err != nil {
 		return nil, err
 	}
-	if cap(packed) <= maxKept {
-		pk.buf = packed[:0]
+	if cap(compressed) <= maxKept {
+		comp.buf = compressed[:0]
 	}
-	if len(packed) >= len(b) {
+	if len(compressed) >= len(b) {
 		return b, nil
 	}
-	return packed, nil
+	return compressed, nil
 }
 
-// append hands a sealed batch to the partition.
-func (p *producer) append(ln *partitionProducer, b batch.Batch, sequence int64) (log.Appended, error) {
-	if p.name == nil {
-		a, err := ln.mu.life.Append(b)
-		return a, p.explain(ln, err)
+// appendToLog appends a sealed batch to the partition's log.
+func (p *producer) appendToLog(pp *partitionProducer, b batch.Batch, sequence int64) (log.Appended, error) {
+	if p.named == nil {
+		a, err := pp.mu.log.Append(b)
+		return a, p.explainTxnError(pp, err)
 	}
-	return p.name.Append(ln.mu.state, p.who().Epoch, b, sequence)
+	return p.named.Append(pp.mu.state, p.identity().Epoch, b, sequence)
 }

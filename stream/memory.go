@@ -15,75 +15,77 @@ import (
 	"github.com/runnelmq/runnel/internal/wheel"
 )
 
-// memory bounds the bytes that a producer has buffered (buffer.memory). A batch takes what it may need before it is
-// opened; it gives most of that back when it has been handed over, and the rest when its last promise has run. Those
-// who wait get their bytes in the order in which they came, however little a later one asks for.
-type memory struct {
+// bufferPool limits the bytes that a producer buffers (buffer.memory). Waiters are served in arrival order, however
+// little a later one needs.
+//
+// It counts batches, because counting records would take the lock for each. A batch acquires its full size when it is
+// opened, releases most of it once appended, and releases the rest after its last callback.
+type bufferPool struct {
 	total int64
-	// waits is the number of those who wait. Read without the lock: while somebody waits, no batch lingers.
-	waits atomic.Int32
-	mu    struct {
+	// numWaiters is len(mu.waiters), readable without the lock. No batch lingers while it is above 0.
+	numWaiters atomic.Int32
+	mu         struct {
 		sync.Mutex
 		free    int64
-		waiting []*claim
-		err     error // why nobody gets any more
-		// For the metrics: how often somebody had to wait, and how long in all.
+		waiters []*waiter
+		err     error // set while the pool is disabled
+		// For metrics: the number and total duration of waits.
 		blocked     int64
 		blockedTime time.Duration
 	}
 }
 
-// claim is somebody who waits for n bytes.
-type claim struct {
+// waiter is a caller waiting for n bytes.
+type waiter struct {
 	n    int64
-	done chan error // has room for one: nil when the bytes are his
+	done chan error // capacity 1; receives nil when the bytes are granted
 }
 
-func (m *memory) init(total int64) {
+func (m *bufferPool) init(total int64) {
 	m.total = total
 	m.mu.free = total
 }
 
-// tryTake takes n bytes if they are free and nobody has come before.
-func (m *memory) tryTake(n int64) bool {
+// tryAcquire takes n bytes if they are free and there are no waiters.
+func (m *bufferPool) tryAcquire(n int64) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.mu.err != nil || len(m.mu.waiting) > 0 || m.mu.free < n {
+	if m.mu.err != nil || len(m.mu.waiters) > 0 || m.mu.free < n {
 		return false
 	}
 	m.mu.free -= n
 	return true
 }
 
-// take takes n bytes, waiting for them up to limit and as long as ctx lasts. pressed is called when there are none: by
-// the first one to wait, and by those who may not.
-func (m *memory) take(ctx context.Context, n int64, limit time.Duration, w *wheel.Wheel, pressed func()) error {
-	c := &claim{n: n, done: make(chan error, 1)}
+// acquire takes n bytes, waiting up to limit or until ctx ends. If memory is short, onFull is called by the first
+// waiter and by every caller that may not wait.
+func (m *bufferPool) acquire(ctx context.Context, n int64, limit time.Duration, w *wheel.Wheel, onFull func()) error {
+	c := &waiter{n: n, done: make(chan error, 1)}
 	m.mu.Lock()
 	switch {
 	case m.mu.err != nil:
 		defer m.mu.Unlock()
 		return m.mu.err
-	case len(m.mu.waiting) == 0 && m.mu.free >= n:
+	case len(m.mu.waiters) == 0 && m.mu.free >= n:
 		m.mu.free -= n
 		m.mu.Unlock()
 		return nil
 	case limit < 0:
 		m.mu.Unlock()
-		pressed() // for the next one
-		return m.full("and the call does not wait")
-	case inPromise():
+		onFull() // free memory for the next call
+		return m.fullError("and the call does not wait")
+	case inCallback():
 		m.mu.Unlock()
-		pressed()
-		return m.full("and a promise does not wait")
+		onFull()
+		return m.fullError("and a callback cannot wait")
 	}
-	m.mu.waiting = append(m.mu.waiting, c)
-	m.waits.Add(1)
-	first := len(m.mu.waiting) == 1
+	m.mu.waiters = append(m.mu.waiters, c)
+	m.numWaiters.Add(1)
+	first := len(m.mu.waiters) == 1
 	m.mu.blocked++
 	m.mu.Unlock()
 	if first {
-		pressed()
+		onFull()
 	}
 	began := time.Now()
 	defer func() {
@@ -91,71 +93,71 @@ func (m *memory) take(ctx context.Context, n int64, limit time.Duration, w *whee
 		m.mu.blockedTime += time.Since(began)
 		m.mu.Unlock()
 	}()
-	timeout := wheel.NewTimer(func() { m.leave(c, m.full(fmt.Sprintf("after %v", limit))) })
+	timeout := wheel.NewTimer(func() { m.cancelWaiter(c, m.fullError(fmt.Sprintf("after %v", limit))) })
 	w.Schedule(timeout, limit)
 	defer w.Cancel(timeout)
 	select {
 	case err := <-c.done:
 		return err
 	case <-ctx.Done():
-		m.leave(c, kafka.ContextError(ctx))
+		m.cancelWaiter(c, kafka.ContextError(ctx))
 		return <-c.done
 	}
 }
 
-func (m *memory) full(how string) error {
+func (m *bufferPool) fullError(how string) error {
 	return fmt.Errorf("%w: all of its %d bytes are in use, %s", kafka.ErrBufferFull, m.total, how)
 }
 
-// leave ends a claim with err, unless it has been granted.
-func (m *memory) leave(c *claim, err error) {
+// cancelWaiter fails a waiter with err, unless it has been served.
+func (m *bufferPool) cancelWaiter(c *waiter, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if i := slices.Index(m.mu.waiting, c); i >= 0 {
-		m.end(i, err)
+	if i := slices.Index(m.mu.waiters, c); i >= 0 {
+		m.wakeWaiter(i, err)
 		m.grant()
 	}
 }
 
-// end ends the i-th claim; mu is held.
-func (m *memory) end(i int, err error) {
-	m.mu.waiting[i].done <- err
-	m.mu.waiting = slices.Delete(m.mu.waiting, i, i+1)
-	m.waits.Add(-1)
+// wakeWaiter removes the i-th waiter and sends it err. mu is held.
+func (m *bufferPool) wakeWaiter(i int, err error) {
+	m.mu.waiters[i].done <- err
+	m.mu.waiters = slices.Delete(m.mu.waiters, i, i+1)
+	m.numWaiters.Add(-1)
 }
 
-// grant gives the first ones what there is; mu is held.
-func (m *memory) grant() {
-	for len(m.mu.waiting) > 0 && m.mu.waiting[0].n <= m.mu.free {
-		m.mu.free -= m.mu.waiting[0].n
-		m.end(0, nil)
+// grant serves waiters in order while there is enough memory. mu is held.
+func (m *bufferPool) grant() {
+	for len(m.mu.waiters) > 0 && m.mu.waiters[0].n <= m.mu.free {
+		m.mu.free -= m.mu.waiters[0].n
+		m.wakeWaiter(0, nil)
 	}
 }
 
-// give gives n bytes back.
-func (m *memory) give(n int64) {
+// release returns n bytes to the pool.
+func (m *bufferPool) release(n int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.mu.free += n
-	if len(m.mu.waiting) > 0 {
+	if len(m.mu.waiters) > 0 {
 		m.grant()
 	}
 }
 
-// shut ends all claims, those to come too, with err, until open undoes it.
-func (m *memory) shut(err error) {
+// disable fails all current and future waiters with err, until enable is called.
+func (m *bufferPool) disable(err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.mu.err == nil || errors.Is(err, kafka.ErrClosed) { // which is for good
+	if m.mu.err == nil || errors.Is(err, kafka.ErrClosed) { // closing is permanent
 		m.mu.err = err
 	}
-	for len(m.mu.waiting) > 0 {
-		m.end(0, err)
+	for len(m.mu.waiters) > 0 {
+		m.wakeWaiter(0, err)
 	}
 }
 
-// open undoes a shut with err, if that has not been overtaken by another one.
-func (m *memory) open(err error) {
+// enable undoes disable(err), unless the pool is disabled with another error.
+func (m *bufferPool) enable(err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.mu.err == err {
@@ -163,9 +165,9 @@ func (m *memory) open(err error) {
 	}
 }
 
-// inPromise reports whether the caller is a promise: what it would wait for may be behind it. It looks at the stack,
-// which takes a few microseconds, so it is asked only before a wait.
-func inPromise() bool {
+// inCallback reports whether the caller runs inside a produce callback. It must not wait there, because later callbacks
+// may hold the memory. Inspecting the stack takes a few microseconds, so it is done only before a wait.
+func inCallback() bool {
 	pcs := make([]uintptr, 64)
 	for skip := 1; ; skip += len(pcs) {
 		n := runtime.Callers(skip, pcs)
@@ -175,7 +177,7 @@ func inPromise() bool {
 		frames := runtime.CallersFrames(pcs[:n])
 		for {
 			f, more := frames.Next()
-			if strings.HasSuffix(f.Function, promiseCaller) {
+			if strings.HasSuffix(f.Function, callbackRunner) {
 				return true
 			}
 			if !more {

@@ -54,7 +54,7 @@ func (e *Engine) SkipCorruptMetadata(ctx context.Context) (MetadataLoss, error) 
 	return MetadataLoss(loss), kafka.Storage(err)
 }
 
-// resumeDamaged lets consumers go on that have paused the partitions because of damage.
+// resumeDamaged resumes the partitions in all consumers that paused them because of damage.
 func (e *Engine) resumeDamaged(tps ...TopicPartition) {
 	e.mu.Lock()
 	clients := slices.Collect(maps.Keys(e.mu.clients))

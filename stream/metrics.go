@@ -11,51 +11,49 @@ import (
 	"time"
 )
 
-// Metrics is what an engine has done since it was opened, as of At. Counts never fall: rates are differences of two
-// snapshots.
+// Metrics holds an engine's counters from Open until At. Counters never decrease; subtract two snapshots for rates.
 type Metrics struct {
 	At                 time.Time
 	Topics, Partitions int
-	// Appended to the log, by producers and compressed as it is there.
+	// Totals that producers have appended to the log. Bytes are counted after compression.
 	AppendedBatches, AppendedRecords, AppendedBytes int64
-	// Syncs of segment files, and the time that they took, waiting for their turn included.
+	// The number and total duration of segment syncs, including time spent queued.
 	Syncs    int64
 	SyncTime time.Duration
-	// OffsetsClamped lay behind a log's end and have been taken as the end; see Events.OffsetClamped.
+	// OffsetsClamped counts offsets past a log's end that were moved to the end; see Events.OffsetClamped.
 	OffsetsClamped int64
-	// Producers, by ProducerConfig.Name; all those without a name, closed ones too, are one.
+	// Producers is keyed by ProducerConfig.Name and includes closed producers. Unnamed ones are summed under "".
 	Producers map[string]ProducerMetrics
 }
 
-// ProducerMetrics is what a producer has done since it was made, as of At. Counts never fall: see Since.
+// ProducerMetrics holds a producer's counters from its creation until At. Counters never decrease; see Since.
 type ProducerMetrics struct {
 	At time.Time
-	// Records and Bytes that have been handed to the log, and in how many Batches; Bytes are those of the batches before
-	// compression, and WrittenBytes those after it.
+	// Totals appended to the log. Bytes is the size of the batches before compression, WrittenBytes after.
 	Records, Batches, Bytes, WrittenBytes int64
-	// Failed records, for whatever reason, and batches that were tried again.
+	// Failed counts records that failed for any reason. Retries counts retries of batches.
 	Failed, Retries int64
-	// QueueTime is the sum over QueuedBatches of the time from a batch's first record to its hand-over, and AckTime the
-	// sum over AckedBatches of the time from there until it was durable. A ProduceSync that went by itself does not
-	// count.
+	// QueueTime is the time from a batch's first record to its append, summed over QueuedBatches. AckTime is the time
+	// from the append to the sync, summed over AckedBatches. A ProduceSync that finds nothing buffered is not counted.
 	QueueTime, AckTime          time.Duration
 	QueuedBatches, AckedBatches int64
-	// BufferBytes of ProducerConfig.BufferMemory are in use. Calls have waited for it Waits times, and WaitTime in all.
+	// BufferBytes is the part of BufferMemory in use. Waits and WaitTime are the number and total duration of waits for
+	// it.
 	BufferBytes, BufferMemory int64
 	Waits                     int64
 	WaitTime                  time.Duration
 }
 
-// ProducerRates are rates and averages over the time between two snapshots; those of nothing are 0.
+// ProducerRates holds rates and averages between two snapshots. An average without samples is 0.
 type ProducerRates struct {
 	RecordsPerSecond, BytesPerSecond, BatchesPerSecond, FailedPerSecond float64
 	RecordsPerBatch, BytesPerBatch                                      float64
-	Compression                                                         float64 // bytes written of one byte sent
+	Compression                                                         float64 // WrittenBytes / Bytes
 	QueueTime, AckTime                                                  time.Duration
 }
 
-// Since returns the rates since an earlier snapshot of the same producer; since the zero value, averages over all that
-// it has done, and no rates.
+// Since returns the rates since an earlier snapshot of the same producer. Given the zero value, it returns lifetime
+// averages and no rates.
 func (m ProducerMetrics) Since(before ProducerMetrics) ProducerRates {
 	var seconds float64
 	if !before.At.IsZero() {
@@ -63,27 +61,27 @@ func (m ProducerMetrics) Since(before ProducerMetrics) ProducerRates {
 	}
 	records, batches, bytes := float64(m.Records-before.Records), float64(m.Batches-before.Batches), float64(m.Bytes-before.Bytes)
 	return ProducerRates{
-		RecordsPerSecond: per(records, seconds),
-		BytesPerSecond:   per(bytes, seconds),
-		BatchesPerSecond: per(batches, seconds),
-		FailedPerSecond:  per(float64(m.Failed-before.Failed), seconds),
-		RecordsPerBatch:  per(records, batches),
-		BytesPerBatch:    per(bytes, batches),
-		Compression:      per(float64(m.WrittenBytes-before.WrittenBytes), bytes),
-		QueueTime: time.Duration(per(float64(m.QueueTime-before.QueueTime),
+		RecordsPerSecond: ratio(records, seconds),
+		BytesPerSecond:   ratio(bytes, seconds),
+		BatchesPerSecond: ratio(batches, seconds),
+		FailedPerSecond:  ratio(float64(m.Failed-before.Failed), seconds),
+		RecordsPerBatch:  ratio(records, batches),
+		BytesPerBatch:    ratio(bytes, batches),
+		Compression:      ratio(float64(m.WrittenBytes-before.WrittenBytes), bytes),
+		QueueTime: time.Duration(ratio(float64(m.QueueTime-before.QueueTime),
 			float64(m.QueuedBatches-before.QueuedBatches))),
-		AckTime: time.Duration(per(float64(m.AckTime-before.AckTime), float64(m.AckedBatches-before.AckedBatches))),
+		AckTime: time.Duration(ratio(float64(m.AckTime-before.AckTime), float64(m.AckedBatches-before.AckedBatches))),
 	}
 }
 
-func per(a, b float64) float64 {
+func ratio(a, b float64) float64 {
 	if b == 0 {
 		return 0
 	}
 	return a / b
 }
 
-// add adds what another producer has done.
+// add adds o's counters to m.
 func (m *ProducerMetrics) add(o ProducerMetrics) {
 	m.Records += o.Records
 	m.Batches += o.Batches
@@ -132,8 +130,8 @@ func (e *Engine) Metrics() Metrics {
 func (m Metrics) WritePrometheus(w io.Writer) error {
 	out := bufio.NewWriter(w)
 	one := func(name, kind, help string, v float64) {
-		head(out, name, kind, help)
-		fmt.Fprintf(out, "%s %s\n", name, number(v))
+		writeMetricHeader(out, name, kind, help)
+		fmt.Fprintf(out, "%s %s\n", name, formatMetric(v))
 	}
 	one("runnel_topics", "gauge", "Topics.", float64(m.Topics))
 	one("runnel_partitions", "gauge", "Partitions of all topics.", float64(m.Partitions))
@@ -141,27 +139,27 @@ func (m Metrics) WritePrometheus(w io.Writer) error {
 	one("runnel_log_append_records_total", "counter", "Records appended to the log.", float64(m.AppendedRecords))
 	one("runnel_log_append_bytes_total", "counter", "Bytes appended to the log.", float64(m.AppendedBytes))
 	one("runnel_log_syncs_total", "counter", "Syncs of segment files.", float64(m.Syncs))
-	one("runnel_offsets_clamped_total", "counter", "Offsets behind a log's end that have been taken as the end.",
+	one("runnel_offsets_clamped_total", "counter", "Offsets past a log's end that were moved to the end.",
 		float64(m.OffsetsClamped))
 	one("runnel_log_sync_seconds_total", "counter", "Time of syncs of segment files, waiting included.", m.SyncTime.Seconds())
 	names := slices.Sorted(maps.Keys(m.Producers))
 	for _, row := range producerRows {
-		head(out, row.name, row.kind, row.help)
+		writeMetricHeader(out, row.name, row.kind, row.help)
 		for _, name := range names {
 			p := m.Producers[name]
-			fmt.Fprintf(out, "%s{producer=\"%s\"} %s\n", row.name, label.Replace(name), number(row.value(&p)))
+			fmt.Fprintf(out, "%s{producer=\"%s\"} %s\n", row.name, labelEscaper.Replace(name), formatMetric(row.value(&p)))
 		}
 	}
 	return out.Flush()
 }
 
-func head(w io.Writer, name, kind, help string) {
+func writeMetricHeader(w io.Writer, name, kind, help string) {
 	fmt.Fprintf(w, "# HELP %s %s\n# TYPE %s %s\n", name, help, name, kind)
 }
 
-func number(v float64) string { return strconv.FormatFloat(v, 'g', -1, 64) }
+func formatMetric(v float64) string { return strconv.FormatFloat(v, 'g', -1, 64) }
 
-var label = strings.NewReplacer(`\`, `\\`, `"`, `\"`, "\n", `\n`)
+var labelEscaper = strings.NewReplacer(`\`, `\\`, `"`, `\"`, "\n", `\n`)
 
 // producerRows are the metrics that each producer has.
 var producerRows = []struct {
@@ -189,23 +187,23 @@ var producerRows = []struct {
 		func(m *ProducerMetrics) float64 { return float64(m.Failed) },
 	},
 	{
-		"runnel_producer_retries_total", "counter", "Batches tried again.",
+		"runnel_producer_retries_total", "counter", "Retries of batches.",
 		func(m *ProducerMetrics) float64 { return float64(m.Retries) },
 	},
 	{
-		"runnel_producer_queue_seconds_total", "counter", "Time from the first record of batches to their hand-over.",
+		"runnel_producer_queue_seconds_total", "counter", "Time from the first record of batches to their append.",
 		func(m *ProducerMetrics) float64 { return m.QueueTime.Seconds() },
 	},
 	{
-		"runnel_producer_queued_batches_total", "counter", "Batches that runnel_producer_queue_seconds_total is of.",
+		"runnel_producer_queued_batches_total", "counter", "Batches counted in runnel_producer_queue_seconds_total.",
 		func(m *ProducerMetrics) float64 { return float64(m.QueuedBatches) },
 	},
 	{
-		"runnel_producer_ack_seconds_total", "counter", "Time from the hand-over of batches until they were durable.",
+		"runnel_producer_ack_seconds_total", "counter", "Time from the append of batches until they were durable.",
 		func(m *ProducerMetrics) float64 { return m.AckTime.Seconds() },
 	},
 	{
-		"runnel_producer_acked_batches_total", "counter", "Batches that runnel_producer_ack_seconds_total is of.",
+		"runnel_producer_acked_batches_total", "counter", "Batches counted in runnel_producer_ack_seconds_total.",
 		func(m *ProducerMetrics) float64 { return float64(m.AckedBatches) },
 	},
 	{
@@ -213,7 +211,7 @@ var producerRows = []struct {
 		func(m *ProducerMetrics) float64 { return float64(m.BufferBytes) },
 	},
 	{
-		"runnel_producer_buffer_limit_bytes", "gauge", "Buffer memory in all.",
+		"runnel_producer_buffer_limit_bytes", "gauge", "Total buffer memory.",
 		func(m *ProducerMetrics) float64 { return float64(m.BufferMemory) },
 	},
 	{

@@ -13,43 +13,45 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// Options configures an engine. The zero value is good.
+// Options configures an engine. The zero value is valid.
 type Options struct {
-	// FS is the file system; nil: this machine's. Usable only inside this module.
+	// FS is the file system; nil: the operating system's. Usable only inside this module.
 	FS vfs.FS
 	// Logger gets state transitions, never a line per record; nil: silent. Its handler must not call the engine.
 	Logger *slog.Logger
 	// Events are called when something happened that an operator should know.
 	Events Events
-	// ReadOnly opens a directory that is there without writing a byte, also on a file system that cannot be written to,
-	// and without keeping anybody from opening it. Whatever would change something is ErrReadOnly, NewProducer and
-	// commits among it; consumers of a group commit nothing by themselves. Records that another engine appends meanwhile
-	// are seen by polls, some time later. If another engine has the directory open already, topics have their default
-	// settings and only the partitions that have records, and what the metadata holds, committed offsets first of all, is
-	// ErrLocked. What another engine has written and not yet synced counts as Durable here.
+	// ReadOnly opens an existing directory without writing to it or locking other engines out. It works on a read-only
+	// file system. Calls that would write, including NewProducer and commits, return ErrReadOnly, and consumers do not
+	// auto-commit. Polls see another engine's appends after a delay, and its unsynced records count as Durable.
+	//
+	// If another engine already has the directory open, topics show their default settings and only the partitions that
+	// have records. Calls that need the metadata, such as reading committed offsets, then return ErrLocked.
 	ReadOnly bool
-	// AutoCreate makes topics that are produced to, subscribed to or assigned and missing, with this configuration
-	// (auto.create.topics.enable); nil: they are ErrUnknownTopic, but a subscription waits for them to be made.
+	// AutoCreate is the configuration for creating missing topics on produce, subscribe or assign
+	// (auto.create.topics.enable). If it is nil, a subscription waits for the topic and the other calls return
+	// ErrUnknownTopic.
 	AutoCreate *TopicConfig
 	// SyncInterval is the time from the first unsynced append to the background sync that covers it; 0: 1 s (flush.ms).
 	SyncInterval time.Duration
 	// SyncBytes is how many unsynced bytes of a partition start the background sync earlier; 0: 64 MiB.
 	SyncBytes int64
-	// MinFree is how many bytes of the file system appends leave free; below it they are ErrDiskFull. 0: the lesser of
-	// 64 MiB and 5 % of the file system; negative: none.
+	// MinFree is how many bytes appends must leave free on the file system, or fail with ErrDiskFull. 0: the lesser of 64
+	// MiB and 5 % of the file system; negative: no minimum.
 	MinFree int64
-	// CleanInterval is the time between two looks at what retention and compaction have to do, besides those when a
-	// segment is full; 0: 30 s (log.retention.check.interval.ms, log.cleaner.backoff.ms).
+	// CleanInterval is the time between checks for retention and compaction work; 0: 30 s
+	// (log.retention.check.interval.ms, log.cleaner.backoff.ms). A full segment also triggers a check.
 	CleanInterval time.Duration
-	// CleanRate bounds the bytes a second that compaction reads and writes, so that it leaves the disk to others; 0: 32
-	// MiB; negative: no bound (log.cleaner.io.max.bytes.per.second).
+	// CleanRate limits the bytes per second that compaction reads and writes; 0: 32 MiB; negative: no limit
+	// (log.cleaner.io.max.bytes.per.second).
 	CleanRate int64
-	// OffsetRetention is how long committed offsets are kept after a group has lost its last member, or after the commit
-	// if it had none or no member subscribes to the topic; looked at every ten minutes. 0: for ever
-	// (offsets.retention.minutes).
+	// OffsetRetention is how long committed offsets are kept after a group loses its last member; 0: forever
+	// (offsets.retention.minutes). It counts from the commit if the group had no members or none subscribes to the topic.
+	// Expiry is checked every ten minutes.
 	OffsetRetention time.Duration
-	// CleanMemory bounds the memory in bytes in which compaction remembers keys, 24 bytes each, beside a quarter of it
-	// for offsets; where it has no room it makes several passes. 0: 16 MiB (log.cleaner.dedupe.buffer.size).
+	// CleanMemory limits compaction's key map, in bytes; 0: 16 MiB (log.cleaner.dedupe.buffer.size). A key takes 24
+	// bytes, and a quarter as much memory again is used for offsets. If the keys do not fit, compaction makes several
+	// passes.
 	CleanMemory int64
 	// CloseTimeout is how long Close waits for producers to flush; 0: 30 s.
 	CloseTimeout time.Duration
@@ -57,27 +59,28 @@ type Options struct {
 	WallClock func() time.Time
 }
 
-// Events tells the program what happened to its data. Nil funcs are skipped; they must return soon and not call back.
+// Events tells the program what happened to its data. Nil funcs are skipped. The funcs must return quickly and must not
+// call the engine.
 type Events struct {
-	// TailCut: after an unclean shutdown or a failed sync, recovery found the log's end at offset end. The n bytes behind
-	// it (reserved space included) have been put into the file quarantine; "" if a failing disk took no copy. If whole
-	// batches were among them, the name says how many ("….12-batches.tail"), and so does BatchesCut.
+	// TailCut: after an unclean shutdown or a failed sync, recovery found the log's end at offset end. The n bytes after
+	// it, including reserved space, were moved to the file quarantine, which is "" if a failing disk prevented the copy.
+	// If they include whole batches, the file name ("….12-batches.tail") and BatchesCut say how many.
 	TailCut func(tp TopicPartition, end, n int64, quarantine string)
-	// IndexRebuilt: an index was missing or wrong and has been made anew from the log.
+	// IndexRebuilt: a missing or invalid index was rebuilt from the log.
 	IndexRebuilt func(tp TopicPartition, baseOffset int64, reason error)
-	// PartitionState: a partition's state has changed; err is why, nil with PartitionOK. See Admin.Health.
+	// PartitionState: a partition's state has changed. err is the cause, nil with PartitionOK. See Admin.Health.
 	PartitionState func(tp TopicPartition, s PartitionState, err error)
-	// MetaFailed: a storage error has stopped the metadata store. Until MetaRecovered whatever needs it is ErrMetaFailed:
-	// commits, changes of topics, first appends, new segments, new producers. Other appends and reads go on. The engine
-	// opens the store again by itself when the disk works.
+	// MetaFailed: a storage error has stopped the metadata store. Until MetaRecovered, commits, topic changes, first
+	// appends, new segments and new producers fail with ErrMetaFailed. Other appends and reads still work. The engine
+	// reopens the store when the disk works again.
 	MetaFailed    func(err error)
 	MetaRecovered func()
 	// StrayDirectory: a partition directory that belongs to no topic has been renamed. If that fails, to equals from
 	// and the engine retries.
 	StrayDirectory func(from, to string)
-	// OffsetClamped: an offset lay behind the log's end and has been taken as the end: one that was committed, in a
-	// directory put together from copies of different age, or a consumer's position, after a partition that failed was
-	// opened again without its last records.
+	// OffsetClamped: an offset was past the log's end and was moved to the end. This happens to a committed offset if the
+	// directory was assembled from copies of different ages, and to a consumer's position if a failed partition was
+	// reopened without its last records.
 	OffsetClamped func(group string, tp TopicPartition, from, to int64)
 	// Corrupt: damage has been found, by a reader or in the background; once for each place. See Engine.SkipCorrupt.
 	Corrupt func(err *CorruptError)
@@ -85,12 +88,12 @@ type Events struct {
 	Quarantined func(tp TopicPartition, file, to string, reason error)
 	// Expired: retention has removed the oldest segments of a partition; logStart is its log start offset now.
 	Expired func(tp TopicPartition, segments int, bytes, logStart int64)
-	// Compacted: the records from one offset up to another have been compacted with what was there before; the segments
-	// that have been replaced had before bytes, and have after.
+	// Compacted: the records between offsets from and to were compacted together with the earlier ones. before and after
+	// are the old and new size in bytes of the replaced segments.
 	Compacted func(tp TopicPartition, from, to, before, after int64)
-	// ClockJumped: the wall clock is so much ahead of the time that has passed, or no engine was open for more than a
-	// week, which nobody can tell from that. Until the engine has run like that for a day, what only the jump makes too
-	// old goes slowly: a tenth of a partition's segments in five minutes.
+	// ClockJumped: the wall clock has jumped ahead of elapsed time, or the directory was closed for more than a week,
+	// which looks the same. Until the engine has run for a day with the new time, segments that expire only because of
+	// the jump are deleted slowly: a tenth of a partition's segments every five minutes.
 	ClockJumped func(by time.Duration)
 	// BatchesCut follows a TailCut that has cut whole batches, with their number and that of their records. A loss of
 	// power leaves such batches when it keeps a later page and loses an earlier one. So does damage to records that
@@ -98,7 +101,7 @@ type Events struct {
 	BatchesCut func(tp TopicPartition, end, batches, records int64, quarantine string)
 }
 
-// Validate reports all faults at once; they match ErrInvalidConfig.
+// Validate reports all invalid settings at once. The error matches ErrInvalidConfig.
 func (o *Options) Validate() error {
 	var errs []error
 	if o.ReadOnly && o.AutoCreate != nil {
@@ -133,18 +136,18 @@ const (
 	CleanupCompactDelete
 )
 
-// TopicConfig configures a topic. The zero value is good.
+// TopicConfig configures a topic. The zero value is valid.
 type TopicConfig struct {
 	// Partitions is the number of partitions; 0: 1 (num.partitions).
 	Partitions int
 	// SegmentBytes is the size at which a segment file is full; 0: 1 GiB; at least 1 KiB, at most 2 GiB - 1
 	// (segment.bytes).
 	SegmentBytes int64
-	// RetentionBytes is the size in bytes of a partition above which its oldest segments go, whole ones only, so that it
-	// never falls below; 0: none (retention.bytes).
+	// RetentionBytes is the partition size in bytes above which the oldest segments are deleted; 0: no limit
+	// (retention.bytes). Only whole segments are deleted, and never so many that the size falls below it.
 	RetentionBytes int64
-	// Retention is the age above which old segments go, counted from a segment's greatest timestamp; 0: none
-	// (retention.ms). At least 1 ms.
+	// Retention is the age at which a segment is deleted, counted from its highest timestamp; 0: no limit; at least 1 ms
+	// (retention.ms).
 	Retention time.Duration
 	// DeleteRetention is how long compaction keeps tombstones, from the pass that first meets them; 0: 24 h
 	// (delete.retention.ms). "0" in Config: not at all.
@@ -157,7 +160,7 @@ type TopicConfig struct {
 	Config map[string]string
 }
 
-// Validate reports all faults at once; they match ErrInvalidConfig or ErrInvalidPartitions.
+// Validate reports all invalid settings at once. The error matches ErrInvalidConfig or ErrInvalidPartitions.
 func (c *TopicConfig) Validate() error {
 	var errs []error
 	if c.Partitions < 0 || c.Partitions > broker.MaxPartitions {
@@ -192,7 +195,7 @@ func (c *TopicConfig) fields() map[string]string {
 			m[name] = strconv.FormatInt(n, 10)
 		}
 	}
-	// Less than a millisecond is not nothing.
+	// Round up, because 0 would mean unset.
 	millis := func(d time.Duration) int64 {
 		ms := int64(d / time.Millisecond)
 		if d%time.Millisecond > 0 {

@@ -11,40 +11,39 @@ type Partitioner interface {
 	Partition(r *Record, partitions int) int32
 }
 
-// ManualPartitioner takes Record.Partition.
-func ManualPartitioner() Partitioner { return manual{} }
+// ManualPartitioner uses Record.Partition.
+func ManualPartitioner() Partitioner { return manualPartitioner{} }
 
-type manual struct{}
+type manualPartitioner struct{}
 
-func (manual) Partition(r *Record, _ int) int32 { return r.Partition }
+func (manualPartitioner) Partition(r *Record, _ int) int32 { return r.Partition }
 
-// KeyPartitioner is the default. Records with a key, an empty one too, go to murmur2(key) modulo partitions, as Kafka's
-// Java client sends them. Records without a key stay with one partition for about a batch, and then move on; a producer
-// moves them away from partitions for which more is waiting than for others (KIP-794).
+// KeyPartitioner is the default. A record with a key, even an empty one, goes to murmur2(key) modulo partitions, as in
+// Kafka's Java client. Records without a key stick to one partition for about a batch and then move on, preferring
+// partitions with a shorter backlog (KIP-794).
 func KeyPartitioner() Partitioner {
-	k := &keyed{}
+	k := &keyPartitioner{}
 	k.state.Store(rand.Uint64() << stickyBits)
 	return k
 }
 
-type keyed struct{ sticky }
+type keyPartitioner struct{ stickyPartition }
 
-func (k *keyed) Partition(r *Record, partitions int) int32 {
+func (k *keyPartitioner) Partition(r *Record, partitions int) int32 {
 	if r.Key != nil {
 		return int32((murmur2(r.Key) & 0x7fffffff) % uint32(partitions))
 	}
 	next := func(last uint64) uint64 { return last + 1 }
-	return int32(k.take(r, defaultBatchSize, next) % uint64(partitions))
+	return int32(k.pick(r, defaultBatchSize, next) % uint64(partitions))
 }
 
-// sticky is a partition that records stay with: the partition (high bits) and the bytes that it has been given (low
-// bits).
-type sticky struct{ state atomic.Uint64 }
+// stickyPartition packs the current partition for keyless records (high bits) and the bytes sent to it (low bits).
+type stickyPartition struct{ state atomic.Uint64 }
 
 const stickyBits = 32
 
-// take gives the current partition a record; when it has full bytes, the next one comes from next.
-func (s *sticky) take(r *Record, full int, next func(last uint64) uint64) uint64 {
+// pick returns the current partition and counts r against it. After full bytes, next chooses a new partition.
+func (s *stickyPartition) pick(r *Record, full int, next func(last uint64) uint64) uint64 {
 	n := uint64(min(len(r.Value)+1, full))
 	for {
 		old := s.state.Load()
@@ -58,13 +57,13 @@ func (s *sticky) take(r *Record, full int, next func(last uint64) uint64) uint64
 	}
 }
 
-// stick is the lane of a record without a key. The next one is the neighbour of the last, or any other one for which
-// less is waiting: two to choose from are enough to keep away from those that are slow.
-func (rt *topicProducer) stick(r *Record, full int, lanes []*partitionProducer) int32 {
-	n := uint64(len(lanes))
-	return int32(rt.sticky.take(r, full, func(last uint64) uint64 {
+// chooseSticky returns the partition for a record without a key. It switches to the following partition, or to a random
+// one if that has a shorter backlog. Two choices are enough to avoid slow partitions.
+func (topic *topicProducer) chooseSticky(r *Record, full int, pps []*partitionProducer) int32 {
+	n := uint64(len(pps))
+	return int32(topic.sticky.pick(r, full, func(last uint64) uint64 {
 		next, other := (last+1)%n, rand.Uint64N(n)
-		if lanes[other].waiting.Load() < lanes[next].waiting.Load() {
+		if pps[other].waiting.Load() < pps[next].waiting.Load() {
 			return other
 		}
 		return next
@@ -72,11 +71,11 @@ func (rt *topicProducer) stick(r *Record, full int, lanes []*partitionProducer) 
 }
 
 // RoundRobinPartitioner gives each record to the next partition, with or without a key.
-func RoundRobinPartitioner() Partitioner { return &roundRobin{} }
+func RoundRobinPartitioner() Partitioner { return &roundRobinPartitioner{} }
 
-type roundRobin struct{ n atomic.Uint32 }
+type roundRobinPartitioner struct{ n atomic.Uint32 }
 
-func (p *roundRobin) Partition(_ *Record, partitions int) int32 {
+func (p *roundRobinPartitioner) Partition(_ *Record, partitions int) int32 {
 	return int32((p.n.Add(1) - 1) % uint32(partitions))
 }
 

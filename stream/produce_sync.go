@@ -13,64 +13,66 @@ import (
 )
 
 func (p *producer) ProduceSync(ctx context.Context, r *Record) (Receipt, error) {
-	if err := p.outside(); err != nil {
+	if err := p.checkNotTransactional(); err != nil {
 		return Receipt{}, err
 	}
 	return p.produceSync(ctx, r)
 }
 
 func (p *producer) produceSync(ctx context.Context, r *Record) (Receipt, error) {
-	r = p.intercepted(r)
+	r = p.interceptSend(r)
 	rec, err := p.sendSync(ctx, r)
 	err = p.failTxn(err)
-	p.acknowledged(rec, err)
+	p.interceptAck(rec, err)
 	return rec, err
 }
 
 func (p *producer) sendSync(ctx context.Context, r *Record) (Receipt, error) {
-	ln, err := p.lane(ctx, r)
+	pp, err := p.partitionFor(ctx, r)
 	if err != nil {
-		return Receipt{}, p.refuse(err)
+		return Receipt{}, p.rejectRecord(err)
 	}
-	ln.mu.Lock()
-	if a := ln.mu.acc; a != nil && !a.idle() {
-		ln.mu.Unlock()
-		return p.ride(ctx, ln, r)
+	pp.mu.Lock()
+	if a := pp.mu.acc; a != nil && !a.idle() {
+		pp.mu.Unlock()
+		return p.sendBuffered(ctx, pp, r)
 	}
-	rec, upto, err := p.single(ctx, ln, r)
+	rec, upto, err := p.appendDirect(ctx, pp, r)
 	if err != nil {
-		ln.mu.counts.failed++
+		pp.mu.stats.failed++
 	}
-	ln.mu.missed.note(r.Sequence, err)
-	life := ln.mu.life
-	ln.mu.Unlock()
+	pp.mu.missed.record(r.Sequence, err)
+	handle := pp.mu.log
+	pp.mu.Unlock()
 	if err == nil && upto > 0 {
-		if err = p.waitDurable(ctx, life, upto); err != nil {
-			p.refused.Add(1) // counts as failed without the lock, which an append may hold for long
+		if err = p.waitDurable(ctx, handle, upto); err != nil {
+			p.rejected.Add(1) // avoids pp.mu, which an append may hold for a long time
 			err = kafka.OutcomeUnknown(err)
 		}
 	}
 	return rec, err
 }
 
-// single appends one record by itself. The lane is locked, and nothing is accumulated in it. upto is the offset that
-// has to be durable for the record, 0 if it need not be.
-func (p *producer) single(ctx context.Context, ln *partitionProducer, r *Record) (rec Receipt, upto int64, err error) {
+// appendDirect appends one record as its own batch on the caller's goroutine, which would wait anyway. pp.mu is held
+// and nothing is buffered. upto is the offset up to which the log must be synced, or 0.
+func (p *producer) appendDirect(
+	ctx context.Context, pp *partitionProducer, r *Record,
+) (rec Receipt, upto int64, err error) {
 	switch {
 	case ctx.Err() != nil:
 		return Receipt{}, 0, kafka.ContextError(ctx)
 	case p.closed.Load():
 		return Receipt{}, 0, kafka.ErrClosed
 	}
-	if err := p.enter(ln); err != nil {
+	if err := p.beginAppend(pp); err != nil {
 		return Receipt{}, 0, err
 	}
-	defer p.leave(ln)
+	defer p.endAppend(pp)
 	var last int64
-	if p.name != nil {
-		last = ln.mu.state.LastSequence()
+	if p.named != nil {
+		last = pp.mu.state.LastSequence()
 	}
-	tp := ln.p.TopicPartition()
+	tp := pp.p.TopicPartition()
 	rec = Receipt{
 		Topic: tp.Topic, Partition: tp.Partition, LeaderEpoch: -1, Offset: -1, Timestamp: r.Timestamp, Acks: p.acks(r),
 	}
@@ -79,28 +81,28 @@ func (p *producer) single(ctx context.Context, ln *partitionProducer, r *Record)
 		ms = p.e.b.NowMillis()
 	}
 	rec.Timestamp = time.UnixMilli(ms)
-	headers, err := p.check(ln, r, last)
+	headers, err := p.validateRecord(pp, r, last)
 	if err == errDuplicate {
-		// The earlier record may have been written with a lower level: wait for it as this one asks.
+		// The original may have been written with weaker Acks, so wait for the level that the duplicate asks for.
 		rec.Duplicate = true
-		return rec, durableFor(rec.Acks, ln.mu.state.NextOffset()), nil
+		return rec, durableFor(rec.Acks, pp.mu.state.NextOffset()), nil
 	}
 	if err != nil {
 		return Receipt{}, 0, err
 	}
-	if _, err := p.size(ln, r, headers); err != nil {
+	if _, err := p.checkSize(pp, r, headers); err != nil {
 		return Receipt{}, 0, err
 	}
 	var records batch.Builder
-	records.Reset(ln.mu.buf)
+	records.Reset(pp.mu.buf)
 	records.Append(ms, r.Key, r.Value, headers)
-	a, err := p.send(ln, &records, r.Sequence, r.Sequence)
+	a, err := p.sealAndAppend(pp, &records, r.Sequence, r.Sequence)
 	plain := records.Len()
-	ln.mu.buf = records.Buffer(maxSingle)
+	pp.mu.buf = records.Buffer(maxDirectBuffer)
 	if err != nil {
 		return Receipt{}, 0, err
 	}
-	ln.mu.counts.appended(1, plain, a.bytes)
+	pp.mu.stats.countAppend(1, plain, a.bytes)
 	rec.LeaderEpoch = a.epoch
 	if a.time > 0 {
 		rec.Timestamp = time.UnixMilli(a.time)
@@ -111,8 +113,8 @@ func (p *producer) single(ctx context.Context, ln *partitionProducer, r *Record)
 	return rec, durableFor(rec.Acks, a.base+1), nil
 }
 
-// maxSingle is the capacity of a lane's own buffer: there may be very many lanes.
-const maxSingle = 4 << 10
+// maxDirectBuffer limits the buffer that appendDirect keeps. It is small because each partition has one.
+const maxDirectBuffer = 4 << 10
 
 func durableFor(acks Acks, upto int64) int64 {
 	if acks == AcksSynced {
@@ -121,39 +123,39 @@ func durableFor(acks Acks, upto int64) int64 {
 	return 0
 }
 
-// ride sends one record with those that are accumulated.
-func (p *producer) ride(ctx context.Context, ln *partitionProducer, r *Record) (Receipt, error) {
+// sendBuffered adds one record to those already buffered, flushes them and waits for it.
+func (p *producer) sendBuffered(ctx context.Context, pp *partitionProducer, r *Record) (Receipt, error) {
 	out := make([]Result, 1)
-	c := newCall(out)
-	if err := p.buffer(ctx, ln, r, entry{call: c}); err != nil {
-		return Receipt{}, p.refuse(err)
+	c := newSyncCall(out)
+	if err := p.bufferRecord(ctx, pp, r, batchEntry{call: c}); err != nil {
+		return Receipt{}, p.rejectRecord(err)
 	}
-	p.flushLane(ln, nil)
+	p.flushPartition(pp, nil)
 	if err := c.wait(ctx); err != nil {
-		p.takeBack(ln, c, err)
+		p.cancelCall(pp, c, err)
 		c.abandon(err)
 	}
 	return out[0].Receipt, out[0].Err
 }
 
-// takeBack answers the records of a call that have not been handed over.
-func (p *producer) takeBack(ln *partitionProducer, c *call, err error) {
-	ln.mu.Lock()
-	defer ln.mu.Unlock()
-	ln.mu.acc.each(func(b *producerBatch) {
+// cancelCall fails the call's records that have not been appended.
+func (p *producer) cancelCall(pp *partitionProducer, c *syncCall, err error) {
+	pp.mu.Lock()
+	defer pp.mu.Unlock()
+	pp.mu.acc.eachBuffered(func(b *producerBatch) {
 		for i := range b.entries {
 			if b.entries[i].call == c {
-				b.miss(p, i, err)
+				b.dropAsMissed(p, i, err)
 			}
 		}
 	})
-	p.dropMissed(ln)
+	p.dropMissed(pp)
 }
 
-// waitDurable waits for a record, up to DeliveryTimeout if the caller has asked for one.
-func (p *producer) waitDurable(ctx context.Context, life *broker.LogHandle, upto int64) error {
-	if !p.bounded {
-		return life.WaitDurable(ctx, upto)
+// waitDurable waits until the log is synced up to upto. DeliveryTimeout applies only if it was set explicitly.
+func (p *producer) waitDurable(ctx context.Context, handle *broker.LogHandle, upto int64) error {
+	if !p.syncTimeout {
+		return handle.WaitDurable(ctx, upto)
 	}
 	bounded, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -161,7 +163,7 @@ func (p *producer) waitDurable(ctx context.Context, life *broker.LogHandle, upto
 	timeout := wheel.NewTimer(func() { cancel(late) })
 	p.e.b.Wheel().Schedule(timeout, p.c.DeliveryTimeout)
 	defer p.e.b.Wheel().Cancel(timeout)
-	err := life.WaitDurable(bounded, upto)
+	err := handle.WaitDurable(bounded, upto)
 	if errors.Is(err, late) {
 		return late
 	}

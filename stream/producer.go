@@ -15,40 +15,44 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// producer implements Producer on an engine. Records of Produce and ProduceAll are accumulated (accumulator.go) and
-// handed over in batches, by the caller that fills one or by a sender (sender.go); what is to be durable is
-// acknowledged when it is (acknowledge.go). A ProduceSync that finds nothing accumulated goes by itself, on the
-// caller's goroutine (produce_sync.go).
+// producer implements Producer on an engine. A record of Produce or ProduceAll takes these steps:
+//
+//  1. producer_partitioner.go chooses its partition.
+//  2. producer_partition.go validates it and adds it to the open batch.
+//  3. producer_send.go appends the batch, retries it, waits for the sync and acknowledges it.
+//  4. producer_callbacks.go runs its callback, or producer_sync.go wakes the waiting caller.
+//
+// A ProduceSync that finds nothing buffered appends directly, on the caller's goroutine (producer_sync.go).
 type producer struct {
-	e     *Engine
-	c     ProducerConfig
-	self  atomic.Pointer[txn.Producer] // id and epoch; those of a transactional producer change between transactions
-	name  *broker.NamedProducer        // nil without a name
-	limit int                          // of a record in a batch of its own
-	// bounded: DeliveryTimeout was asked for, so it bounds ProduceSync too.
-	bounded bool
-	sticks  bool // the partitioner is KeyPartitioner
+	e              *Engine
+	c              ProducerConfig
+	id             atomic.Pointer[txn.Producer] // id and epoch; they change between transactions
+	named          *broker.NamedProducer        // nil without a name
+	maxRecordBytes int                          // of a record in a batch of its own
+	// syncTimeout is true if DeliveryTimeout was set explicitly. It then applies to ProduceSync too.
+	syncTimeout bool
+	sticky      bool // the partitioner is KeyPartitioner
 
-	txn     atomic.Pointer[transaction] // that is open; nil: none
-	closed  atomic.Bool
-	closing atomic.Bool                   // Close waits no longer
-	ended   chan struct{}                 // closed when Close has ended
-	recent  atomic.Pointer[topicProducer] // the topic of the last record
-	routes  sync.Map                      // topic name → *route
-	routing sync.Mutex                    // held to change routes
-	buried  []*topicProducer              // to topics that have been deleted, with something on its way; routing is held
-	past    ProducerMetrics               // of routes that are gone; routing is held
-	refused atomic.Int64                  // failed records that no lane has counted
+	txn            atomic.Pointer[transaction] // the open transaction, or nil
+	closed         atomic.Bool
+	forceClose     atomic.Bool                   // Close has stopped waiting for batches
+	ended          chan struct{}                 // closed when Close has ended
+	lastTopic      atomic.Pointer[topicProducer] // the topic of the last record
+	topics         sync.Map                      // topic name → *topicProducer
+	topicsMu       sync.Mutex                    // held to change topics; guards the next two fields
+	retired        []*topicProducer              // deleted topics with unacknowledged batches
+	retiredMetrics ProducerMetrics               // totals of topics removed from retired
+	rejected       atomic.Int64                  // failed records that no partitionStats has counted
 
-	memory   memory
-	buffers  sync.Pool // *[]byte of BatchSize
-	batches  sync.Pool // *producerBatch
-	packers  sync.Pool // *packer
-	senders  crew      // hand over what no caller does
-	ackers   crew      // wait for syncs
-	ctx      context.Context
-	cut      context.CancelCauseFunc // ends the waits of ackers
-	promises promises
+	pool        bufferPool
+	buffers     sync.Pool  // *[]byte of BatchSize
+	batches     sync.Pool  // *producerBatch
+	compressors sync.Pool  // *compressor
+	senders     workerPool // append the batches that callers do not
+	ackers      workerPool // wait for syncs
+	ctx         context.Context
+	cancel      context.CancelCauseFunc // ends the waits of ackers
+	callbacks   callbacks
 }
 
 // Defaults of ProducerConfig.
@@ -60,8 +64,8 @@ const (
 	defaultBufferMemory    = 32 << 20
 )
 
-// maxSenders is how many goroutines of a producer hand batches over at once: one may wait for a partition's first file,
-// or its next one.
+// maxSenders limits the sender goroutines of a producer. There are several because an append may block while a segment
+// is created.
 const maxSenders = 4
 
 // NewProducer returns a producer of this engine.
@@ -69,40 +73,42 @@ func (e *Engine) NewProducer(ctx context.Context, c ProducerConfig) (Producer, e
 	if err := c.Validate(); err != nil {
 		return nil, err
 	}
-	bounded := c.DeliveryTimeout > 0
+	syncTimeout := c.DeliveryTimeout > 0
 	c = c.withDefaults()
-	p := &producer{e: e, c: c, limit: c.MaxMessageBytes, bounded: bounded, ended: make(chan struct{})}
-	p.memory.init(c.BufferMemory)
+	p := &producer{e: e, c: c, maxRecordBytes: c.MaxMessageBytes, syncTimeout: syncTimeout, ended: make(chan struct{})}
+	p.pool.init(c.BufferMemory)
 	p.buffers.New = func() any { b := make([]byte, 0, c.BatchSize); return &b }
 	p.batches.New = func() any { return new(producerBatch) }
-	p.packers.New = func() any { return &packer{c: batch.NewCompressor(batch.Codec(c.Compression), c.CompressionLevel)} }
-	p.senders.work, p.senders.most = p.look, maxSenders
-	p.ackers.work, p.ackers.most = p.acknowledge, maxAckers
-	p.promises.p = p
-	p.promises.timer.Init(p.promises.hurry)
-	_, p.sticks = c.Partitioner.(*keyed)
-	var who txn.Producer
+	p.compressors.New = func() any {
+		return &compressor{c: batch.NewCompressor(batch.Codec(c.Compression), c.CompressionLevel)}
+	}
+	p.senders.work, p.senders.maxWorkers = p.sendLingered, maxSenders
+	p.ackers.work, p.ackers.maxWorkers = p.awaitSync, maxAckers
+	p.callbacks.p = p
+	p.callbacks.timer.Init(p.callbacks.startNow)
+	_, p.sticky = c.Partitioner.(*keyPartitioner)
+	var id txn.Producer
 	var err error
 	switch {
 	case c.Name != "":
-		p.name, who.ID, who.Epoch, err = e.b.OpenNamedProducer(c.Name)
+		p.named, id.ID, id.Epoch, err = e.b.OpenNamedProducer(c.Name)
 	case c.TransactionalID != "":
-		who, err = e.b.InitTxn(ctx, txn.InitRequest{ID: c.TransactionalID, Timeout: c.TransactionTimeout, Local: true})
+		id, err = e.b.InitTxn(ctx, txn.InitRequest{ID: c.TransactionalID, Timeout: c.TransactionTimeout, Local: true})
 	default:
-		who.ID, err = e.b.NewProducerID()
+		id.ID, err = e.b.NewProducerID()
 	}
 	if err != nil {
 		return nil, err
 	}
-	p.self.Store(&who)
-	p.ctx, p.cut = context.WithCancelCause(context.Background())
+	p.id.Store(&id)
+	p.ctx, p.cancel = context.WithCancelCause(context.Background())
 	if err := e.register(p); err != nil {
 		return nil, err
 	}
 	return p, nil
 }
 
-// acks is the level of a record.
+// acks returns the effective Acks of a record.
 func (p *producer) acks(r *Record) Acks {
 	if r.Acks == AcksDefault {
 		return p.c.Acks
@@ -110,41 +116,41 @@ func (p *producer) acks(r *Record) Acks {
 	return r.Acks
 }
 
-func (p *producer) Produce(ctx context.Context, r *Record, promise func(Receipt, error)) {
-	if err := p.outside(); err != nil {
-		p.answer(&entry{promise: promise}, Receipt{}, err)
+func (p *producer) Produce(ctx context.Context, r *Record, fn func(Receipt, error)) {
+	if err := p.checkNotTransactional(); err != nil {
+		p.reportRecord(&batchEntry{fn: fn}, Receipt{}, err)
 		return
 	}
-	p.produce(ctx, r, promise)
+	p.produce(ctx, r, fn)
 }
 
-// outside is the error of a record outside of a transaction.
-func (p *producer) outside() error {
+// checkNotTransactional returns an error if the producer may produce only through a Txn.
+func (p *producer) checkNotTransactional() error {
 	if p.c.TransactionalID != "" {
-		return fmt.Errorf("%w: a transactional producer produces by the Txn that Begin returns", kafka.ErrNoTxn)
+		return fmt.Errorf("%w: a transactional producer must use the Txn that Begin returns", kafka.ErrNoTxn)
 	}
 	return nil
 }
 
-func (p *producer) produce(ctx context.Context, r *Record, promise func(Receipt, error)) {
-	r = p.intercepted(r)
-	e := entry{promise: promise}
-	ln, err := p.lane(ctx, r)
+func (p *producer) produce(ctx context.Context, r *Record, fn func(Receipt, error)) {
+	r = p.interceptSend(r)
+	e := batchEntry{fn: fn}
+	pp, err := p.partitionFor(ctx, r)
 	if err == nil {
-		err = p.buffer(ctx, ln, r, e)
+		err = p.bufferRecord(ctx, pp, r, e)
 	}
 	if err != nil {
-		p.answer(&e, Receipt{}, p.refuse(err))
+		p.reportRecord(&e, Receipt{}, p.rejectRecord(err))
 	}
 }
 
-// refuse takes note of a record that does not reach a lane, and returns what is to be said of it.
-func (p *producer) refuse(err error) error {
-	p.refused.Add(1)
+// rejectRecord counts a record that was never buffered, and returns the error to report for it.
+func (p *producer) rejectRecord(err error) error {
+	p.rejected.Add(1)
 	return p.failTxn(err)
 }
 
-// Flush hands over what is accumulated, and waits for it.
+// Flush sends all buffered records and waits for their callbacks.
 func (p *producer) Flush(ctx context.Context) error {
 	if p.closed.Load() {
 		if err := waitFor(ctx, p.ended); err != nil {
@@ -155,62 +161,63 @@ func (p *producer) Flush(ctx context.Context) error {
 }
 
 func (p *producer) flush(ctx context.Context) error {
-	var c call
-	p.eachLane(func(ln *partitionProducer) { p.flushLane(ln, &c) })
+	var c syncCall
+	p.eachPartition(func(pp *partitionProducer) { p.flushPartition(pp, &c) })
 	if err := c.wait(ctx); err != nil {
 		return err
 	}
-	return p.promises.flush(ctx)
+	return p.callbacks.flush(ctx)
 }
 
-// flushLane hands over what is accumulated in a lane, and has c wait for all of it.
-func (p *producer) flushLane(ln *partitionProducer, c *call) {
-	ln.mu.Lock()
-	defer ln.mu.Unlock()
-	a := ln.mu.acc
+// flushPartition sends the partition's buffered batches. If c is not nil, it will wait for all unacknowledged ones.
+// Linger is ignored: a blocked caller sends nothing more, so lingering would gain nothing.
+func (p *producer) flushPartition(pp *partitionProducer, c *syncCall) {
+	pp.mu.Lock()
+	defer pp.mu.Unlock()
+	a := pp.mu.acc
 	if a == nil {
 		return
 	}
 	if c != nil {
-		for _, b := range a.lasts() {
+		for _, b := range a.newestBatches() {
 			if b != nil {
-				c.add()
+				c.expect()
 				b.flushes = append(b.flushes, c)
 			}
 		}
 	}
 	a.due = a.open != nil
-	p.drain(ln, senderBatches)
+	p.drain(pp, senderBatches)
 }
 
 func (p *producer) LastSequence(ctx context.Context, tp TopicPartition) (int64, error) {
 	if p.closed.Load() {
 		return 0, kafka.ErrClosed
 	}
-	if p.name == nil {
+	if p.named == nil {
 		return 0, fmt.Errorf("LastSequence of a producer without a name: %w", kafka.ErrUnsupported)
 	}
 	bp, err := p.e.b.Partition(tp)
 	if err != nil {
 		return 0, err
 	}
-	ln, err := p.laneOf(bp)
+	pp, err := p.lookupPartition(bp)
 	if err != nil {
 		return 0, err
 	}
-	var c call
-	p.flushLane(ln, &c)
+	var c syncCall
+	p.flushPartition(pp, &c)
 	if err := c.wait(ctx); err != nil {
 		return 0, err
 	}
-	ln.mu.Lock()
-	defer ln.mu.Unlock()
-	if err := p.enter(ln); err != nil {
+	pp.mu.Lock()
+	defer pp.mu.Unlock()
+	if err := p.beginAppend(pp); err != nil {
 		return 0, err
 	}
-	defer p.leave(ln)
-	ln.mu.missed = nil
-	return ln.mu.state.LastSequence(), nil
+	defer p.endAppend(pp)
+	pp.mu.missed = nil
+	return pp.mu.state.LastSequence(), nil
 }
 
 func (p *producer) Close(ctx context.Context) error {
@@ -218,21 +225,21 @@ func (p *producer) Close(ctx context.Context) error {
 		return waitFor(ctx, p.ended)
 	}
 	defer close(p.ended)
-	p.memory.shut(kafka.ErrClosed)
+	p.pool.disable(kafka.ErrClosed)
 	terr := p.closeTxn(ctx)
 	err := p.flush(ctx)
 	if err != nil {
 		err = kafka.ErrClosed
-		p.closing.Store(true)
-		p.cut(err)
-		p.eachLane(p.giveUp)
+		p.forceClose.Store(true)
+		p.cancel(err)
+		p.eachPartition(p.failAll)
 	}
-	p.eachLane(p.rest)
+	p.eachPartition(p.stopPartition)
 	p.senders.wait()
 	p.ackers.wait()
-	p.e.b.Wheel().Cancel(&p.promises.timer)
-	p.promises.end()
-	p.cut(nil)
+	p.e.b.Wheel().Cancel(&p.callbacks.timer)
+	p.callbacks.wait()
+	p.cancel(nil)
 	p.e.unregister(p)
 	return errors.Join(err, terr)
 }

@@ -11,114 +11,117 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// entry is a record in a batch, or one that waits for it.
-type entry struct {
-	promise  func(Receipt, error) // nil: none
-	call     *call                // nil: none
+// batchEntry tracks one record of a batch. A duplicate has an entry but no bytes, and shares the outcome of its
+// original if that is still buffered.
+type batchEntry struct {
+	fn       func(Receipt, error) // the callback, or nil
+	call     *syncCall            // the waiting call, or nil
 	ms       int64                // timestamp
 	sequence int64                // of a named producer, or 0
-	at       int32                // place in the call's results
+	index    int32                // index in the call's results
 	acks     Acks
-	bytes    bool // it has bytes in the batch; others are duplicates of records in the log, or in a batch before
-	told     bool // it has got its answer
-	gone     bool // and is not to be sent
+	encoded  bool // false for a duplicate of an appended or buffered record
+	reported bool // the outcome has been reported
+	dropped  bool // it has failed and must not be appended
 }
 
-// producerBatch is a batch of one partition from its first record to its last promise. Until it is popped to be handed
-// over, and again from its answer on, the lane's lock guards it.
+// producerBatch is a batch for one partition, from its first record to its last callback. pp.mu guards it, except while
+// the appending goroutine or the callback goroutine owns it.
 type producerBatch struct {
-	ln   *partitionProducer
-	b    batch.Builder
-	buf  *[]byte // of the builder, from the producer's pool; nil: the batch is larger than those
-	full int     // size at which it is full
-	most int     // entries with which it is
-	bulk bool    // it has become full, like one before
-	// The records. Most have nothing but a promise, the batch's clock and acks: as long as all have, there are no
-	// entries.
-	plain    []func(Receipt, error)
-	acks     Acks
-	entries  []entry
-	contexts contexts // of the records
-	clock    int64    // wall clock when it was opened, in ms
-	opened   time.Time
-	handed   time.Time // to the log, the last time
-	held     int64     // bytes of the producer's memory
-	missing  int       // entries with bytes that are gone
-	synced   bool      // a record asks to be durable
-	called   bool      // some entry has a call
-	tries    int
-	seen     bool    // watchAll has been here
-	flushes  []*call // that wait for the batch
-	turn     int64   // place among those in flight, which full batches that follow each other share: see joins
+	pp         *partitionProducer
+	b          batch.Builder
+	buf        *[]byte // the builder's pooled buffer; nil for an oversized batch
+	maxBytes   int     // size at which it is full
+	maxRecords int     // record count at which it is full
+	bulk       bool    // one of a series of large, full batches
+	// Most records need only a callback and share the batch's clock and acks. While all do, they are stored in plain and
+	// entries is empty.
+	plain      []func(Receipt, error)
+	acks       Acks
+	entries    []batchEntry
+	contexts   batchContexts // of the records
+	clock      int64         // wall clock when it was opened, in ms
+	opened     time.Time
+	appendedAt time.Time // start of the last append attempt
+	held       int64     // bytes of buffer memory
+	dropped    int       // dropped entries whose bytes are still in the builder
+	needsSync  bool      // a record has AcksSynced
+	hasCall    bool      // some entry has a call
+	tries      int
+	watched    bool        // watchNewBatches has seen it
+	flushes    []*syncCall // calls that wait for the whole batch
+	slot       int64       // MaxInFlight slot; see sharesSlot
 
-	// The answer.
-	life    *broker.LogHandle // that the batch went to
+	// The outcome.
+	log     *broker.LogHandle // the log that it was appended to
 	err     error
 	base    int64 // offset of the first record
 	epoch   int32
-	time    int64 // that the log has given the records, in ms; 0: they keep their own
+	time    int64 // log append time in ms; 0 if the records keep their timestamps
 	written int64 // bytes in the log
-	upto    int64 // offset that has to be durable before the promises run, 0: none
+	upto    int64 // the log must be synced up to here before the callbacks run; 0: no wait
 }
 
 // count is the number of records.
 func (b *producerBatch) count() int { return len(b.plain) + len(b.entries) }
 
-// expand makes entries of all records.
+// expand converts the plain records to entries.
 func (b *producerBatch) expand() {
-	for _, promise := range b.plain {
-		b.entries = append(b.entries, entry{promise: promise, ms: b.clock, acks: b.acks, bytes: true})
+	for _, fn := range b.plain {
+		b.entries = append(b.entries, batchEntry{fn: fn, ms: b.clock, acks: b.acks, encoded: true})
 	}
 	clear(b.plain)
 	b.plain = b.plain[:0]
 }
 
-// add enters a record whose bytes, if it has some, are in the builder.
-func (b *producerBatch) add(ctx context.Context, e entry) {
+// add tracks a record whose bytes, if any, are already in the builder.
+func (b *producerBatch) add(ctx context.Context, e batchEntry) {
 	if b.count() == 0 {
-		b.acks, b.synced = e.acks, e.acks == AcksSynced
+		b.acks, b.needsSync = e.acks, e.acks == AcksSynced
 	}
 	b.contexts.add(ctx, b.count())
-	if len(b.entries) == 0 && e.call == nil && e.sequence == 0 && e.bytes && !e.told && e.ms == b.clock && e.acks == b.acks {
-		b.plain = append(b.plain, e.promise)
+	if len(b.entries) == 0 && e.call == nil && e.sequence == 0 && e.encoded && !e.reported && e.ms == b.clock &&
+		e.acks == b.acks {
+		b.plain = append(b.plain, e.fn)
 		return
 	}
 	b.expand()
-	b.called = b.called || e.call != nil
-	b.synced = b.synced || e.acks == AcksSynced
+	b.hasCall = b.hasCall || e.call != nil
+	b.needsSync = b.needsSync || e.acks == AcksSynced
 	b.entries = append(b.entries, e)
 }
 
-// drop answers the i-th entry, which is not sent.
-func (b *producerBatch) drop(p *producer, i int, err error) {
+// dropEntry fails the i-th record, which will not be appended.
+func (b *producerBatch) dropEntry(p *producer, i int, err error) {
 	b.expand()
 	e := &b.entries[i]
-	if e.gone {
+	if e.dropped {
 		return
 	}
-	if e.bytes {
-		b.missing++
+	if e.encoded {
+		b.dropped++
 	}
-	b.ln.mu.counts.failed++
+	b.pp.mu.stats.failed++
 	err = p.failTxn(err)
-	if !e.told {
-		p.answer(e, Receipt{}, err)
+	if !e.reported {
+		p.reportRecord(e, Receipt{}, err)
 	}
-	*e = entry{bytes: e.bytes, told: true, gone: true}
+	*e = batchEntry{encoded: e.encoded, reported: true, dropped: true}
 }
 
-// miss is drop of a record that could have been sent.
-func (b *producerBatch) miss(p *producer, i int, err error) {
+// dropAsMissed is dropEntry, and also marks the record's sequence as missed.
+func (b *producerBatch) dropAsMissed(p *producer, i int, err error) {
 	b.expand()
-	if e := &b.entries[i]; e.bytes && !e.gone {
-		b.ln.mu.missed.note(e.sequence, err)
+	if e := &b.entries[i]; e.encoded && !e.dropped {
+		b.pp.mu.missed.record(e.sequence, err)
 	}
-	b.drop(p, i, err)
+	b.dropEntry(p, i, err)
 }
 
-// prune takes the bytes of those that are gone out of the batch, by encoding the others anew.
+// prune removes dropped records by encoding the others again, since their deltas change. Drops are rare, and the cost
+// is paid once, just before the append.
 func (b *producerBatch) prune() error {
-	if b.missing == 0 {
+	if b.dropped == 0 {
 		return nil
 	}
 	var others batch.Builder
@@ -127,13 +130,13 @@ func (b *producerBatch) prune() error {
 	kept, ctxs := b.entries[:0], b.contexts.each[:0]
 	for i, e := range b.entries {
 		var r batch.Record
-		if e.bytes && !it.Next(&r) {
+		if e.encoded && !it.Next(&r) {
 			return it.Err()
 		}
-		if e.gone {
+		if e.dropped {
 			continue
 		}
-		if e.bytes {
+		if e.encoded {
 			others.Append(r.Timestamp, r.Key, r.Value, r.AppendHeaders(nil))
 		}
 		kept = append(kept, e)
@@ -142,47 +145,49 @@ func (b *producerBatch) prune() error {
 		}
 	}
 	clear(b.entries[len(kept):])
-	b.entries, b.contexts.each, b.b, b.missing = kept, ctxs, others, 0
+	b.entries, b.contexts.each, b.b, b.dropped = kept, ctxs, others, 0
 	return nil
 }
 
-// onlyCalls reports whether no promise is to run.
+// onlyCalls reports whether the batch has no callbacks to run.
 func (b *producerBatch) onlyCalls() bool {
-	return len(b.plain) == 0 && !slices.ContainsFunc(b.entries, func(e entry) bool { return e.call == nil && !e.told })
+	return len(b.plain) == 0 && !slices.ContainsFunc(b.entries, func(e batchEntry) bool {
+		return e.call == nil && !e.reported
+	})
 }
 
-// resolve answers the entries with a call.
-func (b *producerBatch) resolve() {
-	if !b.called {
+// resolveCalls passes results to the waiting calls.
+func (b *producerBatch) resolveCalls() {
+	if !b.hasCall {
 		return
 	}
 	offset := b.base
 	for i := range b.entries {
 		e := &b.entries[i]
 		if e.call != nil {
-			e.call.resolve(int(e.at), b.receipt(e, offset), b.err)
+			e.call.resolve(int(e.index), b.receipt(e, offset), b.err)
 		}
-		if e.bytes && !e.gone {
+		if e.encoded && !e.dropped {
 			offset++
 		}
 	}
 }
 
-// receipt is that of an entry whose record has this offset, empty if the batch has failed.
-func (b *producerBatch) receipt(e *entry, offset int64) Receipt {
+// receipt returns the receipt for the entry at this offset. It is empty if the batch has failed.
+func (b *producerBatch) receipt(e *batchEntry, offset int64) Receipt {
 	if b.err != nil {
 		return Receipt{}
 	}
-	tp := b.ln.p.TopicPartition()
+	tp := b.pp.p.TopicPartition()
 	rec := Receipt{
 		Topic: tp.Topic, Partition: tp.Partition, LeaderEpoch: b.epoch, Offset: offset, Timestamp: time.UnixMilli(e.ms),
 		Acks: e.acks,
 	}
-	if b.time > 0 && e.bytes {
+	if b.time > 0 && e.encoded {
 		rec.Timestamp = time.UnixMilli(b.time)
 	}
 	switch {
-	case !e.bytes:
+	case !e.encoded:
 		rec.LeaderEpoch, rec.Offset, rec.Duplicate = -1, -1, true
 	case e.acks == AcksNone:
 		rec.Offset = -1
@@ -190,21 +195,21 @@ func (b *producerBatch) receipt(e *entry, offset int64) Receipt {
 	return rec
 }
 
-// dropMissed answers records of a named producer that wait behind one that was not written, and duplicates of such
-// ones; last is the sequence before the batch. It returns the last one in it that is left.
+// dropMissed fails a named producer's records that follow a missed sequence, and duplicates of lost records. last is
+// the sequence before the batch. It returns the highest remaining sequence.
 func (b *producerBatch) dropMissed(p *producer, last int64) int64 {
 	for i := range b.entries {
 		e := &b.entries[i]
 		if e.sequence == 0 {
 			continue
 		}
-		err := b.ln.mu.missed.refuse(e.sequence, last)
-		if err == nil && !e.bytes && e.sequence > last {
-			err = fmt.Errorf("%s: %w: what sequence %d repeats was lost",
-				b.ln.p.TopicPartition(), kafka.ErrPartitionFailed, e.sequence)
+		err := b.pp.mu.missed.checkOrder(e.sequence, last)
+		if err == nil && !e.encoded && e.sequence > last {
+			err = fmt.Errorf("%s: %w: the original of duplicate sequence %d was lost",
+				b.pp.p.TopicPartition(), kafka.ErrPartitionFailed, e.sequence)
 		}
 		if err != nil {
-			b.drop(p, i, err)
+			b.dropEntry(p, i, err)
 			continue
 		}
 		last = max(last, e.sequence)
@@ -212,12 +217,11 @@ func (b *producerBatch) dropMissed(p *producer, last int64) int64 {
 	return last
 }
 
-// sequences returns the first and the last sequence of the records of a named producer that have bytes, 0 if none has
-// one.
+// sequences returns the first and last Record.Sequence that will be appended, or 0 if there is none.
 func (b *producerBatch) sequences() (first, last int64) {
 	for i := range b.entries {
 		e := &b.entries[i]
-		if e.sequence == 0 || !e.bytes || e.gone {
+		if e.sequence == 0 || !e.encoded || e.dropped {
 			continue
 		}
 		if first == 0 {
@@ -228,11 +232,11 @@ func (b *producerBatch) sequences() (first, last int64) {
 	return first, last
 }
 
-// note tells m what became of the records that have a sequence.
-func (b *producerBatch) note(m *missed) {
+// recordSequences notes the batch's outcome in m for each record that has a sequence.
+func (b *producerBatch) recordSequences(m *missedSequences) {
 	for i := range b.entries {
-		if e := &b.entries[i]; !e.gone && e.bytes {
-			m.note(e.sequence, b.err)
+		if e := &b.entries[i]; !e.dropped && e.encoded {
+			m.record(e.sequence, b.err)
 		}
 	}
 }

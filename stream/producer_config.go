@@ -13,8 +13,8 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// Compression is the codec of batches (compression.type). Compressing bounds a producer to the speed of the codec:
-// snappy and lz4 are the fastest, zstd compresses better at about half of their speed, gzip is slow.
+// Compression is the codec for batches (compression.type). The codec limits a producer's throughput: snappy and lz4 are
+// the fastest, zstd compresses better at about half their speed, and gzip is slow.
 type Compression int8
 
 const (
@@ -26,62 +26,63 @@ const (
 	CompressionZstd   = Compression(batch.Zstd)
 )
 
-// ProducerConfig configures a producer. The zero value is good.
+// ProducerConfig configures a producer. The zero value is valid.
 type ProducerConfig struct {
-	// Name keeps one producer across restarts: see Record.Sequence and Producer.LastSequence. A second live instance
+	// Name identifies a producer across restarts: see Record.Sequence and Producer.LastSequence. A second live instance
 	// fences the first.
 	Name string
-	// TransactionalID makes the producer a transactional one: it produces in transactions only, see Producer.Begin
-	// (transactional.id). One that is made with the same id, also in the next life of the engine, fences this one
-	// (ErrFenced), and aborts what it has left open. An id that nobody uses for 7 days is forgotten. Not together with
-	// Name.
+	// TransactionalID makes the producer transactional: it produces only in transactions, see Producer.Begin
+	// (transactional.id). A new producer with the same id, even after a restart, fences this one (ErrFenced) and aborts
+	// its open transaction. An id expires after 7 days without use. It cannot be combined with Name.
 	TransactionalID string
-	// Acks is the level of records that ask for none; AcksDefault: AcksSynced, and AcksWritten of a transactional
-	// producer, since a commit makes all of its records durable (acks).
+	// Acks applies to records that do not set their own (acks). The default is AcksSynced. For a transactional producer
+	// it is AcksWritten, because the commit makes all records durable.
 	Acks Acks
 	// Partitioner chooses partitions; nil: KeyPartitioner (partitioner.class).
 	Partitioner Partitioner
-	// Linger is how long a batch of Produce waits for more records; 0: until a goroutine is free for it, which is
-	// microseconds, and up to two milliseconds while batches become full all the time (linger.ms). A record that a caller
-	// waits for goes at once, and takes with it what lingers.
+	// Linger is how long a batch of Produce waits for more records (linger.ms). With 0 it is sent as soon as a goroutine
+	// is free: within microseconds, or up to 2 ms while batches keep filling up. A record that a caller waits for is sent
+	// at once, together with the records that linger.
 	Linger time.Duration
 	// MaxBlock is how long a call waits for buffer memory; 0: 60 s; negative: not at all (max.block.ms).
 	MaxBlock time.Duration
-	// DeliveryTimeout is how long a record of Produce or ProduceAll may take in all, from Produce to its answer; 0: 120 s
-	// more than Linger (delivery.timeout.ms). If it is set it bounds the sync of a ProduceSync too, which is only bounded
-	// by ctx otherwise. More than Linger.
+	// DeliveryTimeout limits the time from Produce or ProduceAll to a record's outcome; 0: Linger + 120 s
+	// (delivery.timeout.ms). It must exceed Linger. If set, it also limits the sync of a ProduceSync, which otherwise
+	// only ctx does.
 	DeliveryTimeout time.Duration
-	// Retries is how often a batch that storage refused without effect is tried again, after 0.1 s and then up to 1 s
-	// (retries, retry.backoff.ms); records behind it wait. 0: not at all, since whoever is in the same process can be
-	// told at once; negative: until DeliveryTimeout. It is not for a ProduceSync that finds nothing accumulated, whose
-	// caller sees the error, nor for the first record of a named producer that finds its partition offline.
+	// Retries is how often a batch is retried after a storage error that wrote nothing; 0: never; negative: until
+	// DeliveryTimeout (retries). The backoff grows from 0.1 s to 1 s (retry.backoff.ms).
+	//
+	// Retries are off by default: a caller in the same process can get the error at once, while a retry holds its memory
+	// and delays later records. Two cases are never retried: a ProduceSync that finds nothing buffered, and the first
+	// record of a named producer that finds its partition offline.
 	Retries int
-	// TransactionTimeout is how long a transaction may stay open, from its first record or offsets on; then it is
-	// aborted, and its Commit is ErrTxnAborted. 0: 1 minute; at most 15 minutes (transaction.timeout.ms).
+	// TransactionTimeout is how long a transaction may stay open after its first record or offsets. It is then aborted,
+	// and Commit returns ErrTxnAborted. 0: 1 minute; at most 15 minutes (transaction.timeout.ms).
 	TransactionTimeout time.Duration
 	// BatchSize is the size in bytes at which a batch is full, before compression; 0: 16 KiB; 1: every record is a batch
 	// (batch.size).
 	BatchSize int
-	// MaxInFlight is how many batches of a partition may have been handed to the log without being durable, if they ask
-	// for that; 0: 5 (max.in.flight.requests.per.connection). Above 1, batches of 8 KiB and more that become full one
-	// after the other count as one, since one sync covers them. A ProduceSync that finds nothing accumulated does not
-	// count: its caller waits.
+	// MaxInFlight is how many appended batches per partition may be waiting for a sync; 0: 5
+	// (max.in.flight.requests.per.connection). Above 1, consecutive full batches of at least 8 KiB count as one, because
+	// one sync covers them. A ProduceSync that finds nothing buffered does not count.
 	MaxInFlight int
-	// MaxMessageBytes is the greatest size in bytes of a record in a batch of its own, before compression; 0: 1 MiB + 12
+	// MaxMessageBytes is the maximum size in bytes of a record in a batch of its own, before compression; 0: 1 MiB + 12
 	// (max.request.size). The topic's max.message.bytes applies too.
 	MaxMessageBytes int
-	// BufferMemory bounds the bytes that are buffered, counted by batches, which have BatchSize of it until they are
-	// handed over; 0: 32 MiB; not less than BatchSize (buffer.memory).
+	// BufferMemory limits the buffered bytes; 0: 32 MiB; at least BatchSize (buffer.memory). Each batch counts as
+	// BatchSize until it is appended.
 	BufferMemory int64
-	// Compression is the codec of batches, CompressionLevel its level; 0: the codec's own (compression.gzip.level,
-	// compression.lz4.level, compression.zstd.level). A batch that does not become smaller is left as it is.
+	// Compression is the codec for batches. CompressionLevel is its level; 0: the codec's default
+	// (compression.gzip.level, compression.lz4.level, compression.zstd.level). A batch that does not shrink is stored
+	// uncompressed.
 	Compression      Compression
 	CompressionLevel int
-	// Interceptors see records on their way, one after the other (interceptor.classes).
+	// Interceptors are called in order for each record (interceptor.classes).
 	Interceptors []ProducerInterceptor
 }
 
-// withDefaults returns the configuration with what was left to the package.
+// withDefaults returns the configuration with defaults filled in.
 func (c ProducerConfig) withDefaults() ProducerConfig {
 	if c.Acks == AcksDefault {
 		c.Acks = AcksSynced
@@ -114,7 +115,7 @@ func (c ProducerConfig) withDefaults() ProducerConfig {
 	return c
 }
 
-// Validate reports all faults at once; they match ErrInvalidConfig.
+// Validate reports all invalid settings at once. The error matches ErrInvalidConfig.
 func (c *ProducerConfig) Validate() error {
 	errs := []error{
 		notNegative("Linger", c.Linger), notNegative("DeliveryTimeout", c.DeliveryTimeout),

@@ -3,78 +3,78 @@ package stream
 import "time"
 
 func (p *producer) Metrics() ProducerMetrics {
-	p.routing.Lock()
-	m := p.past
-	for _, rt := range p.buried {
-		rt.count(&m)
+	p.topicsMu.Lock()
+	m := p.retiredMetrics
+	for _, topic := range p.retired {
+		topic.addMetrics(&m)
 	}
-	p.routes.Range(func(_, v any) bool {
-		v.(*topicProducer).count(&m)
+	p.topics.Range(func(_, v any) bool {
+		v.(*topicProducer).addMetrics(&m)
 		return true
 	})
-	p.routing.Unlock()
+	p.topicsMu.Unlock()
 	m.At = time.Now()
-	m.Failed += p.refused.Load()
-	m.BufferMemory = p.memory.total
-	p.memory.mu.Lock()
-	defer p.memory.mu.Unlock()
-	m.BufferBytes = p.memory.total - p.memory.mu.free
-	m.Waits, m.WaitTime = p.memory.mu.blocked, p.memory.mu.blockedTime
+	m.Failed += p.rejected.Load()
+	m.BufferMemory = p.pool.total
+	p.pool.mu.Lock()
+	defer p.pool.mu.Unlock()
+	m.BufferBytes = p.pool.total - p.pool.mu.free
+	m.Waits, m.WaitTime = p.pool.mu.blocked, p.pool.mu.blockedTime
 	return m
 }
 
-// count adds what has gone to a topic.
-func (rt *topicProducer) count(m *ProducerMetrics) {
-	for _, ln := range *rt.lanes.Load() {
-		ln.mu.Lock()
-		m.add(ln.mu.counts.ProducerMetrics())
-		ln.mu.Unlock()
+// addMetrics adds the topic's counters to m.
+func (topic *topicProducer) addMetrics(m *ProducerMetrics) {
+	for _, pp := range *topic.partitions.Load() {
+		pp.mu.Lock()
+		m.add(pp.mu.stats.ProducerMetrics())
+		pp.mu.Unlock()
 	}
 }
 
-// laneCounts is what has gone to a partition. Its lane's lock guards it.
-type laneCounts struct {
+// partitionStats holds the counters of a partitionProducer, whose lock guards it.
+type partitionStats struct {
 	records, batches, bytes, written, failed, retries int64
 	queue, ack                                        time.Duration
 	queued, acked                                     int64
 }
 
-func (c *laneCounts) ProducerMetrics() ProducerMetrics {
+func (c *partitionStats) ProducerMetrics() ProducerMetrics {
 	return ProducerMetrics{
 		Records: c.records, Batches: c.batches, Bytes: c.bytes, WrittenBytes: c.written, Failed: c.failed, Retries: c.retries,
 		QueueTime: c.queue, AckTime: c.ack, QueuedBatches: c.queued, AckedBatches: c.acked,
 	}
 }
 
-// appended counts a batch in the log.
-func (c *laneCounts) appended(records, plain int, written int64) {
+// countAppend counts one append to the log.
+func (c *partitionStats) countAppend(records, plain int, written int64) {
 	c.batches++
 	c.records += int64(records)
 	c.bytes += int64(plain)
 	c.written += written
 }
 
-// settled counts a batch that the log has taken.
-func (c *laneCounts) settled(b *producerBatch) {
+// countBatch counts the append and the queue time of a buffered batch.
+func (c *partitionStats) countBatch(b *producerBatch) {
 	c.queued++
-	c.queue += b.handed.Sub(b.opened)
+	c.queue += b.appendedAt.Sub(b.opened)
 	if n := b.b.Count(); n > 0 {
-		c.appended(n, b.b.Len(), b.written)
+		c.countAppend(n, b.b.Len(), b.written)
 	}
 }
 
-// answered counts a batch that has its answer.
-func (c *laneCounts) answered(b *producerBatch) {
+// countOutcome counts the failed records or the sync time of an acknowledged batch.
+func (c *partitionStats) countOutcome(b *producerBatch) {
 	switch {
 	case b.err != nil:
 		c.failed += int64(len(b.plain))
 		for i := range b.entries {
-			if !b.entries[i].gone {
+			if !b.entries[i].dropped {
 				c.failed++
 			}
 		}
 	case b.upto > 0:
 		c.acked++
-		c.ack += time.Since(b.handed)
+		c.ack += time.Since(b.appendedAt)
 	}
 }

@@ -8,84 +8,86 @@ import (
 	"github.com/runnelmq/runnel/internal/wheel"
 )
 
-// promises runs a producer's promises one at a time, in the order in which they were added. The goroutine that runs
-// them lives while there are any.
-type promises struct {
+// callbacks runs a producer's callbacks one at a time, in queue order. Its goroutine exits when the queue is empty.
+//
+// A callback never runs inside Produce, even if the outcome is already known. A caller holding a lock that its callback
+// also takes would sometimes deadlock, and the callbacks of two callers would run concurrently.
+type callbacks struct {
 	p  *producer
 	mu struct {
 		sync.Mutex
-		queue   []pending
+		queue   []callback
 		running bool
-		armed   bool          // timer is
-		ended   chan struct{} // closed when the goroutine has ended; made by who waits
+		armed   bool          // timer is scheduled
+		ended   chan struct{} // closed when the goroutine exits; created by wait
 	}
-	timer wheel.Timer // starts the goroutine
-	round round       // of the goroutine
+	timer  wheel.Timer    // starts the goroutine
+	cursor callbackCursor // owned by the goroutine
 }
 
-// pending is what has its answer: a batch, or a single record that is in none.
-type pending struct {
+// callback is an item in the queue: an acknowledged batch, the outcome of a single record, or a barrier.
+type callback struct {
 	b       *producerBatch
-	promise func(Receipt, error)
+	fn      func(Receipt, error)
 	rec     Receipt
 	err     error
-	after   func() // runs when everything before has, instead
+	barrier func() // runs after all earlier items; see flush
 }
 
-// bulkBatches is how many batches wait for the goroutine while one becomes full after the other: to start it for each
-// takes longer than to fill one.
+// bulkBatches is how many bulk batches are collected before the goroutine starts. Starting it for each would take
+// longer than filling a batch.
 const bulkBatches = 16
 
-func (q *promises) add(p pending) {
+func (q *callbacks) enqueue(p callback) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.mu.queue = append(q.mu.queue, p)
 	switch {
 	case q.mu.running:
-	case p.b == nil || !p.b.bulk || len(q.mu.queue) >= bulkBatches || q.p.memory.waits.Load() > 0:
-		q.start()
+	case p.b == nil || !p.b.bulk || len(q.mu.queue) >= bulkBatches || q.p.pool.numWaiters.Load() > 0:
+		q.startLocked()
 	case !q.mu.armed:
 		q.mu.armed = true
 		q.p.e.b.Wheel().Schedule(&q.timer, busyDelay)
 	}
 }
 
-// start starts the goroutine, if there is something to do; mu is held.
-func (q *promises) start() {
+// startLocked starts the goroutine if there is work. mu is held.
+func (q *callbacks) startLocked() {
 	if !q.mu.running && len(q.mu.queue) > 0 {
 		q.mu.running = true
 		go q.run()
 	}
 }
 
-// hurry starts the goroutine.
-func (q *promises) hurry() {
+// startNow starts the goroutine without waiting for more batches.
+func (q *callbacks) startNow() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.mu.armed = false
-	q.start()
+	q.startLocked()
 }
 
-// round is how far the goroutine has come.
-type round struct {
-	work   []pending
-	i      int   // of work
-	entry  int   // of its batch
-	offset int64 // of the entry's record, behind the batch's base offset
+// callbackCursor is the goroutine's position, from which it resumes after a panic or runtime.Goexit.
+type callbackCursor struct {
+	work   []callback
+	i      int   // index in work
+	entry  int   // index in that item's batch
+	offset int64 // the entry's offset, relative to the batch's base offset
 }
 
-// run is the goroutine. A caller of memory.take is known to be a promise by it: see inPromise.
-func (q *promises) run() {
-	r := &q.round
+// run is the callback goroutine. inCallback looks for its name on the stack.
+func (q *callbacks) run() {
+	r := &q.cursor
 	ended := false
 	defer func() {
-		if !ended { // a promise has ended the goroutine (runtime.Goexit): another one goes on behind it
+		if !ended { // a callback called runtime.Goexit: continue on a new goroutine
 			go q.run()
 		}
 	}()
 	for {
 		for r.i < len(r.work) {
-			q.keep(r)
+			q.runNext(r)
 		}
 		clear(r.work)
 		r.work, r.i = r.work[:0], 0
@@ -105,34 +107,34 @@ func (q *promises) run() {
 	}
 }
 
-// promiseCaller is how the name of run ends.
-const promiseCaller = "/stream.(*promises).run"
+// callbackRunner is the suffix of run's name in a stack trace.
+const callbackRunner = "/stream.(*callbacks).run"
 
-// keep runs what is pending from where the round is, up to its end or the first panic.
-func (q *promises) keep(r *round) {
+// runNext runs the callbacks of the item at the cursor, until they are done or one panics.
+func (q *callbacks) runNext(r *callbackCursor) {
 	defer func() {
 		if v := recover(); v != nil {
-			q.p.e.o.Logger.Error("promise panicked", "panic", v)
+			q.p.e.o.Logger.Error("produce callback panicked", "panic", v)
 		}
 	}()
 	w := &r.work[r.i]
 	b := w.b
 	switch {
-	case w.after != nil:
+	case w.barrier != nil:
 		r.i++
-		w.after()
+		w.barrier()
 		return
 	case b == nil:
 		r.i++
-		q.keepOne(w.promise, w.rec, w.err)
+		q.invoke(w.fn, w.rec, w.err)
 		return
 	}
 	if len(b.plain) > 0 {
-		rec := b.receipt(&entry{ms: b.clock, acks: b.acks, bytes: true}, b.base+int64(r.entry))
+		rec := b.receipt(&batchEntry{ms: b.clock, acks: b.acks, encoded: true}, b.base+int64(r.entry))
 		for r.entry < len(b.plain) {
-			promise := b.plain[r.entry]
+			fn := b.plain[r.entry]
 			r.entry++
-			q.keepOne(promise, rec, b.err)
+			q.invoke(fn, rec, b.err)
 			if b.err == nil {
 				rec.Offset++
 			}
@@ -141,35 +143,35 @@ func (q *promises) keep(r *round) {
 	for r.entry < len(b.entries) {
 		e := &b.entries[r.entry]
 		r.entry++
-		if e.gone {
+		if e.dropped {
 			continue
 		}
 		offset := b.base + r.offset
-		if e.bytes {
+		if e.encoded {
 			r.offset++
 		}
-		if e.call == nil && !e.told {
-			q.keepOne(e.promise, b.receipt(e, offset), b.err)
+		if e.call == nil && !e.reported {
+			q.invoke(e.fn, b.receipt(e, offset), b.err)
 		}
 	}
 	r.i, r.entry, r.offset = r.i+1, 0, 0
 	q.p.recycle(b)
 }
 
-// keepOne runs one promise, and the interceptors before it.
-func (q *promises) keepOne(promise func(Receipt, error), rec Receipt, err error) {
+// invoke runs the interceptors and then the callback of one record.
+func (q *callbacks) invoke(fn func(Receipt, error), rec Receipt, err error) {
 	if len(q.p.c.Interceptors) > 0 {
-		q.p.acknowledged(rec, err)
+		q.p.interceptAck(rec, err)
 	}
-	if promise != nil {
-		promise(rec, err)
+	if fn != nil {
+		fn(rec, err)
 	}
 }
 
 // flush waits until everything added before has run.
-func (q *promises) flush(ctx context.Context) error {
+func (q *callbacks) flush(ctx context.Context) error {
 	done := make(chan struct{})
-	q.add(pending{after: func() { close(done) }})
+	q.enqueue(callback{barrier: func() { close(done) }})
 	select {
 	case <-done:
 		return nil
@@ -178,10 +180,10 @@ func (q *promises) flush(ctx context.Context) error {
 	}
 }
 
-// end waits until the goroutine has ended. Nothing is added any more but what fails at once.
-func (q *promises) end() {
+// wait blocks until the goroutine has exited. Close calls it, when only rejected records can still be queued.
+func (q *callbacks) wait() {
 	q.mu.Lock()
-	q.start()
+	q.startLocked()
 	if !q.mu.running {
 		q.mu.Unlock()
 		return

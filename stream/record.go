@@ -1,30 +1,52 @@
 package stream
 
 import (
+	"fmt"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// TopicPartition names one partition of one topic.
+// TopicPartition names one partition of one topic. Its fields and methods are:
+//
+//	type TopicPartition struct {
+//		Topic     string
+//		Partition int32
+//	}
+//
+//	func (tp TopicPartition) String() string                   // "topic-partition"
+//	func (tp TopicPartition) Compare(other TopicPartition) int // by topic, then partition
 type TopicPartition = kafka.TopicPartition
 
-// Header is a header of a record; a nil Value is Kafka's null.
+// Header is a record header. Its fields are:
+//
+//	type Header struct {
+//		Key   string
+//		Value []byte // nil is Kafka's null
+//	}
 type Header = kafka.Header
 
-// Acks says how durable a record is when its producer hears that it is written (acks).
-type Acks = kafka.Acks
+// Acks says how durable a record is when it is acknowledged (acks).
+type Acks int8
 
 const (
-	// AcksDefault takes the producer's level, which is AcksSynced unless configured.
-	AcksDefault = kafka.AcksDefault
-	// AcksNone promises nothing: the receipt has offset -1 (acks=0).
-	AcksNone = kafka.AcksNone
+	// AcksDefault uses ProducerConfig.Acks, which is AcksSynced unless configured.
+	AcksDefault Acks = iota
+	// AcksNone guarantees nothing: the receipt has offset -1 (acks=0).
+	AcksNone
 	// AcksWritten survives a crash or kill -9 of the process (acks=1).
-	AcksWritten = kafka.AcksWritten
+	AcksWritten
 	// AcksSynced survives a power cut (acks=all).
-	AcksSynced = kafka.AcksSynced
+	AcksSynced
 )
+
+// String returns "default", "none", "written" or "synced".
+func (a Acks) String() string {
+	if a < AcksDefault || a > AcksSynced {
+		return fmt.Sprintf("Acks(%d)", int8(a))
+	}
+	return [...]string{"default", "none", "written", "synced"}[a]
+}
 
 // Record is what is produced and consumed.
 type Record struct {
@@ -32,10 +54,10 @@ type Record struct {
 	Partition  int32  // producing: read only with ManualPartitioner
 	Key, Value []byte // nil and empty are different; a nil Value is a tombstone
 	Headers    []Header
-	Timestamp  time.Time // kept in milliseconds; zero: the batch's clock
+	Timestamp  time.Time // stored in milliseconds; zero: the time at which its batch was opened
 	Acks       Acks      // producing only; AcksDefault: the producer's
-	// Sequence is the source's own number of the record, for named producers: a record that does not lie above the last
-	// one of its producer's name in its partition is not appended. 0: none. Producing only.
+	// Sequence is the record's number in its source, for named producers; 0: none. The record is appended only if
+	// Sequence is above the last one written to the partition under the producer's name. Producing only.
 	Sequence    int64
 	Offset      int64 // delivery only
 	LeaderEpoch int32 // delivery only: the engine's incarnation that wrote the record
@@ -53,7 +75,7 @@ type Receipt struct {
 	Duplicate bool
 }
 
-// Result is a record's Receipt, or why there is none.
+// Result is a record's Receipt or its error.
 type Result struct {
 	Receipt Receipt
 	Err     error
@@ -69,7 +91,7 @@ type OffsetMetadata struct {
 // Offsets are positions in partitions.
 type Offsets map[TopicPartition]OffsetMetadata
 
-// GroupMetadata says who a consumer is in its group.
+// GroupMetadata identifies a consumer in its group.
 type GroupMetadata struct {
 	Group, MemberID, InstanceID string
 	Generation                  int32

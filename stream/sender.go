@@ -9,109 +9,108 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// How many batches are handed over in one go: by a caller that has something else to do, and by a sender, which other
-// lanes wait for.
+// Limits on the batches that one drain appends. A caller of Produce has other work, and a sender has other partitions.
 const (
 	inlineBatches = 4
 	senderBatches = 64
 )
 
-// drain hands over what is due, up to most batches; what is left a sender does. If somebody is at it already, he sees
-// it. The lane is locked, and unlocked now and then.
-func (p *producer) drain(ln *partitionProducer, most int) {
-	a := ln.mu.acc
-	if a.flushing {
-		p.wait(ln)
+// drain appends up to limit ready batches and leaves the rest to a sender. If another goroutine is already draining,
+// that one picks them up. pp.mu is held, but may be released during appends.
+func (p *producer) drain(pp *partitionProducer, limit int) {
+	a := pp.mu.acc
+	if a.draining {
+		p.updateWatches(pp)
 		return
 	}
-	a.flushing = true
-	left := most
-	for n := p.due(a); n > 0 && left > 0; n = p.due(a) {
-		for n = min(n, left); n > 0 && a.closed.len() > 0 && !a.stalled; n-- {
+	a.draining = true
+	left := limit
+	for n := p.readyBatches(a); n > 0 && left > 0; n = p.readyBatches(a) {
+		for n = min(n, left); n > 0 && a.closed.len() > 0 && !a.backingOff; n-- {
 			left--
-			p.handOver(ln, a.closed.pop())
+			p.appendBatch(pp, a.closed.pop())
 		}
 	}
-	if left == 0 && p.due(a) > 0 {
-		p.ask(ln)
+	if left == 0 && p.readyBatches(a) > 0 {
+		p.wakeSender(pp)
 	}
-	a.flushing = false
-	if a.quiet != nil {
-		close(a.quiet)
-		a.quiet = nil
+	a.draining = false
+	if a.drained != nil {
+		close(a.drained)
+		a.drained = nil
 	}
-	p.wait(ln)
+	p.updateWatches(pp)
 }
 
-// due is the number of batches that are to be handed over now.
-func (p *producer) due(a *accumulator) int {
-	if p.closing.Load() {
-		return 0 // Close answers what is left
+// readyBatches returns how many batches can be appended now. It closes the open batch if that is due.
+func (p *producer) readyBatches(a *accumulator) int {
+	if p.forceClose.Load() {
+		return 0 // Close fails the rest
 	}
-	room := a.turns() < int64(p.c.MaxInFlight)
-	if a.closed.len() == 0 && a.due && room && !a.stalled {
-		a.close()
+	room := a.slotsInUse() < int64(p.c.MaxInFlight)
+	if a.closed.len() == 0 && a.due && room && !a.backingOff {
+		a.closeOpen()
 	}
 	switch {
-	case a.stalled || a.closed.len() == 0:
+	case a.backingOff || a.closed.len() == 0:
 		return 0
 	case room:
 		return a.closed.len()
-	case p.joins(a, a.closed.all()[0]):
+	case p.sharesSlot(a, a.closed.all()[0]):
 		return 1
 	}
 	return 0
 }
 
-// joins reports whether a batch counts as one with those in flight: full batches that follow each other are durable by
-// the same sync. A window of the default size would let 80 KiB go with each sync otherwise.
-func (p *producer) joins(a *accumulator, b *producerBatch) bool {
+// sharesSlot reports whether b shares a MaxInFlight slot with the batch before it. Consecutive full batches do, because
+// one sync covers them. Otherwise the defaults would allow only 80 KiB per sync.
+func (p *producer) sharesSlot(a *accumulator, b *producerBatch) bool {
 	return b.bulk && a.inflight.len() > 0 && p.c.MaxInFlight > 1
 }
 
-// turns is what MaxInFlight counts.
-func (a *accumulator) turns() int64 {
+// slotsInUse returns the number that MaxInFlight limits.
+func (a *accumulator) slotsInUse() int64 {
 	n := a.inflight.len()
 	if n == 0 {
 		return 0
 	}
-	return a.inflight.all()[n-1].turn - a.inflight.all()[0].turn + 1
+	return a.inflight.all()[n-1].slot - a.inflight.all()[0].slot + 1
 }
 
-// wait sees to it that what is left in a lane is looked at again if its time passes, or a context ends.
-func (p *producer) wait(ln *partitionProducer) {
-	a := ln.mu.acc
-	waits := a.closed.len() > 0 || a.inflight.len() > 0 || a.flushing && a.open != nil
+// updateWatches keeps the delivery deadline and the context watches active while batches are waiting.
+func (p *producer) updateWatches(pp *partitionProducer) {
+	a := pp.mu.acc
+	waits := a.closed.len() > 0 || a.inflight.len() > 0 || a.draining && a.open != nil
 	if waits {
-		p.watchAll(ln)
+		p.watchNewBatches(pp)
 	} else if len(a.watches) > 0 && a.open == nil {
 		a.unwatch()
 	}
 	switch {
-	case waits && !a.armed:
-		p.armDeadline(ln)
+	case waits && !a.deadlineArmed:
+		p.armDeadline(pp)
 	case !waits:
 		p.disarmDeadline(a)
 	}
 }
 
-// watchAll watches the batches that have come since it was last called.
-func (p *producer) watchAll(ln *partitionProducer) {
-	a := ln.mu.acc
+// watchNewBatches watches the contexts of batches added since the last call.
+func (p *producer) watchNewBatches(pp *partitionProducer) {
+	a := pp.mu.acc
 	if a.open != nil {
-		p.watch(ln, a.open)
+		p.watchBatch(pp, a.open)
 	}
 	for _, b := range slices.Backward(a.closed.all()) {
-		if b.seen {
+		if b.watched {
 			return
 		}
-		b.seen = true
-		p.watch(ln, b)
+		b.watched = true
+		p.watchBatch(pp, b)
 	}
 }
 
-// each calls fn with the batches that have not been handed over, oldest first.
-func (a *accumulator) each(fn func(b *producerBatch)) {
+// eachBuffered calls fn for the batches that have not been appended, oldest first.
+func (a *accumulator) eachBuffered(fn func(b *producerBatch)) {
 	for _, b := range a.closed.all() {
 		fn(b)
 	}
@@ -120,88 +119,89 @@ func (a *accumulator) each(fn func(b *producerBatch)) {
 	}
 }
 
-// dropMissed answers records of a named producer that wait behind one that was not written, and counts those that are
-// left.
-func (p *producer) dropMissed(ln *partitionProducer) {
-	if len(ln.mu.missed) == 0 {
+// dropMissed fails a named producer's buffered records that follow a missed sequence, and recomputes accepted.
+func (p *producer) dropMissed(pp *partitionProducer) {
+	if len(pp.mu.missed) == 0 {
 		return
 	}
-	a := ln.mu.acc
+	a := pp.mu.acc
 	a.accepted = 0
-	if ln.mu.state != nil {
-		a.accepted = ln.mu.state.LastSequence()
+	if pp.mu.state != nil {
+		a.accepted = pp.mu.state.LastSequence()
 	}
-	a.each(func(b *producerBatch) { a.accepted = b.dropMissed(p, a.accepted) })
+	a.eachBuffered(func(b *producerBatch) { a.accepted = b.dropMissed(p, a.accepted) })
 }
 
-// handOver gives a batch to the log, and takes note of what became of it. The lane is locked; without a name it is
-// unlocked meanwhile, so that others can go on filling batches.
-func (p *producer) handOver(ln *partitionProducer, b *producerBatch) {
+// appendBatch appends a batch and handles the result. pp.mu is held. An unnamed producer releases it during the append,
+// so that callers can keep filling batches. A named producer cannot: whether the next sequence is a duplicate or is
+// blocked depends on this batch's outcome.
+func (p *producer) appendBatch(pp *partitionProducer, b *producerBatch) {
 	b.contexts.unwatch()
 	b.dropCancelled(p)
-	b.handed = time.Now()
-	ln.mu.acc.leaving = b
-	if p.name == nil {
-		ln.mu.Unlock()
+	b.appendedAt = time.Now()
+	pp.mu.acc.appending = b
+	if p.named == nil {
+		pp.mu.Unlock()
 	}
-	err := p.write(ln, b)
-	if p.name == nil {
-		ln.mu.Lock()
+	err := p.writeBatch(pp, b)
+	if p.named == nil {
+		pp.mu.Lock()
 	}
-	ln.mu.acc.leaving = nil
-	p.settle(ln, b, err)
+	pp.mu.acc.appending = nil
+	p.onAppended(pp, b, err)
 }
 
-// write appends a batch to the log.
-func (p *producer) write(ln *partitionProducer, b *producerBatch) error {
-	if err := p.enter(ln); err != nil {
+// writeBatch removes dropped records, writes the rest to the log and stores their position in b.
+func (p *producer) writeBatch(pp *partitionProducer, b *producerBatch) error {
+	if err := p.beginAppend(pp); err != nil {
 		return err
 	}
-	defer p.leave(ln)
-	b.life, b.epoch, b.upto = ln.mu.life, ln.mu.life.Epoch(), 0
+	defer p.endAppend(pp)
+	b.log, b.epoch, b.upto = pp.mu.log, pp.mu.log.Epoch(), 0
 	var first, last int64
-	if p.name != nil {
-		b.dropMissed(p, ln.mu.state.LastSequence())
+	if p.named != nil {
+		b.dropMissed(p, pp.mu.state.LastSequence())
 		first, last = b.sequences()
 	}
 	if err := b.prune(); err != nil {
 		return err
 	}
 	if b.b.Count() > 0 {
-		a, err := p.send(ln, &b.b, first, last)
+		a, err := p.sealAndAppend(pp, &b.b, first, last)
 		if err != nil {
 			return err
 		}
 		b.base, b.epoch, b.written, b.time = a.base, a.epoch, a.bytes, a.time
-		if b.synced {
+		if b.needsSync {
 			b.upto = a.base + int64(b.b.Count())
 		}
 	}
-	if b.synced && p.name != nil {
-		// The earlier record of a duplicate may have been written with a lower level: it waits as this one asks.
-		b.upto = max(b.upto, ln.mu.state.NextOffset())
+	if b.needsSync && p.named != nil {
+		// The original of a duplicate may have been written with weaker Acks, so wait for it too.
+		b.upto = max(b.upto, pp.mu.state.NextOffset())
 	}
 	return nil
 }
 
-// settle takes note of what became of a batch that was handed over. The lane is locked.
-func (p *producer) settle(ln *partitionProducer, b *producerBatch, err error) {
-	if err == nil || !p.retry(ln, b, err) {
-		p.settled(ln, b, err)
+// onAppended retries or finishes a batch after an append attempt. pp.mu is held.
+func (p *producer) onAppended(pp *partitionProducer, b *producerBatch, err error) {
+	if err == nil || !p.scheduleRetry(pp, b, err) {
+		p.finish(pp, b, err)
 	}
 }
 
-// settled is settle of a batch that is not tried again.
-func (p *producer) settled(ln *partitionProducer, b *producerBatch, err error) {
-	a := ln.mu.acc
+// finish frees the buffer of a batch that will not be retried. It acknowledges the batch, or puts it in flight if it
+// must wait for a sync or for earlier batches. pp.mu is held.
+func (p *producer) finish(pp *partitionProducer, b *producerBatch, err error) {
+	a := pp.mu.acc
 	b.err = err
 	p.failTxn(err)
 	if err == nil {
-		ln.mu.counts.settled(b)
+		pp.mu.stats.countBatch(b)
 	}
-	if p.name != nil {
-		b.note(&ln.mu.missed)
-		defer p.dropMissed(ln) // answered behind b
+	if p.named != nil {
+		b.recordSequences(&pp.mu.missed)
+		defer p.dropMissed(pp) // report those records after b
 	}
 	b.b = batch.Builder{}
 	if b.buf != nil {
@@ -209,70 +209,70 @@ func (p *producer) settled(ln *partitionProducer, b *producerBatch, err error) {
 		b.buf = nil
 	}
 	if least := int64(len(b.plain))*8 + int64(len(b.entries))*entryBytes + batchBytes; least < b.held {
-		p.memory.give(b.held - least)
+		p.pool.release(b.held - least)
 		b.held = least
 	}
-	if err == nil && b.upto > 0 && b.life.DurableEnd() >= b.upto {
+	if err == nil && b.upto > 0 && b.log.DurableEnd() >= b.upto {
 		b.upto = 0
 	}
-	if b.upto > 0 && err == nil && p.closing.Load() {
-		b.err = kafka.OutcomeUnknown(kafka.ErrClosed) // nobody waits for it
+	if b.upto > 0 && err == nil && p.forceClose.Load() {
+		b.err = kafka.OutcomeUnknown(kafka.ErrClosed) // the ackers have stopped waiting
 	}
 	if a.inflight.len() == 0 && (b.upto == 0 || b.err != nil) {
-		p.complete(b)
+		p.acknowledge(b)
 		return
 	}
 	if n := a.inflight.len(); n > 0 {
-		b.turn = a.inflight.all()[n-1].turn
-		if !p.joins(a, b) {
-			b.turn++
+		b.slot = a.inflight.all()[n-1].slot
+		if !p.sharesSlot(a, b) {
+			b.slot++
 		}
 	}
 	a.inflight.push(b)
 	if !a.acking {
 		a.acking = true
-		p.ackers.add(ln)
+		p.ackers.enqueue(pp)
 	}
 }
 
-// What is left of a batch when it has been handed over: about so much memory.
+// Approximate memory that a batch still uses after it has been appended.
 const (
 	entryBytes = 40
 	batchBytes = 256
 )
 
-// The time before a batch that failed is tried again, the first time (retry.backoff.ms) and at most
-// (retry.backoff.max.ms).
+// The initial and maximum delay before a retry (retry.backoff.ms, retry.backoff.max.ms).
 const (
 	retryBackoff    = 100 * time.Millisecond
 	retryBackoffMax = time.Second
 )
 
-// retry puts a batch that failed back, if it is worth another try. It keeps its place, so those behind it wait.
-func (p *producer) retry(ln *partitionProducer, b *producerBatch, err error) bool {
+// scheduleRetry requeues a failed batch if it may be retried, and reports whether it did. The batch keeps its place, so
+// later ones wait.
+func (p *producer) scheduleRetry(pp *partitionProducer, b *producerBatch, err error) bool {
 	left := p.c.DeliveryTimeout - time.Since(b.opened)
 	switch {
-	case p.c.Retries >= 0 && b.tries >= p.c.Retries, left <= 0, p.closing.Load():
+	case p.c.Retries >= 0 && b.tries >= p.c.Retries, left <= 0, p.forceClose.Load():
 		return false
 	case !kafka.IsRetriable(err), errors.Is(err, kafka.ErrUnknownTopic):
 		return false
 	}
 	b.tries++
-	ln.mu.counts.retries++
+	pp.mu.stats.retries++
 	b.err = err
-	a := ln.mu.acc
+	a := pp.mu.acc
 	a.closed.pushFront(b)
-	b.contexts.seen = false
-	p.watch(ln, b)
-	a.stalled = true
+	b.contexts.allWatched = false
+	p.watchBatch(pp, b)
+	a.backingOff = true
 	p.e.b.Wheel().Schedule(&a.retry, min(retryBackoff<<min(b.tries-1, 10), retryBackoffMax, left))
 	return true
 }
 
-// again tries what is stalled.
-func (p *producer) again(ln *partitionProducer) {
-	ln.mu.Lock()
-	defer ln.mu.Unlock()
-	ln.mu.acc.stalled = false
-	p.drain(ln, senderBatches)
+// retryNow ends the backoff. The retry timer calls it.
+func (p *producer) retryNow(pp *partitionProducer) {
+	pp.mu.Lock()
+	defer pp.mu.Unlock()
+	pp.mu.acc.backingOff = false
+	p.drain(pp, senderBatches)
 }

@@ -14,23 +14,23 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// transaction implements Txn. Its records go the way of all records of their producer; what is different is that
-// partitions are announced before the first one goes there, and what the end waits for.
+// transaction implements Txn. Its records take the producer's normal path, except that each partition is registered
+// with the coordinator before its first record.
 type transaction struct {
-	p   *producer
-	who txn.Producer
+	p  *producer
+	id txn.Producer
 
-	ending chan struct{} // has room for the call that ends
+	ending chan struct{} // semaphore held by Commit or Abort
 	mu     struct {
 		sync.Mutex
-		done    bool
-		stopped bool                           // it is being ended
-		senders int                            // calls that send
-		idle    chan struct{}                  // closed when the last of them returns, if it is being ended
-		used    bool                           // the coordinator may know of it
-		content bool                           // something has become part of it
-		joined  map[*broker.Partition]struct{} // announced
-		broken  error                          // why it can only be aborted
+		done       bool
+		stopped    bool                           // Commit or Abort is running
+		senders    int                            // running calls that send records or offsets
+		idle       chan struct{}                  // closed when senders reaches 0 while stopped
+		used       bool                           // the coordinator may know of it
+		hasContent bool                           // a partition or offsets have been added
+		partitions map[*broker.Partition]struct{} // registered with the coordinator
+		abortErr   error                          // why it can only be aborted
 	}
 }
 
@@ -46,37 +46,37 @@ func (p *producer) Begin(ctx context.Context) (Txn, error) {
 		return nil, kafka.ErrClosed
 	}
 	tx := &transaction{p: p, ending: make(chan struct{}, 1)}
-	tx.mu.joined = map[*broker.Partition]struct{}{}
+	tx.mu.partitions = map[*broker.Partition]struct{}{}
 	if !p.txn.CompareAndSwap(nil, tx) {
 		return nil, fmt.Errorf("%w: the producer's last transaction is still open", kafka.ErrInvalidTxnState)
 	}
-	tx.who = p.who()     // not before: the last one may just have ended
-	if p.closed.Load() { // Close may have looked before
+	tx.id = p.identity() // after the swap: the previous transaction may just have changed it
+	if p.closed.Load() { // Close may have missed tx
 		p.txn.CompareAndSwap(tx, nil)
 		return nil, kafka.ErrClosed
 	}
 	return tx, nil
 }
 
-// who is the producer as logs and the coordinator know it.
-func (p *producer) who() txn.Producer { return *p.self.Load() }
+// identity returns the current producer id and epoch.
+func (p *producer) identity() txn.Producer { return *p.id.Load() }
 
-// send begins a call that sends; sent ends it. It does not wait for one that ends the transaction: that waits for
-// promises, which may send.
-func (tx *transaction) send() error {
+// beginSend registers a call that sends; endSend must follow. It fails rather than waits during Commit or Abort,
+// because those wait for callbacks, which may send.
+func (tx *transaction) beginSend() error {
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
 	switch {
 	case tx.mu.done:
 		return kafka.ErrTxnDone
 	case tx.mu.stopped:
-		return fmt.Errorf("%w: it is being ended", kafka.ErrInvalidTxnState)
+		return fmt.Errorf("%w: Commit or Abort is in progress", kafka.ErrInvalidTxnState)
 	}
 	tx.mu.senders++
 	return nil
 }
 
-func (tx *transaction) sent() {
+func (tx *transaction) endSend() {
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
 	if tx.mu.senders--; tx.mu.senders == 0 && tx.mu.idle != nil {
@@ -85,9 +85,9 @@ func (tx *transaction) sent() {
 	}
 }
 
-// stop begins the call that ends the transaction, when those that send have returned, which hurry, if it is set, has
-// them do; again undoes it.
-func (tx *transaction) stop(ctx context.Context, hurry func()) error {
+// blockSends refuses new sends and waits for running ones, before Commit or Abort. interrupt, if not nil, makes them
+// return early. After success, unblockSends must follow.
+func (tx *transaction) blockSends(ctx context.Context, interrupt func()) error {
 	select {
 	case tx.ending <- struct{}{}:
 	case <-ctx.Done():
@@ -102,256 +102,257 @@ func (tx *transaction) stop(ctx context.Context, hurry func()) error {
 	}
 	tx.mu.Unlock()
 	if done {
-		tx.again()
+		tx.unblockSends()
 		return kafka.ErrTxnDone
 	}
-	if hurry != nil {
-		hurry()
+	if interrupt != nil {
+		interrupt()
 	}
 	select {
 	case <-idle:
 		return nil
 	case <-ctx.Done():
-		tx.again()
+		tx.unblockSends()
 		return kafka.ContextError(ctx)
 	}
 }
 
-func (tx *transaction) again() {
+func (tx *transaction) unblockSends() {
 	tx.mu.Lock()
 	tx.mu.stopped, tx.mu.idle = false, nil
 	tx.mu.Unlock()
 	<-tx.ending
 }
 
-func (tx *transaction) Produce(ctx context.Context, r *Record, promise func(Receipt, error)) {
-	if err := tx.send(); err != nil {
-		tx.p.answer(&entry{promise: promise}, Receipt{}, err)
+func (tx *transaction) Produce(ctx context.Context, r *Record, fn func(Receipt, error)) {
+	if err := tx.beginSend(); err != nil {
+		tx.p.reportRecord(&batchEntry{fn: fn}, Receipt{}, err)
 		return
 	}
-	defer tx.sent()
-	tx.p.produce(ctx, r, promise)
+	defer tx.endSend()
+	tx.p.produce(ctx, r, fn)
 }
 
 func (tx *transaction) ProduceSync(ctx context.Context, r *Record) (Receipt, error) {
-	if err := tx.send(); err != nil {
+	if err := tx.beginSend(); err != nil {
 		return Receipt{}, err
 	}
-	defer tx.sent()
+	defer tx.endSend()
 	return tx.p.produceSync(ctx, r)
 }
 
 func (tx *transaction) ProduceAll(ctx context.Context, rs []Record, out []Result) ([]Result, error) {
-	if err := tx.send(); err != nil {
+	if err := tx.beginSend(); err != nil {
 		return allFailed(rs, out, err), err
 	}
-	defer tx.sent()
+	defer tx.endSend()
 	return tx.p.produceAll(ctx, rs, out)
 }
 
-// join announces a partition before the first record goes there. The lane is not locked.
-func (tx *transaction) join(ctx context.Context, p *broker.Partition) error {
+// addPartition registers a partition with the coordinator before its first record. No partitionProducer is locked.
+func (tx *transaction) addPartition(ctx context.Context, p *broker.Partition) error {
 	tx.mu.Lock()
-	_, joined := tx.mu.joined[p]
-	broken := tx.mu.broken
+	_, joined := tx.mu.partitions[p]
+	abortErr := tx.mu.abortErr
 	tx.mu.Unlock()
-	if broken != nil {
-		return tx.brokenError(broken)
+	if abortErr != nil {
+		return tx.abortError(abortErr)
 	}
 	if joined {
 		return nil
 	}
-	tx.use()
-	if err := tx.p.e.b.AddToTxn(ctx, tx.p.c.TransactionalID, tx.who, p); err != nil {
+	tx.markUsed()
+	if err := tx.p.e.b.AddToTxn(ctx, tx.p.c.TransactionalID, tx.id, p); err != nil {
 		return err
 	}
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
-	tx.mu.joined[p] = struct{}{}
-	tx.mu.content = true
+	tx.mu.partitions[p] = struct{}{}
+	tx.mu.hasContent = true
 	return nil
 }
 
-// use notes that the coordinator may know of the transaction.
-func (tx *transaction) use() {
+// markUsed notes that the coordinator may know of the transaction.
+func (tx *transaction) markUsed() {
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
 	tx.mu.used = true
 }
 
-// fail makes the transaction one that can only be aborted: something that was to be part of it is not.
-func (tx *transaction) fail(err error) {
+// markAbortOnly prevents a commit, because part of the transaction has failed.
+func (tx *transaction) markAbortOnly(err error) {
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
-	if tx.mu.broken == nil {
-		tx.mu.broken = err
+	if tx.mu.abortErr == nil {
+		tx.mu.abortErr = err
 	}
 }
 
-func (tx *transaction) brokenError(err error) error {
+func (tx *transaction) abortError(err error) error {
 	if errors.Is(err, kafka.ErrTxnAborted) || errors.Is(err, kafka.ErrFenced) {
 		return err
 	}
-	return fmt.Errorf("%w: %w", kafka.ErrTxnAborted, kafka.Certain(err)) // whether the record is in the log is all the same
+	return fmt.Errorf("%w: %w", kafka.ErrTxnAborted, kafka.Certain(err)) // it no longer matters if the record was written
 }
 
-// failTxn takes note of a record that is not written: the transaction that is open, if there is one, can only be
-// aborted then, and so says what it returns.
+// failTxn marks the open transaction, if any, as abort-only after a record has failed. It returns the error to report
+// for the record.
 func (p *producer) failTxn(err error) error {
 	tx := p.txn.Load()
 	if tx == nil || err == nil {
 		return err
 	}
-	tx.fail(err)
-	return tx.brokenError(err)
+	tx.markAbortOnly(err)
+	return tx.abortError(err)
 }
 
 func (tx *transaction) SendOffsets(ctx context.Context, g GroupMetadata, o Offsets) error {
 	if err := ctx.Err(); err != nil {
 		return kafka.ContextError(ctx)
 	}
-	if err := tx.send(); err != nil {
+	if err := tx.beginSend(); err != nil {
 		return err
 	}
-	defer tx.sent()
+	defer tx.endSend()
 	cs, err := tx.p.e.commitsAs(g, o)
 	if err != nil {
-		return tx.withoutOffsets(err)
+		return tx.offsetsError(err)
 	}
 	return tx.sendOffsets(ctx, group.Identity{
 		Group: g.Group, MemberID: g.MemberID, InstanceID: g.InstanceID, Generation: g.Generation,
 	}, cs, nil)
 }
 
-// sendOffsets makes offsets part of the transaction. A member that the group does not know any more cannot do so ever
-// again; followed, if it is set, finds out whether the member has gone on to another generation meanwhile.
+// sendOffsets adds offsets to the transaction. A member that the group has removed can never do so again. followed, if
+// not nil, updates id and returns true if the member has moved to a newer generation.
 func (tx *transaction) sendOffsets(
 	ctx context.Context, id group.Identity, cs []broker.Commit, followed func(id *group.Identity) bool,
 ) error {
 	if len(cs) == 0 {
 		return nil
 	}
-	tx.use()
-	err := tx.p.e.b.CommitOffsetsInTxn(ctx, tx.p.c.TransactionalID, tx.who, id, cs)
+	tx.markUsed()
+	err := tx.p.e.b.CommitOffsetsInTxn(ctx, tx.p.c.TransactionalID, tx.id, id, cs)
 	if errors.Is(err, kafka.ErrIllegalGeneration) && followed != nil && followed(&id) {
-		err = tx.p.e.b.CommitOffsetsInTxn(ctx, tx.p.c.TransactionalID, tx.who, id, cs)
+		err = tx.p.e.b.CommitOffsetsInTxn(ctx, tx.p.c.TransactionalID, tx.id, id, cs)
 	}
 	if err != nil {
-		return tx.withoutOffsets(err)
+		return tx.offsetsError(err)
 	}
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
-	tx.mu.content = true
+	tx.mu.hasContent = true
 	return nil
 }
 
-// withoutOffsets is the error of offsets that are not part of the transaction. If that is so since somebody else reads
-// there now, it can only be aborted.
-func (tx *transaction) withoutOffsets(err error) error {
+// offsetsError returns the error for offsets that could not be added. If another member may own their partitions now,
+// the transaction becomes abort-only.
+func (tx *transaction) offsetsError(err error) error {
 	if !fenced(err) || errors.Is(err, kafka.ErrFenced) {
 		return err
 	}
-	tx.fail(err)
-	return tx.brokenError(err)
+	tx.markAbortOnly(err)
+	return tx.abortError(err)
 }
 
 func (tx *transaction) Commit(ctx context.Context) error {
-	if err := tx.stop(ctx, nil); err != nil {
+	if err := tx.blockSends(ctx, nil); err != nil {
 		return err
 	}
-	defer tx.again()
+	defer tx.unblockSends()
 	if err := tx.p.flush(ctx); err != nil {
 		return err
 	}
 	tx.mu.Lock()
-	broken := tx.mu.broken
+	abortErr := tx.mu.abortErr
 	tx.mu.Unlock()
-	if broken != nil {
-		return tx.brokenError(broken)
+	if abortErr != nil {
+		return tx.abortError(abortErr)
 	}
-	return tx.end(ctx, true)
+	return tx.endTxn(ctx, true)
 }
 
 func (tx *transaction) Abort(ctx context.Context) error {
 	aborted := fmt.Errorf("%w: by Abort", kafka.ErrTxnAborted)
-	err := tx.stop(ctx, func() {
-		tx.fail(aborted)
-		tx.p.memory.shut(aborted) // who waits for it would hold the end up
+	err := tx.blockSends(ctx, func() {
+		tx.markAbortOnly(aborted)
+		tx.p.pool.disable(aborted) // calls waiting for memory would delay the abort
 	})
-	tx.p.memory.open(aborted) // before there can be another transaction
+	tx.p.pool.enable(aborted) // before there can be another transaction
 	if err != nil {
 		return err
 	}
-	defer tx.again()
-	tx.p.eachLane(func(ln *partitionProducer) { // what has not been handed over need not be
-		ln.mu.Lock()
-		defer ln.mu.Unlock()
-		if ln.mu.acc != nil {
-			tx.p.fail(ln, func(*producerBatch) bool { return true }, func(*producerBatch) error { return aborted })
+	defer tx.unblockSends()
+	tx.p.eachPartition(func(pp *partitionProducer) { // buffered records need not be appended
+		pp.mu.Lock()
+		defer pp.mu.Unlock()
+		if pp.mu.acc != nil {
+			tx.p.failBuffered(pp, func(*producerBatch) bool { return true }, func(*producerBatch) error { return aborted })
 		}
 	})
 	if err := tx.p.flush(ctx); err != nil {
 		return err
 	}
-	return tx.end(ctx, false)
+	return tx.endTxn(ctx, false)
 }
 
-// end tells the coordinator, if it knows of the transaction. Nothing is on its way.
-func (tx *transaction) end(ctx context.Context, commit bool) error {
+// endTxn sends the decision to the coordinator, if that may know of the transaction. All batches have been
+// acknowledged.
+func (tx *transaction) endTxn(ctx context.Context, commit bool) error {
 	tx.mu.Lock()
-	used, content := tx.mu.used, tx.mu.content
+	used, content := tx.mu.used, tx.mu.hasContent
 	tx.mu.Unlock()
 	if !used {
-		tx.finish(tx.who)
+		tx.markDone(tx.id)
 		return nil
 	}
-	next, err := tx.p.e.b.EndTxn(ctx, txn.EndRequest{ID: tx.p.c.TransactionalID, Producer: tx.who, Commit: commit && content})
+	next, err := tx.p.e.b.EndTxn(ctx, txn.EndRequest{ID: tx.p.c.TransactionalID, Producer: tx.id, Commit: commit && content})
 	switch {
 	case errors.Is(err, kafka.ErrTxnAborted):
-		tx.fail(err)
+		tx.markAbortOnly(err)
 		return err
 	case errors.Is(err, kafka.ErrInvalidTxnState) && !commit: // a commit whose outcome was not known
-		tx.finish(next)
+		tx.markDone(next)
 		return fmt.Errorf("%w: it has been committed", kafka.ErrInvalidTxnState)
 	case err != nil:
 		return err
 	}
-	tx.finish(next)
+	tx.markDone(next)
 	return nil
 }
 
-// explain turns the log's word that a batch comes too late into the coordinator's, who knows why: the transaction has
-// been aborted, or another instance has the id.
-func (p *producer) explain(ln *partitionProducer, err error) error {
+// explainTxnError replaces the log's rejection of a late batch with the coordinator's reason: the transaction was
+// aborted, or another instance has the id.
+func (p *producer) explainTxnError(pp *partitionProducer, err error) error {
 	tx := p.txn.Load()
 	if tx == nil || !errors.Is(err, kafka.ErrFenced) && !errors.Is(err, kafka.ErrInvalidTxnState) {
 		return err
 	}
-	if why := p.e.b.AddToTxn(context.Background(), p.c.TransactionalID, tx.who, ln.p); why != nil {
+	if why := p.e.b.AddToTxn(context.Background(), p.c.TransactionalID, tx.id, pp.p); why != nil {
 		return why
 	}
 	return err
 }
 
-// finish makes the producer ready for the next transaction, as who it is then: its sequences begin anew.
-func (tx *transaction) finish(next txn.Producer) {
+// markDone prepares the producer for the next transaction. With a new id or epoch its sequences restart.
+func (tx *transaction) markDone(next txn.Producer) {
 	tx.mu.Lock()
 	tx.mu.done = true
 	tx.mu.Unlock()
 	p := tx.p
-	if next != tx.who {
-		p.eachLane(func(ln *partitionProducer) {
-			ln.mu.Lock()
-			defer ln.mu.Unlock()
-			ln.mu.life = nil // enterLife finds out
+	if next != tx.id {
+		p.eachPartition(func(pp *partitionProducer) {
+			pp.mu.Lock()
+			defer pp.mu.Unlock()
+			pp.mu.log = nil // attachLog reloads the sequence
 		})
-		p.self.Store(&next)
+		p.id.Store(&next)
 	}
 	p.txn.CompareAndSwap(tx, nil)
 }
 
-// closeTxn aborts the transaction that is open when the producer closes, and lets the id go. What of that does not
-// succeed is done by the transaction's timeout, the engine's Close, or whoever has the id next.
+// closeTxn aborts the open transaction and releases the transactional id. If that fails, the transaction timeout,
+// Engine.Close or the next producer with the id cleans up.
 func (p *producer) closeTxn(ctx context.Context) error {
 	if p.c.TransactionalID == "" {
 		return nil
@@ -362,13 +363,13 @@ func (p *producer) closeTxn(ctx context.Context) error {
 			err = nil // it has ended, perhaps in a Commit whose outcome was not known
 		}
 	}
-	if err = errors.Join(err, p.e.b.LeaveTxn(ctx, p.c.TransactionalID, p.who())); errors.Is(err, kafka.ErrFenced) {
-		return nil // whoever has the id has done it
+	if err = errors.Join(err, p.e.b.LeaveTxn(ctx, p.c.TransactionalID, p.identity())); errors.Is(err, kafka.ErrFenced) {
+		return nil // the newer instance has cleaned up
 	}
 	return err
 }
 
-// attributes are those of the producer's batches.
+// attributes returns the attribute bits for the producer's batches.
 func (p *producer) attributes() int16 {
 	if p.c.TransactionalID != "" {
 		return batch.AttrTransactional

@@ -39,12 +39,12 @@ type TypedProducer[K, V any] struct {
 	v Codec[V]
 }
 
-// NewTypedProducer returns a typed producer over a producer or a transaction, which stays the caller's to close.
+// NewTypedProducer wraps a producer or a transaction. The caller remains responsible for closing it.
 func NewTypedProducer[K, V any](s Sender, k Codec[K], v Codec[V]) *TypedProducer[K, V] {
 	return &TypedProducer[K, V]{s, k, v}
 }
 
-// encode makes the Record. A key or value that encodes to no bytes is empty, not nil: nil means that there is none.
+// encode builds the Record. A key or value that encodes to no bytes is empty, not nil, because nil means absent.
 func (p *TypedProducer[K, V]) encode(r *TypedRecord[K, V]) (Record, error) {
 	out := Record{
 		Topic: r.Topic, Partition: r.Partition, Headers: r.Headers, Timestamp: r.Timestamp,
@@ -72,19 +72,19 @@ func notNil(b []byte) []byte {
 	return b
 }
 
-// Produce is Sender.Produce. An encoding error reaches the promise as any other.
-func (p *TypedProducer[K, V]) Produce(ctx context.Context, r *TypedRecord[K, V], promise func(Receipt, error)) {
+// Produce is Sender.Produce. An encoding error is passed to the callback like any other.
+func (p *TypedProducer[K, V]) Produce(ctx context.Context, r *TypedRecord[K, V], callback func(Receipt, error)) {
 	rec, err := p.encode(r)
 	if err == nil {
-		p.s.Produce(ctx, &rec, promise)
+		p.s.Produce(ctx, &rec, callback)
 		return
 	}
-	// The promise takes its turn among the producer's others: nothing is sent with a context that has ended.
+	// Produce with a cancelled context sends nothing, but runs the callback in order with the producer's others.
 	ended, cancel := context.WithCancel(ctx)
 	cancel()
 	p.s.Produce(ended, &Record{Topic: r.Topic, Partition: r.Partition}, func(Receipt, error) {
-		if promise != nil {
-			promise(Receipt{}, err)
+		if callback != nil {
+			callback(Receipt{}, err)
 		}
 	})
 }
@@ -121,18 +121,18 @@ func (p *TypedProducer[K, V]) Tombstone(ctx context.Context, topic string, key K
 
 // TypedConsumer reads typed records through a Consumer.
 type TypedConsumer[K, V any] struct {
-	// Consumer has the verbs that do not touch records: Subscribe, Seek, Commit, Close and the like.
+	// Consumer provides the methods that do not handle records, such as Subscribe, Seek, Commit and Close.
 	Consumer
 	k Codec[K]
 	v Codec[V]
 }
 
-// NewTypedConsumer returns a typed consumer over c, which stays the caller's to close.
+// NewTypedConsumer wraps c. The caller remains responsible for closing it.
 func NewTypedConsumer[K, V any](c Consumer, k Codec[K], v Codec[V]) *TypedConsumer[K, V] {
 	return &TypedConsumer[K, V]{c, k, v}
 }
 
-// DecodeError is a record that the codecs do not take. The position lies behind it.
+// DecodeError reports a record that a codec could not decode. The consumer's position is after that record.
 type DecodeError struct {
 	Record Record
 	Err    error
@@ -145,7 +145,7 @@ func (e *DecodeError) Error() string {
 // Unwrap returns the codec's error.
 func (e *DecodeError) Unwrap() error { return e.Err }
 
-// decode makes the typed record. A record without a key has the zero key.
+// decode builds the typed record. A record without a key gets the zero key.
 func (c *TypedConsumer[K, V]) decode(r Record) (TypedRecord[K, V], error) {
 	out := TypedRecord[K, V]{
 		Topic: r.Topic, Partition: r.Partition, Headers: r.Headers, Timestamp: r.Timestamp,
@@ -165,8 +165,8 @@ func (c *TypedConsumer[K, V]) decode(r Record) (TypedRecord[K, V], error) {
 	return out, nil
 }
 
-// Poll is Consumer.Poll. If a record cannot be decoded, the records before it are returned with its *DecodeError; the
-// next poll goes on behind it.
+// Poll is Consumer.Poll. If a record cannot be decoded, Poll returns the records before it and a *DecodeError. The next
+// poll continues after it.
 func (c *TypedConsumer[K, V]) Poll(ctx context.Context, max int) ([]TypedRecord[K, V], error) {
 	rs, err := c.Consumer.Poll(ctx, max)
 	if err != nil {
@@ -217,8 +217,8 @@ func (c *TypedConsumer[K, V]) CommitRecords(ctx context.Context, rs ...TypedReco
 	return c.Consumer.CommitRecords(ctx, raw...)
 }
 
-// Batches is Consumer.Batches. What cannot be decoded is left out of its slice, and yielded after it, each as a
-// *DecodeError.
+// Batches is Consumer.Batches. Records that cannot be decoded are left out of their slice and yielded after it, each as
+// a *DecodeError.
 func (c *TypedConsumer[K, V]) Batches(
 	ctx context.Context, max int, wait time.Duration,
 ) iter.Seq2[[]TypedRecord[K, V], error] {
