@@ -59,7 +59,8 @@ func (m ProducerMetrics) Since(before ProducerMetrics) ProducerRates {
 	if !before.At.IsZero() {
 		seconds = m.At.Sub(before.At).Seconds()
 	}
-	records, batches, bytes := float64(m.Records-before.Records), float64(m.Batches-before.Batches), float64(m.Bytes-before.Bytes)
+	records, batches := float64(m.Records-before.Records), float64(m.Batches-before.Batches)
+	bytes := float64(m.Bytes - before.Bytes)
 	return ProducerRates{
 		RecordsPerSecond: ratio(records, seconds),
 		BytesPerSecond:   ratio(bytes, seconds),

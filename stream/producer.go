@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/runnelmq/runnel/txn"
 
@@ -17,7 +16,7 @@ import (
 
 // producer implements Producer on an engine. A record of Produce or ProduceAll takes these steps:
 //
-//  1. producer_partitioner.go chooses its partition.
+//  1. producer_topic.go finds its topic and asks the partitioner for a partition.
 //  2. producer_partition.go validates it and adds it to the open batch.
 //  3. producer_send.go appends the batch, retries it, waits for the sync and acknowledges it.
 //  4. producer_callbacks.go runs its callback, or producer_sync.go wakes the waiting caller.
@@ -54,19 +53,6 @@ type producer struct {
 	cancel      context.CancelCauseFunc // ends the waits of ackers
 	callbacks   callbacks
 }
-
-// Defaults of ProducerConfig.
-const (
-	defaultBatchSize       = 16 << 10
-	defaultMaxBlock        = 60 * time.Second
-	defaultDeliveryTimeout = 120 * time.Second
-	defaultMaxInFlight     = 5
-	defaultBufferMemory    = 32 << 20
-)
-
-// maxSenders limits the sender goroutines of a producer. There are several because an append may block while a segment
-// is created.
-const maxSenders = 4
 
 // NewProducer returns a producer of this engine.
 func (e *Engine) NewProducer(ctx context.Context, c ProducerConfig) (Producer, error) {
@@ -108,13 +94,8 @@ func (e *Engine) NewProducer(ctx context.Context, c ProducerConfig) (Producer, e
 	return p, nil
 }
 
-// acks returns the effective Acks of a record.
-func (p *producer) acks(r *Record) Acks {
-	if r.Acks == AcksDefault {
-		return p.c.Acks
-	}
-	return r.Acks
-}
+// identity returns the current producer id and epoch.
+func (p *producer) identity() txn.Producer { return *p.id.Load() }
 
 func (p *producer) Produce(ctx context.Context, r *Record, fn func(Receipt, error)) {
 	if err := p.checkNotTransactional(); err != nil {
@@ -122,14 +103,6 @@ func (p *producer) Produce(ctx context.Context, r *Record, fn func(Receipt, erro
 		return
 	}
 	p.produce(ctx, r, fn)
-}
-
-// checkNotTransactional returns an error if the producer may produce only through a Txn.
-func (p *producer) checkNotTransactional() error {
-	if p.c.TransactionalID != "" {
-		return fmt.Errorf("%w: a transactional producer must use the Txn that Begin returns", kafka.ErrNoTxn)
-	}
-	return nil
 }
 
 func (p *producer) produce(ctx context.Context, r *Record, fn func(Receipt, error)) {
@@ -148,6 +121,14 @@ func (p *producer) produce(ctx context.Context, r *Record, fn func(Receipt, erro
 func (p *producer) rejectRecord(err error) error {
 	p.rejected.Add(1)
 	return p.failTxn(err)
+}
+
+// checkNotTransactional returns an error if the producer may produce only through a Txn.
+func (p *producer) checkNotTransactional() error {
+	if p.c.TransactionalID != "" {
+		return fmt.Errorf("%w: a transactional producer must use the Txn that Begin returns", kafka.ErrNoTxn)
+	}
+	return nil
 }
 
 // Flush sends all buffered records and waits for their callbacks.
@@ -181,43 +162,13 @@ func (p *producer) flushPartition(pp *partitionProducer, c *syncCall) {
 	if c != nil {
 		for _, b := range a.newestBatches() {
 			if b != nil {
-				c.expect()
+				c.increment()
 				b.flushes = append(b.flushes, c)
 			}
 		}
 	}
 	a.due = a.open != nil
 	p.drain(pp, senderBatches)
-}
-
-func (p *producer) LastSequence(ctx context.Context, tp TopicPartition) (int64, error) {
-	if p.closed.Load() {
-		return 0, kafka.ErrClosed
-	}
-	if p.named == nil {
-		return 0, fmt.Errorf("LastSequence of a producer without a name: %w", kafka.ErrUnsupported)
-	}
-	bp, err := p.e.b.Partition(tp)
-	if err != nil {
-		return 0, err
-	}
-	pp, err := p.lookupPartition(bp)
-	if err != nil {
-		return 0, err
-	}
-	var c syncCall
-	p.flushPartition(pp, &c)
-	if err := c.wait(ctx); err != nil {
-		return 0, err
-	}
-	pp.mu.Lock()
-	defer pp.mu.Unlock()
-	if err := p.beginAppend(pp); err != nil {
-		return 0, err
-	}
-	defer p.endAppend(pp)
-	pp.mu.missed = nil
-	return pp.mu.state.LastSequence(), nil
 }
 
 func (p *producer) Close(ctx context.Context) error {
@@ -242,4 +193,43 @@ func (p *producer) Close(ctx context.Context) error {
 	p.cancel(nil)
 	p.e.unregister(p)
 	return errors.Join(err, terr)
+}
+
+// failAll fails the partition's batches with kafka.ErrClosed. Close calls it when its context has ended.
+func (p *producer) failAll(pp *partitionProducer) {
+	pp.mu.Lock()
+	defer pp.mu.Unlock()
+	a := pp.mu.acc
+	if a == nil {
+		return
+	}
+	for a.inflight.len() > 0 {
+		b := a.inflight.pop()
+		if b.err == nil && b.upto > 0 {
+			b.err = kafka.OutcomeUnknown(kafka.ErrClosed)
+		}
+		p.acknowledge(b)
+	}
+	p.failBuffered(pp, func(*producerBatch) bool { return true }, func(*producerBatch) error { return kafka.ErrClosed })
+}
+
+// stopPartition waits for a running drain, then cancels the partition's timers and context watches.
+func (p *producer) stopPartition(pp *partitionProducer) {
+	pp.mu.Lock()
+	defer pp.mu.Unlock()
+	a := pp.mu.acc
+	if a == nil {
+		return
+	}
+	if a.draining {
+		quiet := make(chan struct{})
+		a.drained = quiet
+		pp.mu.Unlock()
+		<-quiet
+		pp.mu.Lock()
+	}
+	p.e.b.Wheel().Cancel(&a.linger)
+	p.e.b.Wheel().Cancel(&a.retry)
+	p.disarmDeadline(a)
+	a.unwatch()
 }

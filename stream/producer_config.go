@@ -82,6 +82,15 @@ type ProducerConfig struct {
 	Interceptors []ProducerInterceptor
 }
 
+// Defaults of ProducerConfig.
+const (
+	defaultBatchSize       = 16 << 10
+	defaultMaxBlock        = 60 * time.Second
+	defaultDeliveryTimeout = 120 * time.Second
+	defaultMaxInFlight     = 5
+	defaultBufferMemory    = 32 << 20
+)
+
 // withDefaults returns the configuration with defaults filled in.
 func (c ProducerConfig) withDefaults() ProducerConfig {
 	if c.Acks == AcksDefault {

@@ -1,6 +1,8 @@
 package stream
 
-import "time"
+import (
+	"time"
+)
 
 func (p *producer) Metrics() ProducerMetrics {
 	p.topicsMu.Lock()

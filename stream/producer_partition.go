@@ -2,13 +2,40 @@ package stream
 
 import (
 	"context"
+	"encoding/binary"
+	"errors"
 	"fmt"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/wheel"
 )
+
+// partitionProducer buffers one producer's records for one partition and appends them to the log. Only one goroutine
+// appends at a time, which keeps batches, sequences and callbacks in order: the holder of mu if nothing is buffered,
+// otherwise the goroutine that set accumulator.draining.
+type partitionProducer struct {
+	p       *broker.Partition
+	waiting atomic.Int32 // batches that are closed but not acknowledged
+	mu      struct {
+		sync.Mutex
+		acc    *accumulator // nil until a record is buffered
+		buf    []byte       // reused by appendDirect
+		missed missedSequences
+		stats  partitionStats
+		// Owned by the appending goroutine.
+		log         *broker.LogHandle          // the log that the fields below refer to
+		sequence    int32                      // of the next batch
+		state       *broker.NamedProducerState // of a named producer
+		unsynced    []sequenceRange            // a named producer's records that a partition failure may lose
+		headers     []Header
+		sequenceBuf [8]byte
+	}
+}
 
 // accumulator holds the unacknowledged batches of one partition. Callers fill the open batch. Closed batches wait to be
 // appended. Batches in flight are in the log and wait for a sync. partitionProducer.mu guards it; while the lock is
@@ -36,6 +63,16 @@ type accumulator struct {
 // idle reports whether nothing waits to be appended.
 func (a *accumulator) idle() bool {
 	return a.open == nil && a.closed.len() == 0 && !a.draining
+}
+
+// eachBuffered calls fn for the batches that have not been appended, oldest first.
+func (a *accumulator) eachBuffered(fn func(b *producerBatch)) {
+	for _, b := range a.closed.all() {
+		fn(b)
+	}
+	if a.open != nil {
+		fn(a.open)
+	}
 }
 
 // accumulatorFor returns the partition's accumulator, creating it on first use. pp.mu is held.
@@ -75,28 +112,12 @@ func (p *producer) bufferRecord(ctx context.Context, pp *partitionProducer, r *R
 	return err
 }
 
-// putAndDrain calls put and then sends any closed batches. The caller that fills a batch appends it: the bytes are in
-// its CPU cache, and no goroutine has to be woken.
-func (p *producer) putAndDrain(
-	ctx context.Context, pp *partitionProducer, r *Record, e batchEntry, held int64,
-) (need int64, err error) {
-	if need, err = p.put(ctx, pp, r, e, held); err != nil {
-		p.markMissed(pp, r, err)
+// acks returns the effective Acks of a record.
+func (p *producer) acks(r *Record) Acks {
+	if r.Acks == AcksDefault {
+		return p.c.Acks
 	}
-	switch a := pp.mu.acc; {
-	case a.closed.len() == 0:
-	case p.c.Compression == CompressionNone:
-		p.drain(pp, inlineBatches)
-	case !a.draining: // compressing takes longer than filling the next batch, so a sender does it in parallel
-		p.wakeSender(pp)
-	}
-	return need, err
-}
-
-// markMissed records that r is not sent, and fails the buffered sequences after it. pp.mu is held.
-func (p *producer) markMissed(pp *partitionProducer, r *Record, err error) {
-	pp.mu.missed.record(r.Sequence, err)
-	p.dropMissed(pp)
+	return r.Acks
 }
 
 // putFast is the fast path of put: an unnamed producer, an open batch with room, and a keyed record without headers,
@@ -118,6 +139,24 @@ func (p *producer) putFast(ctx context.Context, pp *partitionProducer, r *Record
 	b.b.Append(b.clock, r.Key, r.Value, nil)
 	b.plain = append(b.plain, e.fn)
 	return true
+}
+
+// putAndDrain calls put and then sends any closed batches. The caller that fills a batch appends it: the bytes are in
+// its CPU cache, and no goroutine has to be woken.
+func (p *producer) putAndDrain(
+	ctx context.Context, pp *partitionProducer, r *Record, e batchEntry, held int64,
+) (need int64, err error) {
+	if need, err = p.put(ctx, pp, r, e, held); err != nil {
+		p.markMissed(pp, r, err)
+	}
+	switch a := pp.mu.acc; {
+	case a.closed.len() == 0:
+	case p.c.Compression == CompressionNone:
+		p.drain(pp, inlineBatches)
+	case !a.draining: // compressing takes longer than filling the next batch, so a sender does it in parallel
+		p.wakeSender(pp)
+	}
+	return need, err
 }
 
 // put adds a record to the open batch, opening one if necessary. held is buffer memory that the caller has acquired;
@@ -208,6 +247,56 @@ func (p *producer) admit(
 		size, err = p.checkSize(pp, r, headers)
 	}
 	return headers, size, err
+}
+
+// errDuplicate means that a named producer's record is already appended or buffered.
+var errDuplicate = errors.New("duplicate")
+
+// validateRecord checks a record's fields and sequence, and returns the headers to encode. last is the previous
+// accepted sequence. pp.mu is held, and the headers may alias pp's scratch space.
+func (p *producer) validateRecord(pp *partitionProducer, r *Record, last int64) ([]Header, error) {
+	switch {
+	case !r.Timestamp.IsZero() && r.Timestamp.UnixMilli() < 0:
+		return nil, fmt.Errorf("%w: timestamp %v is before 1970", kafka.ErrInvalidRecord, r.Timestamp)
+	case r.Acks < AcksDefault || r.Acks > AcksSynced:
+		return nil, fmt.Errorf("%w: Acks is %v", kafka.ErrInvalidRecord, r.Acks)
+	case r.Key == nil && pp.p.Topic().Compacted():
+		return nil, fmt.Errorf("%w: a compacted topic requires a key", kafka.ErrInvalidRecord)
+	case r.Sequence != 0 && (p.named == nil || r.Sequence < 0):
+		return nil, fmt.Errorf("%w: Sequence %d: must be positive and needs a named producer",
+			kafka.ErrInvalidRecord, r.Sequence)
+	case p.named == nil:
+		return r.Headers, nil
+	}
+	headers := pp.withoutSequence(r.Headers)
+	if r.Sequence == 0 {
+		return headers, nil
+	}
+	if r.Sequence <= last {
+		return nil, errDuplicate
+	}
+	if err := pp.mu.missed.checkOrder(r.Sequence, last); err != nil {
+		return nil, err
+	}
+	binary.BigEndian.PutUint64(pp.mu.sequenceBuf[:], uint64(r.Sequence))
+	pp.mu.headers = append(append(pp.mu.headers[:0], headers...),
+		Header{Key: broker.SequenceHeader, Value: pp.mu.sequenceBuf[:]})
+	return pp.mu.headers, nil
+}
+
+// checkSize returns an upper bound on the record's encoded size, or kafka.ErrRecordTooLarge if it does not fit in a
+// batch of its own.
+func (p *producer) checkSize(pp *partitionProducer, r *Record, headers []Header) (int, error) {
+	size := batch.SizeBound(r.Key, r.Value, headers)
+	limit := min(p.maxRecordBytes, pp.p.Topic().MaxMessageBytes())
+	if batch.HeaderSize+size <= limit {
+		return size, nil
+	}
+	var own batch.Builder
+	if exact := batch.HeaderSize + own.SizeOf(0, r.Key, r.Value, headers); exact > limit {
+		return 0, fmt.Errorf("%w: %d bytes in a batch of its own, the limit is %d", kafka.ErrRecordTooLarge, exact, limit)
+	}
+	return size, nil
 }
 
 // minRecordBytes limits a batch to BatchSize/minRecordBytes records. This bounds the memory for callbacks even if the

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"sync"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/batch"
@@ -168,4 +170,153 @@ func (p *producer) waitDurable(ctx context.Context, handle *broker.LogHandle, up
 		return late
 	}
 	return err
+}
+
+func (p *producer) ProduceAll(ctx context.Context, rs []Record, out []Result) ([]Result, error) {
+	if err := p.checkNotTransactional(); err != nil {
+		return allFailed(rs, out, err), err
+	}
+	return p.produceAll(ctx, rs, out)
+}
+
+// allFailed returns err as the result of every record.
+func allFailed(rs []Record, out []Result, err error) []Result {
+	out = append(out[:0], make([]Result, len(rs))...)
+	for i := range out {
+		out[i].Err = err
+	}
+	return out
+}
+
+func (p *producer) produceAll(ctx context.Context, rs []Record, out []Result) ([]Result, error) {
+	out = append(out[:0], make([]Result, len(rs))...)
+	c := newSyncCall(out)
+	var pps []*partitionProducer // the partitions used
+	var seen map[*partitionProducer]struct{}
+	for i := range rs {
+		r := p.interceptSend(&rs[i])
+		pp, err := p.partitionFor(ctx, r)
+		if err == nil {
+			err = p.bufferRecord(ctx, pp, r, batchEntry{call: c, index: int32(i)})
+		}
+		if err != nil {
+			c.resolve(i, Receipt{}, p.rejectRecord(err))
+			continue
+		}
+		if len(pps) > 0 && pps[len(pps)-1] == pp {
+			continue
+		}
+		if seen == nil {
+			seen = map[*partitionProducer]struct{}{}
+		}
+		if _, ok := seen[pp]; !ok {
+			seen[pp] = struct{}{}
+			pps = append(pps, pp)
+		}
+	}
+	for _, pp := range pps {
+		p.flushPartition(pp, nil)
+	}
+	if err := c.wait(ctx); err != nil {
+		err = p.failTxn(err)
+		for _, pp := range pps {
+			p.cancelCall(pp, c, err)
+		}
+		c.abandon(err)
+	}
+	for i := range out {
+		p.interceptAck(out[i].Receipt, out[i].Err)
+	}
+	if i := slices.IndexFunc(out, func(r Result) bool { return r.Err != nil }); i >= 0 {
+		return out, out[i].Err
+	}
+	return out, nil
+}
+
+// syncCall tracks what a blocked caller waits for: the records of ProduceSync or ProduceAll, or the batches of Flush.
+type syncCall struct {
+	mu struct {
+		sync.Mutex
+		remaining int
+		out       []Result      // one per record; errPending until resolved
+		done      chan struct{} // created when wait has to block
+	}
+}
+
+// errPending marks a result that is still to come. No caller sees it.
+var errPending = errors.New("pending")
+
+// newSyncCall returns a call that collects its results in out.
+func newSyncCall(out []Result) *syncCall {
+	c := &syncCall{}
+	c.mu.out = out
+	c.mu.remaining = len(out)
+	for i := range out {
+		out[i].Err = errPending
+	}
+	return c
+}
+
+// resolve sets the i-th result, unless it is already set.
+func (c *syncCall) resolve(i int, rec Receipt, err error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.mu.out == nil || c.mu.out[i].Err != errPending {
+		return
+	}
+	c.mu.out[i] = Result{rec, err}
+	c.decrementLocked()
+}
+
+// increment makes the call wait for one more call of done.
+func (c *syncCall) increment() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.mu.remaining++
+}
+
+func (c *syncCall) done() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.decrementLocked()
+}
+
+func (c *syncCall) decrementLocked() {
+	c.mu.remaining--
+	if c.mu.remaining == 0 && c.mu.done != nil {
+		close(c.mu.done)
+	}
+}
+
+// wait blocks until nothing remains or ctx ends.
+func (c *syncCall) wait(ctx context.Context) error {
+	c.mu.Lock()
+	if c.mu.remaining == 0 {
+		c.mu.Unlock()
+		return nil
+	}
+	if c.mu.done == nil {
+		c.mu.done = make(chan struct{})
+	}
+	done := c.mu.done
+	c.mu.Unlock()
+	select {
+	case <-done:
+		return nil
+	case <-ctx.Done():
+		return kafka.ContextError(ctx)
+	}
+}
+
+// abandon marks the outcome of unresolved records as unknown. The results belong to the caller afterwards, and resolve
+// no longer touches them.
+func (c *syncCall) abandon(err error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for i := range c.mu.out {
+		if c.mu.out[i].Err == errPending {
+			c.mu.out[i] = Result{Err: kafka.OutcomeUnknown(err)}
+		}
+	}
+	c.mu.out = nil
 }

@@ -9,7 +9,6 @@ import (
 	"github.com/runnelmq/runnel/group"
 	"github.com/runnelmq/runnel/txn"
 
-	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
@@ -57,9 +56,6 @@ func (p *producer) Begin(ctx context.Context) (Txn, error) {
 	}
 	return tx, nil
 }
-
-// identity returns the current producer id and epoch.
-func (p *producer) identity() txn.Producer { return *p.id.Load() }
 
 // beginSend registers a call that sends; endSend must follow. It fails rather than waits during Commit or Abort,
 // because those wait for callbacks, which may send.
@@ -367,12 +363,4 @@ func (p *producer) closeTxn(ctx context.Context) error {
 		return nil // the newer instance has cleaned up
 	}
 	return err
-}
-
-// attributes returns the attribute bits for the producer's batches.
-func (p *producer) attributes() int16 {
-	if p.c.TransactionalID != "" {
-		return batch.AttrTransactional
-	}
-	return 0
 }

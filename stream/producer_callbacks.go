@@ -193,3 +193,24 @@ func (q *callbacks) wait() {
 	q.mu.Unlock()
 	<-ended
 }
+
+// recycle releases a batch and its buffer memory after all its records have been reported.
+func (p *producer) recycle(b *producerBatch) {
+	p.pool.release(b.held)
+	clear(b.entries)
+	clear(b.plain)
+	b.contexts.reset()
+	*b = producerBatch{plain: b.plain[:0], entries: b.entries[:0], contexts: b.contexts}
+	p.batches.Put(b)
+}
+
+// reportRecord reports the outcome of one record, independently of any batch.
+func (p *producer) reportRecord(e *batchEntry, rec Receipt, err error) {
+	if e.call != nil {
+		e.call.resolve(int(e.index), rec, err)
+		return
+	}
+	if e.fn != nil || len(p.c.Interceptors) > 0 {
+		p.callbacks.enqueue(callback{fn: e.fn, rec: rec, err: err})
+	}
+}

@@ -1,0 +1,564 @@
+package stream
+
+import (
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/runnelmq/runnel/log"
+
+	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/kafka"
+)
+
+// Limits on the batches that one drain appends. A caller of Produce has other work, and a sender has other partitions.
+const (
+	inlineBatches = 4
+	senderBatches = 64
+)
+
+// drain appends up to limit ready batches and leaves the rest to a sender. If another goroutine is already draining,
+// that one picks them up. pp.mu is held, but may be released during appends.
+func (p *producer) drain(pp *partitionProducer, limit int) {
+	a := pp.mu.acc
+	if a.draining {
+		p.updateWatches(pp)
+		return
+	}
+	a.draining = true
+	left := limit
+	for n := p.readyBatches(a); n > 0 && left > 0; n = p.readyBatches(a) {
+		for n = min(n, left); n > 0 && a.closed.len() > 0 && !a.backingOff; n-- {
+			left--
+			p.appendBatch(pp, a.closed.pop())
+		}
+	}
+	if left == 0 && p.readyBatches(a) > 0 {
+		p.wakeSender(pp)
+	}
+	a.draining = false
+	if a.drained != nil {
+		close(a.drained)
+		a.drained = nil
+	}
+	p.updateWatches(pp)
+}
+
+// readyBatches returns how many batches can be appended now. It closes the open batch if that is due.
+func (p *producer) readyBatches(a *accumulator) int {
+	if p.forceClose.Load() {
+		return 0 // Close fails the rest
+	}
+	room := a.slotsInUse() < int64(p.c.MaxInFlight)
+	if a.closed.len() == 0 && a.due && room && !a.backingOff {
+		a.closeOpen()
+	}
+	switch {
+	case a.backingOff || a.closed.len() == 0:
+		return 0
+	case room:
+		return a.closed.len()
+	case p.sharesSlot(a, a.closed.all()[0]):
+		return 1
+	}
+	return 0
+}
+
+// sharesSlot reports whether b shares a MaxInFlight slot with the batch before it. Consecutive full batches do, because
+// one sync covers them. Otherwise the defaults would allow only 80 KiB per sync.
+func (p *producer) sharesSlot(a *accumulator, b *producerBatch) bool {
+	return b.bulk && a.inflight.len() > 0 && p.c.MaxInFlight > 1
+}
+
+// slotsInUse returns the number that MaxInFlight limits.
+func (a *accumulator) slotsInUse() int64 {
+	n := a.inflight.len()
+	if n == 0 {
+		return 0
+	}
+	return a.inflight.all()[n-1].slot - a.inflight.all()[0].slot + 1
+}
+
+// appendBatch appends a batch and handles the result. pp.mu is held. An unnamed producer releases it during the append,
+// so that callers can keep filling batches. A named producer cannot: whether the next sequence is a duplicate or is
+// blocked depends on this batch's outcome.
+func (p *producer) appendBatch(pp *partitionProducer, b *producerBatch) {
+	b.contexts.unwatch()
+	b.dropCancelled(p)
+	b.appendedAt = time.Now()
+	pp.mu.acc.appending = b
+	if p.named == nil {
+		pp.mu.Unlock()
+	}
+	err := p.writeBatch(pp, b)
+	if p.named == nil {
+		pp.mu.Lock()
+	}
+	pp.mu.acc.appending = nil
+	p.onAppended(pp, b, err)
+}
+
+// writeBatch removes dropped records, writes the rest to the log and stores their position in b.
+func (p *producer) writeBatch(pp *partitionProducer, b *producerBatch) error {
+	if err := p.beginAppend(pp); err != nil {
+		return err
+	}
+	defer p.endAppend(pp)
+	b.log, b.epoch, b.upto = pp.mu.log, pp.mu.log.Epoch(), 0
+	var first, last int64
+	if p.named != nil {
+		b.dropMissed(p, pp.mu.state.LastSequence())
+		first, last = b.sequences()
+	}
+	if err := b.prune(); err != nil {
+		return err
+	}
+	if b.b.Count() > 0 {
+		a, err := p.sealAndAppend(pp, &b.b, first, last)
+		if err != nil {
+			return err
+		}
+		b.base, b.epoch, b.written, b.time = a.base, a.epoch, a.bytes, a.time
+		if b.needsSync {
+			b.upto = a.base + int64(b.b.Count())
+		}
+	}
+	if b.needsSync && p.named != nil {
+		// The original of a duplicate may have been written with weaker Acks, so wait for it too.
+		b.upto = max(b.upto, pp.mu.state.NextOffset())
+	}
+	return nil
+}
+
+// beginAppend must succeed before a batch is appended, and endAppend must follow. It attaches to the partition's
+// current log and locks a named producer's state. Only the appending goroutine calls it.
+func (p *producer) beginAppend(pp *partitionProducer) error {
+	handle, err := pp.p.Log()
+	if err != nil {
+		return err
+	}
+	if handle != pp.mu.log {
+		if err := p.attachLog(pp, handle); err != nil {
+			return err
+		}
+	}
+	if p.named == nil {
+		return nil
+	}
+	if err := pp.mu.log.Err(); err != nil {
+		return err // the state in memory may be ahead of the disk
+	}
+	pp.mu.state.Lock()
+	if _, err := p.named.CheckEpoch(p.identity().Epoch); err != nil {
+		pp.mu.state.Unlock()
+		return err
+	}
+	return nil
+}
+
+// endAppend releases the lock that beginAppend took.
+func (p *producer) endAppend(pp *partitionProducer) {
+	if p.named != nil {
+		pp.mu.state.Unlock()
+	}
+}
+
+// attachLog loads the producer's sequences from the log. A log that was reopened after a failure may have lost records
+// that were appended earlier.
+func (p *producer) attachLog(pp *partitionProducer, handle *broker.LogHandle) error {
+	var st *broker.NamedProducerState
+	if p.named != nil {
+		var err error
+		if st, err = p.named.State(pp.p, p.identity().Epoch); err != nil {
+			return err
+		}
+		handle = st.Log()
+	}
+	if st != nil {
+		st.Lock()
+		last := st.LastSequence()
+		st.Unlock()
+		pp.markLost(last)
+	}
+	pp.mu.log, pp.mu.state = handle, st
+	pp.mu.sequence = handle.NextSequence(p.identity().ID, p.identity().Epoch)
+	return nil
+}
+
+// appendResult describes a batch in the log.
+type appendResult struct {
+	base  int64
+	epoch int32
+	bytes int64
+	time  int64 // log append time in ms; 0 if the records keep their timestamps
+}
+
+// sealAndAppend seals, compresses and appends a batch, between beginAppend and endAppend. first and last are the lowest
+// and highest Record.Sequence in it, or 0.
+func (p *producer) sealAndAppend(pp *partitionProducer, records *batch.Builder, first, last int64) (appendResult, error) {
+	m := &pp.mu
+	count := int32(records.Count())
+	id := p.identity()
+	b := records.Seal(batch.Stamp{
+		ProducerID: id.ID, ProducerEpoch: id.Epoch, BaseSequence: m.sequence, Attributes: p.attributes(),
+	})
+	if p.c.Compression != CompressionNone {
+		comp := p.compressors.Get().(*compressor)
+		defer p.compressors.Put(comp)
+		var err error
+		if b, err = comp.compress(b); err != nil {
+			return appendResult{}, err
+		}
+	}
+	a, err := p.appendToLog(pp, b, last)
+	if err != nil {
+		return appendResult{}, err
+	}
+	if a.Duplicate {
+		return appendResult{}, fmt.Errorf("%w: the log has a batch with sequence %d already",
+			kafka.ErrOutOfOrderSequence, m.sequence)
+	}
+	// A batch that failed used no sequence.
+	m.sequence = (m.sequence + count) & (1<<31 - 1)
+	if last != 0 {
+		pp.trackUnsynced(first, last, a.Last+1)
+	}
+	return appendResult{a.Base, a.LeaderEpoch, int64(len(b)), a.Time}, nil
+}
+
+// attributes returns the attribute bits for the producer's batches.
+func (p *producer) attributes() int16 {
+	if p.c.TransactionalID != "" {
+		return batch.AttrTransactional
+	}
+	return 0
+}
+
+// compressor compresses batches into a reusable buffer.
+type compressor struct {
+	c   *batch.Compressor
+	buf []byte
+}
+
+// compress returns b compressed, valid until the next call, or b itself if it does not shrink.
+func (comp *compressor) compress(b batch.Batch) (batch.Batch, error) {
+	compressed, err := comp.c.Compress(comp.buf, b)
+	if err != nil {
+		return nil, err
+	}
+	if cap(compressed) <= maxKept {
+		comp.buf = compressed[:0]
+	}
+	if len(compressed) >= len(b) {
+		return b, nil
+	}
+	return compressed, nil
+}
+
+// appendToLog appends a sealed batch to the partition's log.
+func (p *producer) appendToLog(pp *partitionProducer, b batch.Batch, sequence int64) (log.Appended, error) {
+	if p.named == nil {
+		a, err := pp.mu.log.Append(b)
+		return a, p.explainTxnError(pp, err)
+	}
+	return p.named.Append(pp.mu.state, p.identity().Epoch, b, sequence)
+}
+
+// onAppended retries or finishes a batch after an append attempt. pp.mu is held.
+func (p *producer) onAppended(pp *partitionProducer, b *producerBatch, err error) {
+	if err == nil || !p.scheduleRetry(pp, b, err) {
+		p.finish(pp, b, err)
+	}
+}
+
+// The initial and maximum delay before a retry (retry.backoff.ms, retry.backoff.max.ms).
+const (
+	retryBackoff    = 100 * time.Millisecond
+	retryBackoffMax = time.Second
+)
+
+// scheduleRetry requeues a failed batch if it may be retried, and reports whether it did. The batch keeps its place, so
+// later ones wait.
+func (p *producer) scheduleRetry(pp *partitionProducer, b *producerBatch, err error) bool {
+	left := p.c.DeliveryTimeout - time.Since(b.opened)
+	switch {
+	case p.c.Retries >= 0 && b.tries >= p.c.Retries, left <= 0, p.forceClose.Load():
+		return false
+	case !kafka.IsRetriable(err), errors.Is(err, kafka.ErrUnknownTopic):
+		return false
+	}
+	b.tries++
+	pp.mu.stats.retries++
+	b.err = err
+	a := pp.mu.acc
+	a.closed.pushFront(b)
+	b.contexts.allWatched = false
+	p.watchBatch(pp, b)
+	a.backingOff = true
+	p.e.b.Wheel().Schedule(&a.retry, min(retryBackoff<<min(b.tries-1, 10), retryBackoffMax, left))
+	return true
+}
+
+// retryNow ends the backoff. The retry timer calls it.
+func (p *producer) retryNow(pp *partitionProducer) {
+	pp.mu.Lock()
+	defer pp.mu.Unlock()
+	pp.mu.acc.backingOff = false
+	p.drain(pp, senderBatches)
+}
+
+// Approximate memory that a batch still uses after it has been appended.
+const (
+	entryBytes = 40
+	batchBytes = 256
+)
+
+// finish frees the buffer of a batch that will not be retried. It acknowledges the batch, or puts it in flight if it
+// must wait for a sync or for earlier batches. pp.mu is held.
+func (p *producer) finish(pp *partitionProducer, b *producerBatch, err error) {
+	a := pp.mu.acc
+	b.err = err
+	p.failTxn(err)
+	if err == nil {
+		pp.mu.stats.countBatch(b)
+	}
+	if p.named != nil {
+		b.recordSequences(&pp.mu.missed)
+		defer p.dropMissed(pp) // report those records after b
+	}
+	b.b = batch.Builder{}
+	if b.buf != nil {
+		p.buffers.Put(b.buf)
+		b.buf = nil
+	}
+	if least := int64(len(b.plain))*8 + int64(len(b.entries))*entryBytes + batchBytes; least < b.held {
+		p.pool.release(b.held - least)
+		b.held = least
+	}
+	if err == nil && b.upto > 0 && b.log.DurableEnd() >= b.upto {
+		b.upto = 0
+	}
+	if b.upto > 0 && err == nil && p.forceClose.Load() {
+		b.err = kafka.OutcomeUnknown(kafka.ErrClosed) // the ackers have stopped waiting
+	}
+	if a.inflight.len() == 0 && (b.upto == 0 || b.err != nil) {
+		p.acknowledge(b)
+		return
+	}
+	if n := a.inflight.len(); n > 0 {
+		b.slot = a.inflight.all()[n-1].slot
+		if !p.sharesSlot(a, b) {
+			b.slot++
+		}
+	}
+	a.inflight.push(b)
+	if !a.acking {
+		a.acking = true
+		p.ackers.enqueue(pp)
+	}
+}
+
+// awaitSync waits until the partition's oldest batch in flight is durable, then acknowledges all durable batches. It
+// runs on an acker, with accumulator.acking set.
+func (p *producer) awaitSync(pp *partitionProducer) {
+	pp.mu.Lock()
+	defer pp.mu.Unlock()
+	a := pp.mu.acc
+	if p.acknowledgeUpTo(pp, nil, 0, nil); a.inflight.len() > 0 {
+		first := a.inflight.all()[0]
+		handle, upto := first.log, first.upto
+		pp.mu.Unlock()
+		err := handle.WaitDurable(p.ctx, upto)
+		pp.mu.Lock()
+		p.acknowledgeUpTo(pp, handle, upto, err)
+	}
+	p.drain(pp, senderBatches)
+	if a.acking = a.inflight.len() > 0; a.acking {
+		p.ackers.enqueue(pp)
+	}
+}
+
+// acknowledgeUpTo acknowledges batches in flight, oldest first, while their outcome is decided. A non-nil err means
+// that waiting for handle to sync up to upto failed: the outcome of those batches is unknown.
+func (p *producer) acknowledgeUpTo(pp *partitionProducer, handle *broker.LogHandle, upto int64, err error) {
+	a := pp.mu.acc
+	for a.inflight.len() > 0 {
+		b := a.inflight.all()[0]
+		switch {
+		case b.err != nil || b.upto == 0:
+		case b.log.DurableEnd() >= b.upto:
+		case err != nil && b.log == handle && b.upto <= upto:
+			b.err = kafka.OutcomeUnknown(err)
+		default:
+			return
+		}
+		p.acknowledge(a.inflight.pop())
+	}
+}
+
+// acknowledge reports a batch's outcome to waiting callers and queues its callbacks. pp.mu is held.
+func (p *producer) acknowledge(b *producerBatch) {
+	b.pp.waiting.Add(-1)
+	b.err = p.failTxn(b.err)
+	b.pp.mu.stats.countOutcome(b)
+	flushes := b.flushes
+	b.flushes = nil
+	if b.hasCall && b.onlyCalls() {
+		p.pool.release(b.held) // before the callers wake up and need it again
+		b.held = 0
+		b.resolveCalls()
+		p.recycle(b)
+	} else {
+		b.resolveCalls()
+		p.callbacks.enqueue(callback{b: b})
+	}
+	for _, f := range flushes {
+		f.done()
+	}
+}
+
+// updateWatches keeps the delivery deadline and the context watches active while batches are waiting.
+func (p *producer) updateWatches(pp *partitionProducer) {
+	a := pp.mu.acc
+	waits := a.closed.len() > 0 || a.inflight.len() > 0 || a.draining && a.open != nil
+	if waits {
+		p.watchNewBatches(pp)
+	} else if len(a.watches) > 0 && a.open == nil {
+		a.unwatch()
+	}
+	switch {
+	case waits && !a.deadlineArmed:
+		p.armDeadline(pp)
+	case !waits:
+		p.disarmDeadline(a)
+	}
+}
+
+// armDeadline schedules expireBatches for when the oldest batch reaches DeliveryTimeout.
+func (p *producer) armDeadline(pp *partitionProducer) {
+	a := pp.mu.acc
+	oldest := a.open
+	if a.closed.len() > 0 {
+		oldest = a.closed.all()[0]
+	}
+	if a.inflight.len() > 0 {
+		oldest = a.inflight.all()[0]
+	}
+	if a.deadlineArmed = oldest != nil; a.deadlineArmed {
+		p.e.b.Wheel().Schedule(&a.deadline, p.c.DeliveryTimeout-time.Since(oldest.opened))
+	}
+}
+
+func (p *producer) disarmDeadline(a *accumulator) {
+	if a.deadlineArmed {
+		a.deadlineArmed = false
+		p.e.b.Wheel().Cancel(&a.deadline)
+	}
+}
+
+// expireBatches fails the batches that are older than DeliveryTimeout.
+func (p *producer) expireBatches(pp *partitionProducer) {
+	pp.mu.Lock()
+	defer pp.mu.Unlock()
+	a := pp.mu.acc
+	old := func(b *producerBatch) bool { return time.Since(b.opened) >= p.c.DeliveryTimeout }
+	late := func(b *producerBatch) error {
+		err := fmt.Errorf("%w: ProducerConfig.DeliveryTimeout, %v, has passed", kafka.ErrTimeout, p.c.DeliveryTimeout)
+		if b.err != nil {
+			err = fmt.Errorf("%w; last attempt: %w", err, b.err)
+		}
+		return err
+	}
+	for a.inflight.len() > 0 && old(a.inflight.all()[0]) {
+		b := a.inflight.pop()
+		if b.err == nil && b.upto > 0 {
+			b.err = kafka.OutcomeUnknown(late(b))
+		}
+		p.acknowledge(b)
+	}
+	p.acknowledgeUpTo(pp, nil, 0, nil) // batches that only waited for the expired ones
+	p.failBuffered(pp, old, late)
+	p.armDeadline(pp)
+}
+
+// failBuffered fails batches that have not been appended, oldest first, while which returns true. pp.mu is held.
+func (p *producer) failBuffered(
+	pp *partitionProducer, which func(b *producerBatch) bool, why func(b *producerBatch) error,
+) {
+	a := pp.mu.acc
+	for {
+		if a.closed.len() == 0 && a.open != nil && which(a.open) {
+			a.closeOpen()
+		}
+		if a.closed.len() == 0 || !which(a.closed.all()[0]) {
+			return
+		}
+		b := a.closed.pop()
+		b.contexts.unwatch()
+		p.finish(pp, b, why(b))
+	}
+}
+
+// maxSenders limits the sender goroutines of a producer. There are several because an append may block while a segment
+// is created.
+const maxSenders = 4
+
+// maxAckers limits the goroutines of a producer that wait for syncs. No disk gains from more.
+const maxAckers = 4
+
+// workerPool calls work for queued partitions. Its goroutines start on demand and exit when the queue is empty, so an
+// idle producer has none.
+type workerPool struct {
+	work       func(pp *partitionProducer)
+	maxWorkers int
+	mu         struct {
+		sync.Mutex
+		queue   fifo[*partitionProducer]
+		running int
+		ended   chan struct{} // closed when the last worker exits; created by wait
+	}
+}
+
+// enqueue queues a partition, and starts a worker if the limit allows.
+func (c *workerPool) enqueue(pp *partitionProducer) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.mu.queue.push(pp)
+	if c.mu.running < c.maxWorkers {
+		c.mu.running++
+		go c.run()
+	}
+}
+
+func (c *workerPool) run() {
+	for {
+		c.mu.Lock()
+		if c.mu.queue.len() == 0 {
+			c.mu.running--
+			if c.mu.running == 0 && c.mu.ended != nil {
+				close(c.mu.ended)
+				c.mu.ended = nil
+			}
+			c.mu.Unlock()
+			return
+		}
+		pp := c.mu.queue.pop()
+		c.mu.Unlock()
+		c.work(pp)
+	}
+}
+
+// wait blocks until all workers have exited. Close calls it once.
+func (c *workerPool) wait() {
+	c.mu.Lock()
+	if c.mu.running == 0 {
+		c.mu.Unlock()
+		return
+	}
+	ended := make(chan struct{})
+	c.mu.ended = ended
+	c.mu.Unlock()
+	<-ended
+}
