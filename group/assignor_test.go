@@ -137,7 +137,7 @@ func converge(
 }
 
 // A group without members gets nothing.
-func TestAssignToNobody(t *testing.T) {
+func TestAssignWithoutMembers(t *testing.T) {
 	for _, a := range builtIn() {
 		t.Run(a.Name(), func(t *testing.T) {
 			defer func() {

@@ -18,7 +18,7 @@ func eachStop(t *testing.T, fn func(t *testing.T, how stop)) {
 
 // Remote members of a stable group keep their heartbeats, commits and assignments across a restart. Their session
 // timeouts start over (E2).
-func TestRestartOfForeignMembers(t *testing.T) {
+func TestRestartOfRemoteMembers(t *testing.T) {
 	eachStop(t, func(t *testing.T, how stop) {
 		bubble(t, Options{}, func(b *fixture) {
 			leader, f, s := b.remote("leader"), b.remote("f"), b.remote("s").withInstanceID("i")
@@ -55,7 +55,7 @@ func TestRestartOfForeignMembers(t *testing.T) {
 }
 
 // A restart removes dynamic local members. The group becomes empty, or the other members rebalance.
-func TestRestartWithoutNativeMembers(t *testing.T) {
+func TestRestartWithoutLocalMembers(t *testing.T) {
 	eachStop(t, func(t *testing.T, how stop) {
 		bubble(t, Options{InitialDelay: time.Hour}, func(b *fixture) {
 			a, n := b.local("a"), b.local("n")

@@ -102,7 +102,7 @@ func TestAssignmentCannotBeWritten(t *testing.T) {
 
 // After an assignment could not be saved, a member that does not rejoin is removed at the rebalance or session timeout
 // (E6).
-func TestAssignmentCannotBeWrittenAndNobodyCares(t *testing.T) {
+func TestAssignmentCannotBeWrittenWithoutWaiters(t *testing.T) {
 	bubble(t, Options{}, func(b *fixture) {
 		leader, f := b.local("leader"), b.remote("f")
 		b.joinAll(leader, f)

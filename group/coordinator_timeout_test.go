@@ -73,7 +73,7 @@ func TestRefusalsDoNotProlongTheSession(t *testing.T) {
 }
 
 // Local members send no heartbeats and stay.
-func TestNativeMembersHaveNoSession(t *testing.T) {
+func TestLocalMembersHaveNoSession(t *testing.T) {
 	bubble(t, Options{}, func(b *fixture) {
 		a, s := b.local("a"), b.local("s").withInstanceID("i")
 		b.stable(a, s)

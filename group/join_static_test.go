@@ -50,7 +50,7 @@ func TestStaticMemberComesBack(t *testing.T) {
 }
 
 // The waiting calls of a static member's old instance are fenced (E2).
-func TestStaticMemberComesBackWhileItsLastLifeWaits(t *testing.T) {
+func TestStaticMemberComesBackWhileItsLastInstanceWaits(t *testing.T) {
 	eachKind(t, func(b *fixture, member func(string) *actor) {
 		leader, s := b.local("leader"), member("s").withInstanceID("i")
 		b.stable(leader)
@@ -254,7 +254,7 @@ func TestStaticMembersMissAGeneration(t *testing.T) {
 
 // A local member is notified once of each rebalance and of its removal, unless it knows already. That includes a static
 // member that another caller removes by instance id.
-func TestNativeMembersAreTold(t *testing.T) {
+func TestLocalMembersAreTold(t *testing.T) {
 	bubble(t, Options{}, func(b *fixture) {
 		a, f, n := b.local("a"), b.local("f"), b.local("n")
 		a.join()

@@ -87,7 +87,7 @@ func TestProtocolsChange(t *testing.T) {
 }
 
 // If a group has only a pending member id, the next member to join sets the protocol type, whatever the group's state.
-func TestProtocolTypeOfAGroupThatSomebodyIsAboutToJoin(t *testing.T) {
+func TestProtocolTypeOfAGroupThatAMemberIsAboutToJoin(t *testing.T) {
 	bubble(t, Options{}, func(b *fixture) {
 		a, slow, p := b.local("a"), b.local("slow"), b.remote("p")
 		b.stable(a, slow)
@@ -506,7 +506,7 @@ func TestSyncThatCameWithAJoinIsAnsweredOnce(t *testing.T) {
 }
 
 // Join refuses unknown members, fenced instances and members that do not fit the group (E2).
-func TestWhoMayJoin(t *testing.T) {
+func TestJoinAdmission(t *testing.T) {
 	for name, tc := range map[string]struct {
 		change func(s *scene, r *JoinRequest)
 		want   *kafka.Error

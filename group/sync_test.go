@@ -107,7 +107,7 @@ var allUnknown = []*kafka.Error{
 
 // A stale generation, an unknown member or a fenced instance cannot heartbeat, sync or commit in any state. A refused
 // request changes nothing (E2).
-func TestWhoIsAnswered(t *testing.T) {
+func TestWhichMembersAreAnswered(t *testing.T) {
 	for _, verb := range []struct {
 		name string
 		ask  func(s *scene, id Identity) error // kafka.ErrTimeout: no answer yet
@@ -206,7 +206,7 @@ func TestFenceWithoutMember(t *testing.T) {
 
 // A remote transaction may commit offsets without a member id, as older clients do, and from the start of a generation.
 // A caller that does send an identity is checked (E2).
-func TestFenceOfForeignTransactions(t *testing.T) {
+func TestFenceOfRemoteTransactions(t *testing.T) {
 	for _, state := range []State{Dead, Empty, PreparingRebalance, CompletingRebalance, Stable} {
 		t.Run(state.String(), func(t *testing.T) {
 			onScene(t, state, func(s *scene) {

@@ -11,8 +11,8 @@ import (
 // abortedSet holds aborted transactions by producer id, in offset order.
 type abortedSet map[int64][]index.AbortedTxn
 
-// load sets the transactions, which come in the order of their markers.
-func (u *abortedSet) load(ts []index.AbortedTxn) {
+// fill sets the transactions, which come in the order of their markers.
+func (u *abortedSet) fill(ts []index.AbortedTxn) {
 	if len(ts) == 0 {
 		return
 	}
@@ -68,7 +68,7 @@ func (d *AbortFilter) Aborted(c *Cursor, b batch.Batch, limit int64) (aborted bo
 			d.from, d.to = 0, 0
 			return false, c.outOfRange(c.l.end.Load())
 		}
-		d.aborted.load(d.all)
+		d.aborted.fill(d.all)
 	}
 	return d.aborted.has(b), nil
 }

@@ -47,7 +47,7 @@ func (p *pass) run() error {
 	if err != nil {
 		return err
 	}
-	p.aborted.load(aborted)
+	p.aborted.fill(aborted)
 	if err := p.mapKeys(); err != nil {
 		return err
 	}

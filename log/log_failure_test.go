@@ -190,7 +190,7 @@ func TestDamageBelowTheDurableEndOfAFailedLog(t *testing.T) {
 }
 
 // A failed sync takes nothing from what the sync before it has covered, even if that is not acknowledged yet. (A2)
-func TestBelievedIncludesEverySync(t *testing.T) {
+func TestTrustedEndIncludesEverySync(t *testing.T) {
 	e, h := hooked(t)
 	l := e.open()
 	mustAppend(t, l, one(strings.Repeat("x", 60<<10)))
@@ -267,7 +267,7 @@ func TestRollWithoutCheckpoints(t *testing.T) {
 }
 
 // The reopened log does not believe what a failed sync has left, also if something else failed first. (A2)
-func TestBelievedIfSomethingElseFailedFirst(t *testing.T) {
+func TestTrustedEndIfSomethingElseFailedFirst(t *testing.T) {
 	e, h := hooked(t)
 	l := e.open()
 	mustAppend(t, l, one("0"))
@@ -289,7 +289,7 @@ func TestBelievedIfSomethingElseFailedFirst(t *testing.T) {
 
 // A log that fails while retention is at work is settled when that has ended: the reopened log begins where the log
 // does, and all its files are there. (A11)
-func TestSettleWaitsForRetain(t *testing.T) {
+func TestQuiesceWaitsForRetain(t *testing.T) {
 	e := memEnv(t)
 	slow := slowStart{e.cp, make(chan struct{}), make(chan struct{})}
 	e.opts = func(o *Options) { o.SegmentBytes, o.Checkpoints = 1, slow }

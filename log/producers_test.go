@@ -158,7 +158,7 @@ func decodeAgain(t *testing.T, b []byte) {
 
 // A producer that goes on at the moment at which it would be forgotten stays known: its retry is answered, and not
 // written twice. (C1)
-func TestForgetBesideAppends(t *testing.T) {
+func TestExpireProducersBesideAppends(t *testing.T) {
 	const id = 1
 	for _, tc := range []struct {
 		name   string
@@ -222,7 +222,7 @@ func forgotten(t *testing.T, l *Log) (ids []int64) {
 
 // A producer with an open transaction is known until that has been ended, however long it takes; of the others, also of
 // those that have left a marker and nothing else, nothing is known a day after. (D1, C1)
-func TestForgetProducersWithoutTransaction(t *testing.T) {
+func TestExpireProducersWithoutTransaction(t *testing.T) {
 	const open, ended, marked, plain, recent = 1, 2, 3, 4, 5
 	for what, reopen := range map[string]func(e *env, l *Log) *Log{
 		"at once": func(_ *env, l *Log) *Log { return l },

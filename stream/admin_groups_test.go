@@ -12,7 +12,7 @@ import (
 )
 
 // Groups reports the assignment and the lag of each member.
-func TestGroupsSayWhoHasWhat(t *testing.T) {
+func TestGroupsShowAssignments(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		admin := eng.Admin()
 		create(t, eng, "a", 2)

@@ -1,4 +1,4 @@
 package stream
 
-// maxKept is the largest buffer, in bytes, that producers and consumers keep for reuse.
-const maxKept = 256 << 10
+// maxReusedBuffer is the largest buffer, in bytes, that producers and consumers keep for reuse.
+const maxReusedBuffer = 256 << 10

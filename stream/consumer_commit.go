@@ -27,7 +27,7 @@ func (c *consumer) maybeAutoCommit(ctx context.Context) error {
 		return nil
 	}
 	err := c.autoCommit(ctx)
-	if errors.Is(err, kafka.ErrMetaFailed) || errors.Is(err, kafka.ErrPartitionFailed) || fenced(err) {
+	if errors.Is(err, kafka.ErrMetaFailed) || errors.Is(err, kafka.ErrPartitionFailed) || isCommitRejected(err) {
 		// Keep reading: the error is temporary, the engine has reported it, and the next commit covers these offsets.
 		c.e.o.Logger.Warn("automatic commit failed; will retry at a later poll", "group", c.c.Group, "error", err)
 		return nil
@@ -59,7 +59,7 @@ func (c *consumer) autoCommit(ctx context.Context) error {
 	cs, err := c.commitAdvancedPositions(ctx)
 	if err == nil && len(c.c.Interceptors) > 0 {
 		// This goroutine is polling or replacing the assignment.
-		defer c.interceptorGoroutine.Store(c.interceptorGoroutine.Swap(goroutine()))
+		defer c.interceptorGoroutine.Store(c.interceptorGoroutine.Swap(goroutineID()))
 		c.interceptCommit(cs)
 	}
 	return err
@@ -127,7 +127,7 @@ func (c *consumer) autoCommitOffset(pc *partitionConsumer) (o broker.Commit, due
 	if err := c.refreshLogHandle(pc); err != nil {
 		return o, false, err
 	}
-	o = broker.Commit{Partition: pc.p, Offset: pc.position, LeaderEpoch: pc.epoch, Life: pc.handle}
+	o = broker.Commit{Partition: pc.p, Offset: pc.position, LeaderEpoch: pc.epoch, Log: pc.handle}
 	if pc.processing >= 0 {
 		o.Offset = min(o.Offset, pc.processing)
 	}
@@ -200,7 +200,7 @@ func (c *consumer) sendCommit(ctx context.Context, id committer, cs []broker.Com
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if fenced(err) && c.mu.closed {
+	if isCommitRejected(err) && c.mu.closed {
 		return kafka.ErrClosed // it has left the group meanwhile
 	}
 	if errors.Is(err, kafka.ErrFenced) && c.mu.member.id != id.MemberID && c.mu.member.fatal == nil {
@@ -242,7 +242,7 @@ func (c *consumer) positionCommits() (id committer, cs []broker.Commit, err erro
 		if err := c.refreshLogHandle(pc); err != nil {
 			return id, nil, err
 		}
-		cs = append(cs, broker.Commit{Partition: pc.p, Offset: pc.position, LeaderEpoch: pc.epoch, Life: pc.handle})
+		cs = append(cs, broker.Commit{Partition: pc.p, Offset: pc.position, LeaderEpoch: pc.epoch, Log: pc.handle})
 	}
 	return c.committer(), cs, nil
 }
@@ -342,7 +342,7 @@ func (c *consumer) Committed(ctx context.Context, tps ...TopicPartition) (Offset
 // reads the uncommitted records again.
 func (c *consumer) commitBeforeRevoke(ctx context.Context) error {
 	err := c.autoCommit(ctx)
-	if fenced(err) {
+	if isCommitRejected(err) {
 		c.e.o.Logger.Warn("cannot commit offsets before revoking partitions", "group", c.c.Group, "error", err)
 		return nil
 	}
@@ -356,7 +356,7 @@ func (c *consumer) interceptCommit(cs []broker.Commit) {
 	}
 	o := offsetsOf(cs)
 	for _, i := range c.c.Interceptors {
-		c.e.contained(func() { i.OnCommit(o) })
+		c.e.callRecovering(func() { i.OnCommit(o) })
 	}
 }
 
@@ -400,7 +400,7 @@ func (c *consumer) CommitAsync(o Offsets, done func(Offsets, error)) {
 // runAsyncCommits drains the queue. It merges the commits that arrived while the disk was busy, which bounds the
 // queue's length.
 func (c *consumer) runAsyncCommits() {
-	self := goroutine()
+	self := goroutineID()
 	c.commitQueue.runner.Store(self)
 	defer c.commitQueue.runner.CompareAndSwap(self, 0) // the next runner may have started
 	for due := c.commitQueue.nextGroup(0); len(due) > 0; due = c.commitQueue.nextGroup(len(due)) {
@@ -422,7 +422,7 @@ func (c *consumer) runAsyncCommits() {
 				c.interceptCommit(a.cs)
 			}
 			if a.done != nil {
-				c.e.contained(func() { a.done(a.o, a.err) })
+				c.e.callRecovering(func() { a.done(a.o, a.err) })
 			}
 			close(a.ended)
 		}
@@ -456,7 +456,7 @@ func mergeCommits(as []*asyncCommit) (cs []broker.Commit) {
 
 // checkNotInCallback fails in a CommitAsync callback, where waiting for commits would deadlock.
 func (q *commitQueue) checkNotInCallback() error {
-	if isThis(&q.runner) {
+	if isCurrentGoroutine(&q.runner) {
 		return fmt.Errorf("cannot wait for commits in a CommitAsync callback: %w", kafka.ErrUnsupported)
 	}
 	return nil

@@ -36,7 +36,7 @@ func (c *consumer) notifyLost(context.Context) error {
 // callListener calls a method of the listener. No lock is held except c.polling, and not even that if Close timed out
 // waiting for it. Nested calls, caused by the listener itself, do nothing.
 func (c *consumer) callListener(method func(l RebalanceListener, tps []TopicPartition), tps []TopicPartition) {
-	if c.c.Listener == nil || len(tps) == 0 || !c.listenerGoroutine.CompareAndSwap(0, goroutine()) {
+	if c.c.Listener == nil || len(tps) == 0 || !c.listenerGoroutine.CompareAndSwap(0, goroutineID()) {
 		return
 	}
 	defer c.listenerGoroutine.Store(0)
@@ -51,7 +51,7 @@ func (c *consumer) callListener(method func(l RebalanceListener, tps []TopicPart
 
 // inCallback reports whether this goroutine is inside a listener or interceptor call of a poll.
 func (c *consumer) inCallback() bool {
-	return isThis(&c.listenerGoroutine) || isThis(&c.interceptorGoroutine)
+	return isCurrentGoroutine(&c.listenerGoroutine) || isCurrentGoroutine(&c.interceptorGoroutine)
 }
 
 // pollActivity is the state that enforces MaxPollInterval. A poll only reads the clock once; the timer computes the

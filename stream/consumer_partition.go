@@ -320,7 +320,7 @@ func (c *consumer) loadBatch(pc *partitionConsumer, b batch.Batch, aborted bool)
 		return true, nil
 	}
 	pc.copied, pc.callerOwned = true, false
-	if cap(pc.buf) > maxKept {
+	if cap(pc.buf) > maxReusedBuffer {
 		pc.buf = nil
 	}
 	switch first := pc.next <= b.BaseOffset(); {

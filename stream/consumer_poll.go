@@ -509,10 +509,10 @@ func (c *consumer) interceptConsume(rs []Record) {
 	if len(c.c.Interceptors) == 0 {
 		return
 	}
-	c.interceptorGoroutine.Store(goroutine())
+	c.interceptorGoroutine.Store(goroutineID())
 	defer c.interceptorGoroutine.Store(0)
 	defer c.beginUserCallback()()
 	for _, i := range c.c.Interceptors {
-		c.e.contained(func() { i.OnConsume(rs) })
+		c.e.callRecovering(func() { i.OnConsume(rs) })
 	}
 }

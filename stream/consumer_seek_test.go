@@ -62,7 +62,7 @@ func TestSeekMovesThePosition(t *testing.T) {
 	})
 }
 
-func TestSeekEndsAtTheDurableEndForWhoReadsDurable(t *testing.T) {
+func TestSeekEndsAtTheDurableEndForDurableReaders(t *testing.T) {
 	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open(func(o *stream.Options) { o.SyncInterval = forever })
 		create(t, eng, "a", 1)

@@ -280,8 +280,8 @@ func (e *Engine) Verify(ctx context.Context, report func(*CorruptError)) error {
 	return kafka.Storage(e.b.Verify(ctx, report))
 }
 
-// contained calls fn, which is user code, and logs a panic instead of propagating it.
-func (e *Engine) contained(fn func()) {
+// callRecovering calls fn, which is user code, and logs a panic instead of propagating it.
+func (e *Engine) callRecovering(fn func()) {
 	defer func() {
 		if v := recover(); v != nil {
 			e.o.Logger.Error("interceptor panicked", "panic", v)

@@ -454,7 +454,7 @@ func TestPollWhileTheMetadataStoreIsDown(t *testing.T) {
 
 // Records acknowledged as synced before a power cut survive a failed sync after the restart, even if they share a
 // sector with later ones (A2, F4).
-func TestSyncFailsInTheLifeAfterALossOfPower(t *testing.T) {
+func TestSyncFailsAfterALossOfPower(t *testing.T) {
 	for _, appended := range []int{0, 1, 3} { // written, not synced, before the power goes
 		for cut := range testkit.Size[uint64](10, 30) {
 			synctest.Test(t, func(t *testing.T) {

@@ -6,15 +6,15 @@ import (
 	"sync/atomic"
 )
 
-// isThis reports whether g holds the id of the calling goroutine.
-func isThis(g *atomic.Int64) bool {
+// isCurrentGoroutine reports whether g holds the id of the calling goroutine.
+func isCurrentGoroutine(g *atomic.Int64) bool {
 	n := g.Load()
-	return n != 0 && n == goroutine()
+	return n != 0 && n == goroutineID()
 }
 
-// goroutine returns the id of the calling goroutine, parsed from its stack trace: "goroutine 7 [". It serves only to
+// goroutineID returns the id of the calling goroutine, parsed from its stack trace: "goroutine 7 [". It serves only to
 // tell calls made inside a callback from calls by other goroutines.
-func goroutine() (n int64) {
+func goroutineID() (n int64) {
 	var buf [32]byte
 	_, _ = fmt.Sscanf(string(buf[:runtime.Stack(buf[:], false)]), "goroutine %d", &n)
 	return n

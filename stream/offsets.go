@@ -38,9 +38,9 @@ func (e *Engine) resolveCommits(o Offsets) ([]broker.Commit, error) {
 	return cs, nil
 }
 
-// fenced reports whether a commit was rejected because the member is not in the group's current generation or does not
-// own the partition.
-func fenced(err error) bool {
+// isCommitRejected reports whether a commit was rejected because the member is not in the group's current generation or
+// does not own the partition.
+func isCommitRejected(err error) bool {
 	for _, e := range []error{
 		kafka.ErrRebalance, kafka.ErrUnknownMember, kafka.ErrIllegalGeneration, kafka.ErrFenced, kafka.ErrNotAssigned,
 	} {

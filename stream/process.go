@@ -243,7 +243,7 @@ func canRetryProcess(err error) bool {
 		}
 	}
 	// An unknown outcome here is that of a record, and its transaction has been aborted.
-	return IsRetriable(err) || NeedsAbort(err) || fenced(err) || errors.Is(err, kafka.ErrOutcomeUnknown)
+	return IsRetriable(err) || NeedsAbort(err) || isCommitRejected(err) || errors.Is(err, kafka.ErrOutcomeUnknown)
 }
 
 // backOff waits before a retry, longer after each consecutive failure.

@@ -224,7 +224,7 @@ func TestFullBufferEndsLingering(t *testing.T) {
 }
 
 // A promise that produces with a full buffer gets ErrBufferFull and does not wait, whatever MaxBlock says.
-func TestPromiseThatProducesDoesNotWaitForMemory(t *testing.T) {
+func TestCallbackThatProducesDoesNotWaitForMemory(t *testing.T) {
 	onSlowDisk(t, 2, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		p := newProducer(t, eng, stream.ProducerConfig{
 			BufferMemory: smallBuffer, BatchSize: 512, MaxInFlight: 1, MaxBlock: time.Hour, DeliveryTimeout: 2 * time.Hour,

@@ -18,7 +18,7 @@ import (
 
 // Promises run in the order of the offsets of each partition, whatever order the partitions' syncs end in, and one at a
 // time; a record that a fast partition has does not wait for a slow one.
-func TestPromisesOfASlowPartitionHoldBackNoOther(t *testing.T) {
+func TestCallbacksOfASlowPartitionHoldBackNoOther(t *testing.T) {
 	onSlowDisk(t, 2, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		p := newProducer(t, eng, stream.ProducerConfig{BatchSize: 1, Partitioner: stream.ManualPartitioner(), MaxInFlight: 5})
 		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
@@ -66,7 +66,7 @@ func TestAcksNoneIsAnsweredWhenItIsBuffered(t *testing.T) {
 }
 
 // However promises end, all run, once, in order.
-func TestPromisesThatPanicAndExit(t *testing.T) {
+func TestCallbacksThatPanicAndExit(t *testing.T) {
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		p := newProducer(t, eng, stream.ProducerConfig{BatchSize: 200})
 		var order []int
@@ -107,7 +107,7 @@ func TestPromisesThatPanicAndExit(t *testing.T) {
 }
 
 // A promise that ends its goroutine, as t.FailNow does, holds back none after it.
-func TestPromiseThatEndsItsGoroutine(t *testing.T) {
+func TestCallbackThatEndsItsGoroutine(t *testing.T) {
 	eng := streamtest.New(t)
 	create(t, eng, "a", 1)
 	p := newProducer(t, eng, stream.ProducerConfig{})
@@ -128,7 +128,7 @@ func TestPromiseThatEndsItsGoroutine(t *testing.T) {
 }
 
 // One promise runs at a time, even when the producer has been closed.
-func TestPromisesOfAClosedProducerRunOneAtATime(t *testing.T) {
+func TestCallbacksOfAClosedProducerRunOneAtATime(t *testing.T) {
 	eng := streamtest.New(t)
 	create(t, eng, "a", 1)
 	p := newProducer(t, eng, stream.ProducerConfig{})
@@ -153,7 +153,7 @@ func TestPromisesOfAClosedProducerRunOneAtATime(t *testing.T) {
 }
 
 // Each promise runs once, one at a time, in the order of the offsets of its partition; Flush waits for all.
-func TestPromisesRunOnceInOffsetOrder(t *testing.T) {
+func TestCallbacksRunOnceInOffsetOrder(t *testing.T) {
 	const goroutines, each, partitions = 4, 250, 3
 	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
@@ -197,7 +197,7 @@ func TestPromisesRunOnceInOffsetOrder(t *testing.T) {
 	})
 }
 
-func TestPromiseMayPanicAndMayProduce(t *testing.T) {
+func TestCallbackMayPanicAndMayProduce(t *testing.T) {
 	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
 		create(t, eng, "a", 1)
@@ -226,7 +226,7 @@ func TestPromiseMayPanicAndMayProduce(t *testing.T) {
 }
 
 // Flush returns after the promises of records that were refused too.
-func TestFlushWaitsForThePromisesOfRefusedRecords(t *testing.T) {
+func TestFlushWaitsForTheCallbacksOfRefusedRecords(t *testing.T) {
 	for _, how := range refusals() {
 		for _, name := range []string{"", "n"} {
 			t.Run(how.name+" "+name, func(t *testing.T) {
@@ -254,7 +254,7 @@ func TestFlushWaitsForThePromisesOfRefusedRecords(t *testing.T) {
 
 // Flush returns after the promises of records whose ctx has ended while they were buffered, and of those that a failed
 // sequence holds back.
-func TestFlushWaitsForThePromisesOfCancelledRecords(t *testing.T) {
+func TestFlushWaitsForTheCallbacksOfCancelledRecords(t *testing.T) {
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		p := newProducer(t, eng, stream.ProducerConfig{Name: "n", Linger: time.Minute})
 		ctx, cancel := context.WithCancel(t.Context())
@@ -275,7 +275,7 @@ func TestFlushWaitsForThePromisesOfCancelledRecords(t *testing.T) {
 	})
 }
 
-func TestFlushWaitsForThePromisesOrItsContext(t *testing.T) {
+func TestFlushWaitsForTheCallbacksOrItsContext(t *testing.T) {
 	eng := streamtest.New(t)
 	create(t, eng, "a", 1)
 	p := newProducer(t, eng, stream.ProducerConfig{})

@@ -18,7 +18,7 @@ func (p *producer) interceptSend(r *Record) *Record {
 	}
 	own := *r
 	for _, i := range p.c.Interceptors {
-		p.e.contained(func() { i.OnSend(&own) })
+		p.e.callRecovering(func() { i.OnSend(&own) })
 	}
 	return &own
 }
@@ -26,6 +26,6 @@ func (p *producer) interceptSend(r *Record) *Record {
 // interceptAck passes a record's outcome to the interceptors.
 func (p *producer) interceptAck(rec Receipt, err error) {
 	for _, i := range p.c.Interceptors {
-		p.e.contained(func() { i.OnAcknowledgement(rec, err) })
+		p.e.callRecovering(func() { i.OnAcknowledgement(rec, err) })
 	}
 }

@@ -63,7 +63,7 @@ func TestLingerAboveTheDefaultDeliveryTimeout(t *testing.T) {
 
 // What does not have to linger goes at once, and takes with it what lingers in its partition: Flush, ProduceSync,
 // ProduceAll, Close.
-func TestLingeringBatchGoesWithWhoeverWaits(t *testing.T) {
+func TestLingeringBatchGoesWithAWaitingCaller(t *testing.T) {
 	for name, hurry := range map[string]func(p stream.Producer, ctx context.Context) error{
 		"Flush": func(p stream.Producer, ctx context.Context) error { return p.Flush(ctx) },
 		"Close": func(p stream.Producer, ctx context.Context) error { return p.Close(ctx) },

@@ -248,7 +248,7 @@ func (comp *compressor) compress(b batch.Batch) (batch.Batch, error) {
 	if err != nil {
 		return nil, err
 	}
-	if cap(compressed) <= maxKept {
+	if cap(compressed) <= maxReusedBuffer {
 		comp.buf = compressed[:0]
 	}
 	if len(compressed) >= len(b) {

@@ -154,7 +154,7 @@ func TestProduceAllGivesOneResultPerRecord(t *testing.T) {
 }
 
 // A callback runs even if a ProduceSync in the same batch was abandoned (C1).
-func TestPromiseBesideACallThatWasGivenUp(t *testing.T) {
+func TestCallbackBesideACallThatWasGivenUp(t *testing.T) {
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		p := newProducer(t, eng, stream.ProducerConfig{MaxInFlight: 1})
 		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)

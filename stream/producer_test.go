@@ -174,7 +174,7 @@ func TestProducerCloseFlushes(t *testing.T) {
 
 // Close while many goroutines produce, with and without time: every record has one answer, and none is told of a
 // success after Close has returned (F1).
-func TestCloseWhileEverybodyProduces(t *testing.T) {
+func TestCloseWhileGoroutinesProduce(t *testing.T) {
 	r := testkit.Rand(t)
 	for round := range testkit.Size(48, 200) {
 		onSlowDisk(t, 3, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
@@ -387,7 +387,7 @@ func TestCloseWithTimeSendsEverything(t *testing.T) {
 }
 
 // Flush and Close wait for records of an earlier incarnation of a topic (F1).
-func TestFlushKnowsAnEarlierLifeOfItsTopic(t *testing.T) {
+func TestFlushKnowsADeletedTopic(t *testing.T) {
 	for _, how := range []string{"flush", "close"} {
 		onFullDisk(t, func(t *testing.T, eng *stream.Engine, space func()) {
 			p := newProducer(t, eng, stream.ProducerConfig{Retries: -1})

@@ -244,7 +244,7 @@ func (tx *transaction) sendOffsets(
 // offsetsError returns the error for offsets that could not be added. If another member may own their partitions now,
 // the transaction becomes abort-only.
 func (tx *transaction) offsetsError(err error) error {
-	if !fenced(err) || errors.Is(err, kafka.ErrFenced) {
+	if !isCommitRejected(err) || errors.Is(err, kafka.ErrFenced) {
 		return err
 	}
 	tx.markAbortOnly(err)

@@ -282,7 +282,7 @@ func TestCloseBesideCommitOfATxn(t *testing.T) {
 
 // A promise that sends while Commit waits for it is answered, and holds Commit up neither by that nor by waiting for
 // its turn; what it sends is not part of the transaction (D1).
-func TestPromiseProducesDuringCommit(t *testing.T) {
+func TestCallbackProducesDuringCommit(t *testing.T) {
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		p := txnProducer(t, eng, "x")
 		for _, commit := range []bool{true, false} {

@@ -81,7 +81,7 @@ func TestClockJumpsForward(t *testing.T) {
 }
 
 // A suspect clock is trusted after a day and no sooner. Another jump restarts that day (F8).
-func TestClockIsBelievedAfterADay(t *testing.T) {
+func TestClockIsTrustedAfterADay(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		a := g.hundred(20 * 24 * time.Hour)
 		g.off.Add(int64(2 * time.Hour)) // nothing is too old for it
@@ -101,7 +101,7 @@ func TestClockIsBelievedAfterADay(t *testing.T) {
 }
 
 // Records that expire only because of a jump are removed slowly during the first day, and immediately afterwards (F8).
-func TestClockIsBelievedForWhatComesLater(t *testing.T) {
+func TestClockIsTrustedForWhatComesLater(t *testing.T) {
 	for _, after := range []time.Duration{22 * time.Hour, 26 * time.Hour} {
 		t.Run(after.String(), func(t *testing.T) {
 			inVirtualTime(t, func(t *testing.T, g *timedDir) {
@@ -216,7 +216,7 @@ func TestClockJumpsWhileClosed(t *testing.T) {
 
 // Retention works in an engine that is open, and closed, for only minutes at a time. It does not distrust the clock
 // (F8, A11).
-func TestRetentionInShortLives(t *testing.T) {
+func TestRetentionInShortRuns(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		a := g.hundred(48 * time.Hour)
 		g.wait(time.Minute)

@@ -123,7 +123,7 @@ func TestExpireInDoubt(t *testing.T) {
 }
 
 // An instance that reinitializes after its id has expired starts over. No other producer is mistaken for it.
-func TestInitOfWhoWasForgotten(t *testing.T) {
+func TestInitOfAnExpiredProducer(t *testing.T) {
 	bubble(t, func(b *fixture) {
 		first := b.local("first").mustInit() // the first of all producer ids
 		p := b.remote("x").mustInit()

@@ -56,7 +56,7 @@ func TestInit(t *testing.T) {
 
 // An instance that reinitializes (KIP-360) with its current epoch gets the next one, and the same response on a retry.
 // A fenced instance is refused (D4).
-func TestInitOfWhoGoesOn(t *testing.T) {
+func TestInitOfAResumingProducer(t *testing.T) {
 	eachKind(t, func(b *fixture, p *producer) {
 		p.mustInit()
 		first := p.now
@@ -80,7 +80,7 @@ func TestInitOfWhoGoesOn(t *testing.T) {
 }
 
 // An instance that reinitializes after losing an End response gets the epoch of that response (D4).
-func TestInitOfWhoMissedTheEnd(t *testing.T) {
+func TestInitOfAProducerThatMissedTheEnd(t *testing.T) {
 	eachKind(t, func(b *fixture, p *producer) {
 		if p.keep {
 			return // its epoch is current
@@ -103,7 +103,7 @@ func TestInitOfWhoMissedTheEnd(t *testing.T) {
 }
 
 // Reinitializing aborts the open transaction (D4).
-func TestInitOfWhoGoesOnWithATransaction(t *testing.T) {
+func TestInitOfAResumingProducerWithATransaction(t *testing.T) {
 	eachKind(t, func(b *fixture, p *producer) {
 		p.mustInit()
 		p.wrote("a", p0)

@@ -373,7 +373,7 @@ func TestCommitIsCancelled(t *testing.T) {
 
 // If a log fails after the transaction wrote to it, records may be missing. Every commit is refused, and only an abort
 // is possible (D1).
-func TestLifeHasChanged(t *testing.T) {
+func TestLogWasReopened(t *testing.T) {
 	for _, asked := range []bool{false, true} { // while it was offline
 		eachKind(t, func(b *fixture, p *producer) {
 			p.mustInit()
@@ -421,7 +421,7 @@ func TestCommitIsNotTriedAgain(t *testing.T) {
 }
 
 // A remote transaction that survived a restart cannot commit if one of its partitions fails afterwards (D1).
-func TestLifeHasChangedSinceTheRestart(t *testing.T) {
+func TestLogWasReopenedSinceTheRestart(t *testing.T) {
 	for _, again := range []bool{false, true} {
 		bubble(t, func(b *fixture) {
 			p := b.remote("x").mustInit()

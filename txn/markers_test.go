@@ -136,7 +136,7 @@ func TestMarkerCannotBeWritten(t *testing.T) {
 }
 
 // An unwritten marker survives later transactions, later instances and a restart (D3).
-func TestMarkerCannotBeWrittenInThisLife(t *testing.T) {
+func TestMarkerCannotBeWrittenInThisRun(t *testing.T) {
 	for _, commit := range []bool{true, false} {
 		for _, how := range losses {
 			eachKind(t, func(b *fixture, p *producer) {
@@ -243,7 +243,7 @@ func TestStray(t *testing.T) {
 }
 
 // An orphan is not aborted if it gains an owner before its marker is written (D3).
-func TestStrayIsSomebodysAgain(t *testing.T) {
+func TestOrphanHasAnOwnerAgain(t *testing.T) {
 	bubble(t, func(b *fixture) {
 		p := b.remote("x").keepingEpoch().mustInit()
 		b.logs.setHook(func(string) error { return kafka.ErrPartitionFailed })

@@ -79,7 +79,7 @@ func images(sim *vfs.Sim, fn func(step func())) (all []image) {
 }
 
 // Open completes a directory whose creation a crash interrupted, and an acknowledged topic survives (A10).
-func TestCutAtEveryOperationOfTheFirstLife(t *testing.T) {
+func TestCutAtEveryOperationOfTheFirstRun(t *testing.T) {
 	sim := vfs.NewSim(1)
 	tp := kafka.TopicPartition{Topic: "a"}
 	all := images(sim, func(step func()) {

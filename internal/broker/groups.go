@@ -70,7 +70,7 @@ type Commit struct {
 	Offset      int64 // of the next record to be read
 	LeaderEpoch int32 // of the record before, -1 if it is not known
 	Metadata    string
-	Life        *LogHandle // the handle that the offset was read through; nil: the current one
+	Log         *LogHandle // the handle that the offset was read through; nil: the current one
 }
 
 // MaxMetadata is the greatest length of an offset's metadata in bytes (offset.metadata.max.bytes).
@@ -158,10 +158,10 @@ func (c *Commit) bindLog() error {
 	if err != nil {
 		return err
 	}
-	if c.Life == nil {
-		c.Life = f
+	if c.Log == nil {
+		c.Log = f
 	}
-	if c.Life != f {
+	if c.Log != f {
 		return fmt.Errorf("%s: %w, and has since been reopened", c.Partition.tp, kafka.ErrPartitionFailed)
 	}
 	return nil
@@ -171,20 +171,20 @@ func (c *Commit) waitDurable(ctx context.Context) error {
 	if err := c.bindLog(); err != nil {
 		return err
 	}
-	return c.Life.WaitDurable(ctx, c.Offset)
+	return c.Log.WaitDurable(ctx, c.Offset)
 }
 
 func (c *Commit) check() error {
-	bound := c.Life != nil
+	bound := c.Log != nil
 	if err := c.bindLog(); err != nil {
 		return err
 	}
-	end := c.Life.EndOffset()
+	end := c.Log.EndOffset()
 	if c.Offset < 0 || c.Offset > end {
 		return fmt.Errorf("%s: %w: offset %d, the log ends at %d", c.Partition.tp, kafka.ErrOffsetOutOfRange, c.Offset, end)
 	}
 	// Callers that do not know the epoch pass 0.
-	if kept := c.Life.epochEndOffset(c.LeaderEpoch); !bound && c.LeaderEpoch > 0 && c.Offset > kept {
+	if kept := c.Log.epochEndOffset(c.LeaderEpoch); !bound && c.LeaderEpoch > 0 && c.Offset > kept {
 		return fmt.Errorf("%s: %w: offset %d of epoch %d, which ends at %d",
 			c.Partition.tp, kafka.ErrOffsetOutOfRange, c.Offset, c.LeaderEpoch, kept)
 	}

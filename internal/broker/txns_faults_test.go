@@ -2,7 +2,6 @@ package broker
 
 import (
 	"errors"
-	"flag"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -16,8 +15,6 @@ import (
 	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
-
-var txnSeed = flag.Uint64("txnseed", 0, "seed of the failures among transactions; 0 takes a new one")
 
 // faults runs transactions while failures are injected.
 type faults struct {
@@ -134,11 +131,7 @@ func (f *faults) verify(seed uint64) {
 
 // Transactions stay atomic while logs and the metadata store fail and recover, and after a power cut (D1, D2, D5).
 func TestTransactionsAmongFailures(t *testing.T) {
-	first := *txnSeed
-	if first == 0 {
-		first = uint64(rand.Uint32())
-	}
-	t.Logf("seed %d (again with: go test ./internal/broker -run %s -args -txnseed %d)", first, t.Name(), first)
+	first := testkit.Seed(t)
 	committed, of, seeds := 0, 0, uint64(40)
 	if !testkit.Long() {
 		seeds = 10

@@ -12,7 +12,7 @@ import (
 )
 
 // The tree as it stands keeps to the layers and the rules.
-func TestHouse(t *testing.T) {
+func TestTree(t *testing.T) {
 	root := filepath.Join("..", "..")
 	mod, err := os.ReadFile(filepath.Join(root, "go.mod"))
 	if err != nil || !strings.HasPrefix(string(mod), "module "+module+"\n") {

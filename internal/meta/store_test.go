@@ -170,7 +170,7 @@ func (h *heldStore) finish(t *testing.T) {
 
 // A goroutine that has pinned the database may call the store while a reopen waits for it. The call returns an error
 // while the store is failed, and does not deadlock (F1, F4).
-func TestWhoHoldsTheDatabaseMayUseTheStore(t *testing.T) {
+func TestDatabaseHolderMayUseTheStore(t *testing.T) {
 	for name, call := range map[string]func(s *Store) error{
 		"read": func(s *Store) error {
 			_, _, err := s.Name("n")
@@ -205,7 +205,7 @@ func TestWhoHoldsTheDatabaseMayUseTheStore(t *testing.T) {
 }
 
 // The store may be read under a lock that a holder of the database needs, as the group coordinator does (F4).
-func TestStoreIsReadWithALockThatWhoHoldsItNeeds(t *testing.T) {
+func TestStoreIsReadWithALockThatItsHolderNeeds(t *testing.T) {
 	h := hold(t)
 	var mu sync.Mutex
 	locked := make(chan struct{})
