@@ -63,7 +63,7 @@ func TestDeleteRecords(t *testing.T) {
 		testkit.Eq(t, "log start", startOf(t, eng, a), 123)
 		testkit.Eq(t, "records", values(readAll(t, eng, a)), numbers(123, 140))
 
-		// To the end: nothing is left, offsets continue, and it holds forever.
+		// Deleting up to the log end removes every record permanently. Offsets continue from there.
 		testkit.Check(t, trim(eng, a, -1))
 		testkit.Check(t, trim(eng, a, -1))
 		testkit.Check(t, trim(eng, a, 140))
@@ -117,8 +117,8 @@ func openMemory(t *testing.T) *stream.Engine {
 	return eng
 }
 
-// What DeleteRecords has reported survives a power cut, also where the records had only been written; the log start
-// never leads the log (A11, A2).
+// A completed DeleteRecords survives a power cut, even if the records were never synced. The log start never exceeds
+// the log end (A11, A2).
 func TestDeleteRecordsIsDurable(t *testing.T) {
 	r := testkit.Rand(t)
 	for range 20 {
@@ -161,7 +161,7 @@ func TestDeleteRecordsUnderLiveReadersAndWriters(t *testing.T) {
 		if g.disk {
 			total = 300
 		}
-		var low atomic.Int64 // the greatest offset that was ever asked for
+		var low atomic.Int64 // the highest offset requested so far
 		var writers, all sync.WaitGroup
 		var end atomic.Bool
 		for range 2 {
@@ -210,7 +210,7 @@ func TestDeleteRecordsUnderLiveReadersAndWriters(t *testing.T) {
 						}
 					}
 					if len(rs) == 0 && last {
-						if next != int64(2*total) && low.Load() != int64(2*total) { // else the rest has been deleted before
+						if next != int64(2*total) && low.Load() != int64(2*total) { // otherwise the rest was already deleted
 							t.Errorf("the reader came to %d", next)
 						}
 						report(t, c.Close(context.Background()))

@@ -86,7 +86,7 @@ func TestOffsetsOfAGroupAreSetAndDeleted(t *testing.T) {
 		}
 		p, q := tp("a", 0), tp("a", 1)
 		testkit.Check(t, g.eng.Admin().SetOffsets(ctx, "g", stream.Offsets{p: {Offset: 6}, q: {}, tp("b", 0): {}}))
-		testkit.Check(t, g.eng.Admin().SetOffsets(ctx, "g", stream.Offsets{p: {Offset: 5}})) // back
+		testkit.Check(t, g.eng.Admin().SetOffsets(ctx, "g", stream.Offsets{p: {Offset: 5}})) // rewind
 		for name, tc := range map[string]struct {
 			to   stream.OffsetSpec
 			want int64
@@ -103,7 +103,7 @@ func TestOffsetsOfAGroupAreSetAndDeleted(t *testing.T) {
 			testkit.Eq(t, name, got, stream.Offsets{p: {Offset: tc.want, LeaderEpoch: -1}})
 			testkit.Eq(t, name+", committed", offsets()[p], tc.want)
 		}
-		got := testkit.Must(g.eng.Admin().ResetOffsets(ctx, "g", stream.ToEnd()))(t) // all that it has
+		got := testkit.Must(g.eng.Admin().ResetOffsets(ctx, "g", stream.ToEnd()))(t) // all of its offsets
 		testkit.Eq(t, "all", []int64{int64(len(got)), got[p].Offset, got[q].Offset}, []int64{3, 10, 0})
 		testkit.Eq(t, "of a new group",
 			testkit.Must(g.eng.Admin().ResetOffsets(ctx, "new", stream.ToShift(3), p))(t)[p].Offset, 5)
@@ -159,7 +159,7 @@ func TestOffsetsOfAGroupAreSetAndDeleted(t *testing.T) {
 	})
 }
 
-// errOf is the error of a call that returns a value too.
+// errOf drops a call's value and returns its error.
 func errOf[T any](_ T, err error) error { return err }
 
 // Generations rise across restarts, so a member from before a restart cannot pass for a current one (E2).

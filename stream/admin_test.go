@@ -32,7 +32,7 @@ func TestTopicsAreCreatedDescribedAndKept(t *testing.T) {
 		if before[0].ID == before[1].ID || before[0].ID == [16]byte{} {
 			t.Fatalf("ids %x and %x", before[0].ID, before[1].ID)
 		}
-		// What Topics returns is a copy.
+		// Topics returns a copy.
 		before[0].Config["segment.bytes"] = "1"
 		testkit.Eq(t, "config after the caller changed its copy",
 			testkit.Must(eng.Admin().Topics(ctx, "a"))(t)[0].Config["segment.bytes"], "4096")
@@ -143,7 +143,7 @@ func TestAddPartitionsKeepsRecordsAndIsSeenByAll(t *testing.T) {
 	})
 }
 
-// A topic that is recreated under the name of a deleted one shows nothing of it.
+// A recreated topic inherits nothing from the deleted one.
 func TestDeletedTopicLeavesNothing(t *testing.T) {
 	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
@@ -184,13 +184,14 @@ func TestDeletedTopicLeavesNothing(t *testing.T) {
 		}
 		again(eng)
 		again(g.reopen())
-		// Producers made before the deletion continue with the new topic; the name's first record has offset 0.
+		// Producers created before the deletion continue with the new topic. The named producer's first record has offset
+		// 0.
 		p = newProducer(t, g.eng, stream.ProducerConfig{Name: "n"})
 		testkit.Eq(t, "offset", testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Sequence: 1}))(t).Offset, 0)
 	})
 }
 
-// "Readers and writers get ErrUnknownTopic", also one that stands in the middle of the log or at its end.
+// Readers and writers get ErrUnknownTopic, including readers in the middle or at the end of the log.
 func TestReaderOfADeletedTopicHearsOfIt(t *testing.T) {
 	onFileSystems(t, func(t *testing.T, g *testDir) {
 		for _, read := range []int{0, 3, 5} {
@@ -285,13 +286,13 @@ func TestTopicsAreMadeByUseOnlyWithAutoCreate(t *testing.T) {
 	})
 }
 
-// configOf returns what differs from the defaults.
+// configOf returns the settings that differ from the defaults.
 func (g *timedDir) configOf(topic string) map[string]string {
 	g.t.Helper()
 	return testkit.Must(g.eng.Admin().Topics(g.t.Context(), topic))(g.t)[0].Config
 }
 
-// AlterTopic reports all faults at once, and then nothing has changed, neither now nor after the next open.
+// AlterTopic reports all invalid settings together and changes nothing, even after a reopen.
 func TestAlterTopicReportsAllFaults(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		ctx, admin := t.Context(), g.eng.Admin()
@@ -337,8 +338,8 @@ func TestAlterTopicReportsAllFaults(t *testing.T) {
 	})
 }
 
-// TopicConfig reports all faults at once too, those of fields and of names, and a field that is set twice. The longest
-// Retention is valid.
+// All errors in a TopicConfig are reported together: invalid fields, invalid names and a field that is set twice. The
+// longest Retention is valid.
 func TestTopicConfigReportsAllFaults(t *testing.T) {
 	c := stream.TopicConfig{
 		RetentionBytes: -1, Retention: -time.Hour, DeleteRetention: -1, Cleanup: 9,
@@ -369,8 +370,8 @@ func TestTopicConfigReportsAllFaults(t *testing.T) {
 	}
 }
 
-// Settings hold from the moment that AlterTopic returns, also for what lies there already, and survive a reopen and a
-// crash; unset ones are the defaults again.
+// Settings apply as soon as AlterTopic returns, to existing records too, and survive a reopen and a crash. Unset
+// settings revert to their defaults.
 func TestAlterTopicAtRunTime(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		a := tp("a", 0)
@@ -405,9 +406,9 @@ func TestAlterTopicAtRunTime(t *testing.T) {
 		testkit.Eq(t, "config", g.configOf("a"), map[string]string{"segment.bytes": "1024"})
 		g.wait(1000 * time.Hour)
 		testkit.Eq(t, "log start", startOf(t, g.eng, a), now)
-		// Without an unset name the segments are as large as before; with greater ones there come fewer.
+		// No new segment is needed once segment.bytes is raised or unset.
 		g.alter("a", map[string]string{"segment.bytes": "1000000"})
-		g.write(a, 1, 0) // what lies there is old enough for a segment of its own
+		g.write(a, 1, 0) // the active segment is old enough to roll
 		before := g.segmentsOf(a)
 		g.write(a, 199, 0)
 		testkit.Eq(t, "segments", g.segmentsOf(a), before)
@@ -461,8 +462,8 @@ func TestAlterTopicWhileTheStoreFails(t *testing.T) {
 	}
 }
 
-// The record found for a time is the one that a scan of the whole log finds, whatever the timestamps are and however
-// they lie in batches and segments (A13).
+// A lookup by time finds the same record as a full scan, for any timestamps and any layout of batches and segments
+// (A13).
 func TestOffsetsForTimeIsWhatAScanFinds(t *testing.T) {
 	onFileSystems(t, func(t *testing.T, g *testDir) {
 		r := testkit.Rand(t)

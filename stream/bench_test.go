@@ -142,10 +142,9 @@ var (
 	cleanRounds = flag.Int("cleanrounds", 5, "rounds of BenchmarkProduceWhileCleaning")
 )
 
-// BenchmarkProduceWhileCleaning measures ProduceSync with the cleaner in the middle of a long compaction at its default
-// rate (busy), beside the same without it (quiet): in turn, each in an engine of its own with the same log in it,
-// reported are medians over the rounds. AcksWritten has a record every 10 µs, AcksSynced one after the other.
-// Everything is read back.
+// BenchmarkProduceWhileCleaning measures ProduceSync during a long compaction at the default rate (busy) and without
+// one (quiet). The cases alternate, each in its own engine with the same log. It reports medians over the rounds.
+// AcksWritten sends a record every 10 µs; AcksSynced sends them back to back. All records are read back.
 func BenchmarkProduceWhileCleaning(b *testing.B) {
 	for _, acks := range []stream.Acks{stream.AcksWritten, stream.AcksSynced} {
 		b.Run(strings.ToLower(fmt.Sprint(acks)), func(b *testing.B) {
@@ -263,7 +262,7 @@ func produceTimed(b *testing.B, p stream.Producer, acks stream.Acks) (took []tim
 	return took
 }
 
-// wantProduced reads what was sent.
+// wantProduced reads the sent records back.
 func wantProduced(b *testing.B, eng *stream.Engine, n int) {
 	c, err := eng.NewConsumer(b.Context(), stream.ConsumerConfig{
 		Topics: []string{"p"}, Reset: stream.ResetEarliest, MaxWait: -1,
@@ -304,7 +303,7 @@ func BenchmarkProduceCompressed(b *testing.B) {
 			testkit.Check(b, err)
 			const records = 100_000
 			values := textLike(records)
-			// The batches, as the producer makes them.
+			// The batches, as the producer builds them.
 			var plain []batch.Batch
 			var build batch.Builder
 			build.Reset(nil)
@@ -370,9 +369,8 @@ func textLike(n int) [][]byte {
 
 var randomBytes = flag.Int64("randombytes", 1<<30, "bytes of the log that BenchmarkReadRandom reads from")
 
-// BenchmarkReadRandom reads one record anywhere in a log of 1 GiB with keys of 16 bytes and values of 100: Seek, then
-// PollInto. Each one is compared. The log has been read once before. Its batches are those that an asynchronous
-// producer makes, or have 16 KiB.
+// BenchmarkReadRandom reads and checks one random record with Seek and PollInto. The log has 1 GiB, with 16-byte keys
+// and 100-byte values, and has been read once before. Its batches come from an asynchronous producer or have 16 KiB.
 func BenchmarkReadRandom(b *testing.B) {
 	for _, fill := range []struct {
 		name string
@@ -427,7 +425,7 @@ func readRandom(b *testing.B, eng *stream.Engine, total int64) {
 	}
 }
 
-// quantile is that of sorted durations.
+// quantile returns a quantile of sorted durations.
 func quantile(sorted []time.Duration, q float64) time.Duration {
 	return sorted[min(int(q*float64(len(sorted))), len(sorted)-1)]
 }

@@ -17,8 +17,7 @@ type point struct {
 
 type millis int64
 
-// roundTrip sends values through a topic, and compares what comes back and the bytes of the first one, as they are in
-// the record.
+// roundTrip sends values through a topic. It checks the decoded values and the raw bytes of the first record.
 func roundTrip[T any](t *testing.T, c stream.Codec[T], bytes string, vs ...T) {
 	t.Helper()
 	eng := streamtest.New(t)
@@ -39,7 +38,7 @@ func roundTrip[T any](t *testing.T, c stream.Codec[T], bytes string, vs ...T) {
 			got = append(got, r.Value)
 		}
 	}
-	testkit.Check(t, typed.Close(t.Context())) // what was borrowed is gone, what was decoded is not
+	testkit.Check(t, typed.Close(t.Context())) // decoded values outlive the borrowed bytes
 	testkit.Eq(t, "values", got, vs)
 }
 

@@ -27,8 +27,8 @@ func lastByKey(rs []stream.Record) map[string]stream.Record {
 	return m
 }
 
-// holds checks what a reader sees of a compacted partition: every record is one that was sent, in order, and of each
-// key the last one is there, or, if it was deleted, none.
+// holds checks the records read from a compacted partition. Each must have been sent, and they must be in order. Every
+// key must have its last record, or none if it was deleted.
 func (h *history) holds(t testing.TB, where string, got []stream.Record) {
 	t.Helper()
 	next := int64(0)
@@ -57,7 +57,7 @@ func (h *history) holds(t testing.TB, where string, got []stream.Record) {
 	}
 }
 
-// A compactedTopic drives a topic with several partitions against what it has to hold.
+// A compactedTopic drives a topic with several partitions and checks it against a model.
 type compactedTopic struct {
 	g     *timedDir
 	r     *rand.Rand
@@ -66,7 +66,7 @@ type compactedTopic struct {
 	named map[int]int64 // last sequence of the named producer in each partition
 }
 
-// change sends n random puts and deletes, of a producer with a name or without one.
+// change sends n random puts and deletes from a named or unnamed producer.
 func (c *compactedTopic) change(n, keys int) {
 	t := c.g.t
 	t.Helper()
@@ -107,7 +107,7 @@ func (c *compactedTopic) change(n, keys int) {
 func (c *compactedTopic) check(where string) (records int) {
 	t := c.g.t
 	t.Helper()
-	c.g.wait(time.Second) // the cleaner comes to rest
+	c.g.wait(time.Second) // let the cleaner finish
 	for i, h := range c.parts {
 		p := tp(c.name, int32(i))
 		b := c.g.bounds(p)
@@ -119,7 +119,7 @@ func (c *compactedTopic) check(where string) (records int) {
 		got := readAll(t, c.g.eng, p)
 		h.holds(t, fmt.Sprintf("%s: %v", where, p), got)
 		records += len(got)
-		// From anywhere in the middle a reader crosses the holes too, and comes to the end.
+		// A reader that starts in the middle also crosses the gaps and reaches the end.
 		if len(h.sent) > 0 {
 			from := h.start + c.r.Int64N(int64(len(h.sent))-h.start+1)
 			cons := newConsumer(t, c.g.eng, stream.ConsumerConfig{MaxWait: -1, Borrow: c.r.IntN(2) == 0})
@@ -152,7 +152,7 @@ func (c *compactedTopic) check(where string) (records int) {
 	return records
 }
 
-// lost forgets what a power cut has taken.
+// lost removes the records lost in a power cut from the model.
 func (c *compactedTopic) lost() {
 	for i, h := range c.parts {
 		end := endOf(c.g.t, c.g.eng, tp(c.name, int32(i)))
@@ -214,7 +214,7 @@ func TestCompactedTopicAsAModel(t *testing.T) {
 			if len(g.seen.compactions()) < 10 {
 				t.Errorf("%d passes", len(g.seen.compactions()))
 			}
-			// The active segments are not compacted: they are made old, and what they held is.
+			// Active segments are not compacted, so age them until they roll.
 			g.alter("a", map[string]string{"segment.ms": "1000", "delete.retention.ms": "0"})
 			for range 4 {
 				g.wait(time.Minute)
@@ -231,7 +231,7 @@ func TestCompactedTopicAsAModel(t *testing.T) {
 	}
 }
 
-// nullableCodec makes bytes of a string, and none at all of "no key".
+// nullableCodec encodes strings as bytes, and "no key" as nil.
 type nullableCodec struct{}
 
 func (nullableCodec) Append(dst []byte, v string) ([]byte, error) {

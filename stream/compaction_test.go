@@ -54,7 +54,7 @@ func TestMinCompactionLag(t *testing.T) {
 				t.Errorf("%d of %d old records are left", old, young)
 			}
 		}
-		// Less lag holds at once.
+		// A lower lag applies immediately.
 		g.alter("a", map[string]string{"min.compaction.lag.ms": "0"})
 		synctest.Wait()
 		g.wait(time.Second)
@@ -97,7 +97,7 @@ func TestMaxCompactionLag(t *testing.T) {
 	})
 }
 
-// sealedBytes are those of all segments but the last.
+// sealedBytes returns the size of all segments but the last.
 func (g *timedDir) sealedBytes(p stream.TopicPartition) (n int64) {
 	g.t.Helper()
 	var last int64
@@ -109,7 +109,7 @@ func (g *timedDir) sealedBytes(p stream.TopicPartition) (n int64) {
 	return n
 }
 
-// min.cleanable.dirty.ratio: no pass before so much of the log is new.
+// No pass starts until the dirty share of the log reaches min.cleanable.dirty.ratio.
 func TestDirtyRatio(t *testing.T) {
 	for _, ratio := range []float64{0.2, 0.5, 0.8} {
 		t.Run(fmt.Sprint(ratio), func(t *testing.T) {
@@ -183,7 +183,7 @@ func TestCleanRate(t *testing.T) {
 			t.Errorf("the event says %+v", p)
 		}
 
-		// Another one is stopped in the middle.
+		// Another pass is interrupted.
 		g.keyed(a, 2000, 100)
 		g.wait(70 * time.Second)
 		n, at := len(g.seen.compactions()), time.Now()
@@ -205,7 +205,7 @@ func TestCleanRate(t *testing.T) {
 	})
 }
 
-// Events.Compacted: the ranges of the passes follow each other, and the bytes are those of the files.
+// Events.Compacted reports consecutive ranges, and byte counts that match the files.
 func TestCompactedEvents(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		a := tp("a", 0)
@@ -243,7 +243,7 @@ func TestCompactedEvents(t *testing.T) {
 	})
 }
 
-// A live reader sees every last value, and never a key go back, while the topic is compacted under it and written to.
+// During compaction and writes, a live reader sees every last value and never sees a key revert to an older one.
 func TestReadersWhileTheTopicIsCompacted(t *testing.T) {
 	onFileSystems(t, func(t *testing.T, g *testDir) {
 		seen := &cleanerEvents{}
@@ -292,7 +292,7 @@ func TestReadersWhileTheTopicIsCompacted(t *testing.T) {
 	})
 }
 
-// readCompacted reads a topic in which the value at each offset is the offset, to its end, again and again until done.
+// readCompacted repeatedly reads a topic to its end until done. Each record's value is its offset.
 func readCompacted(ctx context.Context, eng *stream.Engine, borrow bool, done <-chan struct{}) error {
 	for last := false; ; {
 		select {
@@ -388,8 +388,8 @@ func TestTombstonesGo(t *testing.T) {
 	})
 }
 
-// Records without a key are refused by a compacted topic, in time and alone: by every way to send, typed ones too; with
-// a key of no length they are taken.
+// A compacted topic promptly refuses records without a key, and only those, with every send method including the typed
+// ones. It accepts empty keys.
 func TestCompactedTopicWantsKeys(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		ctx := t.Context()
@@ -410,7 +410,7 @@ func TestCompactedTopicWantsKeys(t *testing.T) {
 			wantErr(t, err, stream.ErrInvalidRecord)
 			testkit.Eq(t, "results", []error{out[0].Err, out[2].Err}, []error{nil, nil})
 			wantErr(t, out[1].Err, stream.ErrInvalidRecord)
-			typed := stream.NewTypedProducer(p, nullableCodec{}, nullableCodec{}) // its keys are never none
+			typed := stream.NewTypedProducer(p, nullableCodec{}, nullableCodec{}) // its keys are never nil
 			testkit.Must(typed.ProduceSync(ctx,
 				&stream.TypedRecord[string, string]{Topic: name, Key: "no key", Value: "value"}))(t)
 			testkit.Must(typed.Tombstone(ctx, name, "no key"))(t)
@@ -420,7 +420,7 @@ func TestCompactedTopicWantsKeys(t *testing.T) {
 			testkit.Eq(t, "last sequence", testkit.Must(named.LastSequence(ctx, tp(name, 0)))(t), 0)
 			testkit.Must(named.ProduceSync(ctx, &stream.Record{Topic: name, Key: []byte("k"), Sequence: 1}))(t)
 			testkit.Eq(t, "records", len(readAll(t, g.eng, tp(name, 0))), 5)
-			// From the moment that the policy changes.
+			// This applies as soon as the policy changes.
 			g.alter(name, map[string]string{"cleanup.policy": "delete"})
 			testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: name}))(t)
 			g.alter(name, nil, "cleanup.policy")
@@ -433,7 +433,7 @@ func TestCompactedTopicWantsKeys(t *testing.T) {
 	})
 }
 
-// A group whose committed offset lies in a hole continues after it; commits and positions are offsets, holes or not
+// A group whose committed offset is in a compaction gap resumes after the gap. Gaps do not affect commits or positions
 // (E3).
 func TestCommitsInHoles(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, g *timedDir) {
@@ -514,7 +514,7 @@ func TestPolicyChangesInTheMiddleOfAPass(t *testing.T) {
 	})
 }
 
-// A pass that is under way when a topic ceases to be compacted takes nothing away any more (A12).
+// A running pass removes nothing more once compaction is turned off for the topic (A12).
 func TestPassOfATopicThatIsNotCompactedAnyMore(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		g.reopen(func(o *stream.Options) { o.CleanRate = 1000 })

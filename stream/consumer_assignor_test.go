@@ -46,7 +46,7 @@ func TestMembersWithDifferentAssignorsAgree(t *testing.T) {
 		testkit.Check(t, late.Close(t.Context()))
 		ms = []*member{ms[0], ms[2]}
 		pollUntilStable(t, eng, ms...)
-		ms = append(ms, stranger) // now there is one that all know
+		ms = append(ms, stranger) // now all members share an assignor
 		pollUntilStable(t, eng, ms...)
 		testkit.Eq(t, "assignor", groupOf(t, eng).Assignor, "range")
 		testkit.Eq(t, "owned", len(owners(t, ms, 4, 4)), 12)
@@ -61,8 +61,8 @@ func wantClosed(t testing.TB, err error) {
 	}
 }
 
-// A group is brought from an eager to a cooperative assignor member by member: nothing is lost, no member stalls, and
-// each partition has one owner all the time (E5).
+// A group migrates from an eager to a cooperative assignor one member at a time. No record is lost, no member stalls,
+// and each partition always has one owner (E5).
 func TestRollingRestartFromEagerToCooperative(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 12)
@@ -92,7 +92,7 @@ func TestRollingRestartFromEagerToCooperative(t *testing.T) {
 			for i := range ms {
 				write()
 				for _, m := range ms {
-					m.pollOnce(t) // all have records in hand when one goes
+					m.pollOnce(t) // all members are processing records when one leaves
 				}
 				testkit.Check(t, ms[i].Close(t.Context()))
 				start(i, to)
@@ -115,7 +115,7 @@ func TestRollingRestartFromEagerToCooperative(t *testing.T) {
 	})
 }
 
-// A partition that an assignor of the user's own gives to several members is read by all of them.
+// If a custom assignor gives a partition to several members, all of them read it.
 func TestOwnAssignorGivesAPartitionToSeveralMembers(t *testing.T) {
 	for _, cooperative := range []bool{false, true} {
 		t.Run(fmt.Sprint("cooperative ", cooperative), func(t *testing.T) {
@@ -283,7 +283,7 @@ func TestLeaderWhoseAssignorFailsIsOut(t *testing.T) {
 				testkit.Check(t, err)
 				testkit.Eq(t, "read by the member without partitions", values(rs), []string{})
 				heard := []string{"lost [a-0 a-1 a-2 a-3]"}
-				if !cooperative { // it has given up everything for the rebalance
+				if !cooperative { // it revoked all partitions for the rebalance
 					heard = []string{"revoked [a-0 a-1 a-2 a-3]"}
 				}
 				testkit.Eq(t, "heard", leader.listenerEvents(), heard)

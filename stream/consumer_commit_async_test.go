@@ -14,8 +14,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// onBusyDisk runs fn with a consumer that commits by hand, of a topic whose log of 1000 records cannot be made durable
-// until release is called. synced says how often the store was synced since the last call.
+// onBusyDisk runs fn with a consumer that commits manually. The topic's 1000 records cannot be synced until release is
+// called. synced returns the number of store syncs since its last call.
 func onBusyDisk(t *testing.T, fn func(t *testing.T, c stream.Consumer, release func(), synced func() int64)) {
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		fill(t, eng, tp("a", 0), 0, 1000)
@@ -34,11 +34,11 @@ func onBusyDisk(t *testing.T, fn func(t *testing.T, c stream.Consumer, release f
 	})
 }
 
-// at is where an offset of a-0 is committed.
+// at returns the argument that commits an offset of a-0.
 func at(offset int64) stream.Offsets { return stream.Offsets{tp("a", 0): {Offset: offset}} }
 
-// Asynchronous commits that come while the disk is busy are made together, so that no queue grows, however many there
-// are; each is answered, once, in order, with its own offsets.
+// Asynchronous commits are merged while the disk is busy, so no queue builds up. Each callback runs once, in order,
+// with its own offsets.
 func TestAsynchronousCommitsAreMadeTogether(t *testing.T) {
 	onBusyDisk(t, func(t *testing.T, c stream.Consumer, release func(), synced func() int64) {
 		a := &answered{}
@@ -60,7 +60,7 @@ func TestAsynchronousCommitsAreMadeTogether(t *testing.T) {
 	})
 }
 
-// One that is wrong fails alone, with its own error, wherever it stands; the others count, and the last one stays.
+// An invalid commit fails with its own error, wherever it is in the queue. The others succeed, and the last one wins.
 func TestWrongAsynchronousCommitFailsAlone(t *testing.T) {
 	for name, wrong := range map[string]struct {
 		o   stream.Offsets
@@ -134,7 +134,7 @@ func TestCommitKeepsItsPlaceBetweenAsynchronousOnes(t *testing.T) {
 	}
 }
 
-// An automatic commit that waits for the disk does not go back before an explicit one that is called meanwhile (E4).
+// An automatic commit that waits for the disk does not rewind an explicit commit made meanwhile (E4).
 func TestAutomaticCommitOnItsWayDoesNotGoBack(t *testing.T) {
 	for name, commit := range map[string]func(t *testing.T, m *member) (ended chan error){
 		"CommitAsync": func(_ *testing.T, m *member) chan error {
@@ -173,8 +173,8 @@ func TestAutomaticCommitOnItsWayDoesNotGoBack(t *testing.T) {
 	}
 }
 
-// Asynchronous commits that are made together, and whose outcome is unknown, say so: one that fails otherwise has had
-// no effect (E4).
+// Merged asynchronous commits report an unknown outcome as such. Any other error means that the commit had no effect
+// (E4).
 func TestAsynchronousCommitsSayThatTheirOutcomeIsUnknown(t *testing.T) {
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		fill(t, eng, tp("a", 0), 0, 10)
@@ -287,7 +287,7 @@ func TestCloseWaitsForAsynchronousCommits(t *testing.T) {
 	})
 }
 
-// Automatic commits never go back before a commit that was in flight when they were due (E4).
+// An automatic commit never rewinds a commit that was in flight when it became due (E4).
 func TestAutomaticCommitDoesNotGoBackBehindAnAsynchronousOne(t *testing.T) {
 	for _, how := range []string{"poll", "close"} {
 		t.Run(how, func(t *testing.T) {
@@ -320,7 +320,7 @@ func TestAsynchronousCommitsShareAnUnknownOutcome(t *testing.T) {
 		fill(t, eng, tp("a", 0), 0, 10)
 		c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", ManualCommit: true})
 		errs := make(chan error, 3)
-		c.CommitAsync(at(1), func(_ stream.Offsets, err error) { // the others queue up behind this callback
+		c.CommitAsync(at(1), func(_ stream.Offsets, err error) { // this callback blocks the others
 			report(t, err)
 			failing(d.Sim, "/meta/", vfs.OpWrite)
 			for i := range cap(errs) {

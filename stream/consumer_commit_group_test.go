@@ -15,7 +15,7 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// answered keeps what the callbacks of asynchronous commits say, in order.
+// answered records the results of asynchronous commits, in order.
 type answered struct {
 	mu  sync.Mutex
 	all []string
@@ -127,8 +127,7 @@ func TestCommitOfNoMember(t *testing.T) {
 	})
 }
 
-// A partition that is given up while an asynchronous commit is under way: what the commit covers is there before the
-// next one reads.
+// If a partition is revoked during an asynchronous commit, the commit completes before the next owner reads.
 func TestRevokeWhileAnAsynchronousCommitIsUnderWay(t *testing.T) {
 	for name, assignor := range assignors {
 		t.Run(name, func(t *testing.T) {
@@ -186,7 +185,7 @@ func TestRebalanceWhileACommitWaitsForTheDisk(t *testing.T) {
 				wantDuration(t, "rebalance", 0, func() { pollUntilStable(t, eng, a, b) })
 				owners(t, []*member{a, b}, 1, 1)
 				p := b.Assignment()[0]
-				testkit.Check(t, b.CommitOffsets(t.Context(), stream.Offsets{p: {}})) // of which nothing has to be durable
+				testkit.Check(t, b.CommitOffsets(t.Context(), stream.Offsets{p: {}})) // needs no log sync
 				release()
 				if err := <-ended; !errors.Is(err, stream.ErrIllegalGeneration) && !errors.Is(err, stream.ErrRebalance) {
 					t.Errorf("error %v", err)
@@ -249,7 +248,7 @@ func TestRecordOfADeletedTopicIsNotCommitted(t *testing.T) {
 		create(t, eng, "a", 1)
 		fill(t, eng, tp("a", 0), 10, 20)
 		wantErr(t, m.CommitRecords(t.Context(), rs[7]), stream.ErrUnknownTopic)
-		testkit.Check(t, m.Commit(t.Context())) // of what there is
+		testkit.Check(t, m.Commit(t.Context())) // of existing records
 		testkit.Eq(t, "committed in b", committed(t, m, tp("b", 0)), 10)
 		testkit.Check(t, m.Close(t.Context()))
 		m = newMember(t, eng, stream.ConsumerConfig{Topics: []string{"a", "b"}})

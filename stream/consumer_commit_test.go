@@ -56,7 +56,7 @@ func TestCommitRecordsTakesTheGreatestOfEachPartition(t *testing.T) {
 		})
 		rs := testkit.Must(c.Poll(t.Context(), 10))(t)
 		want := map[stream.TopicPartition]int64{tp("a", 0): -1, tp("a", 1): -1}
-		// The order in which they are handed in does not matter.
+		// The order of the arguments does not matter.
 		testkit.Check(t, c.CommitRecords(t.Context(), rs[6], rs[5], rs[1], rs[3], rs[2]))
 		for _, r := range []stream.Record{rs[6], rs[5], rs[1], rs[3], rs[2]} {
 			p := tp(r.Topic, r.Partition)
@@ -73,7 +73,7 @@ func TestCommitRecordsTakesTheGreatestOfEachPartition(t *testing.T) {
 	})
 }
 
-// CommitOffsets is all or nothing, keeps metadata, and takes any place in the log, the end included, and none after it
+// CommitOffsets is atomic and stores metadata. It accepts any offset up to and including the log end, and none after it
 // (E3).
 func TestCommitOffsetsAnywhereInTheLog(t *testing.T) {
 	onFileSystems(t, func(t *testing.T, g *testDir) {
@@ -145,7 +145,7 @@ func TestCommitNeedsAGroup(t *testing.T) {
 	wantErr(t, err, stream.ErrInvalidGroup)
 }
 
-// Close commits what polls returned, the latest included.
+// Close commits the records returned by all polls, including the last.
 func TestCloseCommitsWhatPollsReturned(t *testing.T) {
 	for _, how := range []string{"consumer", "engine"} {
 		t.Run(how, func(t *testing.T) {
@@ -169,7 +169,7 @@ func TestCloseCommitsWhatPollsReturned(t *testing.T) {
 	}
 }
 
-// Automatic commits never move a group back, not by Seek, and not by another consumer that begins further back (E4).
+// Automatic commits never rewind a group, even after Seek or from another consumer that starts at a lower offset (E4).
 func TestAutomaticCommitsNeverGoBack(t *testing.T) {
 	for name, rewind := range map[string]func(t *testing.T, eng *stream.Engine, c stream.Consumer) stream.Consumer{
 		"Seek by the same consumer": func(t *testing.T, eng *stream.Engine, c stream.Consumer) stream.Consumer {
@@ -229,8 +229,7 @@ func TestSeekAndCommitGoesBack(t *testing.T) {
 	testkit.Eq(t, "committed", committed(t, c, tp("a", 0)), 1)
 }
 
-// A position past the log end is the reset policy's to deal with at the next poll. It is no reason for Poll or Close to
-// fail.
+// The reset policy handles a position past the log end at the next poll. Neither Poll nor Close fails.
 func TestSeekBehindTheEndDoesNotBreakAutomaticCommits(t *testing.T) {
 	for _, then := range []string{"poll", "close"} {
 		t.Run(then, func(t *testing.T) {
@@ -253,13 +252,12 @@ func TestSeekBehindTheEndDoesNotBreakAutomaticCommits(t *testing.T) {
 	}
 }
 
-// A partition that has failed does not keep the offsets of the others from being committed, nor their records from
-// being read.
+// A failed partition does not block commits or reads of other partitions.
 func TestFailedPartitionDoesNotStopTheOthers(t *testing.T) {
 	onSim(t, func(t *testing.T, g *testDir) {
 		eng := g.open(func(o *stream.Options) { o.SyncInterval = forever })
 		g.eng = nil
-		defer func() { _ = eng.Close() }() // which says that a partition has failed
+		defer func() { _ = eng.Close() }() // reports the failed partition
 		create(t, eng, "a", 2)
 		fill(t, eng, tp("a", 0), 0, 5)
 		fill(t, eng, tp("a", 1), 0, 5)
@@ -288,12 +286,12 @@ func TestFailedPartitionDoesNotStopTheOthers(t *testing.T) {
 	})
 }
 
-// A partition that fails just as an automatic commit looks at it is left out, and no other: they are committed, and
-// read (E2, F4).
+// An automatic commit skips a partition that fails during the commit. The other partitions are committed and read (E2,
+// F4).
 func TestAutomaticCommitLeavesOutWhatFailsMeanwhile(t *testing.T) {
 	for _, then := range []string{"poll", "close"} {
 		t.Run(then, func(t *testing.T) {
-			var fails func() // when the commit meets the partition, which has lost records since it was read
+			var fails func() // when the commit reaches the partition, which has lost records since it was read
 			events := func(o *stream.Options) {
 				o.Events.OffsetClamped = func(string, stream.TopicPartition, int64, int64) { fails() }
 			}
@@ -314,7 +312,7 @@ func TestAutomaticCommitLeavesOutWhatFailsMeanwhile(t *testing.T) {
 						testkit.Check(t, sim.Remove("/data/topics/a-0/"+f.Name))
 					}
 					sim.Inject(nil)
-					time.Sleep(15 * time.Second) // it is reopened, and has lost what was durable
+					time.Sleep(15 * time.Second) // it reopens with durable records missing
 				}
 				testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 				fill(t, eng, tp("a", 0), 1, 5)
@@ -326,7 +324,7 @@ func TestAutomaticCommitLeavesOutWhatFailsMeanwhile(t *testing.T) {
 				testkit.Eq(t, "polled", len(poll(t, c, 99)), 10)
 				fail()
 				sim.Inject(nil)
-				time.Sleep(15 * time.Second) // it is there again
+				time.Sleep(15 * time.Second) // it is online again
 				fill(t, eng, tp("a", 1), 5, 6)
 				if then == "close" {
 					testkit.Check(t, c.Close(t.Context()))
@@ -349,8 +347,8 @@ func TestAutomaticCommitLeavesOutWhatFailsMeanwhile(t *testing.T) {
 	}
 }
 
-// A commit whose outcome is unknown, since the store failed under it, may have taken place: automatic commits do not go
-// back before it when the store works again (E4).
+// A commit interrupted by a store failure may have taken effect. Automatic commits do not rewind it after the store
+// recovers (E4).
 func TestAutomaticCommitDoesNotGoBackBehindAnUnknownOne(t *testing.T) {
 	for name, commit := range map[string]func(t *testing.T, m *member) error{
 		"Commit": func(t *testing.T, m *member) error { return m.Commit(t.Context()) },
@@ -392,8 +390,7 @@ func TestAutomaticCommitDoesNotGoBackBehindAnUnknownOne(t *testing.T) {
 	}
 }
 
-// An unknown commit that would have gone back and did not take place does not keep automatic commits from going on
-// (E4).
+// A rewinding commit of unknown outcome does not block automatic commits if it had no effect (E4).
 func TestAutomaticCommitGoesOnAfterAnUnknownOne(t *testing.T) {
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		fill(t, eng, tp("a", 0), 0, 10)
@@ -437,7 +434,7 @@ func TestAutomaticCommitRepeatsALostOne(t *testing.T) {
 	}
 }
 
-// commits are the ways in which automatic commits come about.
+// commits lists the triggers of an automatic commit.
 var commits = map[string]func(t *testing.T, eng *stream.Engine, m *member){
 	"interval": func(t *testing.T, eng *stream.Engine, m *member) {
 		time.Sleep(time.Minute)
@@ -447,12 +444,12 @@ var commits = map[string]func(t *testing.T, eng *stream.Engine, m *member){
 	"Unsubscribe": func(t *testing.T, eng *stream.Engine, m *member) { testkit.Check(t, m.Unsubscribe()) },
 	"rebalance": func(t *testing.T, eng *stream.Engine, m *member) {
 		newMember(t, eng, stream.ConsumerConfig{Assignors: []stream.Assignor{stream.RangeAssignor()}})
-		_, _ = m.Poll(t.Context(), 1) // gives up everything, and meets the damage again if that comes back to it
+		_, _ = m.Poll(t.Context(), 1) // revokes all; hits the damage again if it gets that partition back
 	},
 }
 
-// An automatic commit covers what was read of a partition that polls skip: one that is paused, and one that is damaged
-// after what was read. Neither keeps the commit from the others (E5).
+// An automatic commit covers the records already read from a paused or damaged partition, although polls skip it.
+// Neither blocks the commit of other partitions (E5).
 func TestAutomaticCommitCoversPartitionsThatArePassedOver(t *testing.T) {
 	for name, commit := range commits {
 		t.Run(name, func(t *testing.T) {
@@ -495,8 +492,7 @@ func TestAutomaticCommitCoversPartitionsThatArePassedOver(t *testing.T) {
 	}
 }
 
-// Automatic commits come with the first poll that finds their interval over, and cover what earlier polls returned
-// (E4).
+// An automatic commit runs in the first poll after its interval, and covers the records of earlier polls (E4).
 func TestAutomaticCommitsByInterval(t *testing.T) {
 	for _, interval := range []time.Duration{0, 300 * time.Millisecond} {
 		t.Run(interval.String(), func(t *testing.T) {
@@ -522,7 +518,7 @@ func TestAutomaticCommitsByInterval(t *testing.T) {
 				step(0, 20)
 				step(want-1, 20)
 				step(1, 50)
-				// A long pause makes one commit, not several; going back makes none.
+				// A long pause causes only one commit. Seeking back causes none.
 				testkit.Check(t, c.Seek(tp("a", 0), 5))
 				step(10*want, 50)
 				step(want, 50)
@@ -532,7 +528,7 @@ func TestAutomaticCommitsByInterval(t *testing.T) {
 	}
 }
 
-// The loop commits too, and what it commits never covers the record in hand.
+// The loop commits too, but never the record being processed.
 func TestLoopCommitsByInterval(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 1)
@@ -559,8 +555,7 @@ func TestLoopCommitsByInterval(t *testing.T) {
 	})
 }
 
-// An automatic commit that has nothing to say writes nothing, and costs neither an error nor the place in the group;
-// one after it works.
+// An empty automatic commit writes nothing, returns no error and keeps the membership. A later commit works.
 func TestEmptyAutomaticCommit(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 1)
@@ -568,7 +563,7 @@ func TestEmptyAutomaticCommit(t *testing.T) {
 		m := newMember(t, eng, stream.ConsumerConfig{
 			CommitInterval: time.Second, Interceptors: []stream.ConsumerInterceptor{commits},
 		})
-		testkit.Check(t, m.Commit(t.Context())) // of nothing
+		testkit.Check(t, m.Commit(t.Context())) // an empty commit
 		for range 5 {
 			m.pollOnce(t)
 			time.Sleep(2 * time.Second)
@@ -609,8 +604,8 @@ func TestContextThatEndsBetweenPollAndCommit(t *testing.T) {
 	})
 }
 
-// A commit that failed had no effect: the next poll continues at the position, and a commit covers what that one should
-// have. A member that rejoins continues at what was committed.
+// A failed commit has no effect. The next poll continues at the position, and the next commit covers the same records.
+// A member that rejoins resumes at the committed offset.
 func TestWhatAFailedCommitLeaves(t *testing.T) {
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		m := newMember(t, eng, stream.ConsumerConfig{ManualCommit: true, MaxPollInterval: limit})
@@ -639,9 +634,8 @@ func TestWhatAFailedCommitLeaves(t *testing.T) {
 	})
 }
 
-// What a member has committed is durable, and so is the log up to there: after a power cut no committed offset lies
-// past the log's end, and the next member misses nothing. Records that were only written and not committed may be gone
-// (E3).
+// A committed offset is durable, and so is the log up to it. After a power cut no committed offset is past the log end,
+// and the next member misses nothing. Unsynced, uncommitted records may be lost (E3).
 func TestCommittedOffsetNeverLeadsItsLog(t *testing.T) {
 	rnd := testkit.Rand(t)
 	rounds := testkit.Size(10, 40)

@@ -12,8 +12,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A member is a consumer that shares the topic "a" in group "g" with others. It keeps what it has read, and what its
-// listener has heard.
+// A member is a consumer of topic "a" in group "g". It keeps the records it reads and its listener's events.
 type member struct {
 	stream.Consumer
 	mu   sync.Mutex
@@ -23,8 +22,8 @@ type member struct {
 	on   func(what string, tps []stream.TopicPartition) // called by the listener
 }
 
-// newMember returns a member whose polls do not wait unless c says how long. With a listener it joins when it polls
-// first.
+// newMember returns a member whose polls do not wait unless c sets MaxWait. With a listener, it joins at its first
+// poll.
 func newMember(t testing.TB, eng *stream.Engine, c stream.ConsumerConfig) *member {
 	t.Helper()
 	m := &member{}
@@ -56,7 +55,7 @@ func (m *member) open(t testing.TB, eng *stream.Engine, c stream.ConsumerConfig)
 	m.Consumer = newConsumer(t, eng, c)
 }
 
-// fromTheEnd asks a member for ResetLatest, where the zero value means ResetEarliest.
+// fromTheEnd selects ResetLatest for a member, because here the zero value means ResetEarliest.
 const fromTheEnd stream.Reset = 100
 
 func (m *member) heard(what string, tps []stream.TopicPartition) {
@@ -72,7 +71,7 @@ func (m *member) Assigned(tps []stream.TopicPartition) { m.heard("assigned", tps
 func (m *member) Revoked(tps []stream.TopicPartition)  { m.heard("revoked", tps) }
 func (m *member) Lost(tps []stream.TopicPartition)     { m.heard("lost", tps) }
 
-// listenerEvents returns what the listener has heard since the last call.
+// listenerEvents returns the listener's events since the last call.
 func (m *member) listenerEvents() []string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -158,7 +157,7 @@ func partitionsOf(topic string, from, to int32) (tps []stream.TopicPartition) {
 	return tps
 }
 
-// explained returns what Explain says of a partition to group "g", with member ids replaced by names.
+// explained returns Explain's text for a partition of group "g", with member ids replaced by names.
 func explained(t testing.TB, eng *stream.Engine, p stream.TopicPartition, names map[string]stream.Consumer) string {
 	t.Helper()
 	for _, x := range testkit.Must(eng.Admin().Explain(t.Context(), "g"))(t) {
@@ -176,7 +175,7 @@ func explained(t testing.TB, eng *stream.Engine, p stream.TopicPartition, names 
 	return ""
 }
 
-// sortedValues returns values in the order of their numbers.
+// sortedValues returns values in numeric order.
 func sortedValues(vs ...[]string) []string {
 	all := slices.Concat(vs...)
 	slices.SortFunc(all, func(a, b string) int {

@@ -18,26 +18,25 @@ import (
 
 var groupHistories = testkit.SizeFlag("grouphistories", 4, 300, "random histories of TestGroupsAsAModel")
 
-// Consumers that join, leave, pause, seek, stop for too long, commit in every way and close in the middle of loops,
-// while records are written to two topics and these grow. In every history:
+// Consumers join, leave, pause, seek, stall, commit in every way and close inside loops, while two topics get new
+// records and partitions. In every history:
 //
 //   - A partition has at most one owner (E1).
 //   - No record is skipped: each is processed by some member, or read by a final one (E5).
-//   - A partition is read in order, without holes.
-//   - A committed offset is never beyond what has been handed over; an automatic one covers no record whose loop body
-//     has not ended.
+//   - A partition is read in order, without gaps.
+//   - A commit covers only delivered records. An automatic one covers no record whose loop body has not ended.
 //   - Automatic commits go back only after an explicit one has (E4).
 func TestGroupsAsAModel(t *testing.T) {
 	histories := *groupHistories
 	rnd := testkit.Rand(t)
 	for i := range histories {
 		seed := rnd.Uint64()
-		if testkit.SeedOr(0) != 0 && histories == 1 { // one that has failed
+		if testkit.SeedOr(0) != 0 && histories == 1 { // replay of a failed seed
 			seed = testkit.SeedOr(0)
 		}
 		onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 			r := rand.New(rand.NewPCG(seed, 1))
-			if r.IntN(2) == 0 { // commits take their time
+			if r.IntN(2) == 0 { // slow commits
 				most := 1 + r.Int64N(2000)
 				d.onSync(func(string) { time.Sleep(time.Duration(rand.Int64N(most)) * time.Millisecond) })
 			}
@@ -50,12 +49,12 @@ func TestGroupsAsAModel(t *testing.T) {
 	}
 }
 
-// A partModel is what is known of a partition.
+// A partModel is the expected state of a partition.
 type partModel struct {
 	written int64  // records
 	handed  int64  // end of the records delivered to any member
 	done    []bool // by offset: a member has processed it
-	last    int64  // commit
+	last    int64  // last committed offset
 	story   []string
 }
 
@@ -73,7 +72,7 @@ type groupModel struct {
 
 	mu      sync.Mutex
 	parts   map[stream.TopicPartition]*partModel
-	members []*modelMember // that are open
+	members []*modelMember // open members
 }
 
 // A modelMember is one consumer, which one goroutine uses.
@@ -82,9 +81,9 @@ type modelMember struct {
 	g        *groupModel
 	name     string
 	rnd      *rand.Rand
-	next     map[stream.TopicPartition]int64 // what comes next of partitions that it reads
-	hand     []stream.Record                 // whose body has not ended
-	explicit bool                            // it is about to commit, and waits
+	next     map[stream.TopicPartition]int64 // next expected offset of each partition that it reads
+	hand     []stream.Record                 // records whose loop body has not ended
+	explicit bool                            // a synchronous explicit commit is under way
 }
 
 const modelLimit = 10 * time.Second
@@ -133,7 +132,7 @@ func (g *groupModel) run(rnd *rand.Rand) {
 	g.drain()
 }
 
-// partitions is how many partitions topics have.
+// partitions returns the total number of partitions of topics.
 func (g *groupModel) partitions(topics ...string) (n int) {
 	for _, t := range testkit.Must(g.eng.Admin().Topics(g.t.Context(), topics...))(g.t) {
 		n += t.Partitions
@@ -141,7 +140,7 @@ func (g *groupModel) partitions(topics ...string) (n int) {
 	return n
 }
 
-// part returns what is known of a partition; g.mu is held.
+// part returns a partition's model. The caller holds g.mu.
 func (g *groupModel) part(p stream.TopicPartition) *partModel {
 	if g.parts[p] == nil {
 		g.parts[p] = &partModel{}
@@ -154,7 +153,7 @@ func (g *groupModel) drain() {
 	m := newMember(g.t, g.eng, stream.ConsumerConfig{
 		Topics: []string{"a", "b"}, SessionTimeout: time.Millisecond, MaxWait: time.Hour,
 	})
-	for len(m.Assignment()) < g.partitions("a", "b") || len(m.pollOnce(g.t)) > 0 { // static members are to be waited for
+	for len(m.Assignment()) < g.partitions("a", "b") || len(m.pollOnce(g.t)) > 0 { // wait for static members to expire
 		m.pollOnce(g.t)
 	}
 	for _, r := range m.got {
@@ -174,7 +173,7 @@ func (g *groupModel) drain() {
 	testkit.Check(g.t, m.Close(g.t.Context()))
 }
 
-// tell adds to the story that a failure of a partition prints; g.mu is held.
+// tell adds to the trace that is printed if a partition's check fails. The caller holds g.mu.
 func (g *groupModel) tell(p stream.TopicPartition, format string, args ...any) {
 	pm := g.part(p)
 	pm.story = append(pm.story, time.Now().Format("4:05.000 ")+fmt.Sprintf(format, args...))
@@ -244,7 +243,7 @@ func (m *modelMember) subscribe() {
 	}
 }
 
-// allow fails the test unless an error is nil, or one that a member has to expect.
+// allow fails the test on an unexpected error.
 func (m *modelMember) allow(err error) {
 	for _, want := range []error{
 		nil, stream.ErrTimeout, stream.ErrUnknownMember, stream.ErrIllegalGeneration, stream.ErrRebalance,
@@ -257,7 +256,7 @@ func (m *modelMember) allow(err error) {
 	m.g.t.Errorf("seed %d: member %s: %v", m.g.seed, m.name, err)
 }
 
-// act does something, and reports whether the consumer continues.
+// act takes a random action and reports whether the consumer continues.
 func (m *modelMember) act() bool {
 	ctx := context.Background()
 	tps := m.Assignment()
@@ -330,7 +329,8 @@ func (m *modelMember) commit(p stream.TopicPartition) {
 	case 2:
 		if at, err := m.Position(p); err == nil {
 			m.CommitAsync(stream.Offsets{p: {Offset: at, Metadata: "explicit"}}, func(_ stream.Offsets, err error) {
-				// It may end when the consumer has closed, or has been out and, as a static member, come back under another id.
+				// The commit may finish after the consumer has closed, or after an evicted static member has rejoined under a
+				// new id.
 				if !isClosed(err) && !isA(err, stream.ErrFenced) {
 					m.allow(err)
 				}
@@ -408,7 +408,7 @@ func (m *modelMember) work(p stream.TopicPartition) {
 	}
 }
 
-// markDelivered records that records have been handed over.
+// markDelivered marks records as delivered.
 func (m *modelMember) markDelivered(rs []stream.Record) {
 	g := m.g
 	g.mu.Lock()
@@ -455,7 +455,7 @@ func (m *modelMember) OnCommit(o stream.Offsets) {
 		if at > pm.handed {
 			g.fail(p, "%s commits %d, and %d have been handed over", m.name, at, pm.handed)
 		}
-		if explicit { // of what is in hand, too
+		if explicit { // includes the records being processed
 			for _, r := range m.hand {
 				if tp(r.Topic, r.Partition) == p && r.Offset < at {
 					pm.markProcessed(r.Offset)
@@ -496,9 +496,8 @@ func (m *modelMember) Assigned(tps []stream.TopicPartition) {
 	}
 }
 
-// out reports whether the group continues without a member that has been at work for too long: it is out, or, if it is
-// static, keeps a place in a generation that it does not know. Such a member learns of it when it polls; it can commit
-// nothing.
+// out reports whether the group has moved on without a slow member. The member was evicted or, if static, has missed a
+// generation. It finds out at its next poll and cannot commit.
 func (g *groupModel) out(m *modelMember) bool {
 	me, now := m.Group(), groupOf(g.t, g.eng)
 	for _, mi := range now.Members {

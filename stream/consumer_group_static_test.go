@@ -99,8 +99,8 @@ func TestStaticMemberThatStaysAway(t *testing.T) {
 	}
 }
 
-// A second instance with the same name fences the first, which says so forever; it loses its partitions and can commit
-// nothing (E2).
+// A second instance with the same name fences the first permanently. The first reports this, loses its partitions and
+// cannot commit (E2).
 func TestSecondStaticMemberFencesTheFirst(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 2)
@@ -155,8 +155,8 @@ func TestFencedPollEndsAtOnce(t *testing.T) {
 	})
 }
 
-// A static leader that has come back and kept its assignment leads on: partitions that are added afterwards, to its own
-// topics or those of others, get an owner.
+// A static leader that rejoins with its old assignment still acts as leader. Partitions added later to any member's
+// topics get an owner.
 func TestStaticLeaderThatIsBackSeesNewPartitions(t *testing.T) {
 	for _, restart := range []bool{false, true} {
 		t.Run(fmt.Sprint("engine restarted ", restart), func(t *testing.T) {
@@ -185,9 +185,9 @@ func TestStaticLeaderThatIsBackSeesNewPartitions(t *testing.T) {
 	}
 }
 
-// A static leader that comes back sees what has been added to the topics of all members while it was away, even if the
-// engine was closed so long: new partitions get an owner, and are read from their first record. If nothing was added
-// the group is unaffected (E1, E6).
+// A returning static leader notices partitions added to any member's topics while it was away, even across an engine
+// restart. They get an owner and are read from their first record. If none were added, the group is unaffected (E1,
+// E6).
 func TestStaticLeaderSeesWhatWasAddedWhileItWasAway(t *testing.T) {
 	for name, tc := range map[string]struct {
 		add   func(t *testing.T, eng *stream.Engine)
@@ -256,8 +256,8 @@ func TestStaticLeaderSeesWhatWasAddedWhileItWasAway(t *testing.T) {
 	}
 }
 
-// A static member that is away while the engine is started again and its topic gets a partition reads that one from its
-// first record.
+// If the engine restarts and a partition is added while a static member is away, the member reads it from its first
+// record.
 func TestPartitionAddedWhileAStaticMemberIsAway(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		create(t, g.eng, "a", 2)

@@ -19,8 +19,8 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// A partition that a member has paused, lost and got back is read by it again, from the committed offset; one that it
-// has kept stays paused.
+// A paused partition that is revoked and reassigned resumes at the committed offset. One that the member keeps stays
+// paused.
 func TestPausedPartitionThatIsLostAndComesBack(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 2)
@@ -56,8 +56,7 @@ type commitLog struct{ all []stream.Offsets }
 func (*commitLog) OnConsume([]stream.Record)   {}
 func (l *commitLog) OnCommit(o stream.Offsets) { l.all = append(l.all, o) }
 
-// A member that comes back with a claim to what it had in an old generation does not get it while its owner has it
-// (E1).
+// A member that claims a partition from an old generation does not get it while another member owns it (E1).
 func TestLateMemberHasNoClaim(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 4)
@@ -120,8 +119,8 @@ func TestAddedPartitionIsReadFromItsFirstRecord(t *testing.T) {
 	}
 }
 
-// With automatic commits no record that is written while a group reads is skipped because its partition moves, though
-// nothing of the partition was read before (E5).
+// With automatic commits, moving a partition skips no record written while the group was reading, even if none of its
+// records had been read (E5).
 func TestNothingIsPassedOverWhenAnEmptyPartitionMoves(t *testing.T) {
 	for name, before := range map[string]int{"empty": 0, "read from its end": 3} {
 		t.Run(name, func(t *testing.T) {
@@ -148,7 +147,7 @@ func TestNothingIsPassedOverWhenAnEmptyPartitionMoves(t *testing.T) {
 	}
 }
 
-// Topics that match the pattern of a subscription join by themselves, and are read from their first record.
+// A pattern subscription picks up matching topics automatically and reads them from their first record.
 func TestMatchingTopicsJoin(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a1", 2)
@@ -174,8 +173,8 @@ func TestMatchingTopicsJoin(t *testing.T) {
 	})
 }
 
-// A topic that is deleted under a group, and recreated under the same name, is another one: its records are read from
-// the first, and nothing of the old offsets is left. The group recovers.
+// A group recovers when its topic is deleted and recreated. It drops the old offsets and reads the new topic from the
+// start.
 func TestTopicDeletedAndMadeAgainUnderAGroup(t *testing.T) {
 	for name, reset := range map[string]stream.Reset{"earliest": stream.ResetEarliest, "latest": fromTheEnd} {
 		for _, seen := range []bool{false, true} {
@@ -229,8 +228,8 @@ func TestTopicDeletedAndMadeAgainUnderAGroup(t *testing.T) {
 	}
 }
 
-// A committed offset at the log end is a good one. One that the log does not reach any more is dealt with by the reset
-// policy; so is a position there.
+// A committed offset at the log end is valid. The reset policy applies to a committed offset or position outside the
+// log.
 func TestPositionAtAndPastTheEnd(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 1)
@@ -252,7 +251,7 @@ func TestPositionAtAndPastTheEnd(t *testing.T) {
 		testkit.Check(t, m.Close(t.Context()))
 		testkit.Check(t, b.Close(t.Context()))
 		testkit.Eq(t, "committed", groupOf(t, eng).Offsets[tp("a", 0)].Offset, 6)
-		// Records that are deleted, and the offset with them.
+		// The records at the offset are deleted.
 		testkit.Check(t, eng.Admin().SetOffsets(t.Context(), "g", stream.Offsets{tp("a", 0): {Offset: 1}}))
 		testkit.Check(t, eng.Admin().DeleteRecords(t.Context(), map[stream.TopicPartition]int64{tp("a", 0): 3}))
 		for reset, want := range map[stream.Reset][]string{stream.ResetEarliest: numbers(3, 6), fromTheEnd: {}} {
@@ -328,8 +327,8 @@ func TestLatestOfATopicThatWasThere(t *testing.T) {
 	})
 }
 
-// Close ends, wherever it is called: from the listener, from the body of a loop, twice, from many goroutines, during a
-// rebalance. Afterwards the other members have the partitions (F1).
+// Close never hangs, whether called from the listener, from a loop body, twice, concurrently or during a rebalance.
+// Afterwards the other members own the partitions (F1).
 func TestCloseFromAnywhere(t *testing.T) {
 	loop := func(t *testing.T, m *member) {
 		var errs []error
@@ -400,7 +399,7 @@ func TestCloseFromAnywhere(t *testing.T) {
 					stop := make(chan struct{})
 					var wg sync.WaitGroup
 					wg.Go(func() { other.pollAll(t) })
-					wg.Go(func() { // a record for each member and, if asked for, a rebalance all the time
+					wg.Go(func() { // a record for each member and, optionally, constant rebalances
 						for {
 							select {
 							case <-stop:
@@ -433,7 +432,7 @@ func TestCloseFromAnywhere(t *testing.T) {
 	}
 }
 
-// Close of the engine ends members wherever they are.
+// Closing the engine stops members in any state.
 func TestEngineCloseEndsMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		eng := testkit.Must(stream.OpenMemory(nil))(t)
@@ -513,7 +512,7 @@ func TestMembersWaitForAStoreThatIsDown(t *testing.T) {
 	})
 }
 
-// A slowStore is a simulated disk on which the metadata store waits for its syncs.
+// A slowStore is a simulated disk that delays the metadata store's syncs.
 type slowStore struct {
 	*vfs.Sim
 	takes *atomic.Int64 // ns
@@ -630,8 +629,8 @@ func TestGroupOfOne(t *testing.T) {
 	})
 }
 
-// Each partition has exactly one owner, and each member an equal share, whatever the number of members and through
-// joins, leaves, pauses and evictions; all of it without any time passing (E1, E6).
+// Each partition has exactly one owner and each member an equal share, for any group size and through joins, leaves,
+// pauses and evictions. Rebalances take no virtual time (E1, E6).
 func TestMembersSharePartitions(t *testing.T) {
 	for name, assignor := range assignors {
 		for _, n := range []int{2, 5, 10, 100} {
@@ -675,7 +674,7 @@ func TestMembersSharePartitions(t *testing.T) {
 	}
 }
 
-// Members that wait in polls take part in a rebalance at once, and get records the moment they are there (E6).
+// Members blocked in a poll join a rebalance immediately and get records as soon as they arrive (E6).
 func TestWaitingMembersRebalanceAtOnce(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 100)

@@ -11,14 +11,14 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// A slow interceptor takes its time over records when it is asked to.
+// A slow interceptor delays records on request.
 type slowInterceptor struct{ takes time.Duration }
 
 func (i *slowInterceptor) OnConsume([]stream.Record) { time.Sleep(i.takes) }
 func (i *slowInterceptor) OnCommit(stream.Offsets)   {}
 
-// A member whose OnConsume takes longer than MaxPollInterval is evicted from its group at that moment, and no sooner:
-// others have its partitions, and nothing that it commits counts. One that takes less time stays (E2).
+// A member is evicted exactly when its OnConsume exceeds MaxPollInterval. Other members get its partitions, and its
+// commits have no effect. A faster member stays (E2).
 func TestMemberWhoseInterceptorHangsIsOut(t *testing.T) {
 	for _, how := range []string{"Poll", "Records", "Batches"} {
 		t.Run(how, func(t *testing.T) {
@@ -64,7 +64,7 @@ func TestMemberWhoseInterceptorHangsIsOut(t *testing.T) {
 				time.Sleep(limit - time.Millisecond)
 				pollUntilStable(t, eng, other)
 				testkit.Eq(t, "the other one has before", len(other.Assignment()), 1)
-				time.Sleep(limit / 8) // of which Records may find out later
+				time.Sleep(limit / 8) // Records may notice this later
 				pollUntilStable(t, eng, other)
 				testkit.Eq(t, "the other one has", other.Assignment(), partitionsOf("a", 0, 2))
 				testkit.Eq(t, "it reads", other.read(), numbers(1, 2))
@@ -90,8 +90,8 @@ type hooks struct {
 func (h *hooks) OnConsume(rs []stream.Record) { h.consume(rs) }
 func (h *hooks) OnCommit(o stream.Offsets)    { h.commit(o) }
 
-// An interceptor, and a callback of an asynchronous commit, do not wait for themselves: they may close the consumer,
-// and commit; what cannot be is an error (F1).
+// Interceptors and commit callbacks may close the consumer or commit without deadlock. Calls that cannot work there
+// return an error (F1).
 func TestInterceptorsMayUseTheirConsumer(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 1)
@@ -144,8 +144,8 @@ func TestInterceptorsMayUseTheirConsumer(t *testing.T) {
 	})
 }
 
-// Interceptors change what the caller gets, one after the other, and not where reading and automatic commits continue.
-// A panic in one is contained.
+// Interceptors run in order and change the returned records, but not positions or automatic commits. A panic in one is
+// contained.
 func TestInterceptorsChangeRecordsAndNothingElse(t *testing.T) {
 	for name, read := range map[string]func(t *testing.T, m *member) []stream.Record{
 		"Poll": func(t *testing.T, m *member) []stream.Record { return testkit.Must(m.Poll(t.Context(), 0))(t) },
@@ -198,7 +198,7 @@ func TestInterceptorsChangeRecordsAndNothingElse(t *testing.T) {
 	}
 }
 
-// OnCommit learns of every commit that was made, of no other, with what was committed.
+// OnCommit is called with the offsets of every successful commit, and for no other commit.
 func TestInterceptorsHearOfCommits(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 1)

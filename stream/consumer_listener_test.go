@@ -15,12 +15,11 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// The listener is told exactly which partitions are assigned and removed, within the poll or call that causes the
-// change.
+// The listener receives exactly the assigned and removed partitions, within the poll or call that causes the change.
 func TestListenerHearsWhatComesAndGoes(t *testing.T) {
 	for name, tc := range map[string]struct {
 		assignor stream.Assignor
-		first    [][]string // what the first member hears: alone, when the second joins, when it leaves, at Unsubscribe
+		first    [][]string // the first member's events: alone, when the second joins, when it leaves, at Unsubscribe
 		second   [][]string
 	}{
 		"eager": {stream.RangeAssignor(),
@@ -38,7 +37,7 @@ func TestListenerHearsWhatComesAndGoes(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 				create(t, eng, "a", 4)
-				// Range goes by the ids of members, which static ones can choose.
+				// The range assignor sorts by member id, which static members can choose.
 				c := stream.ConsumerConfig{Assignors: []stream.Assignor{tc.assignor}}
 				a := newListener(t, eng, c)
 				testkit.Eq(t, "before the first poll", a.listenerEvents(), nil)
@@ -47,7 +46,7 @@ func TestListenerHearsWhatComesAndGoes(t *testing.T) {
 				b := newListener(t, eng, c)
 				pollUntilStable(t, eng, a, b)
 				if name == "eager" && a.Group().MemberID > b.Group().MemberID {
-					return // the ids, which are random, fell the other way round
+					return // the random ids sort in the opposite order
 				}
 				testkit.Eq(t, "first, with two", a.listenerEvents(), tc.first[1])
 				testkit.Eq(t, "second, with two", b.listenerEvents(), tc.second[0])
@@ -65,7 +64,7 @@ func TestListenerHearsWhatComesAndGoes(t *testing.T) {
 	}
 }
 
-// The listener is called by the goroutine that polls, at the moment of the poll, and not between.
+// The listener runs on the polling goroutine during a poll, never between polls.
 func TestListenerIsCalledByTheGoroutineThatPolls(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 2)
@@ -160,7 +159,7 @@ func TestCommitInRevokedCoversWhatIsHandedOver(t *testing.T) {
 	}
 }
 
-// ownedRecords are the records that a member has read of what it has.
+// ownedRecords returns the records that a member has read from its current partitions.
 func ownedRecords(m *member) (rs []stream.Record) {
 	for _, r := range m.got {
 		if slices.Contains(m.Assignment(), tp(r.Topic, r.Partition)) {
@@ -170,7 +169,7 @@ func ownedRecords(m *member) (rs []stream.Record) {
 	return rs
 }
 
-// Members of a cooperative group read on during a rebalance that waits for a slow one, and commit.
+// Members of a cooperative group keep reading and committing while a rebalance waits for a slow member.
 func TestCooperativeMembersReadOnDuringARebalance(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 9)
@@ -242,8 +241,7 @@ func TestListenerThatPanics(t *testing.T) {
 	})
 }
 
-// Poll from a listener is an error at once, whichever call the listener is called by, and so are the loops. Other calls
-// work.
+// Poll and the iterators fail immediately inside a listener, whichever call invoked it. Other calls work.
 func TestListenerDoesNotPoll(t *testing.T) {
 	for name, call := range map[string]func(t *testing.T, m *member) error{
 		"Unsubscribe": func(t *testing.T, m *member) error { return m.Unsubscribe() },
@@ -296,7 +294,7 @@ func TestListenerDoesNotPoll(t *testing.T) {
 	}
 }
 
-// A listener may change the subscription: it is told of a change once, and not of the change that it makes within.
+// A listener may change the subscription. It is called once for a change, and not for the change that it makes itself.
 func TestListenerChangesTheSubscription(t *testing.T) {
 	for name, call := range map[string]func(m *member) error{
 		"Unsubscribe": func(m *member) error { return m.Unsubscribe() },
@@ -324,7 +322,7 @@ func TestListenerChangesTheSubscription(t *testing.T) {
 	}
 }
 
-// A listener learns of what its consumer has lost even if that does not poll any more, but closes.
+// The listener is called for lost partitions even if the consumer closes without polling again.
 func TestClosingConsumerHearsWhatItHasLost(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 1)
@@ -345,17 +343,17 @@ func TestClosingConsumerHearsWhatItHasLost(t *testing.T) {
 // records the events of each partition.
 type busyMember struct {
 	*member
-	event   string // that takes its time
+	event   string // the slow event
 	entered chan struct{}
 	life    map[stream.TopicPartition][]string
 }
 
 func nothing(*testing.T, *busyMember) {}
 
-const atIt = 10 * time.Second // is how long the listener of a busy member takes
+const atIt = 10 * time.Second // how long a busy member's listener takes
 
-// newBusy returns a busy member. While its listener is at it, other has none of the partitions that are going; within
-// is called in it, in the end.
+// newBusy returns a busy member. While its listener runs, other must own none of the partitions being removed. The
+// listener calls within at its end.
 func newBusy(
 	t *testing.T, eng *stream.Engine, event string, assignor stream.Assignor, other *member,
 	within func(t *testing.T, b *busyMember),
@@ -403,8 +401,7 @@ func (b *busyMember) poll(t *testing.T) error {
 	return err
 }
 
-// begin brings b's poll to the moment when the listener takes its time, beside another member whose loop reads all the
-// time, and which begins with start.
+// begin runs b's poll up to the slow listener call. start launches another member, which reads continuously.
 func (b *busyMember) begin(t *testing.T, start func()) (polled chan error) {
 	if b.event == "assigned" {
 		start()
@@ -440,8 +437,8 @@ func (b *busyMember) begin(t *testing.T, start func()) (polled chan error) {
 
 var changes = map[string]struct {
 	call  func(t *testing.T, b *busyMember) error
-	waits bool // for a listener that runs
-	stays bool // in the group
+	waits bool // the call waits for a running listener
+	stays bool // the member stays in the group
 	ends  error
 }{
 	"Unsubscribe": {
@@ -452,8 +449,7 @@ var changes = map[string]struct {
 	"Subscribe": {func(_ *testing.T, b *busyMember) error { return b.Subscribe("a") }, false, true, nil},
 }
 
-// onEvents runs fn for each kind of event, with an assignor that gives everything up in a rebalance, and with one that
-// does not.
+// onEvents runs fn for each kind of event, with an eager and a cooperative assignor.
 func onEvents(t *testing.T, fn func(t *testing.T, event string, assignor stream.Assignor)) {
 	for _, event := range []string{"assigned", "revoked", "lost"} {
 		for _, name := range []string{"range", "cooperative sticky"} {
@@ -462,8 +458,8 @@ func onEvents(t *testing.T, fn func(t *testing.T, event string, assignor stream.
 	}
 }
 
-// onBusy runs fn with a member whose listener takes its time, and with another one that reads all the time. In the end
-// each partition has had its events in turn, and each record one reader.
+// onBusy runs fn with one member whose listener is slow and one that reads continuously. It then checks that each
+// partition's events came in order and that each record had one reader.
 func onBusy(
 	t *testing.T, event string, assignor stream.Assignor, within func(t *testing.T, b *busyMember),
 	fn func(t *testing.T, b *busyMember, polled chan error, settled func(stays bool)),
@@ -519,7 +515,7 @@ func onBusy(
 				}
 			}
 		}
-		if event != "lost" { // else what was not committed is read again
+		if event != "lost" { // otherwise uncommitted records are read again
 			for p, vs := range byPartition(append(b.got, read...)) {
 				testkit.Eq(t, p.String(), sortedValues(vs), numbers(0, 5))
 			}
@@ -548,7 +544,7 @@ func TestCallsWaitForTheListener(t *testing.T) {
 	})
 }
 
-// A poll of another goroutine waits until the listener has returned, and no longer than its context (B4).
+// A poll on another goroutine waits until the listener returns or the poll's context ends (B4).
 func TestPollWaitsForTheListenerOfAnother(t *testing.T) {
 	onEvents(t, func(t *testing.T, event string, assignor stream.Assignor) {
 		onBusy(t, event, assignor, nothing, func(t *testing.T, b *busyMember, polled chan error, settled func(bool)) {

@@ -12,10 +12,10 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-const limit = 16 * time.Second // of the members of these tests
+const limit = 16 * time.Second // MaxPollInterval in these tests
 
-// A handler takes the first two records of a-0 in hand, and works on them. It returns how much later than at its limit
-// the group may find out.
+// A handler fetches and processes the first two records of a-0. It returns how long after the limit the group may
+// notice the timeout.
 type handler func(t *testing.T, m *member, work func(rs []stream.Record)) (late time.Duration)
 
 var handlers = map[string]handler{
@@ -68,7 +68,7 @@ func TestMemberThatDoesNotPollIsOut(t *testing.T) {
 					c.MaxWait = forever
 					var other *member
 					defer func() { testkit.Check(t, other.Close(context.Background())) }()
-					// The other one waits for what the slow one has to give up, and gets nothing before it is out.
+					// The other member gets nothing until the slow one is evicted.
 					var out time.Duration
 					begin := time.Now()
 					late := handle(t, slow, func(rs []stream.Record) {
@@ -278,13 +278,13 @@ func TestJoinWaitsForAMemberAtWorkAtMostItsInterval(t *testing.T) {
 						defer close(done)
 						time.Sleep(work)
 						c := context.Background()
-						for range 3 { // with the error, if it is out
+						for range 3 { // one fails if the member was evicted
 							_, _ = a.Poll(c, 1)
 							time.Sleep(time.Nanosecond)
 						}
 					}()
 					c.MaxWait = 1
-					c.MaxPollInterval = forever // its own does not matter
+					c.MaxPollInterval = forever // its own interval does not matter
 					b := newMember(t, eng, c)
 					for len(b.Assignment()) == 0 && time.Since(begin) < 3*limit {
 						b.pollOnce(t)
@@ -349,15 +349,14 @@ func TestRebalanceDoesNotWaitForAFormerLeaderAtWork(t *testing.T) {
 			}
 		}
 		testkit.Check(t, ms[2].Close(t.Context()))
-		ms[0].pollOnce(t) // has joined, and is at work
+		ms[0].pollOnce(t) // has joined and is busy
 		ms[1].pollOnce(t)
 		testkit.Eq(t, "state", groupOf(t, eng).State, "Stable")
 		testkit.Eq(t, "owned by the polling member", len(ms[1].Assignment()), 3)
 	})
 }
 
-// What was borrowed is the caller's until its next poll, even when the member is out meanwhile, and when others have
-// its partitions.
+// Borrowed records stay valid until the next poll, even if the member is evicted and its partitions are reassigned.
 func TestBorrowedRecordsOutliveAnEviction(t *testing.T) {
 	for name, open := range map[string]func(t *testing.T) *stream.Engine{
 		"memory": func(t *testing.T) *stream.Engine { return testkit.Must(stream.OpenMemory(nil))(t) },

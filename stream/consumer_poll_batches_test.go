@@ -13,8 +13,7 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// Batches yields what is there, up to max, and what comes within wait after the first record: exactly then, or as soon
-// as it is full.
+// Batches gathers up to max records. It yields the slice as soon as it is full, or exactly wait after its first record.
 func TestBatchesGather(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 2)
@@ -47,7 +46,7 @@ func TestBatchesGather(t *testing.T) {
 			"1m17.999s " + strings.Join(numbers(19, 29), ","),
 		}, "\n"))
 		testkit.Eq(t, "and then", poll(t, m, 9), numbers(29, 30))
-		// Without a wait: what is there.
+		// Without a wait, it yields the available records.
 		fill(t, eng, tp("a", 1), 0, 600)
 		var sizes []int
 		for rs, err := range m.Batches(t.Context(), 0, 0) {
@@ -61,8 +60,8 @@ func TestBatchesGather(t *testing.T) {
 	})
 }
 
-// A slice counts as unfinished while its body runs: Commit covers it, automatic commits do not. Left by break, it is
-// not covered by Close, and read again by the next member; the next loop continues after it.
+// A slice is unfinished while the loop body runs: Commit covers it, automatic commits do not. After a break, Close does
+// not commit it and the next member reads it again. The same consumer's next loop continues after it.
 func TestCommitsAroundABatch(t *testing.T) {
 	for name, tc := range map[string]struct {
 		inside bool // commit in the body of the second batch
@@ -115,8 +114,7 @@ func TestCommitsAroundABatch(t *testing.T) {
 	})
 }
 
-// Whatever goes wrong in one partition is yielded, also while records of another are being gathered, and the loop
-// continues.
+// A partition's error is yielded even while records of another are being gathered, and the loop continues.
 func TestBatchesYieldErrorsThatComeWhileTheyGather(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 2)
@@ -141,8 +139,8 @@ func TestBatchesYieldErrorsThatComeWhileTheyGather(t *testing.T) {
 	})
 }
 
-// What has been gathered when the context ends, or the consumer is closed, is not lost: it is yielded before the error,
-// or read by the next member.
+// Gathered records are not lost when the context ends or the consumer closes. They are yielded before the error, or
+// read by the next member.
 func TestBatchesThatEndWhileTheyGather(t *testing.T) {
 	for _, how := range []string{"context", "Close"} {
 		t.Run(how, func(t *testing.T) {
@@ -212,7 +210,7 @@ func (g *timedDir) write2(to stream.TopicPartition) {
 	g.writeWith(stream.ProducerConfig{}, to, 1, 0, func(_ int, r *stream.Record) { r.Key = []byte("k") })
 }
 
-// scriptedInterceptor is an interceptor that does what it is told.
+// scriptedInterceptor is an interceptor that the test controls.
 type scriptedInterceptor struct {
 	consume func(rs []stream.Record)
 	commit  func(o stream.Offsets)

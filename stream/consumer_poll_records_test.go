@@ -14,7 +14,7 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// loopConsumer has a topic "a" with ten records and a consumer of group g for the loops of these tests.
+// loopConsumer creates topic "a" with ten records and a consumer in group g.
 func loopConsumer(t *testing.T, eng *stream.Engine, c stream.ConsumerConfig) stream.Consumer {
 	t.Helper()
 	create(t, eng, "a", 1)
@@ -93,8 +93,7 @@ func TestSeekInTheBodyIsObeyedAtOnce(t *testing.T) {
 	})
 }
 
-// What the caller gives up or pauses in the body is not handed over behind its back, and comes when it is taken up
-// again.
+// A partition that the loop body unassigns or pauses yields no records until it is reassigned or resumed.
 func TestPauseAndAssignInTheBodyAreObeyedAtOnce(t *testing.T) {
 	for _, how := range []string{"Pause", "Assign"} {
 		t.Run(how, func(t *testing.T) {
@@ -195,8 +194,8 @@ func TestLoopYieldsPartitionErrorsAndGoesOn(t *testing.T) {
 	testkit.Eq(t, "values", got, numbers(0, 3))
 }
 
-// Close commits what was handed over and processed: not records that were fetched and not yielded, and not the one
-// whose body has not reached its end, however the loop is left. An explicit Commit covers the latter.
+// Close commits only processed records. It excludes those fetched but not yielded, and the one whose loop body did not
+// finish, however the loop exits. An explicit Commit covers the latter.
 func TestCloseDoesNotCommitAnUnfinishedBody(t *testing.T) {
 	for name, leave := range map[string]func(t *testing.T, c stream.Consumer){
 		"Close in the body": func(t *testing.T, c stream.Consumer) {
@@ -254,7 +253,7 @@ func TestCloseDoesNotCommitAnUnfinishedBody(t *testing.T) {
 	}
 }
 
-// With a commit in the body the record counts, and Close does not take it back.
+// A commit in the body covers the record, and Close does not undo it.
 func TestCommitInTheBodyThenCloseKeepsIt(t *testing.T) {
 	eng := streamtest.New(t)
 	c := loopConsumer(t, eng, stream.ConsumerConfig{})
@@ -290,8 +289,7 @@ func TestLoopReadsManyPartitionsInOrderOfEach(t *testing.T) {
 	})
 }
 
-// The other methods may be called while a loop runs: what it has fetched from a partition that is given up meanwhile is
-// dropped.
+// Other methods may be called while a loop runs. Records fetched from a partition that is then unassigned are dropped.
 func TestLoopSurvivesAnAssignmentThatChangesBesideIt(t *testing.T) {
 	eng := streamtest.New(t)
 	create(t, eng, "a", 1)
@@ -326,8 +324,7 @@ func TestLoopSurvivesAnAssignmentThatChangesBesideIt(t *testing.T) {
 	<-ended
 }
 
-// A Seek beside a loop is obeyed, even if it comes while the loop fetches: what was fetched from the old place is
-// dropped.
+// A concurrent Seek takes effect even while the loop fetches. Records fetched from the old position are dropped.
 func TestSeekBesideALoopIsNotLost(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 1)
@@ -356,7 +353,7 @@ func TestSeekBesideALoopIsNotLost(t *testing.T) {
 			mu.Lock()
 			before := firsts
 			mu.Unlock()
-			// The record wakes the loop, so that the Seek meets its fetch.
+			// The record wakes the loop, so that the Seek races with its fetch.
 			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 			testkit.Check(t, c.Seek(tp("a", 0), 0))
 			synctest.Wait()
@@ -413,9 +410,8 @@ func TestRecordsLoopDropsLostRecords(t *testing.T) {
 	}
 }
 
-// What a loop has yielded with Borrow is the caller's until the next poll, even when the loop is left in the middle of
-// what it has fetched and the segment is deleted then. The next poll continues with the following record, or where the
-// log begins by now (B1).
+// Records yielded with Borrow stay valid until the next poll, even if the loop exits early and the segment is deleted.
+// The next poll continues with the following record or at the new log start (B1).
 func TestBorrowedRecordsOutliveTheLoop(t *testing.T) {
 	for _, deleted := range []bool{false, true} {
 		t.Run(map[bool]string{true: "segment deleted", false: "segment there"}[deleted], func(t *testing.T) {

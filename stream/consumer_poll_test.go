@@ -87,7 +87,7 @@ func TestPollReturnsWhenTheRecordComes(t *testing.T) {
 	})
 }
 
-// A waiting poll takes in topics and partitions that are created meanwhile: "blocks until there is a record".
+// A waiting poll picks up topics and partitions that are created while it waits.
 func TestPollThatWaitsTakesInWhatIsMade(t *testing.T) {
 	for name, add := range map[string]func(t *testing.T, eng *stream.Engine) stream.TopicPartition{
 		"topic": func(t *testing.T, eng *stream.Engine) stream.TopicPartition {
@@ -202,8 +202,7 @@ func TestManyUnsyncedBytesAreSyncedEarlier(t *testing.T) {
 	}, streamtest.WithOptions(stream.Options{SyncInterval: time.Minute, SyncBytes: 10_000}))
 }
 
-// A consumer skips control records silently, also where nothing follows: its position, and what it commits, is the log
-// end.
+// A consumer skips control records, including trailing ones. Its position and its commit then equal the log end.
 func TestControlRecordsAtTheEnd(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 1)
@@ -229,7 +228,7 @@ func TestControlRecordsAtTheEnd(t *testing.T) {
 	})
 }
 
-// Borrowed records of one poll are all good until the next one, over batches, chunks and segments.
+// All borrowed records of a poll stay valid until the next poll, across batches, chunks and segments.
 func TestBorrowedRecordsOfOnePoll(t *testing.T) {
 	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
@@ -320,7 +319,7 @@ func TestPollTakesPartitionsInTurn(t *testing.T) {
 	testkit.Eq(t, "records", seen, map[int32]int{0: 10, 1: 10, 2: 10})
 }
 
-// PollInto leaves nothing of what dst held, in any field.
+// PollInto overwrites every field of the records in dst.
 func TestPollIntoWritesWholeRecords(t *testing.T) {
 	eng := streamtest.New(t)
 	create(t, eng, "a", 1)
@@ -396,8 +395,8 @@ func TestPollIsWokenByARecord(t *testing.T) {
 	})
 }
 
-// With MinBytes a poll waits until so many bytes of the log are there, in all partitions together, and is woken at once
-// by the record that fills them; else it returns what there is when MaxWait has passed, exactly (B4).
+// A poll waits until its partitions together have MinBytes to read, and then wakes immediately. Otherwise it returns
+// the available records after exactly MaxWait (B4).
 func TestMinBytesWaitForSoMuch(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 3)
@@ -422,7 +421,7 @@ func TestMinBytesWaitForSoMuch(t *testing.T) {
 		}()
 		wantDuration(t, "together", 6*time.Second, func() { testkit.Eq(t, "records", len(m.pollOnce(t)), 3) })
 		<-done
-		// What is paused does not count, and Resume wakes.
+		// Paused partitions do not count, and Resume wakes the poll.
 		m.Pause(tp("a", 1))
 		write(1, 4000)
 		go func() {

@@ -34,7 +34,7 @@ func TestSeekMovesThePosition(t *testing.T) {
 		testkit.Check(t, c.Seek(zero, 7))
 		pos(7, 0)
 		testkit.Eq(t, "polled", poll(t, c, 1), numbers(7, 8))
-		testkit.Check(t, c.Seek(zero, 7)) // within the batch in hand
+		testkit.Check(t, c.Seek(zero, 7)) // within the current batch
 		testkit.Eq(t, "polled", poll(t, c, 9), numbers(7, 9))
 		testkit.Check(t, c.SeekToEnd(one))
 		pos(9, 0)
@@ -85,7 +85,7 @@ func TestSeekEndsAtTheDurableEndForDurableReaders(t *testing.T) {
 		testkit.Eq(t, "no such time", testkit.Must(durable.Position(tp("a", 0)))(t), 1)
 		testkit.Check(t, durable.SeekToStart())
 		testkit.Eq(t, "durable", len(poll(t, durable, 9)), 1)
-		testkit.Check(t, durable.Seek(tp("a", 0), 2)) // published, not durable: to be waited for
+		testkit.Check(t, durable.Seek(tp("a", 0), 2)) // published but not yet durable: the consumer waits
 		testkit.Eq(t, "not durable", len(poll(t, durable, 9)), 0)
 		testkit.Eq(t, "position", testkit.Must(durable.Position(tp("a", 0)))(t), 2)
 		testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 3)
@@ -94,8 +94,8 @@ func TestSeekEndsAtTheDurableEndForDurableReaders(t *testing.T) {
 	})
 }
 
-// Where a poll continues, by reset policy and position. The log holds offsets 0 to 4. No log loses its start in this
-// version, so no position can lie before it.
+// The reset policy and the position decide where a poll continues. The log holds offsets 0 to 4 and is never trimmed
+// here, so no position is before its start.
 func TestResetPolicyAppliesWhereTheLogHasNoSuchOffset(t *testing.T) {
 	const none = -1
 	for _, tc := range []struct {
@@ -137,7 +137,7 @@ func TestResetPolicyAppliesWhereTheLogHasNoSuchOffset(t *testing.T) {
 						testkit.Eq(t, "Seek takes any offset", testkit.Must(c.Position(tp("a", 0)))(t), tc.seek)
 					}
 					if visibility == stream.Durable {
-						p := newProducer(t, eng, stream.ProducerConfig{}) // makes all durable, takes no offset
+						p := newProducer(t, eng, stream.ProducerConfig{}) // syncs the log without using an offset
 						testkit.Must(p.ProduceAll(t.Context(), nil, nil))(t)
 						other := newConsumer(t, eng, stream.ConsumerConfig{Group: "h"})
 						testkit.Check(t, other.CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {Offset: 5}}))

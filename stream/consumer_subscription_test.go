@@ -50,8 +50,8 @@ func TestAssignReadsThesePartitionsAndKeepsPositionsOfThoseThatStay(t *testing.T
 	})
 }
 
-// Topics and partitions that are created after the subscription are read from their first record, whatever the reset
-// policy: nothing falls between their making and the poll that finds them.
+// Topics and partitions created after the subscription are read from their first record under any reset policy. Records
+// written before a poll discovers them are not skipped.
 func TestSubscriptionTakesInWhatIsMadeLater(t *testing.T) {
 	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
@@ -61,7 +61,7 @@ func TestSubscriptionTakesInWhatIsMadeLater(t *testing.T) {
 			create(t, eng, "grows"+suffix, 1)
 			group := ""
 			if reset == stream.ResetNone {
-				group = "g" // gives the partitions that are there an offset
+				group = "g" // gives the existing partitions an offset
 				c := newConsumer(t, eng, stream.ConsumerConfig{Group: group})
 				testkit.Check(t, c.CommitOffsets(t.Context(), stream.Offsets{tp("there2", 0): {}, tp("grows2", 0): {}}))
 			}
@@ -123,8 +123,8 @@ func TestSubscribeRegexpMatchesWholeNames(t *testing.T) {
 	}
 }
 
-// A call that waits for records lets another goroutine change what is read at once, in a group or not: a poll ends
-// without records, a loop continues with what there is then (B4).
+// Another goroutine can change the subscription or assignment without blocking while a call waits for records, with or
+// without a group. A poll returns no records; a loop continues with the new partitions (B4).
 func TestWaitingPollLetsTheSubscriptionChange(t *testing.T) {
 	type read func(t *testing.T, c stream.Consumer, yield func(n int, err error) bool)
 	polls := map[string]read{
@@ -236,7 +236,7 @@ func TestFailedSubscriptionLeavesTheGroup(t *testing.T) {
 	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open(func(o *stream.Options) { o.AutoCreate = &stream.TopicConfig{} })
 		create(t, eng, "orders", 1)
-		// The name differs in case from one that is there: it can neither be found nor created.
+		// The name differs only in case from an existing topic, so it can be neither found nor created.
 		if _, err := eng.NewConsumer(t.Context(), stream.ConsumerConfig{Group: "g", Topics: []string{"ORDERS"}}); err == nil {
 			t.Fatal("subscribed to ORDERS")
 		}
@@ -253,7 +253,7 @@ func TestNothingOfWhatIsNotSubscribedToAnyMore(t *testing.T) {
 		m, other := newMember(t, eng, both), newMember(t, eng, both)
 		pollUntilStable(t, eng, m, other)
 		late := newMember(t, eng, both)
-		m.pollOnce(t) // has joined, and the other one is at work
+		m.pollOnce(t) // has joined; the other member is busy
 		for _, p := range append(partitionsOf("a", 0, 2), partitionsOf("b", 0, 2)...) {
 			fill(t, eng, p, 0, 1)
 		}

@@ -42,8 +42,8 @@ func TestLagBeforeTheLogStart(t *testing.T) {
 	})
 }
 
-// Lag says how many records a reader has before it, exactly, over the holes that compaction leaves, and how old the
-// first of them is; pausing changes nothing.
+// Lag reports the exact number of unread records across compaction gaps, and the age of the first. Pausing does not
+// affect it.
 func TestLagIsExactOverHoles(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		g.topic("a", stream.TopicConfig{
@@ -70,7 +70,7 @@ func TestLagIsExactOverHoles(t *testing.T) {
 			testkit.Check(t, m.Seek(tp("a", 0), r.Offset))
 			testkit.Eq(t, "lag at the record", lag(0).Records, int64(len(all)-i))
 			if i > 0 && all[i-1].Offset < r.Offset-1 {
-				testkit.Check(t, m.Seek(tp("a", 0), r.Offset-1)) // in a hole
+				testkit.Check(t, m.Seek(tp("a", 0), r.Offset-1)) // in a gap
 				testkit.Eq(t, "lag in a hole", lag(0).Records, int64(len(all)-i))
 			}
 			m.Pause(tp("a", 0))

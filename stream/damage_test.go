@@ -19,7 +19,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A batchLocation is where a batch lies.
+// A batchLocation is the location of a batch on disk.
 type batchLocation struct {
 	file       string
 	pos, size  int64
@@ -76,7 +76,7 @@ func (w *damagedDir) write(p stream.TopicPartition, first, end int) {
 	testkit.Check(w.t, pr.Close(w.t.Context()))
 }
 
-// path is that of a file of a partition.
+// path returns the path of a partition's file.
 func (w *damagedDir) path(p stream.TopicPartition, name string) string {
 	return filepath.Join(w.dir, "topics", p.String(), name)
 }
@@ -107,7 +107,7 @@ func (w *damagedDir) batches(p stream.TopicPartition) (ps []batchLocation) {
 	return ps
 }
 
-// batch returns where the batch with an offset lies.
+// batch returns the location of the batch that contains an offset.
 func (w *damagedDir) batch(p stream.TopicPartition, offset int64) batchLocation {
 	w.t.Helper()
 	bs := w.batches(p)
@@ -141,7 +141,7 @@ type readResult struct {
 	errs   []*stream.CorruptError
 }
 
-// read reads a partition to its end, over all damage that it is told of.
+// read reads a partition to its end, skipping any reported damage.
 func (w *damagedDir) read(p stream.TopicPartition) (got readResult) {
 	w.t.Helper()
 	c := newConsumer(w.t, w.eng, stream.ConsumerConfig{Reset: stream.ResetEarliest})
@@ -163,7 +163,7 @@ func (w *damagedDir) read(p stream.TopicPartition) (got readResult) {
 	return got
 }
 
-// corrupt returns the facts of an error, which has to be one of damage.
+// corrupt returns the CorruptError in an error, and fails the test if there is none.
 func (w *damagedDir) corrupt(err error) *stream.CorruptError {
 	w.t.Helper()
 	var ce *stream.CorruptError
@@ -190,14 +190,13 @@ func (w *damagedDir) verify() (found []string) {
 	return found
 }
 
-// without returns the numbers [0, end) but for [from, to).
+// without returns the numbers [0, end) except [from, to).
 func without(end, from, to int) []string {
 	return append(numbers(0, from), numbers(to, end)...)
 }
 
-// Whatever is done to the bytes of some records, readers get a CorruptError with the partition, the offsets, the file
-// and the position, once each, and all other records; the other partition and appends do not notice. SkipCorrupt ends
-// it, durably (F7, A8).
+// For any damage to records, readers get one CorruptError with the partition, offsets, file and position, and all other
+// records. Appends and the other partition are unaffected. SkipCorrupt clears the error durably (F7, A8).
 func TestDamagedRecords(t *testing.T) {
 	forms := map[string]struct {
 		from, to int64 // offsets
@@ -248,7 +247,7 @@ func TestDamagedRecords(t *testing.T) {
 			was := w.batches(a)
 			form.damage(w, a)
 			eng = w.open()
-			// What is gone of the files is what may be missing.
+			// Only records that were removed from the files may be missing.
 			got := w.read(a)
 			if len(got.errs) == 0 {
 				t.Fatal("the damage is not reported")
@@ -286,7 +285,7 @@ func TestDamagedRecords(t *testing.T) {
 			w.write(b, 30, 35)
 			testkit.Eq(t, "end", endOf(t, eng, a), 105)
 
-			// Half of it given up is not all of it.
+			// Skipping half of the range is not enough.
 			wantErr(t, eng.SkipCorrupt(t.Context(), a, to, from), stream.ErrOffsetOutOfRange)
 			wantErr(t, eng.SkipCorrupt(t.Context(), a, from, from), stream.ErrOffsetOutOfRange)
 			wantErr(t, eng.SkipCorrupt(t.Context(), a, -1, to), stream.ErrOffsetOutOfRange)
@@ -360,7 +359,7 @@ func TestSkipCorruptResumesConsumers(t *testing.T) {
 			testkit.Check(t, polls.Commit(ctx))
 			testkit.Eq(t, "committed", committed(t, polls, a), 33)
 
-			// The range continues with the other partition, and with this one when it may.
+			// The loop continues with the other partition, and with this one once the damage is skipped.
 			ranges := newConsumer(t, eng, stream.ConsumerConfig{Reset: stream.ResetEarliest, Borrow: borrow, MaxWait: forever})
 			testkit.Check(t, ranges.Assign(a, b))
 			type step struct {
@@ -506,7 +505,7 @@ func TestLostEnd(t *testing.T) {
 				}
 			}
 
-			// Not all of it: it stays as it is.
+			// A partial skip changes nothing.
 			if err := eng.SkipCorrupt(ctx, a, kept, 104); kept < 104 {
 				wantErr(t, err, stream.ErrCorrupt)
 				_, err = eng.Admin().EndOffsets(ctx, a)
@@ -519,7 +518,7 @@ func TestLostEnd(t *testing.T) {
 			for range 20 {
 				got = append(got, values(testkit.Must(c.Poll(ctx, 0))(t))...)
 			}
-			want := append(append([]string{""}, numbers(0, int(kept))...), "new") // and what has come into the other
+			want := append(append([]string{""}, numbers(0, int(kept))...), "new") // and the other partition's new records
 			testkit.Eq(t, "records of the consumer that was told", len(got), len(want))
 			for range 2 {
 				now := w.read(a)
@@ -564,7 +563,7 @@ func (g *timedDir) damage(p stream.TopicPartition, offset int64) string {
 	return ""
 }
 
-// keepTime gives a file the modification time that it had: damage of a disk does not change it.
+// keepTime restores a file's modification time, because disk corruption does not change it.
 func (g *timedDir) keepTime(name string, i vfs.Info) {
 	g.t.Helper()
 	testkit.Check(g.t, g.fs.SetModTime(name, i.ModTime))
@@ -653,8 +652,8 @@ func TestCompactionPassesOverDamage(t *testing.T) {
 	})
 }
 
-// Damage does not keep retention from its work: a damaged segment goes when those around it do, by time and by size,
-// and by DeleteRecords (F7).
+// Damage does not block retention. A damaged segment is removed with its neighbours: by time, by size and by
+// DeleteRecords (F7).
 func TestRetentionPassesOverDamage(t *testing.T) {
 	for name, c := range map[string]stream.TopicConfig{
 		"time": {Retention: 4 * time.Hour}, "bytes": {RetentionBytes: 3000}, "deletion": {},
@@ -797,7 +796,7 @@ func TestDamageOfANamedProducersRecordsStopsNothing(t *testing.T) {
 			inVirtualTime(t, func(t *testing.T, g *timedDir) {
 				a := tp("a", 0)
 				g.topic("a", stream.TopicConfig{})
-				// All at once: a roll makes records durable, and where the producer stands is recorded later.
+				// Send all at once: a roll makes the records durable before the producer's state is saved.
 				g.writeWith(stream.ProducerConfig{Name: "n"}, a, 60, 0, func(i int, r *stream.Record) { r.Sequence = int64(i + 1) })
 				cut := g.sim().Cut(vfs.Cut{Seed: 1, Keep: -1})
 				g.close()

@@ -19,8 +19,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// Verify finds nothing in a directory that is whole: with moved log starts, compacted topics, several restarts, named
-// producers; also beside producers, retention and compaction; and whether the engine was closed or killed.
+// Verify finds nothing in an intact directory, after a clean or unclean shutdown. The test covers moved log starts,
+// compacted topics, restarts and named producers, and concurrent producers, retention and compaction.
 func TestVerifyOfAHealthyDirectory(t *testing.T) {
 	onFileSystems(t, func(t *testing.T, g *testDir) {
 		ctx := t.Context()
@@ -90,9 +90,8 @@ func TestVerifyOfAHealthyDirectory(t *testing.T) {
 	})
 }
 
-// Verify reports every damage that was done, each once, with file, position and offsets, and nothing else: records,
-// indexes, time indexes, producer snapshots; also what was given up. Damage that it finds is the partition's state
-// (F7).
+// Verify reports each damaged spot once, with file, position and offsets, and nothing else. It covers records, indexes,
+// time indexes, producer snapshots and skipped ranges. Its findings update the partition's state (F7).
 func TestVerifyReportsAllDamage(t *testing.T) {
 	w := newDamagedDir(t)
 	eng := w.open()
@@ -118,7 +117,7 @@ func TestVerifyReportsAllDamage(t *testing.T) {
 	harm(b, 5)
 	harm(c, 0)
 	harm(c, 99)
-	want[0] = strings.Replace(want[0], "[17,18)", "[17,19)", 1) // what adjoins may be one
+	want[0] = strings.Replace(want[0], "[17,18)", "[17,19)", 1) // adjacent ranges may be merged
 	both := want[1]
 	want = slices.Delete(want, 1, 2)
 	gone := w.files(b, ".log")[3]
@@ -134,7 +133,7 @@ func TestVerifyReportsAllDamage(t *testing.T) {
 	testkit.Check(t, os.Remove(gone))
 	eng = w.open()
 	found := w.verify()
-	// Two batches side by side are one damage or two; the file that is gone is told by its name.
+	// Two adjacent batches may be reported together or separately. The missing file is reported by name.
 	for i, f := range found {
 		if f == strings.Replace(want[0], "[17,19)", "[17,18)", 1) {
 			found[i] = want[0]
@@ -152,7 +151,7 @@ func TestVerifyReportsAllDamage(t *testing.T) {
 		is := h.TopicPartition == a || h.TopicPartition == b || h.TopicPartition == c
 		testkit.Eq(t, fmt.Sprint("damaged ", h.TopicPartition), h.State == stream.PartitionDamaged, is)
 	}
-	// Asked again, and with one given up, it says the same.
+	// The result is the same on a second call, and after one range is skipped.
 	testkit.Check(t, eng.SkipCorrupt(t.Context(), a, 64, 65))
 	if again := w.verify(); len(again) != n {
 		t.Errorf("%d reports, and now %d", n, len(again))
@@ -187,7 +186,7 @@ func TestVerifyReportsDamagedHints(t *testing.T) {
 				eng = w.open()
 				found := w.verify()
 				if len(found) == 0 || !strings.Contains(strings.Join(found, "\n"), filepath.ToSlash(file)) {
-					// The engine may have made it anew when it was opened: then it is whole.
+					// Open may have rebuilt the file, in which case it is intact.
 					b := testkit.Must(os.ReadFile(file))(t)
 					t.Errorf("the damage is not reported; the file has %d bytes; reports %v", len(b), found)
 				}
@@ -226,8 +225,8 @@ func flipBit(t *testing.T, name string, at func(size int64) int64) {
 	testkit.Must(f.WriteAt(b[:], pos))(t)
 }
 
-// Damage of the metadata is reported too, without a partition and offsets: by Open, or, of what is damaged under a
-// running engine, by Verify (F7).
+// Metadata damage is reported without a partition or offsets: by Open, or by Verify if it happens while the engine runs
+// (F7).
 func TestVerifyReportsDamagedMetadata(t *testing.T) {
 	for _, running := range []bool{false, true} {
 		told := 0
@@ -313,7 +312,7 @@ func TestDirectoryRemovedUnderTheEngine(t *testing.T) {
 			testkit.Eq(t, "failures", write(100), 0)
 			switch what {
 			case "all":
-				_ = os.RemoveAll(data) // the cleaner may make a file meanwhile
+				_ = os.RemoveAll(data) // the cleaner may create a file meanwhile
 			case "topics":
 				_ = os.RemoveAll(filepath.Join(data, "topics"))
 			case "partition":

@@ -173,7 +173,7 @@ func TestEverythingIsErrClosedAfterClose(t *testing.T) {
 	})
 }
 
-// A waiting poll gets ErrClosed, whether its consumer or its engine is closed, and how often (F1).
+// A waiting poll gets ErrClosed when its consumer or engine is closed, once or repeatedly (F1).
 func TestCloseEndsAPollThatWaits(t *testing.T) {
 	for _, how := range []string{"consumer", "engine", "both"} {
 		t.Run(how, func(t *testing.T) {
@@ -205,7 +205,7 @@ func TestCloseEndsAPollThatWaits(t *testing.T) {
 	}
 }
 
-// A Close that finds another one running waits for it: when it returns, everything has ended (F1).
+// A Close waits for a concurrent Close, so the shutdown is complete when either returns (F1).
 func TestSecondCloseWaitsForTheFirst(t *testing.T) {
 	for name, closer := range map[string]func(eng *stream.Engine, p stream.Producer) error{
 		"producer": func(_ *stream.Engine, p stream.Producer) error { return p.Close(context.Background()) },
@@ -284,8 +284,7 @@ func TestEngineCloseWaitsForAConsumersClose(t *testing.T) {
 	})
 }
 
-// Close, a hundred times over, races with every call: nothing panics, hangs, leaks or fails otherwise than with
-// ErrClosed (F1).
+// Close races with every call, a hundred times. Nothing panics, hangs or leaks, and the only error is ErrClosed (F1).
 func TestCloseRacesWithAllCalls(t *testing.T) {
 	rounds := testkit.Size(4, 100)
 	for range rounds {
@@ -313,7 +312,7 @@ func TestCloseRacesWithAllCalls(t *testing.T) {
 						errors.Is(err, stream.ErrUnsupported):
 					case errors.Is(err, stream.ErrUnknownMember), errors.Is(err, stream.ErrRebalance),
 						errors.Is(err, stream.ErrIllegalGeneration):
-					// a commit beside Subscribe and Unsubscribe
+					// a commit concurrent with Subscribe and Unsubscribe
 					default:
 						t.Errorf("%s: %v", f.name, err)
 						return

@@ -15,7 +15,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// states keeps what Events said of partitions and of the metadata store.
+// states records the state events of partitions and the metadata store.
 type states struct {
 	sync.Mutex
 	list []string
@@ -87,9 +87,9 @@ func failing(sim *vfs.Sim, part string, kinds ...vfs.OpKind) {
 	})
 }
 
-// A failed sync takes its partition offline, visibly, and nothing else. When the disk works again the partition comes
-// back by itself, with what was acknowledged as synced; of the rest the end may be gone, the leader epoch tells, and
-// producers and consumers continue (F4).
+// A failed sync takes only its partition offline, and is reported. When the disk recovers, the partition reopens
+// automatically with all records acknowledged as synced. The unsynced tail may be lost, which the leader epoch shows.
+// Producers and consumers continue (F4).
 func TestFailedPartitionComesBack(t *testing.T) {
 	inBubble(t, nil, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, seen *states) {
 		create(t, eng, "a", 2)
@@ -128,7 +128,7 @@ func TestFailedPartitionComesBack(t *testing.T) {
 		testkit.Eq(t, "events", seen.take(), "a-0 failed")
 		testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Partition: 1}))(t)
 
-		// The record whose sync failed was published, and is not shown any more.
+		// The record whose sync failed was published, but is no longer visible.
 		_, err = c.Poll(ctx, 100)
 		var perr *stream.PartitionError
 		if !errors.As(err, &perr) || perr.TopicPartition != tp("a", 0) {
@@ -143,7 +143,7 @@ func TestFailedPartitionComesBack(t *testing.T) {
 		testkit.Eq(t, "events", seen.take(), "a-0 ok")
 		testkit.Eq(t, "health", health(t, eng, tp("a", 0)), stream.PartitionHealth{TopicPartition: tp("a", 0)})
 		end := endOf(t, eng, tp("a", 0))
-		testkit.Eq(t, "end", end, 6) // what the disk has lost with the sync, the simulation forgets
+		testkit.Eq(t, "end", end, 6) // the simulation drops the data lost in the failed sync
 		testkit.Eq(t, "last sequence", lastSequence(t, named, tp("a", 0)) >= 3, true)
 		rec := testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("new")}))(t)
 		testkit.Eq(t, "offset", rec.Offset, end)
@@ -167,8 +167,8 @@ func TestFailedPartitionComesBack(t *testing.T) {
 	})
 }
 
-// The metadata store fails and comes back in the same process: appends and reads continue meanwhile, what needs it says
-// so, and nothing that it had acknowledged is lost (F4).
+// The metadata store recovers from a failure without a restart and loses no acknowledged write. Meanwhile appends and
+// reads continue, and calls that need the store return errors (F4).
 func TestMetadataStoreComesBack(t *testing.T) {
 	inBubble(t, nil, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, seen *states) {
 		create(t, eng, "a", 1)
@@ -206,7 +206,7 @@ func TestMetadataStoreComesBack(t *testing.T) {
 	})
 }
 
-// A topic whose creation or deletion failed with the store, its outcome unknown, is in the end what the store says (F4,
+// If a store failure leaves the outcome of creating or deleting a topic unknown, the recovered store decides it (F4,
 // A10).
 func TestTopicsAfterTheMetadataStoreFailed(t *testing.T) {
 	for _, kind := range []vfs.OpKind{vfs.OpSync, vfs.OpWrite} {
@@ -238,8 +238,7 @@ func TestTopicsAfterTheMetadataStoreFailed(t *testing.T) {
 	}
 }
 
-// A full disk stops appends, visibly, and nothing else; the next append after space has returned succeeds by itself
-// (F2).
+// A full disk is reported and stops only appends. Once space is free, the next append succeeds (F2).
 func TestFullDiskPasses(t *testing.T) {
 	const free = 8 << 20
 	inBubble(t, func(o *stream.Options) {
@@ -277,8 +276,8 @@ func TestFullDiskPasses(t *testing.T) {
 	})
 }
 
-// With nothing kept free the disk is full to the last byte; the metadata store lives on what was held back for it, and
-// when that is used up it comes back with the space (F2).
+// With no free-space margin the disk fills completely. The metadata store runs on its reserve. If that runs out, the
+// store recovers when space is freed (F2).
 func TestMetadataStoreOnAFullDisk(t *testing.T) {
 	const free = 4 << 20
 	inBubble(t, func(o *stream.Options) {
@@ -326,7 +325,7 @@ func TestMetadataStoreOnAFullDisk(t *testing.T) {
 	})
 }
 
-// loseUnsynced makes partition a-0 fail and come back without what was not durable.
+// loseUnsynced makes partition a-0 fail and reopen without its unsynced records.
 func loseUnsynced(t *testing.T, sim *vfs.Sim, eng *stream.Engine) {
 	t.Helper()
 	p := newProducer(t, eng, stream.ProducerConfig{})
@@ -377,8 +376,8 @@ func TestCommitAfterAPartitionFailed(t *testing.T) {
 	}
 }
 
-// Offsets without a leader epoch are taken as they are, also after a partition has failed; a record that was lost is
-// not committed, however often it has failed since (E3).
+// Offsets without a leader epoch are committed unchanged, even after a partition failure. A lost record is not
+// committed, however many failures follow (E3).
 func TestCommitOfOffsetsAfterAPartitionFailed(t *testing.T) {
 	inBubble(t, nil, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, seen *states) {
 		ctx := t.Context()
@@ -406,7 +405,7 @@ func TestCommitOfOffsetsAfterAPartitionFailed(t *testing.T) {
 	})
 }
 
-// A position that the caller sets after a partition has come back is where reading continues.
+// Reading continues at a position that the caller sets after the partition has recovered.
 func TestSeekAfterAPartitionFailed(t *testing.T) {
 	inBubble(t, nil, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, seen *states) {
 		ctx := t.Context()
@@ -455,7 +454,7 @@ func TestPollWhileTheMetadataStoreIsDown(t *testing.T) {
 // Records acknowledged as synced before a power cut survive a failed sync after the restart, even if they share a
 // sector with later ones (A2, F4).
 func TestSyncFailsAfterALossOfPower(t *testing.T) {
-	for _, appended := range []int{0, 1, 3} { // written, not synced, before the power goes
+	for _, appended := range []int{0, 1, 3} { // written but not synced before the power cut
 		for cut := range testkit.Size[uint64](10, 30) {
 			synctest.Test(t, func(t *testing.T) {
 				sim := vfs.NewSim(1)

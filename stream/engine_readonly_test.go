@@ -46,8 +46,7 @@ func openReadOnly(t testing.TB, dir string) *stream.Engine {
 	return eng
 }
 
-// A directory that is opened read only, closed cleanly before or not, shows its records and committed offsets, and not
-// a byte of it changes (F5).
+// A read-only open shows the records and committed offsets and changes no byte, after a clean or unclean shutdown (F5).
 func TestReadOnlyWritesNothing(t *testing.T) {
 	dir := t.TempDir()
 	eng := testkit.Must(stream.Open(dir, nil))(t)
@@ -88,8 +87,8 @@ func TestReadOnlyWritesNothing(t *testing.T) {
 	}
 }
 
-// Beside a live writer: records are seen as they are appended, segments that retention removes are out of range, and
-// what only the metadata knows is ErrLocked.
+// With a live writer, a read-only engine sees new records, and segments removed by retention are out of range. Calls
+// that need the metadata store return ErrLocked.
 func TestReadOnlyBesideAWriter(t *testing.T) {
 	dir := t.TempDir()
 	eng := testkit.Must(stream.Open(dir, nil))(t)
@@ -121,7 +120,7 @@ func TestReadOnlyBesideAWriter(t *testing.T) {
 	testkit.Check(t, c.Close(t.Context()))
 }
 
-// A directory that is not there, or has no engine in it, is not created.
+// A read-only open creates nothing if the directory is missing or holds no engine.
 func TestReadOnlyMakesNothing(t *testing.T) {
 	dir := t.TempDir()
 	for _, d := range []string{dir, filepath.Join(dir, "missing")} {
@@ -132,9 +131,8 @@ func TestReadOnlyMakesNothing(t *testing.T) {
 	testkit.Eq(t, "files", len(testkit.Must(os.ReadDir(dir))(t)), 0)
 }
 
-// A read-only engine lists the transactions and producers that the engine which wrote the directory did, also after
-// kill -9, and not a byte changes. Beside that engine it lists the producers, which the logs know; the transactional
-// ids are ErrLocked.
+// A read-only engine lists the same transactions and producers as the writer did, even after kill -9, and changes no
+// byte. While the writer runs, producers are listed from the logs, and listing transactional ids returns ErrLocked.
 func TestReadOnlyListsTransactionsAndProducers(t *testing.T) {
 	dir := t.TempDir()
 	eng := testkit.Must(stream.Open(dir, nil))(t)
@@ -151,7 +149,7 @@ func TestReadOnlyListsTransactionsAndProducers(t *testing.T) {
 	put(t, tx, tp("a", 1), "open")
 	put(t, tx, tp("a", 1), "open")
 
-	// without what the process that has the transaction open measures with its own clock
+	// ignore times that the writer measures with its own clock
 	transactions := func(eng *stream.Engine) []stream.TxnInfo {
 		all := testkit.Must(eng.Admin().Transactions(t.Context()))(t)
 		for i := range all {
@@ -209,8 +207,8 @@ func TestReadOnlyPollSeesWhatAnotherEngineAppends(t *testing.T) {
 	})
 }
 
-// The cleaner of a read-only engine does nothing: no byte, no warning and no event of the clock, whatever is too old or
-// deleted (F5).
+// The cleaner of a read-only engine is idle, even with expired or deleted data. It causes no writes, warnings or clock
+// events (F5).
 func TestReadOnlyEngineCleansNothing(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		a := tp("a", 0)

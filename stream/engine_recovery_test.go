@@ -61,7 +61,8 @@ func TestFlippedBitAfterAKillIsDamage(t *testing.T) {
 	testkit.Eq(t, "after a loss of power", values(readAll(t, w.eng, tp("t", 0))), without(301, 239, 240))
 }
 
-// Where pages may have been lost, a bad batch ends the log. Events, the log and Verify say what was whole after it.
+// Where pages may have been lost, a bad batch ends the log. Events, the logger and Verify report the intact data after
+// it.
 func TestWholeBatchesBehindACutAreReported(t *testing.T) {
 	for name, losePages := range map[string]func(*testing.T, *vfs.Sim) *vfs.Sim{
 		"loss of power": func(_ *testing.T, sim *vfs.Sim) *vfs.Sim { return sim.Cut(vfs.Cut{}) },
@@ -162,7 +163,7 @@ func TestBrokerSnapshotHidesNoAbort(t *testing.T) {
 	}
 }
 
-// A partition that is moved away after a kill, before its first recovery point, does not pass for an empty one.
+// A partition that is moved away after a kill, before its first recovery point, is not mistaken for an empty one.
 func TestDirectoryMovedAfterAKillIsMissed(t *testing.T) {
 	sim, w := killedWithFlippedBit(t), newDamagedDir(t)
 	w.dir = "/data"

@@ -21,8 +21,8 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// lockChild names the directory that this binary is to open, and hold until its standard input ends, instead of running
-// tests.
+// lockChild names a directory. If it is set, the binary runs no tests and holds that directory open until standard
+// input ends.
 const lockChild = "RUNNEL_STREAM_LOCK_CHILD"
 
 func holdEngine(dir string) {
@@ -80,8 +80,7 @@ func TestSecondOpenerGetsErrLocked(t *testing.T) {
 	goleak.VerifyNone(t)
 }
 
-// Everything that was acknowledged is found again, by the same name, at the same offset, whatever opens and closes lie
-// between.
+// Every acknowledged record keeps its topic and offset across any number of restarts.
 func TestReopenFindsEverything(t *testing.T) {
 	onFileSystems(t, func(t *testing.T, g *testDir) {
 		g.open()
@@ -188,8 +187,8 @@ func TestMemoryEnginesAreStrangersToEachOther(t *testing.T) {
 	testkit.Check(t, b.Close())
 }
 
-// Engine Close gives producers CloseTimeout; what could not be finished fails with ErrClosed, its outcome unknown, and
-// Close says so.
+// Closing the engine waits CloseTimeout for producers. Unfinished records fail with ErrClosed and an unknown outcome,
+// and Close reports this.
 func TestEngineCloseFailsWhatCannotBeFinished(t *testing.T) {
 	onSim(t, func(t *testing.T, g *testDir) {
 		eng := g.open(func(o *stream.Options) { o.CloseTimeout = time.Nanosecond })
@@ -219,7 +218,7 @@ func TestEngineCloseFailsWhatCannotBeFinished(t *testing.T) {
 	})
 }
 
-// What a codec keeps for the next batch works in another bubble of the process too.
+// State that a codec reuses between batches also works in another synctest bubble.
 func TestCodecsInTwoBubbles(t *testing.T) {
 	value := strings.Repeat("again and again ", 100)
 	for range 3 {

@@ -52,13 +52,12 @@ func TestWhatMayBeDoneAfterAnError(t *testing.T) {
 		{stream.ErrNoTxn, false, false},
 		{stream.ErrTxnDone, false, false},
 		{stream.ErrUnsupported, false, false},
-		// An outcome that is unknown is not to be retried blindly.
+		// An unknown outcome must not be retried blindly.
 		{unknown(stream.ErrTimeout), false, false},
 		{unknown(stream.ErrDiskFull), false, false},
 		{unknown(stream.ErrClosed), false, true},
 		{unknown(context.Canceled), false, false},
-		// Wrapped and joined errors are what they are made of; one fatal part is enough, and a fatal error is not
-		// retriable.
+		// Wrapped and joined errors are classified by their parts. One fatal part makes the error fatal and not retriable.
 		{fmt.Errorf("topic a: %w", stream.ErrDiskFull), true, false},
 		{&stream.PartitionError{Err: stream.ErrDiskFull}, true, false},
 		{&stream.PartitionError{Err: stream.ErrClosed}, false, true},

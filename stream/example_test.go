@@ -19,7 +19,7 @@ func ExampleOpen() {
 	}
 	defer os.RemoveAll(dir)
 
-	// What is written before Close, or before a crash, is there after the next Open.
+	// Records written before Close or a crash are available after the next Open.
 	for range 2 {
 		eng, err := stream.Open(dir, &stream.Options{AutoCreate: &stream.TopicConfig{Partitions: 1}})
 		if err != nil {
@@ -80,7 +80,7 @@ func ExampleProducer() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	// Without waiting; the promise hears what became of the record.
+	// Send without waiting. The callback gets the result.
 	p.Produce(ctx, &stream.Record{Topic: "orders", Key: []byte("ann"), Value: []byte("tea")},
 		func(r stream.Receipt, err error) {
 			fmt.Println("promise:", r.Offset, err)
@@ -88,12 +88,12 @@ func ExampleProducer() {
 	if err := p.Flush(ctx); err != nil {
 		log.Fatal(err)
 	}
-	// One, waiting; this one is to survive a power cut.
+	// Send one record and wait until it would survive a power cut.
 	r, err := p.ProduceSync(ctx, &stream.Record{
 		Topic: "orders", Key: []byte("bob"), Value: []byte("rice"), Acks: stream.AcksSynced,
 	})
 	fmt.Println("sync:", r.Offset, r.Acks, err)
-	// Many, waiting once; the slice of results can be used again.
+	// Send many records and wait once. The result slice can be reused.
 	results, err := p.ProduceAll(ctx, []stream.Record{
 		{Topic: "orders", Key: []byte("ann"), Value: []byte("milk")},
 		{Topic: "orders", Key: []byte("bob")}, // no value: a tombstone
@@ -209,8 +209,8 @@ func ExampleConsumer_seekToTime() {
 	// Output: 2 2026-01-04 <nil>
 }
 
-// A named producer copies a source exactly once, even if the program dies and starts again: what is there already is
-// not appended, and LastSequence says where to continue.
+// A named producer copies a source exactly once, even across a crash. Duplicates are not appended, and LastSequence
+// returns where to resume.
 func ExampleProducer_resume() {
 	ctx := context.Background()
 	eng := memory()
@@ -249,7 +249,8 @@ func ExampleProducer_resume() {
 	// records: 4 <nil>
 }
 
-// Many records, without waiting for each. A batch goes when it is full, or after Linger; full ones compress best.
+// Send many records without waiting for each. A batch is sent when it is full or after Linger. Full batches compress
+// best.
 func ExampleProducer_produce() {
 	ctx := context.Background()
 	eng := memory()
@@ -260,7 +261,7 @@ func ExampleProducer_produce() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	sent, failed := 0, 0 // promises run one at a time, so they need no lock
+	sent, failed := 0, 0 // callbacks run one at a time, so they need no lock
 	for i := range 10_000 {
 		p.Produce(ctx, &stream.Record{Topic: "orders", Value: fmt.Appendf(nil, "order %d: two apples, please", i)},
 			func(_ stream.Receipt, err error) {
@@ -271,7 +272,7 @@ func ExampleProducer_produce() {
 				sent++
 			})
 	}
-	if err := p.Flush(ctx); err != nil { // all promises have run
+	if err := p.Flush(ctx); err != nil { // all callbacks have run
 		log.Fatal(err)
 	}
 	m := p.Metrics()
@@ -315,7 +316,7 @@ func ExampleNewTypedProducer() {
 	// <nil>
 }
 
-// Values of a type of your own, as JSON; keys are numbers.
+// Values of a custom type are stored as JSON. Keys are numbers.
 func ExampleJSONCodec() {
 	ctx := context.Background()
 	eng := memory()
@@ -339,7 +340,7 @@ func ExampleJSONCodec() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	rs, err := c.Poll(ctx, 10) // what lies there
+	rs, err := c.Poll(ctx, 10) // the raw records
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -363,7 +364,7 @@ func ExampleJSONCodec() {
 	// 1 tea 0
 }
 
-// What an engine has done, as a snapshot: counts that never fall.
+// Take a snapshot of the engine's counters, which never decrease.
 func ExampleEngine_Metrics() {
 	ctx := context.Background()
 	eng := memory()
@@ -393,7 +394,7 @@ func ExampleEngine_Metrics() {
 	// records in a batch: 30
 }
 
-// The same for Prometheus. A server writes it to its http.ResponseWriter.
+// Export the metrics for Prometheus. A server writes them to its http.ResponseWriter.
 func ExampleMetrics_WritePrometheus() {
 	ctx := context.Background()
 	eng := memory()
@@ -420,8 +421,8 @@ func ExampleMetrics_WritePrometheus() {
 	// runnel_producer_records_total{producer="shop"} 1
 }
 
-// Two members of a group share a topic. When one leaves, the other gets what it had, and continues after what it has
-// committed. In a program each member polls on a goroutine of its own; here they take turns.
+// Two members of a group share a topic. When one leaves, the other takes over its partitions at the committed offsets.
+// In a real program each member polls on its own goroutine; here they take turns.
 func ExampleConsumer_group() {
 	ctx := context.Background()
 	eng, err := stream.OpenMemory(nil)
@@ -465,7 +466,7 @@ func ExampleConsumer_group() {
 	ann := join()
 	fmt.Println("ann alone has", len(ann.Assignment()), "partitions")
 	bob := join()
-	for len(bob.Assignment()) == 0 { // ann's polls give up what bob is to get
+	for len(bob.Assignment()) == 0 { // ann's polls release the partition that bob will get
 		poll("ann", ann)
 		poll("bob", bob)
 	}

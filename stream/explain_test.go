@@ -19,7 +19,7 @@ import (
 // duration.
 func TestExplainSaysWhy(t *testing.T) {
 	for name, tc := range map[string]struct {
-		act  func(t *testing.T, eng *stream.Engine, m *member) map[string]stream.Consumer // names of members beside "m"
+		act  func(t *testing.T, eng *stream.Engine, m *member) map[string]stream.Consumer // names of members other than "m"
 		want string
 	}{
 		"caught up": {func(t *testing.T, eng *stream.Engine, m *member) map[string]stream.Consumer {
@@ -64,7 +64,7 @@ func TestExplainSaysWhy(t *testing.T) {
 			x := newMember(t, eng, stream.ConsumerConfig{})
 			pollUntilStable(t, eng, m, x)
 			y := newMember(t, eng, stream.ConsumerConfig{})
-			m.pollOnce(t) // was the last that could join, but for x
+			m.pollOnce(t) // the last that could join, except for x
 			time.Sleep(time.Second)
 			testkit.Check(t, x.Close(t.Context()))
 			time.Sleep(time.Second)
@@ -137,7 +137,8 @@ func TestExplainSaysWhy(t *testing.T) {
 	}
 }
 
-// Explain tells apart what is not durable yet, and what is offline after a storage error; it names the owner.
+// Explain distinguishes records that are not yet durable from a partition that is offline after a storage error. It
+// names the owner.
 func TestExplainWhatIsNotDurableAndWhatHasFailed(t *testing.T) {
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		fill(t, eng, tp("a", 0), 0, 3)
@@ -194,8 +195,7 @@ func TestExplainNamesEveryPartition(t *testing.T) {
 	})
 }
 
-// Explain knows the non-members that read for a group, tells apart what several owners of a partition do, and names
-// topics that are not there.
+// Explain covers non-members that read for a group, each owner of a shared partition, and missing topics.
 func TestExplainOfSeveralReaders(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 1)
@@ -235,8 +235,8 @@ func TestExplainOfSeveralReaders(t *testing.T) {
 	})
 }
 
-// Explain names the transaction that holds a reader of committed records, its producer, its offset and its age;
-// read-uncommitted consumers are not held (B2).
+// Explain names the transaction that blocks a read-committed consumer, with its producer, offset and age.
+// Read-uncommitted consumers are not blocked (B2).
 func TestExplainHeldReaders(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 1)

@@ -35,7 +35,7 @@ func TestMain(m *testing.M) {
 // testDir is a directory on some file system, in which one engine is opened and closed repeatedly.
 type testDir struct {
 	t    *testing.T
-	fs   vfs.FS   // for looking; on a real disk the engine has its own
+	fs   vfs.FS   // for inspection; on a real disk the engine has its own
 	sim  *vfs.Sim // fs, if it is the simulation
 	disk bool
 	dir  string
@@ -66,7 +66,7 @@ func (g *testDir) stand(fn func(t *testing.T, g *testDir)) {
 	fn(g.t, g)
 }
 
-// open opens the engine, with options that are changed by change.
+// open applies change to the options and opens the engine.
 func (g *testDir) open(change ...func(*stream.Options)) *stream.Engine {
 	g.t.Helper()
 	o := stream.Options{FS: g.fs, MinFree: -1}
@@ -80,7 +80,7 @@ func (g *testDir) open(change ...func(*stream.Options)) *stream.Engine {
 	return g.eng
 }
 
-// close closes the engine, if it is open, and looks for goroutines that it left.
+// close closes the engine, if it is open, and checks for leaked goroutines.
 func (g *testDir) close() {
 	g.t.Helper()
 	if g.eng == nil {
@@ -131,7 +131,7 @@ func newProducer(t testing.TB, eng *stream.Engine, c stream.ProducerConfig) stre
 	return testkit.Must(eng.NewProducer(t.Context(), c))(t)
 }
 
-// newConsumer returns a consumer that does not wait for records unless c says how long.
+// newConsumer returns a consumer that does not wait for records unless c sets MaxWait.
 func newConsumer(t testing.TB, eng *stream.Engine, c stream.ConsumerConfig) stream.Consumer {
 	t.Helper()
 	if c.MaxWait == 0 {
@@ -218,8 +218,8 @@ func containsAll(t testing.TB, err error, texts ...string) {
 	}
 }
 
-// A slowDisk is a simulated disk whose syncs of files can take time, in a bubble too: nothing of the simulation is
-// locked meanwhile.
+// A slowDisk is a simulated disk whose file syncs can be delayed. It holds no lock meanwhile, so it works in virtual
+// time.
 type slowDisk struct {
 	*vfs.Sim
 	wait atomic.Pointer[func(name string)]
@@ -239,7 +239,7 @@ func (d *slowDisk) Open(name string, limit int64) (vfs.File, error) {
 	return d.wrap(d.Sim.Open(name, limit))
 }
 
-// onSync has fn called before each sync of a log file, and takes as long as it does; nil ends it.
+// onSync runs fn before each sync of a log file, and the sync waits for it. nil removes the hook.
 func (d *slowDisk) onSync(fn func(name string)) {
 	if fn == nil {
 		d.wait.Store(nil)
@@ -300,8 +300,8 @@ type answer struct {
 	at  time.Duration // since the test began
 }
 
-// answers keeps what promises said, in their order. Its methods are called by promises and by the test in turn; a
-// bubble that waits is quiet.
+// answers records callback results in order. Callbacks and the test call its methods in turn: nothing runs in a bubble
+// that is blocked.
 type answers struct {
 	t     *testing.T
 	begin time.Time
@@ -312,12 +312,12 @@ func newAnswers(t *testing.T) *answers {
 	return &answers{t: t, begin: time.Now(), list: make(chan answer, 10000)}
 }
 
-// promise returns the promise of record n.
+// promise returns the callback for record n.
 func (a *answers) promise(n int) func(stream.Receipt, error) {
 	return func(rec stream.Receipt, err error) { a.list <- answer{n, rec, err, time.Since(a.begin)} }
 }
 
-// next returns the answer that comes next, waiting for it.
+// next waits for the next answer.
 func (a *answers) next() answer { return <-a.list }
 
 // some returns n answers.

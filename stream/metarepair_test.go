@@ -20,7 +20,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// metaFixture is an engine with topics a and b. Each has 20 records, and the offset 5 of metaGroups groups.
+// metaFixture is an engine with topics a and b. Each has 20 records, and metaGroups groups have committed offset 5.
 type metaFixture struct {
 	*testing.T
 	sim    *vfs.Sim
@@ -176,7 +176,7 @@ func (f *metaFixture) wantCorrupt(_ any, err error) {
 	}
 }
 
-// One flipped bit is reported until it is given up, and loses nothing, wherever it is.
+// A flipped bit anywhere loses nothing, and is reported until the damage is accepted.
 func TestFlippedBitInMetadata(t *testing.T) {
 	for _, amongOffsets := range []bool{true, false} {
 		withMetaFixture(t, func(f *metaFixture) {
@@ -199,7 +199,8 @@ func TestFlippedBitInMetadata(t *testing.T) {
 	}
 }
 
-// A lost block of offsets fails only the calls that need those offsets, also after restarts, until it is given up.
+// A lost block of offsets fails only the calls that need those offsets, even after restarts, until the loss is
+// accepted.
 func TestLostOffsets(t *testing.T) {
 	withMetaFixture(t, func(f *metaFixture) {
 		ctx := f.Context()
@@ -234,7 +235,7 @@ func TestLostOffsets(t *testing.T) {
 	})
 }
 
-// Offset retention continues beside lost offsets.
+// Offset retention continues while some offsets are lost.
 func TestOffsetRetentionBesideLostOffsets(t *testing.T) {
 	withMetaFixture(t, func(f *metaFixture) {
 		f.lose(f.prefix[f.a]+"og10", f.prefix[f.a]+"og12")
@@ -244,7 +245,7 @@ func TestOffsetRetentionBesideLostOffsets(t *testing.T) {
 	})
 }
 
-// An older offset applies only once the loss is given up, and undoes no commit or deletion since the damage.
+// An older offset applies only once the loss is accepted, and undoes no commit or deletion since the damage.
 func TestOlderOffsets(t *testing.T) {
 	withMetaFixture(t, func(f *metaFixture) {
 		f.lose(f.prefix[f.a]+"og10", f.prefix[f.a]+"og12")
@@ -259,7 +260,7 @@ func TestOlderOffsets(t *testing.T) {
 	})
 }
 
-// A power cut at any step of isolating and giving up loses no readable key, and the repair can be repeated.
+// A power cut at any step of isolating and accepting damage loses no readable key, and the repair can be repeated.
 func TestPowerCutWhileGivingUpMetadata(t *testing.T) {
 	withMetaFixture(t, func(f *metaFixture) {
 		f.close()
@@ -312,7 +313,7 @@ func TestLostCheckpoints(t *testing.T) {
 	}
 }
 
-// A lost recovery point is not given up if recovery might then cut damaged records.
+// The loss of a recovery point cannot be accepted if recovery might then truncate damaged records.
 func TestLostRecoveryPointOfADamagedLog(t *testing.T) {
 	withMetaFixture(t, func(f *metaFixture) {
 		f.lose(f.prefix[f.a]+"r", f.prefix[f.a]+"r")
@@ -404,7 +405,7 @@ func TestVitalMetadataLostWhileOpen(t *testing.T) {
 	})
 }
 
-// A partition whose directory is away does not become an empty one when its recovery point is given up.
+// A partition whose directory is missing does not become empty when the loss of its recovery point is accepted.
 func TestLostRecoveryPointOfAMissingLog(t *testing.T) {
 	withMetaFixture(t, func(f *metaFixture) {
 		f.lose(f.prefix[f.a]+"r", f.prefix[f.a]+"r")

@@ -90,7 +90,7 @@ func TestMetricsDropTheBufferOfAClosedProducer(t *testing.T) {
 	testkit.Eq(t, "buffer memory after both have closed", eng.Metrics().Producers[""].BufferMemory, 0)
 }
 
-// exposition reads Prometheus's text format, as far as it is used: every metric has its help and type before it.
+// exposition parses the subset of Prometheus's text format in use. HELP and TYPE lines must precede every metric.
 func exposition(t *testing.T, m stream.Metrics) map[string]float64 {
 	t.Helper()
 	var text strings.Builder

@@ -19,7 +19,7 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// processConfig is that of a loop from topic "in", which group "g" shares.
+// processConfig configures a loop that reads topic "in" in group "g".
 func processConfig(id string) stream.ProcessConfig {
 	return stream.ProcessConfig{
 		Producer:   stream.ProducerConfig{TransactionalID: id, Partitioner: stream.ManualPartitioner()},
@@ -28,8 +28,7 @@ func processConfig(id string) stream.ProcessConfig {
 	}
 }
 
-// forwardRecords sends each record on to the same partition of topic "out", and of half of them to partition 0 of
-// "half" too.
+// forwardRecords sends each record to the same partition of topic "out", and half of them to partition 0 of "half" too.
 func forwardRecords(ctx context.Context, tx stream.Txn, rs []stream.Record) error {
 	for i := range rs {
 		v := append(slices.Clone(rs[i].Value), '\'')
@@ -54,8 +53,8 @@ func createProcessTopics(t testing.TB, eng *stream.Engine, partitions, n int) {
 	}
 }
 
-// wantOnce fails the test unless the first n records of each partition of "in" have been sent on, each once and in
-// order, and the group stands after them.
+// wantOnce checks that the first n records of each partition of "in" were forwarded once and in order, and that the
+// group has committed them.
 func wantOnce(t testing.TB, eng *stream.Engine, partitions, n int) {
 	t.Helper()
 	var half []string
@@ -78,7 +77,7 @@ func wantOnce(t testing.TB, eng *stream.Engine, partitions, n int) {
 	testkit.Eq(t, "half", got, half)
 }
 
-// A runningProcess is a Process that continues in the background.
+// A runningProcess is a Process call in the background.
 type runningProcess struct {
 	cancel context.CancelFunc
 	ended  chan error
@@ -94,14 +93,14 @@ func start(
 	return r
 }
 
-// stop ends it, and fails the test unless it says that its context has ended.
+// stop cancels the call and checks that it returns the context's error.
 func (r *runningProcess) stop(t testing.TB) {
 	t.Helper()
 	r.cancel()
 	select {
 	case err := <-r.ended:
 		wantErr(t, err, context.Canceled)
-	case <-time.After(time.Minute): // a hang
+	case <-time.After(time.Minute): // guards against a hang
 		t.Fatal("Process does not return")
 	}
 }
@@ -121,7 +120,7 @@ func TestProcessThroughTrouble(t *testing.T) {
 	}
 	for name, c := range map[string]struct {
 		do   func(x turn) error
-		want error // that Process returns; nil: it continues
+		want error // the error that Process returns; nil: it continues
 	}{
 		"an error": {func(turn) error { return boom }, boom},
 		"a retriable error": {func(turn) error {
@@ -244,8 +243,8 @@ func TestProcessThroughTrouble(t *testing.T) {
 	}
 }
 
-// A panic in fn is the caller's, as in every function that it calls; the transaction is aborted and the member leaves
-// on its way, so that others continue at once (E5).
+// A panic in fn propagates to the caller. The transaction is aborted and the member leaves, so other members continue
+// immediately (E5).
 func TestProcessAndAPanic(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		createProcessTopics(t, eng, 1, 10)
@@ -265,8 +264,7 @@ func TestProcessAndAPanic(t *testing.T) {
 	})
 }
 
-// When the engine is closed in the middle of a turn, Process returns ErrClosed, and after a restart its work is taken
-// up (E5).
+// If the engine closes during an iteration, Process returns ErrClosed. Its work resumes after a restart (E5).
 func TestProcessAndTheEnginesClose(t *testing.T) {
 	for _, inFn := range []bool{true, false} {
 		t.Run(fmt.Sprint("in fn ", inFn), func(t *testing.T) {
@@ -300,8 +298,8 @@ func TestProcessAndTheEnginesClose(t *testing.T) {
 	}
 }
 
-// Through storage that fails and comes back, in the store of decisions, in a partition that is read or in one that is
-// written, Process continues by itself, and sends each input on exactly once (E5).
+// Process survives temporary failures of the metadata store, an input partition or an output partition, and forwards
+// each input exactly once (E5).
 func TestProcessThroughStorageErrors(t *testing.T) {
 	for _, where := range []string{"/meta/", "topics/in-", "topics/out-", "topics/"} {
 		for _, kind := range []vfs.OpKind{vfs.OpSync, vfs.OpWrite} {
@@ -311,11 +309,11 @@ func TestProcessThroughStorageErrors(t *testing.T) {
 				}, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, _ *states) {
 					const parts, n = 2, 60
 					createProcessTopics(t, eng, parts, n)
-					time.Sleep(5 * time.Second) // what there is is durable
+					time.Sleep(5 * time.Second) // the existing records are durable
 					turns := 0
 					r := start(t, eng, processConfig("x"), func(ctx context.Context, tx stream.Txn, rs []stream.Record) error {
 						if turns++; turns%5 == 0 && turns <= 30 {
-							// without an end, each would come before what the one before has taken offline is back
+							// without a limit, each failure would occur before the recovery from the previous one
 							failing(sim, where, kind)
 							go func() {
 								time.Sleep(3 * time.Second)
@@ -345,8 +343,8 @@ func TestProcessThroughStorageErrors(t *testing.T) {
 	}
 }
 
-// A context that ends while Process waits for the disk in a commit ends Process, soon, with nothing half done: what was
-// in hand is sent on by the next Process, once (E5).
+// Process returns promptly if its context ends while a commit waits for the disk, and leaves nothing half done. The
+// next Process forwards the unfinished records once (E5).
 func TestProcessEndsInCommit(t *testing.T) {
 	for _, after := range []time.Duration{time.Millisecond, 2 * time.Second, 2 * time.Minute} {
 		t.Run(after.String(), func(t *testing.T) {
@@ -364,7 +362,7 @@ func TestProcessEndsInCommit(t *testing.T) {
 				})
 				time.Sleep(after)
 				synctest.Wait()
-				if turns < 2 { // more, when the time of the transaction that waits is up
+				if turns < 2 { // more if the waiting transaction times out
 					t.Errorf("%d turns", turns)
 				}
 				began := time.Now()
@@ -383,7 +381,7 @@ func TestProcessEndsInCommit(t *testing.T) {
 	}
 }
 
-// A transaction of Process that fn keeps is of no use when the turn has ended, however it has.
+// A transaction that fn retains is unusable after its iteration, however that ended.
 func TestTxnOfProcessIsDoneAfterItsTurn(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		createProcessTopics(t, eng, 1, 20)
@@ -410,10 +408,10 @@ func TestTxnOfProcessIsDoneAfterItsTurn(t *testing.T) {
 var processHistories = flag.Int("processhistories", 40,
 	"random histories of TestProcessesShareAGroup, a tenth without -long; NIGHT: 5000")
 
-// Three Process loops that share a group, each with a transactional id of its own, beside members that come and go.
-// Loops are ended and begun again, fenced, evicted since they do not poll, return errors, take too long, and have their
-// transactions aborted; records are written meanwhile. In the end each input has been sent on exactly once, for
-// read-committed consumers, in order, and the group stands at the end (E5).
+// Three Process loops with separate transactional ids share a group with members that join and leave. While records are
+// written, the loops restart, are fenced or evicted, return errors, time out and have their transactions aborted.
+// Read-committed consumers must see each input forwarded exactly once and in order, and the group must commit all input
+// (E5).
 func TestProcessesShareAGroup(t *testing.T) {
 	histories := *processHistories
 	if !testkit.Long() {
@@ -422,7 +420,7 @@ func TestProcessesShareAGroup(t *testing.T) {
 	rnd := testkit.Rand(t)
 	for i := range histories {
 		seed := rnd.Uint64()
-		if testkit.SeedOr(0) != 0 && histories == 1 { // one that has failed
+		if testkit.SeedOr(0) != 0 && histories == 1 { // replay of a failed seed
 			seed = testkit.SeedOr(0)
 		}
 		streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
@@ -478,7 +476,7 @@ func shareAGroup(t *testing.T, eng *stream.Engine, r *rand.Rand) {
 	for range 30 {
 		time.Sleep(time.Duration(r.IntN(3000)) * time.Millisecond)
 		i := r.IntN(len(loops))
-		for k, l := range loops { // those that have ended begin again
+		for k, l := range loops { // restart the loops that have ended
 			select {
 			case err := <-l.ended:
 				if !errors.Is(err, boom) && !errors.Is(err, stream.ErrFenced) && !errors.Is(err, context.Canceled) {
@@ -713,7 +711,7 @@ func TestProcessEndsWhenAnOutputTopicIsDeleted(t *testing.T) {
 	}
 }
 
-// A topic that is not there ends Process at once, whichever way the function sends.
+// A missing topic ends Process immediately, with any send method.
 func TestProcessIntoATopicThatIsNotThere(t *testing.T) {
 	inBubble(t, nil, func(t *testing.T, _ *vfs.Sim, eng *stream.Engine, _ *states) {
 		createProcessTopics(t, eng, 1, 5)

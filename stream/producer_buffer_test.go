@@ -23,7 +23,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A buffer of these tests: one record of wholeValue bytes needs all of it, and no two of more than half of it fit.
+// The buffer size in these tests. A record of wholeValue bytes fills it, and two records of more than half that size do
+// not fit.
 const (
 	smallBuffer = 4096
 	wholeValue  = smallBuffer - 200
@@ -40,7 +41,7 @@ func everythingFits(t *testing.T, p stream.Producer) {
 	}
 }
 
-// MaxBlock bounds the wait for memory to the tick, for every method; what has waited in vain is not sent (F14).
+// MaxBlock bounds the wait for memory exactly, for every method. A record that times out is not sent (F14).
 func TestMaxBlockIsExact(t *testing.T) {
 	for name, produce := range verbs {
 		for _, block := range []time.Duration{-1, time.Millisecond, 250 * time.Millisecond, 5 * time.Second, 0} {
@@ -54,7 +55,7 @@ func TestMaxBlockIsExact(t *testing.T) {
 					release := d.hang()
 					defer release()
 					a := newAnswers(t)
-					// The calls that fill the buffer: the first that waits is the last.
+					// Fill the buffer, and stop at the first call that blocks.
 					filled, took := 0, time.Duration(0)
 					for ; filled < 1000; filled++ {
 						begin := time.Now()
@@ -96,7 +97,7 @@ func TestMaxBlockIsExact(t *testing.T) {
 	}
 }
 
-// A ctx that ends ends the wait for memory, at once, and the record is not sent (F14).
+// The wait for memory stops as soon as the context ends, and the record is not sent (F14).
 func TestContextEndsTheWaitForMemory(t *testing.T) {
 	for name, produce := range verbs {
 		t.Run(name, func(t *testing.T) {
@@ -150,8 +151,7 @@ func TestContextEndsTheWaitForMemory(t *testing.T) {
 	}
 }
 
-// Memory is given in the order in which it was asked for: a record that needs much is not overtaken by those that need
-// little, by whatever method (F14).
+// Memory is granted in request order for every method, so small records do not overtake a large one (F14).
 func TestLargeRecordIsNotStarvedBySmallOnes(t *testing.T) {
 	for name, produce := range verbs {
 		t.Run(name, func(t *testing.T) {
@@ -223,7 +223,7 @@ func TestFullBufferEndsLingering(t *testing.T) {
 	})
 }
 
-// A promise that produces with a full buffer gets ErrBufferFull and does not wait, whatever MaxBlock says.
+// A callback that produces into a full buffer gets ErrBufferFull immediately, regardless of MaxBlock.
 func TestCallbackThatProducesDoesNotWaitForMemory(t *testing.T) {
 	onSlowDisk(t, 2, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		p := newProducer(t, eng, stream.ProducerConfig{
@@ -372,8 +372,8 @@ func TestManyGoroutinesShareASmallBuffer(t *testing.T) {
 	}
 }
 
-// Whatever fails, all memory comes back: cancelled and refused records, a full disk, failing syncs, timeouts, a topic
-// that is deleted, calls that give up waiting (F14).
+// No failure leaks buffer memory: cancelled or refused records, a full disk, failed syncs, timeouts, a deleted topic or
+// abandoned waits (F14).
 func TestBufferMemoryComesBackWhateverFails(t *testing.T) {
 	r := testkit.Rand(t)
 	for round := range 20 {
@@ -389,7 +389,7 @@ func TestBufferMemoryComesBackWhateverFails(t *testing.T) {
 				Compression: stream.Compression(r.IntN(5)), Partitioner: stream.RoundRobinPartitioner(),
 				MaxMessageBytes: smallBuffer,
 			})
-			slow := round%2 == 0 // a partition that is reopened holds a lock while it syncs: no bubble continues then
+			slow := round%2 == 0 // a reopening partition syncs under a lock, which would stall virtual time
 			var mode atomic.Int32
 			d.Inject(func(op vfs.Op) error {
 				switch m := mode.Load(); {
@@ -462,7 +462,7 @@ func TestBufferMemoryComesBackWhateverFails(t *testing.T) {
 	}
 }
 
-// A record that the buffer can never hold is refused at once, whatever MaxBlock says, and takes nothing from the others
+// A record larger than the buffer is refused immediately, regardless of MaxBlock, and does not affect other records
 // (F9, F14).
 func TestRecordLargerThanTheBuffer(t *testing.T) {
 	for name, produce := range verbs {
@@ -471,7 +471,7 @@ func TestRecordLargerThanTheBuffer(t *testing.T) {
 				p := newProducer(t, eng, stream.ProducerConfig{BufferMemory: smallBuffer, BatchSize: 512, MaxBlock: time.Hour})
 				begin := time.Now()
 				_, err := produce(p, t.Context(), &stream.Record{Topic: "a", Value: make([]byte, smallBuffer+1)})
-				if name != "ProduceSync" || err != nil { // a call that finds nothing accumulated may need no buffer
+				if name != "ProduceSync" || err != nil { // a call may bypass the buffer if nothing is buffered
 					if !errors.Is(err, stream.ErrBufferFull) && !errors.Is(err, stream.ErrRecordTooLarge) {
 						t.Fatal(err)
 					}
@@ -487,7 +487,7 @@ func TestRecordLargerThanTheBuffer(t *testing.T) {
 var flatBytes = flag.Uint64("flatbytes", 300<<20,
 	"how much TestProducingKeepsMemoryFlat produces; NIGHT: 20000000000, with GOMEMLIMIT=256MiB")
 
-// However much is produced, and however slow promises are, the heap stays what BufferMemory allows (F14).
+// BufferMemory bounds the heap for any volume of records, however slow the callbacks are (F14).
 func TestProducingKeepsMemoryFlat(t *testing.T) {
 	if !testkit.Long() {
 		*flatBytes /= 10
@@ -577,7 +577,7 @@ func TestBatchOpenedWhileMemoryIsShort(t *testing.T) {
 	})
 }
 
-// A call that waits for memory has that of batches that a sender has left (F14).
+// A waiting call gets the memory of batches that a sender left queued (F14).
 func TestMemoryOfBatchesThatASenderLeaves(t *testing.T) {
 	onFullDisk(t, func(t *testing.T, eng *stream.Engine, space func()) {
 		p := newProducer(t, eng, stream.ProducerConfig{
@@ -592,7 +592,7 @@ func TestMemoryOfBatchesThatASenderLeaves(t *testing.T) {
 		space()
 		time.Sleep(2 * time.Second)
 		began := time.Now()
-		// needs memory of the batches that are left
+		// needs the memory of the queued batches
 		p.Produce(t.Context(), &stream.Record{Topic: "a", Value: make([]byte, 16000)}, a.promise(101))
 		testkit.Eq(t, "blocked", time.Since(began) < time.Minute, true)
 		for range 102 {

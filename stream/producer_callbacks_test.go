@@ -16,8 +16,8 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// Promises run in the order of the offsets of each partition, whatever order the partitions' syncs end in, and one at a
-// time; a record that a fast partition has does not wait for a slow one.
+// Callbacks run one at a time and in offset order within each partition, whatever order the syncs finish in. A fast
+// partition does not wait for a slow one.
 func TestCallbacksOfASlowPartitionHoldBackNoOther(t *testing.T) {
 	onSlowDisk(t, 2, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		p := newProducer(t, eng, stream.ProducerConfig{BatchSize: 1, Partitioner: stream.ManualPartitioner(), MaxInFlight: 5})
@@ -46,7 +46,7 @@ func TestCallbacksOfASlowPartitionHoldBackNoOther(t *testing.T) {
 	})
 }
 
-// AcksNone is answered when it is buffered, whatever the log does, with offset -1, and is in the log later.
+// An AcksNone record is acknowledged with offset -1 as soon as it is buffered, and reaches the log later.
 func TestAcksNoneIsAnsweredWhenItIsBuffered(t *testing.T) {
 	for name, produce := range verbs {
 		t.Run(name, func(t *testing.T) {
@@ -65,7 +65,7 @@ func TestAcksNoneIsAnsweredWhenItIsBuffered(t *testing.T) {
 	}
 }
 
-// However promises end, all run, once, in order.
+// All callbacks run once and in order, however each one exits.
 func TestCallbacksThatPanicAndExit(t *testing.T) {
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		p := newProducer(t, eng, stream.ProducerConfig{BatchSize: 200})
@@ -106,7 +106,7 @@ func TestCallbacksThatPanicAndExit(t *testing.T) {
 	})
 }
 
-// A promise that ends its goroutine, as t.FailNow does, holds back none after it.
+// A callback that exits its goroutine, as t.FailNow does, does not block later ones.
 func TestCallbackThatEndsItsGoroutine(t *testing.T) {
 	eng := streamtest.New(t)
 	create(t, eng, "a", 1)
@@ -127,7 +127,7 @@ func TestCallbackThatEndsItsGoroutine(t *testing.T) {
 	}
 }
 
-// One promise runs at a time, even when the producer has been closed.
+// Callbacks run one at a time, even after the producer is closed.
 func TestCallbacksOfAClosedProducerRunOneAtATime(t *testing.T) {
 	eng := streamtest.New(t)
 	create(t, eng, "a", 1)
@@ -152,7 +152,7 @@ func TestCallbacksOfAClosedProducerRunOneAtATime(t *testing.T) {
 	testkit.Eq(t, "promises", ran.Load(), 100)
 }
 
-// Each promise runs once, one at a time, in the order of the offsets of its partition; Flush waits for all.
+// Callbacks run once each, one at a time, in offset order within a partition. Flush waits for all of them.
 func TestCallbacksRunOnceInOffsetOrder(t *testing.T) {
 	const goroutines, each, partitions = 4, 250, 3
 	onFileSystems(t, func(t *testing.T, g *testDir) {
@@ -225,7 +225,7 @@ func TestCallbackMayPanicAndMayProduce(t *testing.T) {
 	})
 }
 
-// Flush returns after the promises of records that were refused too.
+// Flush also waits for the callbacks of refused records.
 func TestFlushWaitsForTheCallbacksOfRefusedRecords(t *testing.T) {
 	for _, how := range refusals() {
 		for _, name := range []string{"", "n"} {
@@ -252,8 +252,7 @@ func TestFlushWaitsForTheCallbacksOfRefusedRecords(t *testing.T) {
 	}
 }
 
-// Flush returns after the promises of records whose ctx has ended while they were buffered, and of those that a failed
-// sequence holds back.
+// Flush waits for the callbacks of records cancelled in the buffer, and of records blocked by a failed sequence.
 func TestFlushWaitsForTheCallbacksOfCancelledRecords(t *testing.T) {
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		p := newProducer(t, eng, stream.ProducerConfig{Name: "n", Linger: time.Minute})

@@ -19,13 +19,13 @@ var codecs = map[string]stream.Compression{
 	"lz4": stream.CompressionLZ4, "zstd": stream.CompressionZstd,
 }
 
-// A setting is refused when the producer is created, or it works: 0, 1 and the extremes of each.
+// Each setting either works or is refused when the producer is created. The test tries 0, 1 and the extremes.
 func TestProducerSettingsWorkOrAreRefused(t *testing.T) {
 	type setting struct {
 		name    string
 		c       stream.ProducerConfig
 		refused bool
-		record  error // of a record of 10 bytes, instead of success
+		record  error // the expected error for a 10-byte record, if any
 	}
 	var settings []setting
 	add := func(refused bool, record error, name string, c stream.ProducerConfig) {
@@ -79,7 +79,7 @@ func TestProducerSettingsWorkOrAreRefused(t *testing.T) {
 				for range 3 {
 					_, err := produce(p, t.Context(), &stream.Record{Topic: "a", Value: make([]byte, 10)})
 					if s.record == nil || name == "ProduceSync" && err == nil {
-						// a call that finds nothing accumulated needs no buffer
+						// a call bypasses the buffer if nothing is buffered
 						testkit.Check(t, err)
 					} else if !errors.Is(err, s.record) && !errors.Is(err, stream.ErrRecordTooLarge) {
 						t.Fatalf("%s: %v", name, err)
@@ -91,7 +91,7 @@ func TestProducerSettingsWorkOrAreRefused(t *testing.T) {
 	}
 }
 
-// No time to deliver is no time: each record is there, or it is not, and its answer says so.
+// With a minimal delivery timeout, each record's result still matches whether it is in the log.
 func TestDeliveryTimeoutOfANanosecond(t *testing.T) {
 	eng := streamtest.New(t)
 	create(t, eng, "a", 1)
@@ -114,7 +114,7 @@ func TestDeliveryTimeoutOfANanosecond(t *testing.T) {
 	}
 }
 
-// Every level of every codec that a producer can be made with gives back what was sent.
+// Records round-trip with every valid codec and level.
 func TestCompressionLevelsWorkOrAreRefused(t *testing.T) {
 	for name, codec := range codecs {
 		for _, level := range []int{math.MinInt, -200_000, -7, -1, 0, 1, 3, 6, 9, 10, 12, 17, 22, 23, 100, math.MaxInt} {
@@ -137,8 +137,8 @@ func TestCompressionLevelsWorkOrAreRefused(t *testing.T) {
 	}
 }
 
-// A record of exactly MaxMessageBytes passes, one byte more is too large, by every method and with every codec; so for
-// the topic's own limit (F9).
+// A record of exactly MaxMessageBytes is accepted and one byte more is refused, with every method and codec. The same
+// holds for the topic's limit (F9).
 func TestRecordOfExactlyTheGreatestSize(t *testing.T) {
 	const value = 1000
 	const greatest = 61 + 2 + 7 + value // the batch's header, the record's length, its fields, its value
@@ -155,7 +155,7 @@ func TestRecordOfExactlyTheGreatestSize(t *testing.T) {
 					}
 					testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", topic))
 					p := newProducer(t, eng, c)
-					random := make([]byte, value+1) // compresses badly: the topic's limit is for what is stored
+					random := make([]byte, value+1) // compresses badly; the topic's limit applies to the stored size
 					for i := range random {
 						random[i] = byte(i * i * 40503 >> 7)
 					}
@@ -172,7 +172,7 @@ func TestRecordOfExactlyTheGreatestSize(t *testing.T) {
 	}
 }
 
-// Records that are allowed one by one are not refused because of the batch that they are put into (F9).
+// Batching never causes individually valid records to be refused (F9).
 func TestSmallRecordsOfATopicWithASmallLimit(t *testing.T) {
 	eng := streamtest.New(t)
 	testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "a",
@@ -195,8 +195,7 @@ func make200() (rs []stream.Record) {
 	return rs
 }
 
-// Whatever a record is made of comes back as it was, with every codec, alone and in a batch: nil and empty, headers,
-// times.
+// Nil and empty fields, headers and timestamps round-trip with every codec, alone and in a batch.
 func TestRecordsRoundTripThroughEveryCodec(t *testing.T) {
 	rs := []stream.Record{
 		{}, {Key: []byte{}}, {Value: []byte{}}, {Key: []byte{}, Value: []byte{}}, {Key: []byte("k")}, {Value: []byte("v")},

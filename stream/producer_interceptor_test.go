@@ -14,7 +14,7 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// A spy is an interceptor that notes what it sees, and may change and panic.
+// A spy is an interceptor that records its calls. It can also change records or panic.
 type spy struct {
 	name   string
 	notes  *notes
@@ -62,8 +62,8 @@ func (s *spy) OnAcknowledgement(rec stream.Receipt, err error) {
 	}
 }
 
-// Interceptors see each record on its way and what became of it, one after the other, by every method, before the
-// caller hears; what one changes the next sees, and the caller's record stays as it was.
+// With every send method, interceptors see each record in turn, and see its result before the caller does. Each sees
+// the changes of the previous one. The caller's record is not modified.
 func TestInterceptorsSeeEveryRecordInTheirOrder(t *testing.T) {
 	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
@@ -98,13 +98,13 @@ func TestInterceptorsSeeEveryRecordInTheirOrder(t *testing.T) {
 				t.Fatalf("%+v", r)
 			}
 		}
-		// What an interceptor changes is what is checked.
+		// Records are validated after the interceptors have changed them.
 		_, err := p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: -1})
 		testkit.Check(t, err)
 	})
 }
 
-// Interceptors learn of every outcome once: errors of all kinds, AcksNone, duplicates, records of a closed producer.
+// Interceptors see every outcome once: all errors, AcksNone, duplicates and records sent to a closed producer.
 func TestInterceptorsHearOfEveryOutcome(t *testing.T) {
 	ended, cancel := context.WithCancel(context.Background())
 	cancel()
@@ -165,7 +165,7 @@ func TestInterceptorThatPanics(t *testing.T) {
 	}
 }
 
-// syncBuffer is what a logger writes to.
+// syncBuffer collects a logger's output.
 type syncBuffer struct {
 	mu sync.Mutex
 	b  bytes.Buffer

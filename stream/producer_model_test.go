@@ -19,7 +19,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// What a record has to survive.
+// The failures that a record must survive.
 const (
 	promisedNothing = iota
 	promisedWritten // everything but a power cut and the failure of its partition
@@ -32,18 +32,18 @@ type item struct {
 	n            int    // place in the chain: order of the calls of one goroutine
 	part         int32
 	maybe        bool // it is, or may be, in the log
-	inFlight     int  // attempts without an answer
-	runs, sends  int  // promises that have run, attempts
+	inFlight     int  // attempts without a result
+	runs, sends  int  // callbacks run, attempts made
 	level        int
 	offset       int64 // -1: not known
 	epoch        int32
 	stamp        int64
-	at           int64 // where it was found last, -1: nowhere
+	at           int64 // offset at the last check, -1 if absent
 	cancels      bool  // its ctx may end
 	story        []string
 }
 
-// tell adds to the story that a failure prints.
+// tell adds to the trace that is printed on failure.
 func (it *item) tell(format string, args ...any) {
 	it.story = append(it.story, time.Now().Format("4:05.000 ")+fmt.Sprintf(format, args...))
 }
@@ -53,10 +53,10 @@ func (it *item) String() string {
 		it.chain, it.n, it.part, it.level, it.offset, strings.Join(it.story, "\n\t"))
 }
 
-// A chain is what one goroutine sends by one producer, in this order.
+// A chain is the ordered records that one goroutine sends through one producer.
 type chain struct {
 	items []*item
-	named bool // sequences 1, 2, … in one partition: what is there is always a prefix
+	named bool // sequences 1, 2, … in one partition: the log always holds a prefix
 }
 
 // A producerModel is what the log may and must hold. Everything in it is guarded by mu.
@@ -66,8 +66,8 @@ type producerModel struct {
 	mu     sync.Mutex
 	chains map[string]*chain
 	byID   map[string]*item
-	// Of the current run.
-	dead    bool // what is answered now is answered by a dead process
+	// State of the current run.
+	dead    bool // further results come from a crashed process
 	faults  map[string]bool
 	tainted map[int32]bool // partitions with syncs that have failed
 	failure string
@@ -77,7 +77,7 @@ func newProducerModel(t *testing.T, seed uint64) *producerModel {
 	return &producerModel{t: t, seed: seed, chains: map[string]*chain{}, byID: map[string]*item{}}
 }
 
-// fail notes the first failure; goroutines continue, so that the bubble ends.
+// fail records the first failure. Goroutines keep running so that the bubble can end.
 func (m *producerModel) fail(format string, args ...any) {
 	if m.failure == "" {
 		m.failure = fmt.Sprintf(format, args...)
@@ -113,7 +113,7 @@ func (m *producerModel) send(verb string, ctx context.Context, its ...*item) {
 	}
 }
 
-// answer notes the answer to an attempt that asked for acks.
+// answer records the result of an attempt at the given acks level.
 func (m *producerModel) answer(it *item, acks stream.Acks, rec stream.Receipt, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -154,7 +154,7 @@ func (m *producerModel) answer(it *item, acks stream.Acks, rec stream.Receipt, e
 	}
 }
 
-// explained checks that something in this run can be the reason of an error.
+// explained checks that an error has a possible cause in this run.
 func (m *producerModel) explained(it *item, err error) {
 	held := m.chains[it.chain].named // a record with a sequence fails with the error of one before it
 	fault := len(m.faults) > 0
@@ -177,7 +177,7 @@ func (m *producerModel) explained(it *item, err error) {
 	m.fail("unexpected error %v: %v, faults %v", err, it, m.faults)
 }
 
-// lost records that partitions may have lost what was written and not synced.
+// lost records that partitions may have lost unsynced records.
 func (m *producerModel) lost(part int32) {
 	for _, it := range m.byID {
 		if it.part == part && it.level == promisedWritten {
@@ -187,7 +187,7 @@ func (m *producerModel) lost(part int32) {
 	}
 }
 
-// die ends the run of a process: what it has not answered stays open. image is taken while nothing can be answered.
+// die simulates a crash, which leaves pending outcomes unknown. It takes the image while no result can be recorded.
 func (m *producerModel) die(power bool, image func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -204,7 +204,7 @@ func (m *producerModel) die(power bool, image func()) {
 	}
 }
 
-// closed records that the engine was closed cleanly: what it holds is durable.
+// closed records a clean shutdown, which makes all records durable.
 func (m *producerModel) closed() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -221,7 +221,7 @@ func (m *producerModel) closed() {
 	}
 }
 
-// check compares the log with the model, and takes what it sees for what is there. It ends one run and begins the next.
+// check compares the log with the model, then updates the model to match. It ends one run and begins the next.
 func (m *producerModel) check(eng *stream.Engine, partitions int) {
 	t := m.t
 	t.Helper()
@@ -307,16 +307,16 @@ type driver struct {
 	quiet bool // no ctx ends
 	life  context.Context
 
-	// Of a named producer, for each partition.
+	// Per-partition state of a named producer.
 	named  bool
 	next   []int
 	broken []int // the first that has failed, or -1; guarded by m.mu
-	again  []int // how often the failed one was resent without asking
+	again  []int // resends of the failed record without calling LastSequence
 }
 
 func (d *driver) one(n int) bool { return d.r.IntN(n) == 0 }
 
-// context returns a ctx for an attempt to send these.
+// context returns the context for one attempt to send the items.
 func (d *driver) context(its ...*item) context.Context {
 	if d.quiet || !d.one(6) {
 		return context.Background()
@@ -337,7 +337,7 @@ func (d *driver) context(its ...*item) context.Context {
 	return ctx
 }
 
-// record takes the next record to send, and says what answers to it are to be noted as.
+// record returns the next item, its record, and the acks level at which to record its result.
 func (d *driver) record() (*item, stream.Record, stream.Acks) {
 	part := d.r.IntN(d.parts)
 	padding := d.r.IntN(60)
@@ -374,7 +374,7 @@ func (d *driver) record() (*item, stream.Record, stream.Acks) {
 	return it, r, acks
 }
 
-// answered notes an answer; a sequence that has failed has to be resent before those after it.
+// answered records a result. A failed sequence must be resent before later ones.
 func (d *driver) answered(it *item, acks stream.Acks, rec stream.Receipt, err error) {
 	d.m.answer(it, acks, rec, err)
 	if d.named && err != nil && d.m.chainOf(it).named {
@@ -392,7 +392,7 @@ func (m *producerModel) chainOf(it *item) *chain {
 	return m.chains[it.chain]
 }
 
-// repair goes back to what has failed: it asks for the last sequence, or sends the failed one again and hopes.
+// repair rewinds after a failure. It either calls LastSequence or blindly resends the failed record.
 func (d *driver) repair(part int) {
 	d.m.mu.Lock()
 	failed := d.broken[part]
@@ -421,7 +421,7 @@ func (d *driver) repair(part int) {
 	d.m.mu.Unlock()
 }
 
-// start learns where a named producer stands, which the log shows.
+// start gets a named producer's last sequence, which must match the log.
 func (d *driver) start(t *testing.T) {
 	if !d.named {
 		return
@@ -511,7 +511,7 @@ func (d *driver) produceAll() {
 	}
 }
 
-// flush checks that everything that this goroutine sent before has been answered.
+// flush checks that every record this goroutine has sent has a result.
 func (d *driver) flush() {
 	ctx := context.Background()
 	if !d.quiet && d.one(3) {
@@ -540,12 +540,12 @@ func (d *driver) flush() {
 	}
 }
 
-// owns says whether a chain's records are sent by this goroutine, and not by promises.
+// owns reports whether this goroutine, rather than a callback, sends a chain's records.
 func (d *driver) owns(chain string) bool {
 	return chain == d.name+"-" || len(chain) > len(d.name) && chain[:len(d.name)+1] == d.name+":"
 }
 
-// finish sends what a named producer has, until the log has all of it.
+// finish resends a named producer's records until all are in the log.
 func (d *driver) finish(t *testing.T) {
 	for part := range d.parts {
 		chain := fmt.Sprintf("%s:%d", d.name, part)
@@ -705,7 +705,7 @@ func (h *producerHistory) runProcess(number int) {
 	trouble.Go(func() { h.injectFaults(ctx, r) })
 
 	how := h.r.IntN(4)
-	if how < 2 { // the process, or the power, goes in the middle of it
+	if how < 2 { // a crash or power cut in mid-run
 		time.Sleep(time.Duration(h.r.IntN(1+calls*15)) * time.Millisecond)
 		var image *vfs.Sim
 		h.m.die(how == 0, func() {
@@ -717,7 +717,7 @@ func (h *producerHistory) runProcess(number int) {
 		trouble.Wait()
 		working.Wait()
 		h.heal()
-		_ = h.eng.Close() // of a dead process: its goroutines have to end
+		_ = h.eng.Close() // stops the goroutines of the crashed process
 		image.SetFree(-1)
 		h.d = &slowDisk{Sim: image}
 		return
@@ -759,12 +759,11 @@ func (h *producerHistory) heal() {
 	h.d.Inject(nil)
 }
 
-// injectFaults is what the disk does meanwhile: nothing, or syncs that fail, no space, or slow syncs, which come and
-// go.
+// injectFaults may inject intermittent disk faults: failed syncs, a full disk or slow syncs.
 func (h *producerHistory) injectFaults(ctx context.Context, r *rand.Rand) {
 	kind := []string{"", "sync", "full", "slow"}[r.IntN(4)]
 	if h.rolls && kind == "slow" {
-		return // the sync of a segment that is full holds a lock: no bubble continues then
+		return // a full segment is synced under a lock, which would stall virtual time
 	}
 	d := h.d
 	for ctx.Err() == nil && kind != "" {

@@ -16,7 +16,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A batch goes when its first record has waited for Linger: neither earlier, nor later because records come after it.
+// A batch is sent exactly Linger after its first record. Later records do not extend the wait.
 func TestLingerIsCountedFromTheFirstRecordOfABatch(t *testing.T) {
 	for _, linger := range []time.Duration{time.Millisecond, 20 * time.Millisecond, 7 * time.Second, time.Hour} {
 		onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
@@ -36,7 +36,7 @@ func TestLingerIsCountedFromTheFirstRecordOfABatch(t *testing.T) {
 				testkit.Eq(t, "offset", got.rec.Offset, int64(1+i))
 				testkit.Eq(t, "answered after", got.at, linger)
 			}
-			// The next batch has its own time.
+			// The next batch has its own deadline.
 			time.Sleep(3 * linger)
 			a = newAnswers(t)
 			p.Produce(t.Context(), &stream.Record{Topic: "a"}, a.promise(0))
@@ -61,8 +61,7 @@ func TestLingerAboveTheDefaultDeliveryTimeout(t *testing.T) {
 	}
 }
 
-// What does not have to linger goes at once, and takes with it what lingers in its partition: Flush, ProduceSync,
-// ProduceAll, Close.
+// Flush, ProduceSync, ProduceAll and Close send immediately, including the partition's lingering records.
 func TestLingeringBatchGoesWithAWaitingCaller(t *testing.T) {
 	for name, hurry := range map[string]func(p stream.Producer, ctx context.Context) error{
 		"Flush": func(p stream.Producer, ctx context.Context) error { return p.Flush(ctx) },
@@ -103,7 +102,7 @@ func TestLingeringBatchGoesWithAWaitingCaller(t *testing.T) {
 	}
 }
 
-// A batch that is full goes at once; what does not fit into it lingers on.
+// A full batch is sent immediately. Records that do not fit keep lingering.
 func TestFullBatchDoesNotLinger(t *testing.T) {
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		p := newProducer(t, eng, stream.ProducerConfig{Linger: time.Hour, BatchSize: 1000, DeliveryTimeout: 2 * time.Hour})
@@ -129,7 +128,7 @@ func TestFullBatchDoesNotLinger(t *testing.T) {
 	})
 }
 
-// A record that is larger than a batch fills one by itself: it does not linger, and takes what lingers before it along.
+// A record larger than a batch gets its own batch. It is sent immediately, along with earlier lingering records.
 func TestRecordLargerThanABatchDoesNotLinger(t *testing.T) {
 	for _, size := range []int{950, 999, 1000, 1001, 5000, 100_000} {
 		t.Run(strconv.Itoa(size), func(t *testing.T) {
@@ -148,8 +147,7 @@ func TestRecordLargerThanABatchDoesNotLinger(t *testing.T) {
 	}
 }
 
-// A record whose ctx ends while it lingers is answered at once and not sent; its neighbours are, when their time has
-// come.
+// A lingering record whose context ends fails immediately and is not sent. The rest of its batch is sent on time.
 func TestCancelledRecordOfALingeringBatch(t *testing.T) {
 	cause := errors.New("the cause")
 	onSlowDisk(t, 2, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
@@ -188,12 +186,12 @@ func TestCancelledRecordOfALingeringBatch(t *testing.T) {
 			}
 			testkit.Check(t, p.Flush(t.Context()))
 			testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), end+int64(10-len(which)))
-			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t) // nothing is left behind
+			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t) // nothing remains
 		}
 	})
 }
 
-// A deadline ends a lingering record like a cancellation does, at its exact time.
+// A deadline fails a lingering record exactly on time, like a cancellation.
 func TestDeadlineOfALingeringRecord(t *testing.T) {
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		p := newProducer(t, eng, stream.ProducerConfig{Linger: time.Hour})
@@ -210,7 +208,7 @@ func TestDeadlineOfALingeringRecord(t *testing.T) {
 	})
 }
 
-// fillDisk makes every growth of a log file fail for want of space, until the returned function is called.
+// fillDisk makes log files fail to grow with a disk-full error, until the returned function is called.
 func fillDisk(sim *vfs.Sim) (space func()) {
 	sim.Inject(func(op vfs.Op) error {
 		if op.Kind == vfs.OpReserve && strings.HasSuffix(op.Name, ".log") ||
@@ -222,7 +220,7 @@ func fillDisk(sim *vfs.Sim) (space func()) {
 	return func() { sim.Inject(nil) }
 }
 
-// Behind a full window records gather in one batch (F14).
+// While the in-flight window is full, records accumulate in one batch (F14).
 func TestRecordsGatherBehindTheWindow(t *testing.T) {
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		p := newProducer(t, eng, stream.ProducerConfig{MaxInFlight: 1, BufferMemory: 20 << 14, MaxBlock: -1})
@@ -316,7 +314,7 @@ func TestBatchOfOneRecordIsFull(t *testing.T) {
 	})
 }
 
-// A cancelled record behind a full window is answered at once (F1).
+// A cancelled record fails immediately, even while the in-flight window is full (F1).
 func TestCancelledBehindTheWindow(t *testing.T) {
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		p := newProducer(t, eng, stream.ProducerConfig{MaxInFlight: 1})

@@ -12,7 +12,7 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// Golden values of org.apache.kafka.common.utils.Utils.murmur2, of kafka-clients 4.4.0. Of 2^31-1 partitions, the
+// Golden values from org.apache.kafka.common.utils.Utils.murmur2 in kafka-clients 4.4.0. With 2^31-1 partitions, the
 // partition is the hash without its sign.
 func TestKeysGoWhereKafkaSendsThem(t *testing.T) {
 	for key, hash := range map[string]int32{
@@ -94,7 +94,7 @@ func TestPartitionersReadWhatTheySayTheyRead(t *testing.T) {
 	testkit.Eq(t, "in turn", got, []int32{0, 1, 2, 3, 0, 1, 2, 3})
 }
 
-// Records without a key keep away from a partition whose disk is slow (KIP-794), and are spread evenly when none is.
+// Records without a key avoid a partition with a slow disk (KIP-794), and are otherwise spread evenly.
 func TestRecordsWithoutAKeyLeanAwayFromASlowPartition(t *testing.T) {
 	for _, slow := range []bool{false, true} {
 		onSlowDisk(t, 4, func(t *testing.T, d *slowDisk, eng *stream.Engine) {

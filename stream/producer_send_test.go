@@ -19,8 +19,7 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// onFullDisk gives fn a partition a-0 whose disk is full, though nothing has been written that a record could still fit
-// into.
+// onFullDisk runs fn with partition a-0 on a full disk, with no allocated space left for a record.
 func onFullDisk(t *testing.T, fn func(t *testing.T, eng *stream.Engine, space func())) {
 	t.Helper()
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
@@ -28,8 +27,8 @@ func onFullDisk(t *testing.T, fn func(t *testing.T, eng *stream.Engine, space fu
 	})
 }
 
-// Behind a full disk, with retries without end, DeliveryTimeout answers at the exact time that the record was not sent;
-// it is not sent afterwards either.
+// With a full disk and unlimited retries, a record fails as not sent exactly at DeliveryTimeout. It is not sent later
+// either.
 func TestDeliveryTimeoutBehindAFullDisk(t *testing.T) {
 	for _, linger := range []time.Duration{0, time.Second} {
 		onFullDisk(t, func(t *testing.T, eng *stream.Engine, space func()) {
@@ -62,7 +61,7 @@ func TestDeliveryTimeoutBehindAFullDisk(t *testing.T) {
 	}
 }
 
-// When space comes back in time everything is sent, once and in order.
+// If space is freed in time, all records are sent once and in order.
 func TestRetriesSendEverythingInOrderWhenThereIsSpace(t *testing.T) {
 	for _, name := range []string{"", "n"} {
 		for _, inFlight := range []int{1, 2, 5} {
@@ -89,7 +88,7 @@ func TestRetriesSendEverythingInOrderWhenThereIsSpace(t *testing.T) {
 					testkit.Check(t, got.err)
 					testkit.Eq(t, "order", got.n, i)
 					testkit.Eq(t, "offset", got.rec.Offset, int64(i))
-					if got.at > 6*time.Second+time.Millisecond { // 5 s and the longest pause between two tries
+					if got.at > 6*time.Second+time.Millisecond { // 5 s plus the longest backoff
 						t.Fatalf("answered after %v", got.at)
 					}
 				}
@@ -99,7 +98,7 @@ func TestRetriesSendEverythingInOrderWhenThereIsSpace(t *testing.T) {
 	}
 }
 
-// Retries counts: with n of them a batch is tried n+1 times, and its records get the reason of the last.
+// With Retries set to n, a batch is tried n+1 times and its records get the last error.
 func TestRetriesAreCounted(t *testing.T) {
 	var first time.Duration
 	for retries := range 4 {
@@ -127,8 +126,8 @@ func TestRetriesAreCounted(t *testing.T) {
 	}
 }
 
-// Records behind a batch that is retried wait for it, also those of ProduceSync and ProduceAll, and cancelling one of
-// those behind leaves the others.
+// Records queued after a retried batch wait for it, including those of ProduceSync and ProduceAll. Cancelling one does
+// not affect the others.
 func TestRecordsBehindARetryWaitForIt(t *testing.T) {
 	onFullDisk(t, func(t *testing.T, eng *stream.Engine, space func()) {
 		p := newProducer(t, eng, stream.ProducerConfig{Retries: -1, BatchSize: 1})
@@ -182,7 +181,7 @@ func onHang(t *testing.T, partitions int, fn func(t *testing.T, d *hangCreate, e
 	})
 }
 
-// DeliveryTimeout and contexts hold for records behind a slow append (F1).
+// DeliveryTimeout and contexts apply to records that wait for a slow append (F1).
 func TestTimesHoldBehindASlowHandOver(t *testing.T) {
 	onHang(t, 1, func(t *testing.T, d *hangCreate, eng *stream.Engine) {
 		free := make(chan struct{})
@@ -304,8 +303,7 @@ func TestTopicMadeAgainUnderAProducer(t *testing.T) {
 	wg.Wait()
 }
 
-// DeliveryTimeout bounds a sync that hangs, for every method: the record is in the log, so the outcome is unknown, at
-// the exact time.
+// With a hung sync, every method fails exactly at DeliveryTimeout. The record is in the log, so the outcome is unknown.
 func TestDeliveryTimeoutBehindASyncThatHangs(t *testing.T) {
 	for name, produce := range verbs {
 		t.Run(name, func(t *testing.T) {
@@ -327,8 +325,8 @@ func TestDeliveryTimeoutBehindASyncThatHangs(t *testing.T) {
 	}
 }
 
-// DeliveryTimeout of what is in the log is unknown; of what waits behind it, because MaxInFlight batches are in flight,
-// it is not, and that is never sent.
+// At DeliveryTimeout, an appended record has an unknown outcome. A record still queued because of MaxInFlight fails
+// definitely and is never sent.
 func TestDeliveryTimeoutKnowsWhatHasBeenHandedOver(t *testing.T) {
 	for inFlight := 1; inFlight <= 3; inFlight++ {
 		onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {

@@ -23,8 +23,8 @@ func lastSequence(t testing.TB, p stream.Producer, part stream.TopicPartition) i
 	return testkit.Must(p.LastSequence(t.Context(), part))(t)
 }
 
-// A record whose sequence is not above the last one of its name in its partition is not appended, by any method, also
-// after reopening; gaps are allowed (C1).
+// No method appends a record unless its sequence exceeds the named producer's last one in the partition, even after a
+// reopen. Gaps are allowed (C1).
 func TestNamedProducerAppendsEachSequenceOnce(t *testing.T) {
 	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
@@ -49,10 +49,10 @@ func TestNamedProducerAppendsEachSequenceOnce(t *testing.T) {
 			testkit.Eq(t, "last", lastSequence(t, p, tp("a", 0)), s)
 		}
 		testkit.Eq(t, "end", end, 4)
-		// Records without a sequence are always appended and move nothing.
+		// Records without a sequence are always appended and do not change the last sequence.
 		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 		testkit.Eq(t, "last", lastSequence(t, p, tp("a", 0)), 100)
-		// Each partition has its own.
+		// Each partition has its own sequence.
 		testkit.Eq(t, "last of the other partition", lastSequence(t, p, tp("a", 1)), 0)
 		testkit.Eq(t, "other partition",
 			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: 1, Sequence: 3}))(t).Duplicate, false)
@@ -94,8 +94,8 @@ func TestNamedProducerFindsDuplicatesWithinOneCall(t *testing.T) {
 	})
 }
 
-// "Duplicate" says that the record is in the partition. When the first of two equal ones could not be appended, the
-// second is not there either.
+// Duplicate means that the record is in the partition. If the first of two equal records fails, the second is absent
+// too.
 func TestDuplicateOfARecordThatFailedIsNoDuplicate(t *testing.T) {
 	onSim(t, func(t *testing.T, g *testDir) {
 		eng := g.open(func(o *stream.Options) { o.MinFree = 64 << 20 })
@@ -117,7 +117,7 @@ func TestDuplicateOfARecordThatFailedIsNoDuplicate(t *testing.T) {
 	})
 }
 
-// A receipt at AcksSynced is safe from a power cut, also that of a duplicate whose first record was only written.
+// An AcksSynced receipt guarantees survival of a power cut, even for a duplicate of an unsynced record.
 func TestDuplicateWaitsForTheDurabilityThatItAsksFor(t *testing.T) {
 	for _, together := range []bool{false, true} {
 		t.Run(strconv.FormatBool(together), func(t *testing.T) {
@@ -144,7 +144,7 @@ func TestDuplicateWaitsForTheDurabilityThatItAsksFor(t *testing.T) {
 	}
 }
 
-// The second live instance of a name fences the first, at once and for good; nothing that the first sends is appended
+// A second instance of a named producer fences the first immediately and permanently. The first can append nothing more
 // (C2).
 func TestSecondInstanceFencesTheFirst(t *testing.T) {
 	onFileSystems(t, func(t *testing.T, g *testDir) {
@@ -191,8 +191,7 @@ func TestSequencesAreForNamedProducers(t *testing.T) {
 	testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 0)
 }
 
-// A program that forwards records forwards their headers. A runnel.seq that came with them is not this producer's
-// sequence.
+// A runnel.seq header on a forwarded record is not mistaken for this producer's sequence.
 func TestForwardedSequenceHeaderIsNotTheProducersOwn(t *testing.T) {
 	forwarded := []stream.Header{{Key: "runnel.seq", Value: binary.BigEndian.AppendUint64(nil, 1000)}}
 	for name, own := range map[string]int64{"with a sequence": 7, "without": 0} {
@@ -211,7 +210,7 @@ func TestForwardedSequenceHeaderIsNotTheProducersOwn(t *testing.T) {
 	}
 }
 
-// After a crash of the process the source sends again what it is not sure of, and every record is there once (C1).
+// After a crash the source resends unconfirmed records, and each record is in the log once (C1).
 func TestNamedProducerAfterCrashOfTheProcess(t *testing.T) {
 	onSim(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
@@ -298,7 +297,7 @@ func TestRecordBehindAFailedOneOfItsName(t *testing.T) {
 				testkit.Check(t, err)
 			}
 			testkit.Eq(t, "records", values(readAll(t, eng, tp("a", 0))), []string{"1", "without", "2", "3"})
-			// Or given up, by asking where the log stands.
+			// Or abandoned, by calling LastSequence.
 			sim.SetFree(32 << 20)
 			errs = send(t, p, []stream.Record{{Topic: "a", Sequence: 4, Value: big}, {Topic: "a", Sequence: 5}})
 			if errs[1] == nil {
@@ -309,7 +308,7 @@ func TestRecordBehindAFailedOneOfItsName(t *testing.T) {
 			for _, err := range send(t, p, []stream.Record{{Topic: "a", Sequence: 5, Value: []byte("5")}}) {
 				testkit.Check(t, err)
 			}
-			// One that can never be written is a gap.
+			// A record that can never be written leaves a gap.
 			errs = send(t, p, []stream.Record{
 				{Topic: "a", Sequence: 6, Value: make([]byte, 2<<20)}, {Topic: "a", Sequence: 7, Value: []byte("7")},
 			})
@@ -332,7 +331,7 @@ func failSyncs(d *slowDisk) (heal func()) {
 	return func() { d.Inject(nil) }
 }
 
-// Records that a failure of the partition has lost are no duplicates when they are resent while a batch waits (C1).
+// Records lost in a partition failure are not duplicates when they are resent while a batch waits (C1).
 func TestDuplicateOfALostSequence(t *testing.T) {
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		p := newProducer(t, eng, stream.ProducerConfig{Name: "n", Retries: -1, MaxInFlight: 1})
@@ -364,8 +363,8 @@ func TestDuplicateOfALostSequence(t *testing.T) {
 	})
 }
 
-// A name that has used up its epochs continues under another producer id: what it has written is known, and its older
-// instance is fenced (C1, C2).
+// A named producer that runs out of epochs gets a new producer id. It keeps its sequences, and its older instance is
+// fenced (C1, C2).
 func TestNameWhoseEpochsAreUsedUp(t *testing.T) {
 	g := &testDir{t: t, fs: vfs.NewMemory(), dir: "/data"}
 	defer g.close()
@@ -421,7 +420,7 @@ func refusals() []refusal {
 	}
 }
 
-// onFullBuffer gives fn a producer whose buffer has no room for a record that needs all of it, because a sync hangs.
+// onFullBuffer gives fn a producer in which a hung sync holds some memory, so a buffer-sized record does not fit.
 func onFullBuffer(t *testing.T, name string, fn func(t *testing.T, eng *stream.Engine, p stream.Producer, release func())) {
 	t.Helper()
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
@@ -439,8 +438,8 @@ func onFullBuffer(t *testing.T, name string, fn func(t *testing.T, eng *stream.E
 	})
 }
 
-// A record with a Sequence that is refused by the call itself holds back those after it as any other that fails: what
-// is resent later is no duplicate (C1).
+// A record with a Sequence that the call itself refuses blocks later records, like any other failure. It is not a
+// duplicate when resent (C1).
 func TestRefusedSequenceHoldsBackThoseBehindIt(t *testing.T) {
 	for _, how := range refusals() {
 		if how.want == stream.ErrRecordTooLarge {
@@ -472,7 +471,7 @@ func TestRefusedSequenceHoldsBackThoseBehindIt(t *testing.T) {
 	}
 }
 
-// A sequence that is resent lets through those after it, but not behind another that has failed meanwhile (C1).
+// Resending a sequence unblocks later ones, but only up to the next one that has failed (C1).
 func TestSequenceThatFailsBehindOneThatIsSentAgain(t *testing.T) {
 	ended, cancel := context.WithCancel(context.Background())
 	cancel()
@@ -531,12 +530,12 @@ func TestSequenceCancelledInItsBatch(t *testing.T) {
 	})
 }
 
-// What repeats a record that was not written is no duplicate (C1).
+// A repeat of an unwritten record is not a duplicate (C1).
 func TestDuplicateOfASequenceThatFails(t *testing.T) {
 	onFullDisk(t, func(t *testing.T, eng *stream.Engine, space func()) {
 		p := newProducer(t, eng, stream.ProducerConfig{Name: "n", Retries: -1, DeliveryTimeout: 10 * time.Second})
 		a := newAnswers(t)
-		// Something that keeps the partitionProducer from being idle, with the sequence.
+		// Keep the partitionProducer busy with a record that has the sequence.
 		p.Produce(t.Context(), &stream.Record{Topic: "a", Sequence: 1, Value: []byte("1")}, a.promise(1))
 		time.Sleep(5 * time.Second)
 		p.Produce(t.Context(), &stream.Record{Topic: "a", Sequence: 1, Value: []byte("1")}, a.promise(2))
@@ -552,8 +551,8 @@ func TestDuplicateOfASequenceThatFails(t *testing.T) {
 	})
 }
 
-// A record of a named producer that its partition has lost, heard of or not, holds back those after it until it has
-// been resent, and is no duplicate then (C1).
+// If a partition loses a named producer's record, later records are blocked until it is resent, whether or not the loss
+// was reported. The resent record is not a duplicate (C1).
 func TestLostRecordOfANamedProducer(t *testing.T) {
 	inBubble(t, nil, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, seen *states) {
 		ctx := t.Context()
@@ -592,8 +591,8 @@ func TestLostRecordOfANamedProducer(t *testing.T) {
 	})
 }
 
-// A named producer is told of the gap if the partition loses records of an earlier instance. No record counts as a
-// duplicate while the partition is failed (C1).
+// A named producer gets an error for the gap if the partition loses records of an earlier instance. No record counts as
+// a duplicate while the partition is failed (C1).
 func TestLostRecordOfAnEarlierInstance(t *testing.T) {
 	inBubble(t, nil, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, seen *states) {
 		ctx := t.Context()

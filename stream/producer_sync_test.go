@@ -49,11 +49,11 @@ func TestReceiptSaysWhereTheRecordWentAndWhatWasWaitedFor(t *testing.T) {
 	})
 }
 
-// A context that ends while the sync runs leaves the outcome open: the record is there.
+// If the context ends during the sync, the outcome is unknown. The record is in the log.
 func TestContextEndsDuringTheSync(t *testing.T) {
 	for name, produce := range verbs {
 		if name == "Produce" {
-			continue // its ctx does not bound the promise
+			continue // its context does not bound the callback
 		}
 		t.Run(name, func(t *testing.T) {
 			onSim(t, func(t *testing.T, g *testDir) {
@@ -103,7 +103,7 @@ func TestProduceAllGivesOneResultPerRecord(t *testing.T) {
 		rs[20].Value = make([]byte, 2<<20)
 		rs[30].Acks = stream.AcksNone
 
-		// What is in out before does not matter, nor how much of it there is.
+		// The previous length and contents of out do not matter.
 		stale := make([]stream.Result, 200)
 		for i := range stale {
 			stale[i] = stream.Result{Receipt: stream.Receipt{Offset: 77, Duplicate: true}, Err: errors.New("stale")}

@@ -38,7 +38,7 @@ var verbs = map[string]func(p stream.Producer, ctx context.Context, r *stream.Re
 	},
 }
 
-// What is refused reaches the promise as an error, takes no offset, and disturbs nothing that follows.
+// A refused record's callback gets an error. The record uses no offset and does not affect later ones.
 func TestRefusedRecordTakesNoOffset(t *testing.T) {
 	ended, cancel := context.WithCancel(context.Background())
 	cancel()
@@ -172,8 +172,8 @@ func TestProducerCloseFlushes(t *testing.T) {
 	})
 }
 
-// Close while many goroutines produce, with and without time: every record has one answer, and none is told of a
-// success after Close has returned (F1).
+// Close races with many producing goroutines, with a live or expired context. Every record gets one result, and no
+// success is reported after Close returns (F1).
 func TestCloseWhileGoroutinesProduce(t *testing.T) {
 	r := testkit.Rand(t)
 	for round := range testkit.Size(48, 200) {
@@ -222,7 +222,7 @@ func TestCloseWhileGoroutinesProduce(t *testing.T) {
 	}
 }
 
-// A producer whose Close has no time left gives up the records that are waited for, at once.
+// Close with an expired context immediately fails the records that callers are waiting for.
 func TestProducerCloseGivesUpAtOnceWhenItsTimeIsOver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sim := vfs.NewSim(1)
@@ -234,7 +234,7 @@ func TestProducerCloseGivesUpAtOnceWhenItsTimeIsOver(t *testing.T) {
 		cancel()
 		for round := range 200 {
 			p := newProducer(t, eng, stream.ProducerConfig{})
-			if round%2 == 1 { // the second goroutine that runs promises
+			if round%2 == 1 { // the second goroutine that runs callbacks
 				p.Produce(t.Context(), &stream.Record{Topic: "a"}, nil)
 				testkit.Check(t, p.Flush(t.Context()))
 				synctest.Wait()
@@ -255,7 +255,7 @@ func TestProducerCloseGivesUpAtOnceWhenItsTimeIsOver(t *testing.T) {
 	})
 }
 
-// Flush waits for what was sent before it, also in the midst of others that continue sending, and ends though they do.
+// Flush waits for earlier records, and returns even if other goroutines keep sending.
 func TestFlushAmongManyThatProduce(t *testing.T) {
 	onSlowDisk(t, 3, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		d.onSync(func(string) { time.Sleep(3 * time.Millisecond) })
@@ -297,7 +297,7 @@ func TestFlushAmongManyThatProduce(t *testing.T) {
 	})
 }
 
-// Flush of a closed producer waits for promises as before.
+// Flush on a closed producer still waits for callbacks.
 func TestFlushAfterClose(t *testing.T) {
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		p := newProducer(t, eng, stream.ProducerConfig{})
@@ -315,8 +315,8 @@ func TestFlushAfterClose(t *testing.T) {
 	})
 }
 
-// Close without time answers everything: what is in the log is unknown, what is not was not sent. It does not wait for
-// the disk.
+// Close with an expired context fails all pending records without waiting for the disk. Appended records have an
+// unknown outcome; the others were not sent.
 func TestCloseWithoutTime(t *testing.T) {
 	ended, cancel := context.WithCancel(context.Background())
 	cancel()
@@ -362,7 +362,7 @@ func TestCloseWithoutTime(t *testing.T) {
 	}
 }
 
-// Close with time waits for what is in flight, also behind a linger of an hour and retries, and then nothing is left.
+// Close with a live context completes all pending records, even with retries and a Linger of an hour.
 func TestCloseWithTimeSendsEverything(t *testing.T) {
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		space := fillDisk(d.Sim)

@@ -18,7 +18,7 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// What many goroutines send by one transaction is committed together, each one's records in its order (D1).
+// Records that many goroutines send in one transaction commit together, in each goroutine's order (D1).
 func TestManyGoroutinesInOneTxn(t *testing.T) {
 	eng := streamtest.New(t)
 	create(t, eng, "a", 3)
@@ -61,8 +61,8 @@ func TestManyGoroutinesInOneTxn(t *testing.T) {
 	}
 }
 
-// What is sent just when the transaction is committed is either part of it or refused, and each promise says which; of
-// two calls that end it, one does (D1).
+// A record that races with Commit is either included or refused, and its callback reports which. Only one of two calls
+// that end the transaction succeeds (D1).
 func TestProduceRacesCommit(t *testing.T) {
 	eng := streamtest.New(t)
 	create(t, eng, "a", 2)
@@ -142,7 +142,7 @@ func TestReadersWakeUpAtCommits(t *testing.T) {
 	eng := streamtest.New(t)
 	const parts, makers, turns = 3, 3, 60
 	create(t, eng, "a", parts)
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute) // a hang
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute) // guards against a hang
 	defer cancel()
 	r := testkit.Rand(t)
 	var wg sync.WaitGroup
@@ -218,7 +218,7 @@ func TestReadersWakeUpAtCommits(t *testing.T) {
 	}
 }
 
-// Abort does not wait for a call that waits for memory: nothing of the transaction is sent any more.
+// Abort does not wait for a call that is blocked on memory. No further record of the transaction is sent.
 func TestAbortWhileProduceWaitsForMemory(t *testing.T) {
 	inBubble(t, nil, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, _ *states) {
 		create(t, eng, "a", 1)
@@ -246,7 +246,7 @@ func TestAbortWhileProduceWaitsForMemory(t *testing.T) {
 		}
 		began := time.Now()
 		testkit.Check(t, tx.Abort(t.Context()))
-		if took := time.Since(began); took > 2*time.Second { // for what is in flight
+		if took := time.Since(began); took > 2*time.Second { // for the records in flight
 			t.Errorf("Abort took %v", took)
 		}
 		<-sent
@@ -280,8 +280,8 @@ func TestCloseBesideCommitOfATxn(t *testing.T) {
 	}
 }
 
-// A promise that sends while Commit waits for it is answered, and holds Commit up neither by that nor by waiting for
-// its turn; what it sends is not part of the transaction (D1).
+// A callback that sends while Commit waits for it gets a result and does not block Commit, even while queued. Its
+// record is not part of the transaction (D1).
 func TestCallbackProducesDuringCommit(t *testing.T) {
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		p := txnProducer(t, eng, "x")

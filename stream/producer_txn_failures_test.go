@@ -13,9 +13,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A partition that fails while a transaction has records in it takes them from under it: the transaction can only be
-// aborted, and nothing of it is seen, nor is an offset moved. When the disk works again the producer does the same
-// again, with success, and readers continue (D1, F4).
+// If a partition fails and loses a transaction's records, the transaction can only be aborted. No record becomes
+// visible and no offset moves. After the disk recovers, a retry succeeds and readers continue (D1, F4).
 func TestPartitionFailsDuringATxn(t *testing.T) {
 	for _, back := range []bool{false, true} { // before Commit
 		t.Run(fmt.Sprint("back before Commit ", back), func(t *testing.T) {
@@ -39,8 +38,8 @@ func TestPartitionFailsDuringATxn(t *testing.T) {
 				wantAbort(t, tx.Commit(t.Context()))
 				testkit.Check(t, tx.Abort(t.Context()))
 				if !back {
-					// the markers have gone with the partition, or are to come: those of both transactions do when it is back.
-					// Others are held up by nothing
+					// The markers were lost or are pending. Both transactions get theirs when the partition recovers. Other
+					// partitions are not blocked.
 					testkit.Eq(t, "seen in the other one", seen(t, eng, stream.ReadCommitted, tp("a", 1)), []string{"goes on"})
 					sim.Inject(nil)
 					time.Sleep(15 * time.Second)
@@ -60,9 +59,9 @@ func TestPartitionFailsDuringATxn(t *testing.T) {
 	}
 }
 
-// When the metadata store fails in Commit, its error says that the outcome is unknown, or that nothing has happened;
-// calling again when the store works tells, and the transaction is there once. Abort in its place takes effect, or says
-// that the transaction has been committed. Offsets go with the records (D1).
+// If the metadata store fails during Commit, the error reports either an unknown outcome or no effect. After recovery,
+// a second Commit resolves it and the transaction appears once. An Abort instead either succeeds or reports that the
+// transaction committed. Offsets are atomic with the records (D1).
 func TestStoreFailsInCommit(t *testing.T) {
 	for _, kind := range []vfs.OpKind{vfs.OpSync, vfs.OpWrite} {
 		for _, then := range []string{"Commit", "Abort", "Commit at once", "new instance", "Close"} {
@@ -124,8 +123,8 @@ func TestStoreFailsInCommit(t *testing.T) {
 	}
 }
 
-// A record that finds the disk full leaves its transaction to be aborted, which needs no space that appends may use;
-// when there is space again the producer continues (D1, F2).
+// A record that hits a full disk forces an abort, which needs none of the space available to appends. The producer
+// continues once space is free (D1, F2).
 func TestDiskFullDuringATxn(t *testing.T) {
 	const free = 8 << 20
 	inBubble(t, func(o *stream.Options) {
@@ -153,9 +152,8 @@ func TestDiskFullDuringATxn(t *testing.T) {
 	})
 }
 
-// A topic that is deleted during a transaction takes its records with it and keeps nothing else from being committed; a
-// record for it that comes later, or lingers, breaks the transaction. A new topic with the same name has nothing to do
-// with it (D1).
+// Deleting a topic during a transaction drops its records, and the rest can still commit. A later or lingering record
+// for that topic fails the transaction. A new topic of the same name is unaffected (D1).
 func TestTopicDeletedDuringATxn(t *testing.T) {
 	for _, with := range []string{"nothing", "a record that lingers", "a record later", "a new topic of that name"} {
 		t.Run(with, func(t *testing.T) {
@@ -205,8 +203,8 @@ func TestTopicDeletedDuringATxn(t *testing.T) {
 	}
 }
 
-// A record of a transaction that has been aborted is refused even when the log has forgotten its producer: it would
-// hold readers of committed records forever (D4, B2).
+// A record of an aborted transaction is refused even if the log has forgotten its producer. It would block
+// read-committed consumers forever (D4, B2).
 func TestRecordOfATxnThatEndedDaysAgo(t *testing.T) {
 	for _, how := range []string{"time is up", "another instance"} {
 		t.Run(how, func(t *testing.T) {
@@ -239,8 +237,8 @@ func TestRecordOfATxnThatEndedDaysAgo(t *testing.T) {
 	}
 }
 
-// When a partition has failed and is up again, a transaction that was committed is there, or not there at all: the
-// marker that the failure has taken is written before any read (D1).
+// A committed transaction stays atomic after a partition fails and recovers. A lost marker is rewritten before any read
+// (D1).
 func TestCommittedTxnIsWholeWhenAPartitionComesBack(t *testing.T) {
 	for _, offline := range []time.Duration{0, time.Second, 7 * time.Second, 17 * time.Second, 37 * time.Second} {
 		inBubble(t, nil, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, _ *states) {
@@ -263,8 +261,8 @@ func TestCommittedTxnIsWholeWhenAPartitionComesBack(t *testing.T) {
 	}
 }
 
-// A partition whose disk hangs holds the next transaction of the id up for a moment, and those after it, which write
-// elsewhere, not at all.
+// A partition with a hung disk briefly delays the id's next transaction. It does not delay later ones that write
+// elsewhere.
 func TestTxnsBesideAPartitionThatHangs(t *testing.T) {
 	onSlowDisk(t, 2, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		p := txnProducer(t, eng, "x")

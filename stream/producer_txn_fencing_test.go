@@ -11,9 +11,9 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// When a newer producer has a transactional id, whatever the older one tries is ErrFenced, which is fatal, whatever it
-// had open; nothing that it does is seen, or moves an offset, or holds readers up, then or after the newer one's
-// transactions. Flush and Close end (D1, D4).
+// Once a newer producer has the transactional id, every call of the older one fails with the fatal ErrFenced, whatever
+// it had open. It can never publish records, move offsets or block readers, even after the newer one's transactions.
+// Flush and Close return (D1, D4).
 func TestZombieDoesNothing(t *testing.T) {
 	for name, had := range map[string]func(t *testing.T, p stream.Producer) stream.Txn{
 		"a transaction of nothing": func(t *testing.T, p stream.Producer) stream.Txn { return begin(t, p) },
@@ -101,8 +101,7 @@ func TestZombieDoesNothing(t *testing.T) {
 	}
 }
 
-// Of many instances of an id only the last one lives, even when each has closed before the next one comes, and after a
-// restart (D4).
+// Only the latest instance of an id is valid, even if each closes before the next starts, and after a restart (D4).
 func TestOnlyTheLastInstanceLives(t *testing.T) {
 	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
@@ -146,8 +145,8 @@ func TestOnlyTheLastInstanceLives(t *testing.T) {
 	})
 }
 
-// Producers that take an id from each other all the time, each with records and offsets in transactions: a transaction
-// is seen exactly if its Commit was nil, as a whole, and the offset is that of the last one (D1).
+// Producers keep fencing each other while they send records and offsets. A transaction is visible, in full, if and only
+// if its Commit succeeded. The last such transaction sets the offset (D1).
 func TestInstancesThatFenceEachOther(t *testing.T) {
 	eng := streamtest.New(t)
 	create(t, eng, "a", 2)
@@ -160,7 +159,7 @@ func TestInstancesThatFenceEachOther(t *testing.T) {
 	results := make(chan done, 1000)
 	const workers, turns = 4, 25
 	ended := make(chan struct{}, workers)
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute) // a hang
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute) // guards against a hang
 	defer cancel()
 	for w := range workers {
 		go func() {

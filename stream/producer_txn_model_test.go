@@ -17,11 +17,10 @@ import (
 
 var txnHistories = testkit.SizeFlag("txnhistories", 20, 300, "random histories of TestTxnsAsAModel")
 
-// Whatever transactional producers, several of an id among them, and plain ones do in whatever order, with whatever
-// ends: readers of committed records see exactly what has been committed, in the order of the offsets, up to the first
-// record of a transaction that is open; others see all that is in the log. Positions, lags and ends are right, also
-// after markers. Committed offsets move if and only if their transaction commits. Every record has one answer, which is
-// right (B2, D1, D4, D5).
+// Plain and transactional producers, some sharing an id, act and end transactions in random order. Read-committed
+// consumers see exactly the committed records, in offset order, up to the first open transaction. Other consumers see
+// the whole log. Positions, lags and end offsets are correct, even after markers. Committed offsets move if and only if
+// their transaction commits. Every record gets one correct result (B2, D1, D4, D5).
 func TestTxnsAsAModel(t *testing.T) {
 	first := testkit.Rand(t).Uint64() >> 1
 	if testkit.SeedOr(0) != 0 {
@@ -47,9 +46,9 @@ func TestTxnsAsAModel(t *testing.T) {
 	}
 }
 
-// A txnHistory is one history. One goroutine does all of it, and waits after each step until nothing moves any more.
+// A txnHistory is one history. A single goroutine runs it and waits for the engine to be idle after each step.
 type txnHistory struct {
-	answering sync.Mutex // promises run beside the test
+	answering sync.Mutex // callbacks run concurrently with the test
 	t         *testing.T
 	r         *rand.Rand
 	sim       *vfs.Sim
@@ -60,10 +59,10 @@ type txnHistory struct {
 	items     map[string]*txnItem
 	makers    []*txnIDModel
 	plain     stream.Producer
-	groups    map[string]stream.Consumer // that say what is committed
-	spy       stream.Consumer            // which reads everything
+	groups    map[string]stream.Consumer // for reading committed offsets
+	spy       stream.Consumer            // reads all records
 	readers   []*txnReader
-	mu        sync.Mutex // of the story, which promises tell too
+	mu        sync.Mutex // guards the trace, which callbacks also write
 	story     []string
 }
 
@@ -143,7 +142,7 @@ func (h *txnHistory) open() {
 	h.eng = testkit.Must(stream.Open("/data", &stream.Options{FS: h.sim, MinFree: -1, SyncInterval: every}))(h.t)
 }
 
-// live makes what a run of the engine has besides transactional producers.
+// live sets up an engine run, except for the transactional producers.
 func (h *txnHistory) live() {
 	h.plain = newProducer(h.t, h.eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner(), Linger: h.linger()})
 	h.spy = newConsumer(h.t, h.eng, stream.ConsumerConfig{})
@@ -160,7 +159,7 @@ func (h *txnHistory) live() {
 	}
 }
 
-// restart closes the engine, which aborts what is open, and opens it again.
+// restart closes and reopens the engine, which aborts open transactions.
 func (h *txnHistory) restart() {
 	h.tell("restart")
 	h.check(h.eng.Close())
@@ -178,7 +177,7 @@ func (h *txnHistory) linger() time.Duration {
 
 func (h *txnHistory) anyPartition() stream.TopicPartition { return h.tps[h.r.IntN(len(h.tps))] }
 
-// step does one thing.
+// step takes one random action.
 func (h *txnHistory) step() {
 	switch n := h.r.IntN(100); {
 	case n < 60:
@@ -201,7 +200,7 @@ func (h *txnHistory) step() {
 	}
 }
 
-// sleep lets time pass: batches that linger go, and what is open for too long is aborted.
+// sleep advances time, so lingering batches are sent and expired transactions are aborted.
 func (h *txnHistory) sleep() {
 	d := time.Duration(1+h.r.IntN(4000)) * time.Millisecond
 	if h.r.IntN(2) == 0 {
@@ -216,7 +215,7 @@ func (h *txnHistory) sleep() {
 				near = true
 			}
 		}
-		if near { // it is not said to the millisecond when a time has passed
+		if near { // timeouts are not exact to the millisecond
 			time.Sleep(50 * time.Millisecond)
 		}
 	}
@@ -275,7 +274,7 @@ func (h *txnHistory) produce(tx *txnState, s stream.Sender) {
 	}
 }
 
-// A txnIDModel is a transactional id with the producers that have it, or have had it.
+// A txnIDModel is a transactional id with its current and former producers.
 type txnIDModel struct {
 	h   *txnHistory
 	id  string
@@ -289,7 +288,7 @@ type txnInstance struct {
 	timeout time.Duration
 	fenced  bool
 	tx      stream.Txn
-	st      *txnState // of tx
+	st      *txnState // the model of tx
 }
 
 // running is the transaction that the engine has open for the id.
@@ -303,7 +302,7 @@ func (m *txnIDModel) running() *txnState {
 	return nil
 }
 
-// gone records the engine's end.
+// gone records that the engine has closed.
 func (m *txnIDModel) gone() {
 	for _, i := range m.all {
 		if i.st != nil {
@@ -313,7 +312,7 @@ func (m *txnIDModel) gone() {
 	m.all = nil
 }
 
-// step does one thing with one of the id's producers.
+// step takes one random action with one of the id's producers.
 func (m *txnIDModel) step() {
 	h := m.h
 	if len(m.all) == 0 || h.r.IntN(25) == 0 {
@@ -390,7 +389,7 @@ func (m *txnIDModel) newInstance() {
 	m.all = append(m.all, &txnInstance{p: p, timeout: timeout})
 }
 
-// operator has the transaction aborted by an operator, if it has a record somewhere.
+// operator aborts the transaction through Admin, if it has written a record.
 func (m *txnIDModel) operator(i *txnInstance) {
 	h := m.h
 	for _, info := range testkit.Must(h.eng.Admin().Transactions(h.t.Context()))(h.t) {
@@ -472,7 +471,7 @@ type txnReader struct {
 	h *txnHistory
 	c stream.ConsumerConfig
 	stream.Consumer
-	pos    map[stream.TopicPartition]int64 // not behind the next record
+	pos    map[stream.TopicPartition]int64 // at or before the next record
 	paused map[stream.TopicPartition]bool
 }
 
@@ -489,7 +488,7 @@ func (r *txnReader) open() {
 	}
 }
 
-// step does one thing.
+// step takes one random action.
 func (r *txnReader) step() {
 	h := r.h
 	p := h.anyPartition()
@@ -532,7 +531,7 @@ func (r *txnReader) pause(p *stream.TopicPartition) {
 	}
 }
 
-// checkRecords compares records with what has to come next.
+// checkRecords compares records with the ones expected next.
 func (r *txnReader) checkRecords(rs []stream.Record) {
 	for i := range rs {
 		p := tp(rs[i].Topic, rs[i].Partition)
@@ -551,7 +550,7 @@ func (r *txnReader) checkRecords(rs []stream.Record) {
 	}
 }
 
-// some reads some records in one of the ways that there are. No time passes: a loop is left before it waits.
+// some reads a few records by one of the read methods. No time passes, because loops exit before they block.
 func (r *txnReader) some() {
 	h := r.h
 	n := 1 + h.r.IntN(5)
@@ -561,7 +560,7 @@ func (r *txnReader) some() {
 			ready += len(h.logs[p].view(r.c.Isolation, r.pos[p]))
 		}
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), time.Millisecond) // the end of a reader that waits in vain
+	ctx, cancel := context.WithTimeout(context.Background(), time.Millisecond) // stops a reader that gets no records
 	defer cancel()
 	switch way := h.r.IntN(4); {
 	case way == 0:
@@ -648,9 +647,9 @@ type txnItem struct {
 	h       *txnHistory
 	value   string
 	tp      stream.TopicPartition
-	tx      *txnState // nil: of a plain producer
+	tx      *txnState // nil for a plain producer
 	acks    stream.Acks
-	offset  int64 // where it was found, -1: nowhere
+	offset  int64 // -1 if not found
 	answers int
 	rec     stream.Receipt
 	err     error
@@ -678,7 +677,7 @@ type txnState struct {
 	broken  bool // a record is not going to be written
 	began   time.Time
 	timeout time.Duration
-	parts   map[stream.TopicPartition]bool // that a record was meant for
+	parts   map[stream.TopicPartition]bool // partitions that records were sent to
 	offsets map[string]map[stream.TopicPartition]int64
 }
 
@@ -728,9 +727,9 @@ func (st *txnState) failed() bool {
 // A txnLog is what a partition holds.
 type txnLog struct {
 	entries []*txnItem // by offset; nil: a marker
-	durable int64      // at least
-	must    int        // markers that have to come
-	may     int        // markers that may come
+	durable int64      // a lower bound
+	must    int        // required markers
+	may     int        // optional markers
 }
 
 // end records the end of a transaction that is open.
@@ -738,7 +737,7 @@ func (h *txnHistory) end(st *txnState, commit bool) {
 	if !st.open {
 		return
 	}
-	h.find() // what has come to be part of it
+	h.find() // find the records that the transaction includes
 	st.open, st.commit = false, commit
 	for p := range st.parts {
 		h.logs[p].may++
@@ -766,7 +765,7 @@ func (h *txnHistory) end(st *txnState, commit bool) {
 	h.find()
 }
 
-// find records what is new in the logs.
+// find adds new log entries to the model.
 func (h *txnHistory) find() {
 	synctest.Wait()
 	if h.eng == nil {
@@ -774,7 +773,7 @@ func (h *txnHistory) find() {
 	}
 	for {
 		rs, err := h.spy.Poll(h.t.Context(), 0)
-		if err != nil { // the engine is closed: live looks again
+		if err != nil { // the engine is closed; live checks again
 			return
 		}
 		for _, r := range rs {
@@ -793,7 +792,7 @@ func (h *txnHistory) find() {
 	}
 }
 
-// fillUp takes what lies before an offset for markers.
+// fillUp treats the unknown entries before an offset as markers.
 func (h *txnHistory) fillUp(p stream.TopicPartition, offset int64) {
 	l := h.logs[p]
 	if offset < int64(len(l.entries)) {
@@ -805,7 +804,7 @@ func (h *txnHistory) fillUp(p stream.TopicPartition, offset int64) {
 	}
 }
 
-// checkAll compares everything that can be asked for with the model.
+// checkAll compares all observable state with the model.
 func (h *txnHistory) checkAll() {
 	h.t.Helper()
 	h.find()
@@ -834,7 +833,7 @@ func (h *txnHistory) checkAll() {
 	}
 }
 
-// limit is where readers of committed records stop.
+// limit returns the offset at which read-committed consumers stop.
 func (l *txnLog) limit(i stream.Isolation) int64 {
 	for offset, it := range l.entries {
 		if i == stream.ReadCommitted && it != nil && it.tx != nil && it.tx.open {
@@ -844,7 +843,7 @@ func (l *txnLog) limit(i stream.Isolation) int64 {
 	return int64(len(l.entries))
 }
 
-// view is what a reader at an offset has before it.
+// view returns the records that a reader at an offset has yet to read.
 func (l *txnLog) view(i stream.Isolation, from int64) (its []*txnItem) {
 	for offset := from; offset < l.limit(i); offset++ {
 		if it := l.entries[offset]; it != nil && (i == stream.ReadUncommitted || it.tx == nil || it.tx.commit) {

@@ -96,7 +96,7 @@ func TestReaderWaitsForAPendingOffset(t *testing.T) {
 	}
 }
 
-// A poll whose time passes while it waits for a pending offset returns nothing, and no error (D5).
+// A poll that times out waiting for a pending offset returns no records and no error (D5).
 func TestPollOfAPendingOffsetReturnsNothing(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 1)

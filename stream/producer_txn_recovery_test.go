@@ -51,8 +51,8 @@ func TestEngineClosesWithOpenTxns(t *testing.T) {
 	})
 }
 
-// When Commit has returned, a power cut takes nothing of the transaction away, whatever its records' acks and
-// compression are, and whatever else is not durable (C1, D1).
+// Once Commit returns, the whole transaction survives a power cut, with any acks and compression, even if other data is
+// unsynced (C1, D1).
 func TestPowerCutAfterCommit(t *testing.T) {
 	r := testkit.Rand(t)
 	for _, acks := range []stream.Acks{stream.AcksDefault, stream.AcksNone, stream.AcksWritten, stream.AcksSynced} {
@@ -66,7 +66,7 @@ func TestPowerCutAfterCommit(t *testing.T) {
 				create(t, eng, "a", 2)
 				p := txnProducer(t, eng, "x", func(c *stream.ProducerConfig) { c.Acks, c.Compression = acks, codec })
 				var want []string
-				for n := range turns { // the last one is committed: nothing later syncs, and of the first nothing earlier
+				for n := range turns { // the last one commits; no sync follows it, and none precedes the first
 					tx := begin(t, p)
 					for k := range 20 {
 						v := fmt.Sprintf("%d, and something that can be compressed: %0100d", n, k)
@@ -89,7 +89,7 @@ func TestPowerCutAfterCommit(t *testing.T) {
 				begin(t, p).Produce(t.Context(), &stream.Record{Topic: "a", Value: []byte("open")}, nil)
 				testkit.Check(t, p.Flush(t.Context()))
 				image := g.sim.Cut(vfs.Cut{Seed: r.Uint64(), Keep: -1})
-				g.close() // a dead process
+				g.close() // a crashed process
 				after := testkit.Must(stream.Open("/data", &stream.Options{FS: image, MinFree: -1}))(t)
 				for part := range int32(2) {
 					testkit.Eq(t, "seen", seen(t, after, stream.ReadCommitted, tp("a", part)), want)
@@ -102,8 +102,8 @@ func TestPowerCutAfterCommit(t *testing.T) {
 	}
 }
 
-// Of very many transactions that are open at once in one partition, with their records mixed, and end in any order,
-// readers of committed records see the committed ones, never beyond the first that is open (B2).
+// Many transactions interleave in one partition and end in any order. Read-committed consumers see the committed ones
+// and never read past the first open one (B2).
 func TestManyInterleavedTxns(t *testing.T) {
 	eng := streamtest.New(t)
 	testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{SegmentBytes: 8 << 10}))
@@ -185,8 +185,8 @@ func TestManyInterleavedTxns(t *testing.T) {
 	testkit.Eq(t, "end", pos, len(log))
 }
 
-// A producer's sequences begin anew with every transaction, in each partition, however many transactions it has stayed
-// idle in, whether they were committed, aborted or of nothing, or written by batches of other sizes (D4).
+// A producer's sequences restart in each partition with every transaction. This holds however many transactions skipped
+// the partition, whether they were committed, aborted or empty, and for any batch size (D4).
 func TestSequencesInPartitionsThatStayIdle(t *testing.T) {
 	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()

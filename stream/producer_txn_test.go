@@ -13,7 +13,7 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// txnProducer returns a producer of a transactional id, which leaves the choice of partitions to its records.
+// txnProducer returns a transactional producer with manual partitioning.
 func txnProducer(t testing.TB, eng *stream.Engine, id string, change ...func(*stream.ProducerConfig)) stream.Producer {
 	t.Helper()
 	c := stream.ProducerConfig{TransactionalID: id, Partitioner: stream.ManualPartitioner()}
@@ -71,8 +71,7 @@ func offsetAt(p stream.TopicPartition, offset int64) stream.Offsets {
 	return stream.Offsets{p: {Offset: offset, LeaderEpoch: -1}}
 }
 
-// wantAbort fails the test unless err says that the transaction can only be aborted, for this reason, and that neither
-// waiting nor a new producer is needed.
+// wantAbort checks that err has the given cause, requires an abort, and is neither retriable nor fatal.
 func wantAbort(t testing.TB, err error, why ...error) {
 	t.Helper()
 	wantErr(t, err, append(why, stream.ErrTxnAborted)...)
@@ -82,7 +81,7 @@ func wantAbort(t testing.TB, err error, why ...error) {
 	}
 }
 
-// wantNextTxnCommits fails the test unless the producer's next transaction can be committed, and is seen.
+// wantNextTxnCommits checks that the producer's next transaction commits and is visible.
 func wantNextTxnCommits(t testing.TB, eng *stream.Engine, p stream.Producer, to ...stream.TopicPartition) {
 	t.Helper()
 	var before, after []string
@@ -102,7 +101,7 @@ func wantNextTxnCommits(t testing.TB, eng *stream.Engine, p stream.Producer, to 
 	testkit.Eq(t, "those before", after, before)
 }
 
-// everyCall makes every call that a transaction has, each with a record for to, and passes its error to judge.
+// everyCall calls every method of a transaction, with a record for partition to, and passes each error to judge.
 func everyCall(t testing.TB, tx stream.Txn, to stream.TopicPartition, judge func(call string, err error)) {
 	t.Helper()
 	ctx := context.Background()
@@ -176,7 +175,7 @@ func reader(t *testing.T, eng *stream.Engine, i stream.Isolation) stream.Consume
 	return c
 }
 
-// drained polls until nothing is there.
+// drained polls until no records are left.
 func drained(t *testing.T, c stream.Consumer) (vs []string) {
 	for {
 		rs, err := c.Poll(context.Background(), 100)
@@ -190,8 +189,8 @@ func drained(t *testing.T, c stream.Consumer) (vs []string) {
 	}
 }
 
-// A transactional producer has one transaction at a time, and produces in it only; a plain one has none. Whatever is
-// refused leaves what is open as it is.
+// A transactional producer has one transaction at a time and produces only within it. A plain producer has none. A
+// refused call does not affect the open transaction.
 func TestBeginAndWhatIsOutside(t *testing.T) {
 	eng := streamtest.New(t)
 	create(t, eng, "a", 1)
@@ -266,7 +265,7 @@ func TestTxnConfigIsChecked(t *testing.T) {
 	}
 }
 
-// After its end, whichever it was, a transaction answers every call with ErrTxnDone, and changes nothing.
+// Every call on a committed or aborted transaction returns ErrTxnDone and changes nothing.
 func TestTxnIsDoneAfterItsEnd(t *testing.T) {
 	for name, end := range map[string]func(t *testing.T, p stream.Producer, tx stream.Txn){
 		"Commit": func(t *testing.T, _ stream.Producer, tx stream.Txn) { testkit.Check(t, tx.Commit(t.Context())) },
@@ -301,7 +300,7 @@ func TestTxnIsDoneAfterItsEnd(t *testing.T) {
 	}
 }
 
-// A transaction of nothing is ended without a trace, also one that has not been able to do what it was asked for.
+// An empty transaction leaves no trace, even if it is empty because its calls failed.
 func TestTxnOfNothing(t *testing.T) {
 	eng := streamtest.New(t)
 	create(t, eng, "a", 1)
@@ -321,8 +320,8 @@ func TestTxnOfNothing(t *testing.T) {
 	wantNextTxnCommits(t, eng, p, tp("a", 0))
 }
 
-// Offsets that are refused, without the group's refusing the member, are not part of the transaction and no harm to it:
-// it can be committed, with and without records and other offsets (D5).
+// Offsets refused for a reason other than membership are left out of the transaction. It can still commit, with or
+// without records and other offsets (D5).
 func TestRefusedOffsetsLeaveTheTxnAsItIs(t *testing.T) {
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -369,8 +368,8 @@ func TestRefusedOffsetsLeaveTheTxnAsItIs(t *testing.T) {
 	}
 }
 
-// A member that the group does not know, or that has missed a rebalance, does not get its offsets into a transaction;
-// it can only be aborted then, and nothing of it is seen (D1, D5).
+// An unknown member, or one that missed a rebalance, cannot add offsets to a transaction. The transaction must then be
+// aborted, and none of it is visible (D1, D5).
 func TestOffsetsOfAStrangerAbortTheTxn(t *testing.T) {
 	eng := streamtest.New(t)
 	create(t, eng, "a", 1)
@@ -406,8 +405,8 @@ func TestOffsetsOfAStrangerAbortTheTxn(t *testing.T) {
 	testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("out", 0)), []string{"once"})
 }
 
-// A record that is not written, for whatever reason and by whatever method, leaves its transaction fit for nothing but
-// Abort: it cannot be committed without it. The producer then continues (D1).
+// If a record fails, for any reason and with any method, its transaction can only be aborted. The producer then
+// continues (D1).
 func TestTxnWithoutOneOfItsRecordsIsAborted(t *testing.T) {
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -489,8 +488,7 @@ func TestTxnWithoutOneOfItsRecordsIsAborted(t *testing.T) {
 	}
 }
 
-// Whatever keeps a record from being written, its error says that the transaction can only be aborted, by whichever
-// call.
+// A failed record's error reports that the transaction must be aborted, for any cause and any method.
 func TestErrorsOfRecordsInATxn(t *testing.T) {
 	eng := openMemory(t)
 	create(t, eng, "a", 1)
@@ -526,8 +524,8 @@ func TestErrorsOfRecordsInATxn(t *testing.T) {
 	wantNextTxnCommits(t, eng, p, tp("a", 0))
 }
 
-// Typed records go into a transaction like others: a typed producer over it takes part in it, and a record that cannot
-// be encoded does not break it, since it was never sent.
+// A typed producer that wraps a transaction sends its records in it. An encoding error does not fail the transaction,
+// because the record was never sent.
 func TestTypedProducerInATxn(t *testing.T) {
 	eng := streamtest.New(t)
 	create(t, eng, "a", 1)
@@ -569,8 +567,9 @@ func TestTypedProducerInATxn(t *testing.T) {
 	testkit.Eq(t, "aborted", read(), []int{1, 2})
 }
 
-// Close aborts what is open, as far as its context leaves time: readers continue, offsets are free, what has not been
-// handed over is answered, and the id can be had at once. The next producer with the id completes the rest (D3, D4).
+// Close aborts the open transaction as far as its context allows. Readers continue, offsets are released, unsent
+// records get their results, and the id is available immediately. The next producer with the id completes the rest (D3,
+// D4).
 func TestCloseWithAnOpenTxn(t *testing.T) {
 	for _, hung := range []bool{false, true} {
 		t.Run(fmt.Sprint("disk hangs ", hung), func(t *testing.T) {

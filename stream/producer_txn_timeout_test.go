@@ -13,10 +13,9 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// A transaction that has been open for longer than TransactionTimeout, counted from its first record or offsets, is
-// aborted at that moment: readers that it held continue by themselves, and its offsets are free. Whatever its producer
-// asks it for then is ErrTxnAborted, which needs an abort and is not fatal; Abort works, and the producer continues
-// (D4).
+// A transaction is aborted exactly TransactionTimeout after its first record or offsets. Blocked readers continue and
+// its offsets are released. Further calls return ErrTxnAborted, which requires an abort and is not fatal. After Abort
+// the producer continues (D4).
 func TestTxnThatTakesTooLong(t *testing.T) {
 	calls := map[string]func(ctx context.Context, tx stream.Txn) error{
 		"Commit": func(ctx context.Context, tx stream.Txn) error { return tx.Commit(ctx) },
@@ -78,8 +77,8 @@ func TestTxnThatTakesTooLong(t *testing.T) {
 	}
 }
 
-// A transaction that is aborted before its end is known to have passed, or left without one, does not come back: its
-// producer can abort it at once, or after others have had the id (D4).
+// A transaction that times out unnoticed, or is abandoned, stays aborted. Its producer can call Abort immediately or
+// after other producers have used the id (D4).
 func TestTimeoutThenAbortOrNothing(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 1)
@@ -101,8 +100,8 @@ func TestTimeoutThenAbortOrNothing(t *testing.T) {
 	})
 }
 
-// What comes within a few milliseconds of the timeout is either in time or refused: a transaction whose Commit was nil
-// is seen as a whole, and of every other one nothing is, whatever was being sent just then (D4).
+// A call within milliseconds of the timeout either succeeds or is refused. A transaction is fully visible if Commit
+// succeeded and invisible otherwise, whatever was in flight (D4).
 func TestLateSendsRaceTheTimeout(t *testing.T) {
 	const timeout = time.Second
 	for _, before := range []time.Duration{-1500, -1000, -500, -1, 0, 1, 500, 1000, 1500} { // µs
@@ -149,8 +148,8 @@ func TestLateSendsRaceTheTimeout(t *testing.T) {
 	}
 }
 
-// A Commit whose context ends before the records are durable has done nothing: more can be sent, and a later Commit, or
-// Abort, ends the transaction (D1).
+// A Commit whose context ends before the records are durable has no effect. The transaction accepts more records, and a
+// later Commit or Abort ends it (D1).
 func TestCommitAgainAfterItsContextHasEnded(t *testing.T) {
 	for _, then := range []string{"Commit", "Abort"} {
 		for _, acks := range []stream.Acks{stream.AcksNone, stream.AcksWritten, stream.AcksSynced} {
@@ -195,8 +194,8 @@ func TestCommitAgainAfterItsContextHasEnded(t *testing.T) {
 	}
 }
 
-// A Commit that waits for a hung disk ends when the transaction's time is up, and so does an abort by the timeout:
-// readers of other partitions are not held up forever, and the producer learns that it can only abort (D4).
+// A hung disk blocks neither Commit past the transaction timeout nor the resulting abort. Readers of other partitions
+// continue, and the producer gets an error that requires an abort (D4).
 func TestCommitOnAHungDiskEndsWithTheTimeout(t *testing.T) {
 	onSlowDisk(t, 2, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		p := txnProducer(t, eng, "x", func(c *stream.ProducerConfig) { c.TransactionTimeout = 10 * time.Second })

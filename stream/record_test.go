@@ -61,8 +61,8 @@ var shapes = []stream.Record{
 	},
 }
 
-// nil and empty are different, and every byte comes back, one by one and in a batch, copied and borrowed, before and
-// after reopening.
+// Records round-trip exactly and nil stays distinct from empty: alone and in a batch, copied and borrowed, before and
+// after a reopen.
 func TestRecordsComeBackAsTheyWere(t *testing.T) {
 	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
@@ -102,7 +102,7 @@ func TestRecordsComeBackAsTheyWere(t *testing.T) {
 	})
 }
 
-// Timestamps are the caller's: they may go backwards, repeat and lie in the far future.
+// The caller's timestamps are kept, even if they go backwards, repeat or are in the far future.
 func TestTimestampsComeBackInMilliseconds(t *testing.T) {
 	clock := time.UnixMilli(1_700_000_000_000)
 	stamps := []time.Time{
@@ -142,7 +142,7 @@ func TestTimestampsComeBackInMilliseconds(t *testing.T) {
 	})
 }
 
-// A record of the greatest size passes, one byte more does not and takes neither offset nor sequence (F9).
+// A record of the maximum size is accepted. One byte more is refused and uses no offset or sequence (F9).
 func TestGreatestRecordPassesAndOneByteMoreDoesNot(t *testing.T) {
 	const usual = 1<<20 + 12
 	onFileSystems(t, func(t *testing.T, g *testDir) {
@@ -182,8 +182,7 @@ func TestGreatestRecordPassesAndOneByteMoreDoesNot(t *testing.T) {
 	})
 }
 
-// The limit is that of a record in a batch of its own, wherever it stands in a ProduceAll; and no batch is larger than
-// what the topic takes.
+// The limit applies to each record of a ProduceAll as if it were alone in a batch. No batch exceeds the topic's limit.
 func TestGreatestRecordPassesAmongOthers(t *testing.T) {
 	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
@@ -217,8 +216,8 @@ func TestGreatestRecordPassesAmongOthers(t *testing.T) {
 	})
 }
 
-// A record that ends exactly at segment.bytes, or one below, still goes into the segment; one above begins the next,
-// and one that is larger than a segment has its own.
+// A record that ends at segment.bytes or one byte below fits in the segment. One byte more starts a new segment. A
+// record larger than a segment gets its own.
 func TestSegmentsRollAtTheirSize(t *testing.T) {
 	const limit = 4096
 	for _, tc := range []struct {
@@ -281,7 +280,7 @@ func TestSequenceTravelsAsAHeader(t *testing.T) {
 	})
 }
 
-// Owned records stay as they are: after later polls, Close of the consumer, of the engine, and appends over them.
+// Owned records are unaffected by later polls, by closing the consumer or the engine, and by later appends.
 func TestOwnedRecordsAreTheCallersForEver(t *testing.T) {
 	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
@@ -300,7 +299,7 @@ func TestOwnedRecordsAreTheCallersForEver(t *testing.T) {
 			n := testkit.Must(c.PollInto(t.Context(), buf))(t)
 			all = append(all, buf[:n]...)
 		}
-		// Records share memory with their neighbours, never bytes: appending to one does not reach the next.
+		// Records may share an allocation but never overlap. Appending to one does not overwrite the next.
 		for i := range all {
 			_ = append(all[i].Key, "overwritten"...)
 			_ = append(all[i].Value, "overwritten"...)
@@ -318,8 +317,8 @@ func TestOwnedRecordsAreTheCallersForEver(t *testing.T) {
 	})
 }
 
-// With message.timestamp.type=LogAppendTime records have the time at which they were appended, whatever their own was;
-// it does not go back with the clock, also not over a restart (F8).
+// With message.timestamp.type=LogAppendTime, the append time replaces a record's timestamp. It never decreases when the
+// clock goes back, even across a restart (F8).
 func TestRecordsGetTheTimeOfTheirAppend(t *testing.T) {
 	onFileSystems(t, func(t *testing.T, g *testDir) {
 		var now atomic.Int64
@@ -359,7 +358,7 @@ func TestRecordsGetTheTimeOfTheirAppend(t *testing.T) {
 		testkit.Eq(t, "timestamps", got, want)
 		o := testkit.Must(eng.Admin().OffsetsForTime(t.Context(), time.UnixMilli(1_700_000_000_001), tp("a", 0)))(t)
 		testkit.Eq(t, "offset for a time", o[tp("a", 0)].Offset, int64(len(verbs)))
-		// And their own again.
+		// Switch back to the records' own timestamps.
 		testkit.Check(t, eng.Admin().AlterTopic(t.Context(), "a", map[string]string{"message.timestamp.type": "CreateTime"}))
 		p := newProducer(t, eng, stream.ProducerConfig{})
 		rec := testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Timestamp: time.UnixMilli(77)}))(t)

@@ -17,7 +17,7 @@ func (g *timedDir) segmentsOf(p stream.TopicPartition) int {
 	return n
 }
 
-// hundred creates a topic with a hundred segments, none of which is old enough to go, however long it took.
+// hundred creates a topic with a hundred segments. None has expired, however long the writes took.
 func (g *timedDir) hundred(retention time.Duration) stream.TopicPartition {
 	g.t.Helper()
 	g.topic("a", stream.TopicConfig{Retention: retention})
@@ -40,7 +40,7 @@ func TestClockJumpsForward(t *testing.T) {
 	for _, by := range []time.Duration{2 * time.Hour, 24 * time.Hour, 365 * 24 * time.Hour} {
 		t.Run(by.String(), func(t *testing.T) {
 			inVirtualTime(t, func(t *testing.T, g *timedDir) {
-				// Without the jump all of it would go after 36 hours.
+				// Without the jump, all records would expire after 36 hours.
 				a := g.hundred(by / 2)
 				if by > 3*24*time.Hour {
 					g.alter("a", map[string]string{"retention.ms": fmt.Sprint((36 * time.Hour).Milliseconds())})
@@ -66,7 +66,7 @@ func TestClockJumpsForward(t *testing.T) {
 				if d := g.seen.jumps[0] - by; d < -time.Minute || d > time.Minute {
 					t.Fatalf("the clock has jumped by %v, the event says %v", by, g.seen.jumps[0])
 				}
-				// What is written after the jump stays; and in a day the rest has gone, whatever the clock says.
+				// Records written after the jump stay. The rest are removed within a day, regardless of the clock.
 				g.write(a, 1, 0)
 				g.wait(time.Hour)
 				g.write(a, 1, 0)
@@ -121,7 +121,7 @@ func TestClockIsTrustedForWhatComesLater(t *testing.T) {
 	}
 }
 
-// A jump that is taken back costs no more than what had gone; a later one is told again (F8).
+// Once a jump is reverted, it removes nothing more. A later jump is reported again (F8).
 func TestClockJumpsForthAndBack(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		a := g.hundred(48 * time.Hour)
@@ -145,8 +145,8 @@ func TestClockJumpsForthAndBack(t *testing.T) {
 	})
 }
 
-// A clock that jumps back breaks nothing: records get its time, nothing goes before its time has come by the new clock,
-// and what is written then expires (F8).
+// A backward jump is harmless. Records get the new time, nothing expires early by the new clock, and new records still
+// expire (F8).
 func TestClockJumpsBack(t *testing.T) {
 	for _, by := range []time.Duration{time.Hour, 24 * time.Hour, 365 * 24 * time.Hour} {
 		t.Run(by.String(), func(t *testing.T) {
@@ -166,7 +166,7 @@ func TestClockJumpsBack(t *testing.T) {
 				if rs[at].Timestamp.Before(rs[30].Timestamp) || at > 30 {
 					t.Errorf("the time of offset 30 is found at %d", at)
 				}
-				// Old records have times in the future now, and so do their files: they wait for their time.
+				// Old records and their files now have future times, so they expire later.
 				g.wait(4 * time.Hour)
 				g.write(a, 3, time.Minute)
 				g.wait(4 * time.Hour)
@@ -189,8 +189,7 @@ func TestClockJumpsBack(t *testing.T) {
 	}
 }
 
-// The time in which no engine was open counts as a jump, and a clock that jumps while it is closed wipes nothing either
-// (F8).
+// Downtime counts as a jump, so a clock that jumps while the engine is closed wipes nothing either (F8).
 func TestClockJumpsWhileClosed(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		a := g.hundred(48 * time.Hour)
@@ -203,7 +202,7 @@ func TestClockJumpsWhileClosed(t *testing.T) {
 			t.Fatalf("%d segments are left", n)
 		}
 		testkit.Eq(t, "events", len(g.seen.jumps), 1)
-		// Closing and opening again is no way around the doubt.
+		// The clock is still suspect after a reopen.
 		for range 20 {
 			g.reopen()
 			g.wait(10 * time.Second)
@@ -233,7 +232,7 @@ func TestRetentionInShortRuns(t *testing.T) {
 	})
 }
 
-// A few records in an engine that runs for eight hours a day go as they would if it ran all day (F8, A11).
+// In an engine that runs eight hours a day, a few records expire as if it ran all day (F8, A11).
 func TestRetentionInOfficeHours(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		a := tp("a", 0)
@@ -255,8 +254,8 @@ func TestRetentionInOfficeHours(t *testing.T) {
 	})
 }
 
-// When a clock that was a year ahead for some minutes is right again, in the same run of the engine or in the next one,
-// it is trusted: what is written then goes in its time, and no sooner (F8, A11).
+// A clock that was a year ahead for a few minutes is trusted once corrected, in the same run or the next. New records
+// then expire on time and no sooner (F8, A11).
 func TestRetentionAfterTheClockIsRightAgain(t *testing.T) {
 	for name, right := range map[string]func(g *timedDir){
 		"while open": func(g *timedDir) { g.off.Store(0) },
@@ -284,8 +283,7 @@ func TestRetentionAfterTheClockIsRightAgain(t *testing.T) {
 	}
 }
 
-// holes reads a partition from its start and returns the damage that its reader is told of, and how many records there
-// are.
+// holes reads a partition from its start and returns the reported damage and the number of records.
 func (g *timedDir) holes(p stream.TopicPartition) (n int, damage []*stream.CorruptError) {
 	g.t.Helper()
 	c := newConsumer(g.t, g.eng, stream.ConsumerConfig{Reset: stream.ResetEarliest})

@@ -16,20 +16,20 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A removal is what Events.Expired said.
+// A removal is one call of Events.Expired.
 type removal struct {
 	tp                        stream.TopicPartition
 	segments, bytes, logStart int64
 }
 
-// A pass is what Events.Compacted said.
+// A pass is one call of Events.Compacted.
 type pass struct {
 	tp                      stream.TopicPartition
 	from, to, before, after int64
 	at                      time.Time
 }
 
-// cleanerEvents keeps what Events said of what the engine does with old and with damaged records.
+// cleanerEvents records the events about old and damaged records.
 type cleanerEvents struct {
 	mu      sync.Mutex
 	removed []removal
@@ -85,15 +85,14 @@ func (s *cleanerEvents) damages() []*stream.CorruptError {
 	return append([]*stream.CorruptError{}, s.corrupt...)
 }
 
-// A timedDir is a directory in virtual time, whose engine is opened and closed again and again, with a wall clock that
-// can be set.
+// A timedDir is a directory in virtual time with an adjustable wall clock. Its engine can be reopened repeatedly.
 type timedDir struct {
 	t    *testing.T
 	fs   vfs.FS
 	eng  *stream.Engine
 	seen *cleanerEvents
 	off  atomic.Int64 // by how much the wall clock is ahead
-	asks atomic.Int64 // how often it was looked at
+	asks atomic.Int64 // number of clock reads
 }
 
 // inVirtualTime runs fn in a bubble of virtual time, with a simulated disk.
@@ -142,7 +141,7 @@ func (g *timedDir) reopen(change ...func(*stream.Options)) *stream.Engine {
 	return g.open(change...)
 }
 
-// crash goes on with what the disk holds if the process ends now, or, with cut, if the power does.
+// crash continues from the disk state after a process crash or, with cut, a power cut.
 func (g *timedDir) crash(cut bool, seed uint64, change ...func(*stream.Options)) *stream.Engine {
 	g.t.Helper()
 	next := g.sim().Crash()
@@ -154,7 +153,7 @@ func (g *timedDir) crash(cut bool, seed uint64, change ...func(*stream.Options))
 	return g.open(change...)
 }
 
-// wait lets time pass, and then whatever is due end.
+// wait advances time and lets due work finish.
 func (g *timedDir) wait(d time.Duration) {
 	time.Sleep(d)
 	synctest.Wait()
@@ -169,7 +168,7 @@ func (g *timedDir) topic(name string, c stream.TopicConfig) {
 	testkit.Check(g.t, g.eng.Admin().CreateTopic(g.t.Context(), name, c))
 }
 
-// write appends n records of some 100 bytes, each a batch of its own, with a time between them.
+// write appends n records of about 100 bytes, one per batch, with a pause between them.
 func (g *timedDir) write(to stream.TopicPartition, n int, apart time.Duration) {
 	g.t.Helper()
 	g.writeWith(stream.ProducerConfig{}, to, n, apart, func(int, *stream.Record) {})
@@ -256,8 +255,7 @@ func TestNothingExpiresUnasked(t *testing.T) {
 	})
 }
 
-// Retention by time takes whole segments, none that holds a record that is young enough, and soon all that do not (A11,
-// F8).
+// Retention by time promptly removes every fully expired segment, and none that has an unexpired record (A11, F8).
 func TestRetentionByTime(t *testing.T) {
 	for _, retention := range []time.Duration{10 * time.Minute, time.Hour, 26 * time.Hour} {
 		t.Run(retention.String(), func(t *testing.T) {
@@ -305,7 +303,7 @@ func TestRetentionByTime(t *testing.T) {
 	}
 }
 
-// What retention has removed is told: segments, bytes and the log start, in order; the files are gone.
+// Retention deletes the files and reports the segments, bytes and new log start, in order.
 func TestExpiredEvents(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		g.topic("a", stream.TopicConfig{Retention: time.Hour})
@@ -337,7 +335,7 @@ func TestExpiredEvents(t *testing.T) {
 	})
 }
 
-// Retention by bytes: the log does not fall below them, and is above by less than a segment.
+// Retention by size keeps the log at or above the limit, by less than one segment.
 func TestRetentionByBytes(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		const keep = 5000
@@ -346,7 +344,7 @@ func TestRetentionByBytes(t *testing.T) {
 		for i := range 30 {
 			g.write(tp("a", 0), 20, 0)
 			g.wait(time.Minute)
-			// What is reserved for the active segment does not count.
+			// Space reserved for the active segment does not count.
 			var size int64
 			for _, r := range readAll(t, g.eng, tp("a", 0)) {
 				size += 61 + int64(len(r.Value)) + 8
@@ -363,7 +361,7 @@ func TestRetentionByBytes(t *testing.T) {
 		if start < 400 {
 			t.Fatalf("the log starts at %d", start)
 		}
-		// Bytes do not grow old: one more segment goes when the last one is full of age (segment.ms), and then none.
+		// Retention by size ignores age. One more segment is removed when segment.ms rolls the active one, and then none.
 		g.wait(200 * time.Hour)
 		now := startOf(t, g.eng, tp("a", 0))
 		if now > start+10 {
@@ -374,8 +372,8 @@ func TestRetentionByBytes(t *testing.T) {
 	})
 }
 
-// An idle topic rolls and expires whole, its offsets continue; with time and compaction off it is rolled by segment.ms
-// alone without a loss.
+// An idle topic rolls and expires completely, and its offsets continue. Without retention by time or compaction,
+// segment.ms rolls it and nothing is lost.
 func TestIdleTopicExpires(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		g.topic("a", stream.TopicConfig{Retention: time.Hour, SegmentBytes: 1 << 20})
@@ -388,7 +386,7 @@ func TestIdleTopicExpires(t *testing.T) {
 		testkit.Eq(t, "bounds", g.bounds(tp("a", 0)), [2]int64{0, 10})
 		g.wait(2 * time.Minute)
 		testkit.Eq(t, "bounds", g.bounds(tp("a", 0)), [2]int64{10, 10})
-		g.wait(time.Minute) // by which the time of the last change may be behind
+		g.wait(time.Minute) // how far the modification time may lag
 		testkit.Eq(t, "bounds with times in the future", g.bounds(tp("far", 0)), [2]int64{10, 10})
 		testkit.Eq(t, "offset of a time",
 			len(testkit.Must(g.eng.Admin().OffsetsForTime(t.Context(), time.UnixMilli(0), tp("a", 0)))(t)), 0)
@@ -464,7 +462,7 @@ func TestFutureTimestampsExpire(t *testing.T) {
 	})
 }
 
-// A second look at one instant removes nothing more.
+// A second check at the same instant removes nothing more.
 func TestSecondLookRemovesNothing(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		g.topic("a", stream.TopicConfig{Retention: time.Hour, RetentionBytes: 20_000})
@@ -487,7 +485,7 @@ func TestSecondLookRemovesNothing(t *testing.T) {
 	})
 }
 
-// A consumer whose position expires continues as its reset policy says, and what it has in hand stays as it was (B1).
+// A consumer whose position expires follows its reset policy. Records that it already holds stay intact (B1).
 func TestConsumerWhosePositionExpires(t *testing.T) {
 	for _, borrow := range []bool{false, true} {
 		for _, reset := range []stream.Reset{stream.ResetEarliest, stream.ResetLatest, stream.ResetNone} {
@@ -550,8 +548,8 @@ func TestConsumerWhosePositionExpires(t *testing.T) {
 	}
 }
 
-// A committed offset that lies below the log start is still told; reading continues by the reset policy, and commits
-// continue too (E3).
+// A committed offset below the log start is still reported. Reading follows the reset policy, and commits continue
+// (E3).
 func TestCommittedOffsetBelowTheLogStart(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		ctx := t.Context()
@@ -604,7 +602,7 @@ func TestLastSequenceSurvivesItsRecords(t *testing.T) {
 		"compaction": {stream.TopicConfig{
 			Cleanup: stream.CleanupCompact, Config: map[string]string{"min.cleanable.dirty.ratio": "0"},
 		}, func(g *timedDir, a stream.TopicPartition) {
-			// Other producers write the same keys: what was remembered of the name's batches goes too.
+			// Other producers write the same keys, so the state of the named producer's batches is removed too.
 			for range 3 {
 				g.writeWith(stream.ProducerConfig{}, a, 60, 0, func(i int, r *stream.Record) { r.Key = fmt.Append(nil, i%5) })
 				g.wait(10 * time.Minute)
@@ -636,7 +634,7 @@ func TestLastSequenceSurvivesItsRecords(t *testing.T) {
 							r.Key, r.Sequence = fmt.Append(nil, i%5), 30*round+int64(i)+1
 						})
 						if round == 2 {
-							again(g, uint64(round)+20) // with its records there
+							again(g, uint64(round)+20) // while its records exist
 						}
 						form.end(g, a)
 						if form.topic.Cleanup == stream.CleanupDelete && startOf(t, g.eng, a) < endOf(t, g.eng, a)-60 {
@@ -653,8 +651,8 @@ func TestLastSequenceSurvivesItsRecords(t *testing.T) {
 	}
 }
 
-// A producer without a name that lives through the end of its records appends once, and in order; a named one that is
-// fenced stays fenced (C1).
+// An unnamed producer that outlives its records still appends once and in order. A fenced named producer stays fenced
+// (C1).
 func TestProducersLiveThroughRetention(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		ctx, a := t.Context(), tp("a", 0)
@@ -683,8 +681,8 @@ func TestProducersLiveThroughRetention(t *testing.T) {
 	})
 }
 
-// A log start that cannot be made durable is none: nothing is removed while the store fails, and all of it when it
-// works again (A11).
+// The log start moves only if it can be made durable. Retention removes nothing while the store fails, and catches up
+// when it recovers (A11).
 func TestRetentionWhileTheStoreFails(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		a := tp("a", 0)

@@ -22,9 +22,9 @@ var scalePartitions = flag.Int("partitions", 2000, "partitions that are open at 
 // scaleEmpty is how many partitions get no record.
 const scaleEmpty = 25
 
-// Many partitions, written and read round robin and reopened, in a topic that keeps everything and in topics that the
-// cleaner has to look at. At no moment are more files open or mapped than the budgets of the engine say, a partition
-// costs no goroutine and no more than 4 KiB of the heap, and one without records has no directory (F10).
+// Many partitions are written and read round robin and reopened, in topics with and without a cleanup policy. Open and
+// mapped files never exceed the engine's budgets. A partition costs no goroutine and at most 4 KiB of heap, and an
+// empty one has no directory (F10).
 func TestManyPartitions(t *testing.T) {
 	if _, err := os.Stat("/proc/self/maps"); err != nil {
 		t.Skip(err)
@@ -92,7 +92,7 @@ func manyPartitions(t *testing.T, topics map[string]stream.TopicConfig) {
 	}
 }
 
-// scaleDir is a directory in memory, if there is room: a disk's syncs would be all that is measured.
+// scaleDir returns a directory in memory if there is room, because disk syncs would dominate the measurement.
 func scaleDir(t *testing.T) string {
 	parent := ""
 	if free, _, err := vfs.NewDisk().Free("/dev/shm"); err == nil && free > int64(*scalePartitions)*(128<<10) {
@@ -140,14 +140,14 @@ func scaleRead(t *testing.T, m *scaleMeter, eng *stream.Engine, all, used []stre
 	testkit.Check(t, c.Close(t.Context()))
 }
 
-// scaleMeta is what the tables of the metadata store may grow by in memory, however many partitions there are.
+// scaleMeta is the memory growth allowed for the metadata store's tables, for any number of partitions.
 const scaleMeta = 2 << 20
 
-// A scaleMeter looks at what the process holds.
+// A scaleMeter measures the resource usage of the process.
 type scaleMeter struct {
 	t                 *testing.T
 	dir               string
-	files, mappings   int // the budgets, with the 64 that may be beside them
+	files, mappings   int // the budgets, plus an allowance of 64
 	heap              uint64
 	goroutines        int
 	begin             time.Time
@@ -166,7 +166,7 @@ func newScaleMeter(t *testing.T, dir string) *scaleMeter {
 	return m
 }
 
-// engine takes what an engine without partitions needs as the measure for partitions.
+// engine records the usage of an engine without partitions as the baseline.
 func (m *scaleMeter) engine() {
 	m.heap, m.goroutines, m.begin = heapInUse(), runtime.NumGoroutine(), time.Now()
 }
@@ -183,7 +183,7 @@ func (m *scaleMeter) budgets(when string) {
 	m.mostFiles, m.mostIn = max(m.mostFiles, files), max(m.mostIn, mappings)
 }
 
-// step reports what has happened since the last one, and fails the test if so many open partitions cost too much.
+// step reports usage since the last step, and fails the test if the cost per open partition is too high.
 func (m *scaleMeter) step(what string, open int) {
 	m.t.Helper()
 	took := time.Since(m.begin)
@@ -193,7 +193,7 @@ func (m *scaleMeter) step(what string, open int) {
 	if open > 0 {
 		limit := m.heap + uint64(open)*(4<<10) + scaleMeta
 		for tries := 0; heap > limit && tries < 100; tries++ {
-			heap = min(heap, heapInUse()) // the background sync may have been at work: what it makes is no partition's
+			heap = min(heap, heapInUse()) // allocations of the background sync do not count towards partitions
 		}
 		if heap > limit {
 			m.t.Errorf("F10: %d partitions take %d bytes of the heap", open, heap-m.heap)
@@ -211,7 +211,7 @@ func (m *scaleMeter) step(what string, open int) {
 func heapInUse() uint64 {
 	var s runtime.MemStats
 	runtime.GC()
-	runtime.GC() // what the first has only taken out of pools
+	runtime.GC() // frees what the first collection only removed from pools
 	runtime.ReadMemStats(&s)
 	return s.HeapAlloc
 }
@@ -224,8 +224,7 @@ func residentKiB(t *testing.T) (kib int) {
 	return kib
 }
 
-// small creates topic "a" with so many small segments, which would all fit one by its settings at the end, and are to
-// be compacted.
+// small creates topic "a" with many small segments to compact. With its final settings they all fit in one segment.
 func (g *timedDir) small(segments int) {
 	g.t.Helper()
 	g.topic("a", stream.TopicConfig{})
@@ -235,8 +234,7 @@ func (g *timedDir) small(segments int) {
 	g.alter("a", map[string]string{"cleanup.policy": "compact", "segment.bytes": "1000000000"})
 }
 
-// A topic with more small segments than the process may have files is compacted, and none of them is called damaged
-// (F11, A12).
+// A topic with more small segments than the open file limit is compacted, and none is reported as damaged (F11, A12).
 func TestMoreSegmentsThanFilesAreCompacted(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		g.sim().SetMaxOpen(256)
@@ -256,8 +254,7 @@ func TestMoreSegmentsThanFilesAreCompacted(t *testing.T) {
 	})
 }
 
-// While a pass over as many small segments as the process may have files continues slowly, appends to other partitions
-// continue (F11).
+// Appends to other partitions continue during a slow pass over as many small segments as the open file limit (F11).
 func TestOthersAppendWhileManySegmentsAreCompacted(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		const others = 20
@@ -280,7 +277,7 @@ func TestOthersAppendWhileManySegmentsAreCompacted(t *testing.T) {
 	})
 }
 
-// Polls that end within batches, one partition after the other, hold no file of each: every record comes, and appends
+// Polls that stop mid-batch in many partitions do not keep a file open for each. Every record is delivered, and appends
 // continue (F11).
 func TestPollsOfOneRecordOverManyPartitions(t *testing.T) {
 	for _, borrow := range []bool{false, true} {
@@ -318,8 +315,8 @@ func TestPollsOfOneRecordOverManyPartitions(t *testing.T) {
 	}
 }
 
-// An append that needs a new segment, for which no file is left, fails and takes no partition offline: with a file
-// again the next one is written, and nothing is lost (F11, F4).
+// An append that needs a new segment fails at the open file limit, but the partition stays online. Once a descriptor is
+// free the next append succeeds, and nothing is lost (F11, F4).
 func TestAppendWhileNoFileIsLeft(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		a := tp("a", 0)

@@ -31,7 +31,7 @@ func (text) Decode(src []byte) (string, error) {
 	return string(src), nil
 }
 
-// decimal is a Codec of numbers, of which 0 is no bytes at all: nil, not empty.
+// decimal is a Codec of numbers. It encodes 0 as nil, not as an empty slice.
 type decimal struct{}
 
 func (decimal) Append(dst []byte, v int) ([]byte, error) {
@@ -87,7 +87,7 @@ func TestTypedRecordsComeBackAsTheyWere(t *testing.T) {
 		}
 		testkit.Eq(t, "tombstone", []any{got[4].Key, got[4].Value, got[4].Tombstone}, []any{4, "", true})
 
-		// In bytes: an empty value is there and empty, a tombstone has none, and a key of no bytes is a key.
+		// In the raw records, an empty value is empty, a tombstone has no value, and an empty key is still a key.
 		raw := readAll(t, eng, tp("a", 0))
 		if v := raw[1].Value; v == nil || len(v) != 0 {
 			t.Errorf("empty value: %v", v)
@@ -99,7 +99,7 @@ func TestTypedRecordsComeBackAsTheyWere(t *testing.T) {
 			t.Errorf("key of no bytes: %#v", k)
 		}
 		n := 0
-		testkit.Check(t, c.SeekToStart()) // the untyped methods are there
+		testkit.Check(t, c.SeekToStart()) // the untyped methods are available
 		for r, err := range c.Records(ctx) {
 			testkit.Check(t, err)
 			testkit.Eq(t, "key", r.Key, []int{1, 2, 3, 0, 4}[n])

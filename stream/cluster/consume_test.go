@@ -13,8 +13,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A second consumer of a group continues after what the first one has committed: nothing is left out, and what was
-// polled but not committed comes again.
+// A group's second consumer resumes at the first one's committed offset. Nothing is skipped, and uncommitted records
+// are redelivered.
 func TestCommitAndResume(t *testing.T) { onBoth(t, scenarioCommitAndResume) }
 
 func scenarioCommitAndResume(t *testing.T, c stream.Client, dial func() stream.Client) {
@@ -55,7 +55,7 @@ func scenarioCommitAndResume(t *testing.T, c stream.Client, dial func() stream.C
 	is(t, "closed", err, stream.ErrClosed)
 }
 
-// newResumed returns c; a pause that is undone changes nothing.
+// newResumed returns c. Pausing and resuming changes nothing.
 func newResumed(t testing.TB, c stream.Consumer) stream.Consumer {
 	t.Helper()
 	c.Pause(c.Assignment()...)
@@ -65,8 +65,8 @@ func newResumed(t testing.TB, c stream.Consumer) stream.Consumer {
 	return c
 }
 
-// Automatic commits cover what was polled when the consumer closes, and never the record whose loop body was left;
-// Commit in the body covers it.
+// The automatic commit in Close covers the polled records, except one whose loop body exited early. A Commit in the
+// body covers that one.
 func TestAutomaticCommits(t *testing.T) { onBoth(t, scenarioAutomaticCommits) }
 
 func scenarioAutomaticCommits(t *testing.T, c stream.Client, _ func() stream.Client) {
@@ -99,7 +99,7 @@ func scenarioAutomaticCommits(t *testing.T, c stream.Client, _ func() stream.Cli
 	testkit.Check(t, co.Close(t.Context()))
 }
 
-// Records that a loop has fetched and not yielded come again from the next call, whichever it is.
+// The next read call of any kind returns the records that a loop fetched but did not yield.
 func TestLoopLeavesNothingBehind(t *testing.T) { onBoth(t, scenarioLoop) }
 
 func scenarioLoop(t *testing.T, c stream.Client, _ func() stream.Client) {
@@ -123,7 +123,7 @@ func scenarioLoop(t *testing.T, c stream.Client, _ func() stream.Client) {
 	testkit.Check(t, co.Close(t.Context()))
 }
 
-// Positions are set by offset, by time and to the ends; a paused partition gives nothing and loses nothing.
+// A consumer can seek by offset, by time and to either end. A paused partition returns no records and loses none.
 func TestSeek(t *testing.T) { onBoth(t, scenarioSeek) }
 
 func scenarioSeek(t *testing.T, c stream.Client, _ func() stream.Client) {
@@ -166,7 +166,7 @@ func scenarioSeek(t *testing.T, c stream.Client, _ func() stream.Client) {
 	testkit.Check(t, co.Close(t.Context()))
 }
 
-// A loop body that pauses a partition gets no more of it, and Resume brings what was fetched of it already.
+// A loop body that pauses a partition gets no more of its records. After Resume it gets those already fetched.
 func TestPauseInLoop(t *testing.T) { onBoth(t, scenarioPauseInLoop) }
 
 func scenarioPauseInLoop(t *testing.T, c stream.Client, _ func() stream.Client) {
@@ -198,8 +198,7 @@ func scenarioPauseInLoop(t *testing.T, c stream.Client, _ func() stream.Client) 
 	testkit.Check(t, co.Close(t.Context()))
 }
 
-// A poll waits no longer than MaxWait and says so with no error; a context that ends is an error, and neither moves a
-// position.
+// A poll returns without an error after MaxWait, and with one when its context ends. Neither moves a position.
 func TestPollWaits(t *testing.T) { onBoth(t, scenarioPollWaits) }
 
 func scenarioPollWaits(t *testing.T, c stream.Client, _ func() stream.Client) {
@@ -220,7 +219,7 @@ func scenarioPollWaits(t *testing.T, c stream.Client, _ func() stream.Client) {
 	testkit.Check(t, co.Close(t.Context()))
 }
 
-// ResetNone refuses to begin where nothing is committed, with the partition's name.
+// With ResetNone, a partition without a committed offset causes an error that names it.
 func TestResetNone(t *testing.T) { onBoth(t, scenarioResetNone) }
 
 func scenarioResetNone(t *testing.T, c stream.Client, _ func() stream.Client) {
@@ -262,7 +261,7 @@ func scenarioSubscribeRegexp(t *testing.T, c stream.Client, _ func() stream.Clie
 	testkit.Check(t, co.Close(t.Context()))
 }
 
-// Topics are created, described, widened and deleted; the errors say which of it cannot be.
+// Topics are created, described, given more partitions and deleted. Invalid requests return specific errors.
 func TestTopics(t *testing.T) { onBoth(t, scenarioTopics) }
 
 func scenarioTopics(t *testing.T, c stream.Client, _ func() stream.Client) {

@@ -67,8 +67,8 @@ func scenarioExactlyOnce(t *testing.T, c stream.Client, dial func() stream.Clien
 		testkit.Must(tx.ProduceSync(t.Context(), &stream.Record{Topic: "all", Value: []byte("undone")}))(t)
 		return errBoom
 	})), errBoom)
-	// The client goes away in the fourth run of the next, its records written, its transaction open. The engine is its
-	// own only client: there another producer takes the id over.
+	// The client dies in the fourth run of the next Process, with its records written and its transaction open. The
+	// engine has no separate client, so there another producer takes over the id.
 	crashed := dial()
 	err := crashed.Process(t.Context(), cfg, after(4, either(c, func(stream.Txn) error {
 		return newProducer(t, c, stream.ProducerConfig{TransactionalID: "tx"}).Close(t.Context())

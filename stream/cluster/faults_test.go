@@ -15,7 +15,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// onFaults runs fn on a cluster that fn makes fail.
+// onFaults runs fn on a cluster into which fn injects faults.
 func onFaults(t *testing.T, fn func(t *testing.T, k *kfake.Cluster, c *client)) {
 	onFake(t, func(t *testing.T, k *kfake.Cluster) {
 		c := testkit.Must(connect(k.ListenAddrs()...))(t)
@@ -25,9 +25,9 @@ func onFaults(t *testing.T, fn func(t *testing.T, k *kfake.Cluster, c *client)) 
 	})
 }
 
-// holdProduce makes the next produce request wait at the broker. It returns a channel that is closed when it is there,
-// and what lets it continue, which returns when it has: a cluster that is closed while a request goes to sleep may
-// never end.
+// holdProduce blocks the next produce request at the broker. It returns a channel that is closed when the request
+// arrives, and a release function. That function waits for the request to resume, because closing the cluster while a
+// request goes to sleep can hang.
 func holdProduce(k *kfake.Cluster) (arrived chan struct{}, release func()) {
 	arrived, gate, awake := make(chan struct{}), make(chan struct{}), make(chan struct{})
 	k.ControlKey(int16(kmsg.Produce), func(kmsg.Request) (kmsg.Response, error, bool) {
@@ -43,8 +43,8 @@ func holdProduce(k *kfake.Cluster) (arrived chan struct{}, release func()) {
 	}
 }
 
-// A ctx bounds its own call even when the cluster does not answer: the record is in flight then, and the error says
-// that it may be kept.
+// A context bounds its call even if the cluster does not respond. The record is in flight, so the error reports an
+// unknown outcome.
 func TestContextBoundsItsCall(t *testing.T) {
 	onFaults(t, func(t *testing.T, k *kfake.Cluster, c *client) {
 		arrived, release := holdProduce(k)
@@ -65,7 +65,7 @@ func TestContextBoundsItsCall(t *testing.T) {
 	})
 }
 
-// What Close leaves no time for fails with ErrClosed, its outcome unknown: once, like every promise.
+// Records that Close has no time for fail with ErrClosed and an unknown outcome. Each callback runs once.
 func TestCloseCutsShort(t *testing.T) {
 	onFaults(t, func(t *testing.T, k *kfake.Cluster, c *client) {
 		arrived, release := holdProduce(k)
@@ -87,7 +87,7 @@ func TestCloseCutsShort(t *testing.T) {
 	})
 }
 
-// A batch is in the log once, even when the broker has written it and said that it has not.
+// A batch is in the log once, even if the broker wrote it and then reported a failure.
 func TestRetriesWriteOnce(t *testing.T) {
 	onFaults(t, func(t *testing.T, k *kfake.Cluster, c *client) {
 		h := k.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Err: kerr.NotEnoughReplicasAfterAppend, Count: 2})
@@ -100,11 +100,11 @@ func TestRetriesWriteOnce(t *testing.T) {
 	})
 }
 
-// DeliveryTimeout gives up a record that no broker takes, and it is known not to be kept.
+// A record that no broker accepts fails at DeliveryTimeout, and is known not to be stored.
 func TestDeliveryTimeout(t *testing.T) {
 	onFaults(t, func(t *testing.T, k *kfake.Cluster, c *client) {
 		h := k.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Err: kerr.NotLeaderForPartition, Count: -1})
-		// kgo's least
+		// kgo's minimum
 		p := newProducer(t, c, stream.ProducerConfig{DeliveryTimeout: time.Second, Partitioner: stream.ManualPartitioner()})
 		_, err := p.ProduceSync(t.Context(), &stream.Record{Topic: "t"})
 		is(t, "ProduceSync", err, stream.ErrTimeout)
@@ -116,8 +116,7 @@ func TestDeliveryTimeout(t *testing.T) {
 	})
 }
 
-// One partition that cannot be read is named, moves no position and is paused; the others continue, and Resume reads it
-// again.
+// An unreadable partition is reported and paused, and keeps its position. The others continue, and Resume retries it.
 func TestPartitionError(t *testing.T) {
 	onFaults(t, func(t *testing.T, k *kfake.Cluster, c *client) {
 		fill(t, c, tp("t", 0), 0, 3)
@@ -154,7 +153,7 @@ func TestPartitionError(t *testing.T) {
 	})
 }
 
-// A commit that the group refuses had no effect, and its kind says what to do.
+// A commit that the group refuses has no effect. The error's kind shows how to react.
 func TestCommitErrors(t *testing.T) {
 	onFaults(t, func(t *testing.T, k *kfake.Cluster, c *client) {
 		fill(t, c, tp("t", 0), 0, 3)
@@ -183,8 +182,7 @@ func TestCommitErrors(t *testing.T) {
 	})
 }
 
-// Errors that a client can meet on a cluster and for which package stream has no kind yet. A program can read them, and
-// cannot decide on them.
+// Cluster errors that have no kind in package stream yet. A program can print them but cannot branch on them.
 var nameless = []*kerr.Error{
 	kerr.TopicAuthorizationFailed, kerr.GroupAuthorizationFailed, kerr.ClusterAuthorizationFailed,
 	kerr.TransactionalIDAuthorizationFailed, kerr.SaslAuthenticationFailed,
@@ -199,8 +197,7 @@ var nameless = []*kerr.Error{
 	kerr.UnknownServerError,
 }
 
-// Each error of the table has the kind that package stream says, and the cluster's own error with it; those without a
-// kind are known.
+// Each error in the table matches both its stream kind and the cluster's own error. Those without a kind are listed.
 func TestKindsOfErrors(t *testing.T) {
 	for _, k := range kinds {
 		err := fault(k.from)

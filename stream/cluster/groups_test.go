@@ -9,7 +9,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// An operator sees a group, moves it while it has no members, and deletes it; consumers begin where they were put.
+// An operator describes a group, sets its offsets while it is empty, and deletes it. Consumers start at those offsets.
 func TestGroupAdmin(t *testing.T) { onBoth(t, scenarioGroupAdmin) }
 
 func scenarioGroupAdmin(t *testing.T, c stream.Client, _ func() stream.Client) {

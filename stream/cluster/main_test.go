@@ -19,7 +19,8 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// A scenario is a program. More clients of the same data come from dial; the engine is its own only client.
+// A scenario is a test program. dial returns another client of the same data; for the engine, it returns the engine
+// itself.
 type scenario func(t *testing.T, c stream.Client, dial func() stream.Client)
 
 // onBoth runs a scenario on the engine and on the cluster.
@@ -29,7 +30,7 @@ func onBoth(t *testing.T, s scenario) {
 	t.Run("cluster", func(t *testing.T) { onCluster(t, s) })
 }
 
-// either is what the engine says, or the cluster, which can tell less, or says it in other words.
+// either picks the expected result for the engine or for the cluster, which may report less or word it differently.
 func either[T any](c stream.Client, engine, cluster T) T {
 	if _, ok := c.(*stream.Engine); ok {
 		return engine
@@ -56,7 +57,7 @@ func onCluster(t *testing.T, s scenario) {
 	})
 }
 
-// onFake runs fn beside a cluster of three brokers, which outlives every cleanup of t.
+// onFake runs fn with a cluster of three brokers, which outlives every cleanup of t.
 func onFake(t *testing.T, fn func(t *testing.T, k *kfake.Cluster)) {
 	t.Helper()
 	testkit.LongOnly(t, "needs loopback TCP, and waits in real time")
@@ -104,7 +105,7 @@ func fill(t testing.TB, c stream.Client, to stream.TopicPartition, first, end in
 	testkit.Check(t, p.Close(t.Context()))
 }
 
-// hang is when a wait that should have ended is reported.
+// hang is the timeout after which a wait counts as hung.
 const hang = time.Minute
 
 // gather polls until it has n records, and not one more.
@@ -130,7 +131,7 @@ func drain(t testing.TB, cl stream.Client, iso stream.Isolation, tps ...stream.T
 	})
 	testkit.Check(t, c.Assign(tps...))
 	var rs []stream.Record
-	for quiet := 0; quiet < 4; quiet++ { // markers at the end of a log move no position: quiet is the only sign
+	for quiet := 0; quiet < 4; quiet++ { // trailing markers move no position, so rely on empty polls
 		got := testkit.Must(c.Poll(t.Context(), 0))(t)
 		if len(got) > 0 {
 			quiet = -1

@@ -10,8 +10,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A named producer's numbers keep every record in the log once, across a restart and a second instance, which fences
-// the first.
+// A named producer's sequences prevent duplicates across a restart and a second instance, which fences the first.
 func TestNamedProducer(t *testing.T) { onBoth(t, scenarioNamed) }
 
 func scenarioNamed(t *testing.T, c stream.Client, dial func() stream.Client) {
@@ -50,7 +49,7 @@ func scenarioNamed(t *testing.T, c stream.Client, dial func() stream.Client) {
 	_ = first.Close(t.Context())
 
 	other := newProducer(t, c, stream.ProducerConfig{Name: "other"})
-	testkit.Must(other.ProduceSync(t.Context(), record(1)))(t) // a name's numbers are its own
+	testkit.Must(other.ProduceSync(t.Context(), record(1)))(t) // each name has its own sequences
 	testkit.Check(t, other.Close(t.Context()))
 
 	rs := drain(t, c, stream.ReadCommitted, at)

@@ -14,8 +14,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// An operator finds the transaction that holds readers up, and ends it: the readers continue, and its producer cannot
-// commit it any more.
+// An operator finds and aborts the transaction that blocks readers. The readers continue, and the producer can no
+// longer commit it.
 func TestHangingTransaction(t *testing.T) {
 	onBoth(t, scenarioHanging)
 }
@@ -83,7 +83,7 @@ func scenarioAlter(t *testing.T, c stream.Client, _ func() stream.Client) {
 	testkit.Check(t, co.Close(t.Context()))
 }
 
-// CommitAsync commits what Commit would, and says when.
+// CommitAsync commits the same offsets as Commit and reports completion.
 func TestCommitAsync(t *testing.T) { onBoth(t, scenarioCommitAsync) }
 
 func scenarioCommitAsync(t *testing.T, c stream.Client, _ func() stream.Client) {
@@ -106,7 +106,7 @@ func scenarioCommitAsync(t *testing.T, c stream.Client, _ func() stream.Client) 
 	testkit.Check(t, co.Close(t.Context()))
 }
 
-// Close of the client flushes its producers: every promise has run, and every record is in the log.
+// Closing the client flushes its producers: every callback has run, and every record is in the log.
 func TestClientClose(t *testing.T) { onBoth(t, scenarioClose) }
 
 func scenarioClose(t *testing.T, c stream.Client, dial func() stream.Client) {
@@ -163,8 +163,7 @@ func scenarioFlush(t *testing.T, c stream.Client, _ func() stream.Client) {
 	testkit.Check(t, p.Close(t.Context()))
 }
 
-// Health names every partition that is asked for, or all; one that the cluster has no leader for has failed, and why is
-// said.
+// Health reports the requested partitions, or all. A partition without a leader is reported as failed, with the reason.
 func TestHealth(t *testing.T) {
 	scenarioHealth := func(t *testing.T, c stream.Client, _ func() stream.Client) {
 		create(t, c, "t", 2)

@@ -15,8 +15,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// What is produced is what is consumed: key, value, headers, timestamp, partition and offset, in order in each
-// partition.
+// Key, value, headers, timestamp, partition and offset round-trip, in order within each partition.
 func TestRoundTrip(t *testing.T) { onBoth(t, scenarioRoundTrip) }
 
 func scenarioRoundTrip(t *testing.T, c stream.Client, _ func() stream.Client) {
@@ -57,7 +56,7 @@ func scenarioRoundTrip(t *testing.T, c stream.Client, _ func() stream.Client) {
 	testkit.Check(t, p.Close(t.Context()))
 }
 
-// describe tells nil from empty.
+// describe distinguishes nil from empty.
 func describe(r *stream.Record) string {
 	s := fmt.Sprintf("%s-%d@%d %d key %#v value %#v", r.Topic, r.Partition, r.Offset, r.Timestamp.UnixMilli(), r.Key, r.Value)
 	for _, h := range r.Headers {
@@ -66,7 +65,7 @@ func describe(r *stream.Record) string {
 	return s
 }
 
-// A nil value is a tombstone and stays apart from an empty one, a nil key from an empty one.
+// A nil value is a tombstone. Nil keys and values stay distinct from empty ones.
 func TestTombstones(t *testing.T) { onBoth(t, scenarioTombstones) }
 
 func scenarioTombstones(t *testing.T, c stream.Client, _ func() stream.Client) {
@@ -88,8 +87,7 @@ func scenarioTombstones(t *testing.T, c stream.Client, _ func() stream.Client) {
 	testkit.Check(t, p.Close(t.Context()))
 }
 
-// A receipt says what was waited for: at least what was asked. AcksNone waits for nothing, and the record arrives all
-// the same.
+// A receipt reports at least the requested acks level. AcksNone does not wait, but the record still arrives.
 func TestAcks(t *testing.T) { onBoth(t, scenarioAcks) }
 
 func scenarioAcks(t *testing.T, c stream.Client, _ func() stream.Client) {
@@ -121,8 +119,8 @@ func scenarioAcks(t *testing.T, c stream.Client, _ func() stream.Client) {
 	testkit.Eq(t, "the log", values(drain(t, c, stream.ReadUncommitted, tp("t", 0))), numbers(0, n))
 }
 
-// Promises run once each, one at a time, in the order of the offsets; one may produce, and one that panics harms no
-// other. Flush comes after them. Produce keeps nothing of the record.
+// Callbacks run once each, one at a time, in offset order. A callback may produce, and a panic in one does not affect
+// the others. Flush waits for them. Produce does not retain the record.
 func TestPromises(t *testing.T) { onBoth(t, scenarioPromises) }
 
 func scenarioPromises(t *testing.T, c stream.Client, _ func() stream.Client) {
@@ -131,7 +129,7 @@ func scenarioPromises(t *testing.T, c stream.Client, _ func() stream.Client) {
 	const n = 500
 	var running, ran atomic.Int32
 	next := int64(-1)
-	// the first promise is held until the outcomes of all records are known: others could run, were they allowed to
+	// block the first callback until all outcomes are known, to give others a chance to overlap with it
 	first, gate := make(chan struct{}), make(chan struct{})
 	promise := func(rec stream.Receipt, err error) {
 		if running.Add(1) != 1 {
@@ -210,7 +208,7 @@ func TestSamePartitions(t *testing.T) {
 	testkit.Eq(t, "partitions", placed[0], placed[1])
 }
 
-// A record that cannot be written has the error that says why, alone: the others of its call are written.
+// A record that cannot be written gets its own error. The other records of the call are written.
 func TestProduceErrors(t *testing.T) { onBoth(t, scenarioProduceErrors) }
 
 func scenarioProduceErrors(t *testing.T, c stream.Client, _ func() stream.Client) {

@@ -20,7 +20,7 @@ import (
 // admin implements stream.Admin with Kafka's own requests.
 type admin struct{ c *client }
 
-// codeFault is the error of a response's code.
+// codeFault converts a response's error code.
 func codeFault(code int16, what string) error {
 	if err := kerr.ErrorForCode(code); err != nil {
 		return fault(fmt.Errorf("%s: %w", what, err))
@@ -28,8 +28,8 @@ func codeFault(code int16, what string) error {
 	return nil
 }
 
-// settings returns a topic's configuration by Kafka's names. What Runnel keeps forever unless told otherwise, Kafka
-// deletes after a week: it is told.
+// settings returns a topic's configuration under Kafka's names. It sets retention explicitly, because Runnel's default
+// is forever and Kafka's is a week.
 func settings(c stream.TopicConfig) map[string]string {
 	m := map[string]string{"retention.ms": "-1", "retention.bytes": "-1"}
 	maps.Copy(m, c.Config)
@@ -49,7 +49,7 @@ func settings(c stream.TopicConfig) map[string]string {
 	return m
 }
 
-// CreateTopic returns when this client's brokers know the topic: the controller answers before.
+// CreateTopic waits until this client's brokers know the topic, because the controller responds earlier.
 func (a admin) CreateTopic(ctx context.Context, name string, c stream.TopicConfig) error {
 	if err := kafka.CheckTopicName(name); err != nil {
 		return err
@@ -76,7 +76,7 @@ func (a admin) CreateTopic(ctx context.Context, name string, c stream.TopicConfi
 	return a.await(ctx, name, max(c.Partitions, 1))
 }
 
-// await waits for a topic to have so many partitions with leaders.
+// await waits until a topic has the given number of partitions with leaders.
 func (a admin) await(ctx context.Context, name string, partitions int) error {
 	for {
 		ts, err := a.c.metadata(ctx, 0, name)
@@ -218,8 +218,8 @@ func (a admin) OffsetsForTime(ctx context.Context, t time.Time, tps ...stream.To
 	return a.c.list(ctx, t.UnixMilli(), stream.ReadUncommitted, tps)
 }
 
-// Groups describes groups; without names all of them, also those that keep the sequences of named producers out of
-// sight.
+// Groups describes the named groups. Without names it describes all but those that store the sequences of named
+// producers.
 func (a admin) Groups(ctx context.Context, names ...string) ([]stream.GroupInfo, error) {
 	if len(names) == 0 {
 		for _, s := range a.c.raw.RequestSharded(ctx, kmsg.NewPtrListGroupsRequest()) {

@@ -25,7 +25,7 @@ func (a admin) Transactions(ctx context.Context) ([]stream.TxnInfo, error) {
 			})
 		}
 	}
-	// Each broker of a cluster answers for the transactions that it coordinates; each of the in-process fake, for all.
+	// A real broker lists only the transactions it coordinates. Each broker of the fake lists all of them.
 	slices.SortFunc(out, func(x, y stream.TxnInfo) int { return strings.Compare(x.TransactionalID, y.TransactionalID) })
 	return slices.CompactFunc(out, func(x, y stream.TxnInfo) bool { return x.TransactionalID == y.TransactionalID }), nil
 }
@@ -71,8 +71,8 @@ func (a admin) active(
 	return out, nil
 }
 
-// AbortTransaction ends a transaction in one partition. One that has a transactional id is ended as a whole, by fencing
-// its producer; a hanging one, which no coordinator knows any more, by a marker.
+// AbortTransaction ends a transaction in one partition. If it has a transactional id, fencing its producer aborts all
+// of it. A hanging transaction, unknown to any coordinator, gets an abort marker.
 func (a admin) AbortTransaction(ctx context.Context, tp stream.TopicPartition, producerID int64) error {
 	if err := a.c.known(ctx, tp); err != nil {
 		return err
@@ -133,8 +133,8 @@ func (a admin) mark(
 	return nil
 }
 
-// Explain says what the cluster knows: the group's state, and how far each partition is behind. Only the member itself
-// knows that its poll is late.
+// Explain reports the group's state and each partition's lag. The cluster does not know whether a member's poll is
+// late.
 func (a admin) Explain(ctx context.Context, group string) ([]stream.Explanation, error) {
 	gs, err := a.Groups(ctx, group)
 	if err != nil || len(gs) == 0 {

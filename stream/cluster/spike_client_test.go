@@ -15,9 +15,9 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// client is stream.Client on a Kafka cluster: how far the declarations can be met there. Producers and consumers have a
-// kgo.Client each; requests of its own go through one more, which is held to versions that name topics by name and
-// transactions whose end raises no epoch.
+// client implements as much of stream.Client as a Kafka cluster allows. Each producer and consumer has its own
+// kgo.Client. Direct requests use another one, limited to protocol versions that identify topics by name and do not
+// bump the epoch when a transaction ends.
 type client struct {
 	seeds []string
 	raw   *kgo.Client
@@ -45,7 +45,7 @@ func connect(seeds ...string) (*client, error) {
 	return c, err
 }
 
-// dial creates a kgo client. Metadata may be fetched again soon: a partition that is new to a client is found by it.
+// dial creates a kgo client. It allows frequent metadata refreshes, so that new partitions are found quickly.
 func (c *client) dial(opts ...kgo.Opt) (*kgo.Client, error) {
 	return kgo.NewClient(append([]kgo.Opt{
 		kgo.SeedBrokers(c.seeds...), kgo.DisableClientMetrics(), kgo.MetadataMinAge(20 * time.Millisecond),
@@ -95,7 +95,7 @@ func (c *client) Close() error {
 
 func (c *client) Admin() stream.Admin { return admin{c} }
 
-// metadata describes topics; without names, all of them. A topic that is not there is ErrUnknownTopic.
+// metadata describes the named topics, or all if there are no names. It returns ErrUnknownTopic for a missing topic.
 func (c *client) metadata(ctx context.Context, age time.Duration, names ...string) ([]kmsg.MetadataResponseTopic, error) {
 	req := kmsg.NewPtrMetadataRequest()
 	for _, n := range names {
@@ -121,10 +121,10 @@ func (c *client) metadata(ctx context.Context, age time.Duration, names ...strin
 	return ts, nil
 }
 
-// metadataAge is how old what is known of a topic may be.
+// metadataAge is the maximum age of cached topic metadata.
 const metadataAge = time.Second
 
-// partitions returns the number of partitions of a topic. What is remembered of a missing topic is never trusted.
+// partitions returns a topic's partition count. It never trusts the cache for a missing topic.
 func (c *client) partitions(ctx context.Context, topic string) (int, error) {
 	if err := kafka.CheckTopicName(topic); err != nil {
 		return 0, fmt.Errorf("%w: %w", kafka.ErrUnknownTopic, err)
@@ -138,7 +138,7 @@ func (c *client) partitions(ctx context.Context, topic string) (int, error) {
 	return len(ts[0].Partitions), nil
 }
 
-// known returns ErrUnknownTopic for a partition that is not there.
+// known returns ErrUnknownTopic if a partition does not exist.
 func (c *client) known(ctx context.Context, tps ...stream.TopicPartition) error {
 	for _, tp := range tps {
 		n, err := c.partitions(ctx, tp.Topic)
@@ -161,7 +161,7 @@ func byTopic(tps []stream.TopicPartition) map[string][]int32 {
 	return m
 }
 
-// Times of ListOffsets that stand for the ends of a log.
+// ListOffsets timestamps for the two ends of a log.
 const (
 	atEnd   = -1
 	atStart = -2
@@ -248,7 +248,7 @@ func (c *client) fetchOffsets(
 	}
 	out = stream.Offsets{}
 	for _, g := range resp.Groups {
-		// Brokers answer for an unknown group without an error; the in-process one has an error for it.
+		// The fake returns an error for an unknown group. Real brokers do not.
 		if err := kerr.ErrorForCode(g.ErrorCode); err != nil && err != kerr.GroupIDNotFound {
 			return nil, false, fault(err)
 		}

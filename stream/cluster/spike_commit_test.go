@@ -10,7 +10,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// positions are what Commit covers.
+// positions returns the offsets that Commit covers.
 func (c *consumer) positions() stream.Offsets {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -57,8 +57,8 @@ func (c *consumer) CommitAsync(o stream.Offsets, done func(stream.Offsets, error
 	}()
 }
 
-// autoCommit commits what lies above what is committed, if commits are automatic. The record of an unfinished loop body
-// is left out.
+// autoCommit commits positions above the committed offsets, if commits are automatic. It excludes the record of an
+// unfinished loop body.
 func (c *consumer) autoCommit(ctx context.Context) error {
 	if c.cfg.Group == "" || c.cfg.ManualCommit {
 		return nil
@@ -96,8 +96,8 @@ func (c *consumer) Committed(ctx context.Context, tps ...stream.TopicPartition) 
 	return c.c.committed(ctx, c.cfg.Group, tps)
 }
 
-// Lag counts the records between positions and ends. The time of the record at a position is that of the log only if it
-// is read; the spike does not.
+// Lag counts the records between the positions and the log ends. The time of the record at a position would need a
+// read, which the spike skips.
 func (c *consumer) Lag(ctx context.Context, tps ...stream.TopicPartition) (map[stream.TopicPartition]stream.Lag, error) {
 	return nil, kafka.ErrUnsupported
 }

@@ -21,13 +21,13 @@ import (
 // for its next fetch.
 const fetchWait = 100 * time.Millisecond
 
-// consumer implements stream.Consumer. The positions are its own; kgo fetches and, for a subscription in a group, is
-// the member. A kgo client is made for each subscription or assignment, because one is either a member of a group or
-// reads given partitions, for life.
+// consumer implements stream.Consumer. It tracks positions itself; kgo fetches and handles group membership. Each
+// subscription or assignment gets a new kgo client, because a client cannot switch between group and direct
+// consumption.
 type consumer struct {
 	c       *client
 	cfg     stream.ConsumerConfig
-	polling chan struct{} // has room for the call that polls
+	polling chan struct{} // semaphore held by the polling call
 
 	mu struct {
 		sync.Mutex
@@ -36,20 +36,20 @@ type consumer struct {
 		member     bool        // cl is in the group
 		topics     []string    // subscribed without a group
 		spots      map[stream.TopicPartition]*spot
-		ahead      []stream.Record          // fetched, not handed over
-		failures   []*stream.PartitionError // found beside records: for the next polls
-		body       *stream.Record           // whose loop body has not ended
+		ahead      []stream.Record          // fetched but not yet delivered
+		failures   []*stream.PartitionError // fetched along with records; later polls return them
+		body       *stream.Record           // the record whose loop body has not ended
 		lastCommit time.Time
 	}
 }
 
-// spot is where a consumer is in a partition.
+// spot is a consumer's state in one partition.
 type spot struct {
-	position int64 // -1: not placed yet
+	position int64 // -1: not set yet
 	epoch    int32
 	paused   bool
 	failed   bool // polls skip it until Seek or Resume
-	fed      bool // kgo reads on after what it has given last; else it is told to go to position
+	fed      bool // kgo continues after its last record; if false, it must seek to position
 }
 
 func (s *spot) idle() bool { return s.paused || s.failed }
@@ -98,7 +98,7 @@ func (c *consumer) options() []kgo.Opt {
 	}
 }
 
-// replace puts a new kgo client, or none, in the place of the old one, and keeps the positions of keep.
+// replace swaps the kgo client for a new one or none, and keeps the positions of keep.
 func (c *consumer) replace(cl *kgo.Client, member bool, topics []string, keep []stream.TopicPartition) error {
 	if err := c.autoCommit(context.Background()); err != nil {
 		return err
@@ -173,7 +173,7 @@ func (c *consumer) join(what ...kgo.Opt) error {
 	if err := c.replace(nil, false, nil, nil); err != nil { // a member of the same group leaves first
 		return err
 	}
-	c.mu.Lock() // the callbacks wait for the client to be in its place
+	c.mu.Lock() // the callbacks wait until the client is stored
 	defer c.mu.Unlock()
 	cl, err := c.c.dial(opts...)
 	if err != nil {
@@ -196,13 +196,13 @@ func (c *consumer) assigned(_ context.Context, _ *kgo.Client, tps map[string][]i
 	}
 }
 
-// revoked commits what has been handed over, and lets go.
+// revoked commits the delivered records and releases the partitions.
 func (c *consumer) revoked(ctx context.Context, cl *kgo.Client, tps map[string][]int32) {
 	c.mu.Lock()
 	own := c.mu.cl == cl && !c.mu.closed
 	c.mu.Unlock()
 	if own {
-		_ = c.autoCommit(ctx) // what is not committed comes again
+		_ = c.autoCommit(ctx) // uncommitted records are redelivered
 	}
 	c.lost(ctx, cl, tps)
 }
@@ -211,7 +211,7 @@ func (c *consumer) lost(_ context.Context, cl *kgo.Client, tps map[string][]int3
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.mu.cl != cl {
-		return // of an earlier subscription
+		return // from an earlier subscription
 	}
 	for topic, ps := range tps {
 		for _, n := range ps {
@@ -222,7 +222,7 @@ func (c *consumer) lost(_ context.Context, cl *kgo.Client, tps map[string][]int3
 	}
 }
 
-// drop forgets what was fetched ahead of a partition, and that it failed; c.mu is held.
+// drop clears a partition's prefetched records and its failure. The caller holds c.mu.
 func (c *consumer) drop(tp stream.TopicPartition) {
 	c.mu.failures = slices.DeleteFunc(c.mu.failures, func(e *stream.PartitionError) bool { return e.TopicPartition == tp })
 	c.mu.ahead = slices.DeleteFunc(c.mu.ahead, func(r stream.Record) bool { return tpOf(&r) == tp })
@@ -264,7 +264,7 @@ func (c *consumer) follow(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// place finds the positions of partitions that have none: the group's committed offsets, or what the reset policy says.
+// place initializes missing positions from the committed offsets or the reset policy.
 func (c *consumer) place(ctx context.Context, tps []stream.TopicPartition) error {
 	c.mu.Lock()
 	tps = slices.DeleteFunc(slices.Clone(tps), func(tp stream.TopicPartition) bool {

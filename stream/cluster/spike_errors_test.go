@@ -11,7 +11,7 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// kinds says what a program is told for an error of the cluster or of kgo.
+// kinds maps cluster and kgo errors to the errors that callers see.
 var kinds = []struct {
 	from error
 	kind error
@@ -50,7 +50,7 @@ var kinds = []struct {
 	{kgo.ErrAborting, kafka.ErrTxnDone},
 }
 
-// fault gives an error of the cluster its kind. Both match.
+// fault wraps a cluster error with its kind. errors.Is matches both.
 func fault(err error) error {
 	for _, k := range kinds {
 		if errors.Is(err, k.from) {
@@ -60,8 +60,8 @@ func fault(err error) error {
 	return err
 }
 
-// produceFault is fault for a record that was handed to kgo. An idempotent kgo producer gives up a record by itself
-// only if it is certain that no broker has kept it; what is left when the client closes may be in flight.
+// produceFault is fault for a record passed to kgo. An idempotent kgo producer fails a record only if it is sure that
+// no broker stored it. Records pending when the client closes may still be in flight.
 func produceFault(err error) error {
 	if err == nil {
 		return nil

@@ -13,8 +13,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// Health says of a partition without a leader that it has failed. That a disk is full, or that a replica is damaged, a
-// cluster does not tell its clients.
+// Health reports a partition without a leader as failed. A cluster does not expose full disks or damaged replicas to
+// clients.
 func (a admin) Health(ctx context.Context, tps ...stream.TopicPartition) ([]stream.PartitionHealth, error) {
 	if err := a.c.known(ctx, tps...); err != nil {
 		return nil, err

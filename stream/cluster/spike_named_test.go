@@ -10,10 +10,9 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A named producer is a transactional one. Its last sequence in a partition is the offset that a group of its own has
-// committed there: it becomes visible in one transaction with the records, survives retention, compaction and crashes,
-// and goes with the topic. A new producer of the name fences the older one, as transactional ids do, and aborts what it
-// had not committed.
+// A named producer is a transactional producer. Its last sequence in a partition is stored as the committed offset of a
+// private group. The sequence thus commits atomically with the records, survives retention, compaction and crashes, and
+// is deleted with the topic. A new producer with the same name fences the older one and aborts its open transaction.
 const namePrefix = "runnel.name."
 
 const sequenceHeader = "runnel.seq"
@@ -29,7 +28,7 @@ type missed struct {
 	err      error
 }
 
-// lastSequence returns the last sequence in a partition; the transaction is held.
+// lastSequence returns the last sequence in a partition. The caller holds the transaction.
 func (p *producer) lastSequence(ctx context.Context, tp stream.TopicPartition) (int64, error) {
 	if v, ok := p.names.last[tp]; ok {
 		return v, nil
@@ -71,7 +70,7 @@ func (p *producer) sendNamed(ctx context.Context, rs []stream.Record, out []stre
 	}
 	defer p.leave()
 	var send []stream.Record
-	var index []int // in rs, of those to send
+	var index []int // indexes in rs of the records to send
 	upto := stream.Offsets{}
 	for i := range rs {
 		r := rs[i]
@@ -93,7 +92,7 @@ func (p *producer) sendNamed(ctx context.Context, rs []stream.Record, out []stre
 	for k, i := range index {
 		out[i] = res[k]
 		if err != nil && out[i].Err == nil {
-			out[i] = stream.Result{Err: err} // the transaction took it back
+			out[i] = stream.Result{Err: err} // rolled back with the transaction
 		}
 		p.note(&send[k], out[i].Err)
 	}
@@ -109,7 +108,7 @@ func tpOf(r *stream.Record) stream.TopicPartition {
 	return stream.TopicPartition{Topic: r.Topic, Partition: r.Partition}
 }
 
-// check places a record and finds out whether it is to be written.
+// check chooses a record's partition and decides whether to write it.
 func (p *producer) check(ctx context.Context, r *stream.Record, upto stream.Offsets) (res stream.Result, partition int32) {
 	at, err := p.place(ctx, r)
 	if err != nil {
@@ -134,8 +133,8 @@ func (p *producer) check(ctx context.Context, r *stream.Record, upto stream.Offs
 	return stream.Result{}, at
 }
 
-// note remembers that a record with a sequence was not written, or that the missed one was. One that can never be
-// written holds nothing back.
+// note records that a sequence failed, or that the missed one was written. A record that can never be written does not
+// block later ones.
 func (p *producer) note(r *stream.Record, err error) {
 	tp := tpOf(r)
 	m, has := p.names.missed[tp]
@@ -148,8 +147,8 @@ func (p *producer) note(r *stream.Record, err error) {
 	}
 }
 
-// writeNamed writes records and sequences in one transaction. An error means that nothing was kept, unless its outcome
-// is unknown: the sequences are asked for again then.
+// writeNamed writes records and sequences in one transaction. An error means that nothing was stored, unless the
+// outcome is unknown. In that case the sequences are fetched again.
 func (p *producer) writeNamed(ctx context.Context, rs []stream.Record, upto stream.Offsets) ([]stream.Result, error) {
 	ctx = context.WithoutCancel(ctx) // a transaction that is left open would hold up readers
 	t, err := p.begin()

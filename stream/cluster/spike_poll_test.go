@@ -39,7 +39,7 @@ func (c *consumer) PollInto(ctx context.Context, dst []stream.Record) (int, erro
 	return n, nil
 }
 
-// take hands over the next record that was fetched.
+// take returns the next fetched record.
 func (c *consumer) take() (stream.Record, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -53,7 +53,7 @@ func (c *consumer) take() (stream.Record, bool) {
 	return r, true
 }
 
-// fetch waits until there is a record to hand over, or MaxWait has passed.
+// fetch waits until a record is available or MaxWait has passed.
 func (c *consumer) fetch(ctx context.Context, max int) error {
 	select {
 	case c.polling <- struct{}{}:
@@ -104,7 +104,7 @@ func (c *consumer) fetchOnce(ctx context.Context, deadline time.Time, max int) (
 	if err := c.feed(ctx); err != nil {
 		return false, err
 	}
-	var wait context.Context // nil: PollRecords takes what is there
+	var wait context.Context // nil: PollRecords does not block
 	if c.cfg.MaxWait >= 0 {
 		var cancel context.CancelFunc
 		wait, cancel = context.WithDeadline(ctx, deadline)
@@ -114,7 +114,7 @@ func (c *consumer) fetchOnce(ctx context.Context, deadline time.Time, max int) (
 	return c.keep(ctx, cl, fs)
 }
 
-// keep takes in what a poll of cl brought.
+// keep stores the results of a poll of cl.
 func (c *consumer) keep(ctx context.Context, cl *kgo.Client, fs kgo.Fetches) (again bool, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -139,10 +139,10 @@ func (c *consumer) keep(ctx context.Context, cl *kgo.Client, fs kgo.Fetches) (ag
 		default:
 			s := c.mu.spots[stream.TopicPartition{Topic: e.Topic, Partition: e.Partition}]
 			if s == nil || s.failed || !s.fed {
-				continue // given up, or told already, or of where it is not read any more
+				continue // unassigned, already reported, or from an old position
 			}
 			if k := (*kerr.Error)(nil); c.mu.member && c.cfg.Reset == stream.ResetNone && !errors.As(e.Err, &k) {
-				e.Err = kafka.ErrNoOffset // kgo has an error for it that has no name
+				e.Err = kafka.ErrNoOffset // kgo does not export its error for this
 			}
 			s.failed, s.fed = true, false
 			c.mu.failures = append(c.mu.failures, partitionFault(e, s.position))
@@ -164,7 +164,7 @@ func partitionFault(e kgo.FetchError, at int64) *stream.PartitionError {
 	}
 }
 
-// delivered is a record as it came.
+// delivered converts a fetched record.
 func delivered(k *kgo.Record) stream.Record {
 	r := stream.Record{
 		Topic: k.Topic, Partition: k.Partition, Key: k.Key, Value: k.Value, Timestamp: k.Timestamp, Offset: k.Offset,
@@ -176,8 +176,8 @@ func delivered(k *kgo.Record) stream.Record {
 	return r
 }
 
-// feed makes kgo read where the positions are. Partitions of a member without a position are left to kgo, which asks
-// for the committed offsets itself.
+// feed passes the positions to kgo. For a member's partitions without a position, kgo fetches the committed offsets
+// itself.
 func (c *consumer) feed(ctx context.Context) error {
 	if err := c.follow(ctx); err != nil {
 		return err
@@ -247,8 +247,8 @@ func (c *consumer) Records(ctx context.Context) iter.Seq2[stream.Record, error] 
 	}
 }
 
-// yieldAll yields what was fetched and reports whether the loop continues. A position moves after a record before the
-// body sees it.
+// yieldAll yields the fetched records and reports whether the loop continues. The position advances past a record
+// before the body sees it.
 func (c *consumer) yieldAll(yield func(stream.Record, error) bool) bool {
 	for {
 		r, ok := c.take()
@@ -280,7 +280,7 @@ func (c *consumer) setPaused(tps []stream.TopicPartition, paused bool) {
 	for _, tp := range tps {
 		c.mu.spots[tp].paused = paused
 		c.mu.spots[tp].failed = c.mu.spots[tp].failed && paused
-		c.mu.spots[tp].fed = false // kgo is behind what it has given: it begins at the position again
+		c.mu.spots[tp].fed = false // kgo is past the records it returned, so restart it at the position
 		c.drop(tp)
 	}
 	cl := c.mu.cl
@@ -322,8 +322,7 @@ func (c *consumer) move(o stream.Offsets) error {
 	return nil
 }
 
-// moveTo sets positions to where a time, or an end, is; a partition without a record at or after that time is set to
-// its end.
+// moveTo seeks to a time or to either end of the log. A partition with no record at or after the time moves to its end.
 func (c *consumer) moveTo(ctx context.Context, ms int64, tps []stream.TopicPartition) error {
 	if len(tps) == 0 {
 		tps = c.Assignment()

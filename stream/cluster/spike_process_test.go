@@ -11,9 +11,9 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// Process is one kgo client that is the group's member and the transactional producer: kgo's own loop knows what a
-// rebalance means to a transaction. It continues until ctx ends, the client is closed, or fn fails; then its last
-// transaction has been aborted and the inputs come again.
+// Process uses one kgo client as both group member and transactional producer, so kgo handles rebalances during a
+// transaction. It runs until ctx ends, the client closes or fn fails. The last transaction is then aborted and its
+// inputs are redelivered.
 func (c *client) Process(
 	ctx context.Context, pc stream.ProcessConfig, fn func(ctx context.Context, tx stream.Txn, rs []stream.Record) error,
 ) error {
@@ -44,7 +44,7 @@ func (c *client) Process(
 		return err
 	}
 	p.cl = s.Client()
-	if _, _, err := p.cl.ProducerID(ctx); err != nil { // ends what an older instance left open
+	if _, _, err := p.cl.ProducerID(ctx); err != nil { // aborts an older instance's open transaction
 		s.Close()
 		return fault(err)
 	}
@@ -89,8 +89,8 @@ func inputs(ctx context.Context, fs kgo.Fetches) (rs []stream.Record, err error)
 	return rs, nil
 }
 
-// processed runs fn in a transaction that holds the offsets of its inputs. A transaction that a rebalance has undone is
-// no error: the inputs come again, to the next owner of the partitions.
+// processed runs fn in a transaction that includes the input offsets. An abort caused by a rebalance is not an error:
+// the next owner of the partitions gets the inputs again.
 func (p *producer) processed(
 	ctx context.Context, s *kgo.GroupTransactSession,
 	fn func(ctx context.Context, tx stream.Txn, rs []stream.Record) error, rs []stream.Record,
@@ -121,7 +121,7 @@ func (p *producer) processed(
 	return fault(err)
 }
 
-// processTxn is the Txn of fn: Process ends it.
+// processTxn is the Txn passed to fn. Process ends it.
 type processTxn struct{ *txn }
 
 func (processTxn) Commit(context.Context) error { return kafka.ErrUnsupported }

@@ -15,14 +15,13 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// producer implements stream.Producer. Every record is sent idempotently with acks=all, whatever it asks for: a weaker
-// level is waited for less, or got more than it asked for. So one kgo client keeps the order of all levels, and a batch
-// is in the log once.
+// producer implements stream.Producer. It sends every record idempotently with acks=all; a weaker level either waits
+// less or gets a stronger guarantee. One kgo client thus keeps the order across levels, and each batch is written once.
 type producer struct {
 	c   *client
 	cfg stream.ProducerConfig
 	cl  *kgo.Client
-	// txns has room for the one transaction that is open.
+	// txns is a semaphore held by the open transaction.
 	txns  chan struct{}
 	names *names // of a named producer
 	meter meter
@@ -79,14 +78,14 @@ func (c *client) NewProducer(ctx context.Context, cfg stream.ProducerConfig) (st
 	return p, nil
 }
 
-// batchLimit is the greatest size of a batch for a topic: with the topic's own limit known, one record that is too
-// large fails alone, and not with the others of its batch.
+// batchLimit returns a topic's maximum batch size. Knowing it lets an oversized record fail without failing the rest of
+// its batch.
 func (p *producer) batchLimit(topic string) int32 {
 	limit := int32(p.cfg.MaxMessageBytes)
 	if v, ok := p.c.limits.Load(topic); ok {
 		limit = min(limit, v.(int32))
 	}
-	return max(limit, 512) // kgo's least
+	return max(limit, 512) // kgo's minimum
 }
 
 // place chooses the partition of a record.
@@ -109,7 +108,7 @@ func (p *producer) place(ctx context.Context, r *stream.Record) (int32, error) {
 	return at, nil
 }
 
-// copyOf is r as kgo keeps it.
+// copyOf copies r into a kgo record.
 func copyOf(r *stream.Record, partition int32) *kgo.Record {
 	k := &kgo.Record{
 		Topic: r.Topic, Partition: partition, Key: bytes.Clone(r.Key), Value: bytes.Clone(r.Value), Timestamp: r.Timestamp,
@@ -132,7 +131,7 @@ func receipt(k *kgo.Record, acks stream.Acks) stream.Receipt {
 	return rec
 }
 
-// send places a record and hands it to kgo; see sendTo.
+// send chooses a record's partition and calls sendTo.
 func (p *producer) send(ctx context.Context, r *stream.Record, then func(stream.Receipt, error)) {
 	at, err := p.place(ctx, r)
 	if err != nil {
@@ -232,7 +231,7 @@ func firstError(out []stream.Result) error {
 	return nil
 }
 
-// sendAll sends records and waits for all of them. When ctx ends first the rest continues, its outcome unknown.
+// sendAll sends records and waits for all of them. If ctx ends first, the rest stay in flight with an unknown outcome.
 func sendAll(
 	ctx context.Context, send func(context.Context, *stream.Record, func(stream.Receipt, error)), rs []stream.Record,
 	out []stream.Result,
@@ -271,7 +270,7 @@ func (p *producer) Close(ctx context.Context) error {
 	}
 	p.c.unregister(p)
 	err := p.promises.flush(ctx)
-	p.cl.Close() // fails what is left
+	p.cl.Close() // fails the remaining records
 	if err != nil {
 		err = errors.Join(kafka.ErrClosed, err)
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// promises runs promises one at a time, in the order in which their records' outcomes became known.
+// promises runs callbacks one at a time, in the order in which their records' outcomes became known.
 type promises struct {
 	mu struct {
 		sync.Mutex
@@ -20,7 +20,7 @@ type promises struct {
 	}
 }
 
-// pending counts the records accepted between two flushes whose promises have not run.
+// pending counts the records accepted between two flushes whose callbacks have not run.
 type pending struct {
 	n      int
 	sealed bool
@@ -28,7 +28,7 @@ type pending struct {
 	done   chan struct{} // closed when n is 0, no more are accepted, and all before are done
 }
 
-// accept counts a record. What it returns is called with the record's outcome, and makes the promise run.
+// accept counts a record. It returns a function that takes the record's outcome and schedules its callback.
 func (q *promises) accept(promise func(stream.Receipt, error)) func(stream.Receipt, error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -94,7 +94,7 @@ func (q *promises) settle() {
 	}
 }
 
-// flush waits for the promises of the records accepted before, and for no later one.
+// flush waits only for the callbacks of records accepted earlier.
 func (q *promises) flush(ctx context.Context) error {
 	q.mu.Lock()
 	p := q.mu.open

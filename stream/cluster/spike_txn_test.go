@@ -21,7 +21,7 @@ type txn struct {
 	mu       struct {
 		sync.Mutex
 		done    bool
-		failed  error // of a record: the transaction cannot be committed
+		failed  error // a record's error, which prevents the commit
 		written int   // records that are in the transaction
 		groups  map[string]bool
 	}
@@ -70,7 +70,7 @@ func (p *producer) begin() (*txn, error) {
 	return t, nil
 }
 
-// counted is send that remembers what the transaction holds.
+// counted is like send, but tracks the transaction's records.
 func (t *txn) counted(
 	send func(context.Context, *stream.Record, func(stream.Receipt, error)),
 ) func(context.Context, *stream.Record, func(stream.Receipt, error)) {
@@ -121,8 +121,7 @@ func (t *txn) SendOffsets(ctx context.Context, g stream.GroupMetadata, o stream.
 	return t.sendOffsets(ctx, g, o)
 }
 
-// sendOffsets adds offsets to the transaction with requests of its own: kgo does so only for the group that the same
-// kgo client is a member of.
+// sendOffsets adds offsets to the transaction with direct requests, because kgo supports only the client's own group.
 func (t *txn) sendOffsets(ctx context.Context, g stream.GroupMetadata, o stream.Offsets) error {
 	id, epoch, err := t.p.cl.ProducerID(ctx)
 	if err != nil {
@@ -217,9 +216,8 @@ func (t *txn) finish(ctx context.Context, commit bool) error {
 	return err
 }
 
-// end ends the transaction. kgo sends no EndTxn if it knows of nothing in the transaction, and it does not know of
-// offsets that other clients have added: that EndTxn is sent from here, in the version that leaves the epoch as kgo has
-// it.
+// end ends the transaction. kgo skips EndTxn if the transaction looks empty, and it cannot see offsets added by other
+// clients. In that case end sends EndTxn itself, in a version that leaves kgo's epoch valid.
 func (t *txn) end(ctx context.Context, commit bool) error {
 	ctx = context.WithoutCancel(ctx) // kgo: a canceled EndTxn leaves the client in an undesirable state
 	t.mu.Lock()
@@ -241,11 +239,11 @@ func (t *txn) end(ctx context.Context, commit bool) error {
 	if err := endFault(err); err != nil {
 		return err
 	}
-	return fault(t.p.cl.EndTransaction(ctx, kgo.TryAbort)) // sends nothing: kgo is told that the transaction is over
+	return fault(t.p.cl.EndTransaction(ctx, kgo.TryAbort)) // sends nothing; only ends the transaction in kgo
 }
 
-// endFault is fault for EndTxn. A newer instance has aborted the transaction if the coordinator says that it is not
-// there: with epochs that rise with every transaction it takes the older instance's EndTxn for one that is resent.
+// endFault is fault for EndTxn. If the coordinator reports no such transaction, a newer instance has aborted it. With
+// per-transaction epochs, the coordinator mistakes the older instance's EndTxn for a retry.
 func endFault(err error) error {
 	if errors.Is(err, kerr.InvalidTxnState) {
 		return fmt.Errorf("%w: %w", kafka.ErrFenced, err)

@@ -7,8 +7,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A committed transaction is seen whole, an aborted one not at all, in all partitions and for the offsets in it; an
-// older instance is fenced, and what it had left open is undone.
+// Transactions are atomic across partitions and offsets. An older instance is fenced and its open transaction is
+// aborted.
 func TestTransactions(t *testing.T) { onBoth(t, scenarioTransactions) }
 
 func scenarioTransactions(t *testing.T, c stream.Client, dial func() stream.Client) {
@@ -66,7 +66,7 @@ func scenarioTransactions(t *testing.T, c stream.Client, dial func() stream.Clie
 		testkit.Eq(t, "offset alone, aborted", committed(), int64(10+i-1))
 	}
 	tx = testkit.Must(p.Begin(t.Context()))(t)
-	testkit.Check(t, tx.Commit(t.Context())) // of nothing
+	testkit.Check(t, tx.Commit(t.Context())) // an empty transaction
 
 	tx = testkit.Must(p.Begin(t.Context()))(t)
 	write(tx, "three", 3)
@@ -81,8 +81,7 @@ func scenarioTransactions(t *testing.T, c stream.Client, dial func() stream.Clie
 	_ = p.Close(t.Context())
 }
 
-// A member's offsets go into a transaction under its generation: one that the group has gone on without is refused, and
-// the transaction cannot commit.
+// A member sends offsets with its generation. A stale generation is refused, and the transaction cannot commit.
 func TestOffsetsAreFencedByGeneration(t *testing.T) { onBoth(t, scenarioGeneration) }
 
 func scenarioGeneration(t *testing.T, c stream.Client, _ func() stream.Client) {
