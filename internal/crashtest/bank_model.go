@@ -12,7 +12,7 @@ import (
 
 // A bankModel is what the bank's directory must hold.
 type bankModel struct {
-	made     bool                // a child has been ready, so that the topics are there
+	made     bool                // a child was ready, so the topics exist
 	reported [bankBranches]int64 // transfers reported as applied
 	stats    *LoopStats
 }
@@ -32,7 +32,7 @@ func (w *bankModel) onLine(k childLine) error {
 // onPowerCut does nothing: a power cut must not lose a reported commit.
 func (w *bankModel) onPowerCut() {}
 
-// check opens the directory and looks at all balances.
+// check opens the directory and verifies all balances.
 func (w *bankModel) check(dir string, _ *rand.Rand, _ bool) (err error) {
 	ctx := context.Background()
 	w.stats.Checks++

@@ -29,8 +29,8 @@ const (
 
 var bankTopics = []string{bankTransfers, bankChecking, bankSavings}
 
-// A transfer moves an amount, which may be negative, from a checking to a savings account of a branch. Its number, from
-// 1 on, decides everything; it is one more than its offset.
+// A transfer moves an amount, which may be negative, from a checking to a savings account of a branch. It is derived
+// from its number, which is its offset plus one.
 type transfer struct {
 	branch   int32
 	number   int64
@@ -97,7 +97,7 @@ type bankChild struct {
 		r    *rand.Rand
 		made [bankBranches]int64
 	}
-	all chan struct{} // closed when nothing is left to be done
+	all chan struct{} // closed when all work is done
 }
 
 // BankWorkload requests transfers and applies them in transactions. The total must not change, and every transfer must
@@ -207,7 +207,7 @@ func (c *bankChild) loop(ctx context.Context, n int) error {
 	}
 }
 
-// A bankTeller is one call of Process, with the branches as it has left them.
+// A bankTeller is one call of Process and its cached balances.
 type bankTeller struct {
 	c        *bankChild
 	branches [bankBranches]*branch
@@ -222,7 +222,7 @@ func (w *bankTeller) work(ctx context.Context, tx stream.Txn, rs []stream.Record
 			continue
 		}
 		first[r.Partition] = r.Offset
-		w.c.line("commit %d %d", r.Partition, r.Offset) // what comes before it
+		w.c.line("commit %d %d", r.Partition, r.Offset) // covers the earlier transfers
 		if b := w.branches[r.Partition]; b == nil || b.applied != r.Offset {
 			// Load before writing, or two transactions could wait for each other.
 			b, err := w.c.load(ctx, r.Partition)

@@ -7,7 +7,8 @@ import (
 	"github.com/runnelmq/runnel/log"
 )
 
-// marks is what a log keeps outside of its files. The fields are exported because images are written with gob.
+// marks are the checkpoints that a log keeps outside its files. The fields are exported because images are written with
+// gob.
 type marks struct {
 	Dirty         bool
 	Epoch         int32
@@ -17,15 +18,14 @@ type marks struct {
 	Txns          map[int64]log.TxnIndex
 }
 
-// A store is log.Checkpoints as the metadata store behaves: one sequence of writes, of which those before the last
-// synced one survive anything, and of those after it a prefix. Also the end of the process can lose them, because
-// pebble buffers what is not synced.
+// A store implements log.Checkpoints like the metadata store. Writes up to the last synced one survive any crash, and
+// so does some prefix of the later ones. Even a kill can lose unsynced writes, because pebble buffers them.
 type store struct {
 	Durable marks
-	Pending []marks // after each write since, in order
+	Pending []marks // the state after each unsynced write, in order
 
 	reached func(op string)       // an operation is about to end, or has ended
-	claimed func(durable int64)   // the log says that it is durable up to there
+	claimed func(durable int64)   // the log reports this durable end
 	failing func(op string) error // the write fails with this error, without an effect
 }
 
@@ -114,7 +114,7 @@ func (s *store) closed(end int64, sync bool) error {
 	return s.write(m, sync, "mark clean")
 }
 
-// image is the store after a crash that keeps this share of the pending writes; a negative share is drawn.
+// image returns the store after a crash that keeps the given share of pending writes. Negative means a random share.
 func (s *store) image(r *rand.Rand, keep float64) *store {
 	n := len(s.Pending)
 	if keep < 0 {

@@ -108,7 +108,7 @@ func (c *childProducers) produce(ctx context.Context, name string, work func(p s
 	return errors.Join(work(p), p.Close(ctx))
 }
 
-// single sends one record after the other.
+// single sends one record at a time.
 func (c *childProducers) single(ctx context.Context, r *rand.Rand, count int, worker string, acks stream.Acks) error {
 	return c.produce(ctx, "", func(p stream.Producer) error {
 		for range count {
@@ -125,7 +125,7 @@ func (c *childProducers) single(ctx context.Context, r *rand.Rand, count int, wo
 	})
 }
 
-// all sends slices.
+// all sends records with ProduceAll.
 func (c *childProducers) all(ctx context.Context, r *rand.Rand, count int) error {
 	return c.produce(ctx, "", func(p stream.Producer) error {
 		var out []stream.Result
@@ -235,7 +235,7 @@ func (id recordID) String() string {
 	return fmt.Sprintf("%s/%d/%d/%d", id.worker, id.round, id.number, id.partition)
 }
 
-// value is the id, a zero byte and as much noise as the id decides.
+// value returns the id, a zero byte, and random bytes whose length depends on the id.
 func (id recordID) value() []byte {
 	h := fnv.New64a()
 	io.WriteString(h, id.String())
@@ -247,7 +247,7 @@ func (id recordID) value() []byte {
 	return append(append([]byte(id.String()), 0), fill(r, n)...)
 }
 
-// parseRecordID reads the id of a value and checks that the rest follows from it.
+// parseRecordID parses a value's id and verifies the rest against it.
 func parseRecordID(value []byte) (id recordID, err error) {
 	text, _, ok := bytes.Cut(value, []byte{0})
 	f := strings.Split(string(text), "/")

@@ -18,7 +18,8 @@ type driverModel[W any] interface {
 	imageModel
 	// clone returns an independent copy.
 	clone() W
-	// merge combines what was acknowledged before an image was taken (the receiver) with what was requested until after.
+	// merge combines what was acknowledged before an image was taken (the receiver) with what had been requested once it
+	// was complete (after).
 	merge(after *W) W
 	// verify compares eng with the model, and reduces the model to what it finds. cut is true after a power cut.
 	verify(ctx context.Context, eng *stream.Engine, cut bool) error

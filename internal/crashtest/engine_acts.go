@@ -269,7 +269,7 @@ func (h *engineHistory) produceNamed(ctx context.Context, tp stream.TopicPartiti
 	return nil
 }
 
-// consume reads on from the committed offsets and commits. (E3)
+// consume reads from the committed offsets and commits. (E3)
 func (h *engineHistory) consume(ctx context.Context, tps []stream.TopicPartition) (err error) {
 	c, err := h.eng.NewConsumer(ctx, stream.ConsumerConfig{
 		Group: engineGroup, ManualCommit: true, Reset: stream.ResetEarliest, MaxWait: -1,

@@ -9,7 +9,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// verify checks everything that the engine shows against what it must hold, and reduces the latter to what is there.
+// verify compares the engine with the model, and reduces the model to what it finds.
 func (w *engineModel) verify(ctx context.Context, eng *stream.Engine, cut bool) error {
 	infos, err := eng.Admin().Topics(ctx)
 	if err != nil {
@@ -128,7 +128,7 @@ func (w *engineModel) verifyRecords(
 	return nil
 }
 
-// readAll reads n records from the start of partitions, which must be all there are.
+// readAll reads partitions from the start and expects exactly n records.
 func readAll(
 	ctx context.Context, eng *stream.Engine, tps []stream.TopicPartition, n int,
 ) (got map[stream.TopicPartition][]stream.Record, err error) {
@@ -193,7 +193,7 @@ func (w *engineModel) verifyOffsets(ctx context.Context, eng *stream.Engine, tps
 	return nil
 }
 
-// verifySequences checks that a named producer's state is that of the log.
+// verifySequences checks that a named producer's state matches the log.
 func (w *engineModel) verifySequences(
 	ctx context.Context, eng *stream.Engine, name string, tps []stream.TopicPartition,
 ) (err error) {

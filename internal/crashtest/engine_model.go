@@ -21,27 +21,27 @@ type sentRecord struct {
 	Value    []byte
 }
 
-// A partitionModel is what a partition must hold. Slices of Sent are only ever appended to.
+// A partitionModel is what a partition must hold. Sent is append-only.
 type partitionModel struct {
-	Sent    []sentRecord // in the order of their offsets, those in flight included
-	Written int64        // what has been acknowledged
+	Sent    []sentRecord // in offset order, including records in flight
+	Written int64        // acknowledged end offset
 	Synced  int64
 	Commit  int64   // the group's last acknowledged offset, -1 if there is none
-	Asked   int64   // the one in flight, -1 if there is none
-	May     []int64 // of an image: what the offset may be beside Commit
+	Asked   int64   // the commit in flight, -1 if there is none
+	May     []int64 // in an image: possible committed offsets other than Commit
 	Start   int64   // the log start offset that was last seen
-	Trim    int64   // the greatest that was ever asked for
+	Trim    int64   // the greatest log start offset ever requested
 }
 
 // A topicModel is one incarnation of a topic.
 type topicModel struct {
-	Incarnation int // tells topics of one name apart
+	Incarnation int // distinguishes topics of the same name
 	Partitions  int // acknowledged; 0 while it is being created
-	Asked       int // while more are being created
+	Asked       int // requested count while partitions are being added
 	Deleting    bool
-	Configs     []string         // what its configuration may be
-	Expires     bool             // it has, or had, a retention
-	Compacts    bool             // it is, or was, compacted: not every record stays, and each that is sent has a key
+	Configs     []string         // possible configurations
+	Expires     bool             // retention is or was enabled
+	Compacts    bool             // compaction is or was enabled: records may be missing, and new ones have keys
 	Parts       []partitionModel // as many as may exist
 }
 
@@ -50,7 +50,7 @@ type engineModel struct {
 	Topics map[string]topicModel
 	Epoch  int32 // the greatest seen in receipts and records
 	Used   bool  // something was written since the engine was opened
-	Must   int32 // the least that new records may have
+	Must   int32 // minimum epoch of new records
 }
 
 func (w *engineModel) clone() engineModel {
@@ -114,7 +114,7 @@ func sequenceOf(r *stream.Record) (int64, error) {
 	return int64(binary.BigEndian.Uint64(r.Headers[i].Value)), nil
 }
 
-// last returns the greatest sequence of a name among the first n records.
+// last returns a named producer's greatest sequence among the first n records.
 func (p *partitionModel) last(name string, n int64) int64 {
 	var last int64
 	for _, s := range p.Sent[:n] {

@@ -111,7 +111,7 @@ func (e *engineClient) producer(ctx context.Context, name string) (stream.Produc
 // checkReceipt checks a receipt for a record that was expected at an offset.
 func (w *engineModel) checkReceipt(tp stream.TopicPartition, offset int64, acks stream.Acks, rc stream.Receipt) error {
 	if acks == stream.AcksNone {
-		// Nothing is promised, but it is in its place if it is there.
+		// The record may be lost, but if it exists it has this offset.
 		if rc.Topic != tp.Topic || rc.Partition != tp.Partition || rc.Offset != -1 || rc.Acks != acks {
 			return fmt.Errorf("A1: the record for %v without an acknowledgement got the receipt %+v", tp, rc)
 		}
@@ -139,7 +139,7 @@ func (w *engineModel) ack(tp stream.TopicPartition, rc stream.Receipt) {
 	}
 }
 
-// produce sends one record without a name.
+// produce sends one record through an unnamed producer.
 func (e *engineClient) produce(ctx context.Context, tp stream.TopicPartition, acks stream.Acks, r *rand.Rand) error {
 	s := sentRecord{Key: fill(r, 1+r.IntN(4)), Value: fill(r, r.IntN(600))}
 	return e.send(ctx, tp, s, acks)
@@ -202,8 +202,8 @@ func (e *engineClient) resend(ctx context.Context, before engineModel, r *rand.R
 	return nil
 }
 
-// commit commits the end of some partitions: what was recovered may not have been acknowledged as synced, but must be
-// from now on. (E3)
+// commit commits the end offsets of some partitions. Recovered records must then be durable, even if they were never
+// acknowledged as synced. (E3)
 func (e *engineClient) commit(ctx context.Context, r *rand.Rand) (err error) {
 	c, err := e.eng.NewConsumer(ctx, stream.ConsumerConfig{Group: engineGroup, ManualCommit: true, MaxWait: -1})
 	if err != nil {

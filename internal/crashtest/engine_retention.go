@@ -21,7 +21,7 @@ var policies = []map[string]string{
 	{"cleanup.policy": "compact,delete", "min.cleanable.dirty.ratio": "0", "retention.bytes": "4000"},
 }
 
-// policyNames are the settings that policies have.
+// policyNames are the settings that the policies use.
 var policyNames = []string{
 	"retention.bytes", "retention.ms", "cleanup.policy", "min.cleanable.dirty.ratio", "delete.retention.ms",
 }
@@ -96,7 +96,7 @@ func (h *engineHistory) trim(ctx context.Context, tps []stream.TopicPartition) e
 				at = int64(len(p.Sent))
 			}
 			p.Start = max(p.Start, at)
-			p.Synced = max(p.Synced, at) // the log start never leads the log
+			p.Synced = max(p.Synced, at) // the log start never exceeds the durable end
 		}
 	})
 	return h.checkStartOffsets(ctx, tps)
@@ -132,7 +132,7 @@ func (w *engineModel) checkStart(tp stream.TopicPartition, at int64) error {
 	return nil
 }
 
-// keyed is the record with a key: the topic may be compacted by now.
+// keyed gives the record a key, because the topic may be compacted by now.
 func (s sentRecord) keyed() sentRecord {
 	if s.Key == nil {
 		s.Key = []byte("k")
@@ -140,8 +140,8 @@ func (s sentRecord) keyed() sentRecord {
 	return s
 }
 
-// checkRecords checks the records that a reader has seen of a partition, from its start to its end. The log starts at
-// start, perhaps since the reader began.
+// checkRecords checks the records from a full read of a partition. start is the log start offset, which may have moved
+// during the read.
 func (p *partitionModel) checkRecords(tp stream.TopicPartition, rs []stream.Record, start, end int64, compacts bool) error {
 	next := int64(0)
 	for i := range rs {
@@ -166,7 +166,7 @@ func (p *partitionModel) checkRecords(tp stream.TopicPartition, rs []stream.Reco
 	return nil
 }
 
-// checkKeys checks that the last value of each key is there, and of a key that was deleted none. (A12)
+// checkKeys checks that each key has its last value, and that a deleted key has none. (A12)
 func (p *partitionModel) checkKeys(tp stream.TopicPartition, rs []stream.Record, start, end int64) error {
 	want, is := map[string]int64{}, map[string]int64{}
 	for o := range end {
@@ -193,7 +193,7 @@ func (p *partitionModel) checkKeys(tp stream.TopicPartition, rs []stream.Record,
 	return nil
 }
 
-// readToEnds reads partitions to their ends. Where the log start moves meanwhile it continues from there.
+// readToEnds reads partitions to their ends. If the log start overtakes it, it continues from there.
 func readToEnds(
 	ctx context.Context, eng *stream.Engine, tps []stream.TopicPartition, ends stream.Offsets,
 ) (got map[stream.TopicPartition][]stream.Record, err error) {

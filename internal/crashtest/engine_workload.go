@@ -70,7 +70,7 @@ func (h *engineHistory) open(rate float64) error {
 func (h *engineHistory) act(rate float64) error {
 	ctx := context.Background()
 	r := h.r
-	w := h.model() // the driver is the only one to change it
+	w := h.model() // only the driver changes it
 	tps := w.partitions()
 	n := r.IntN(100)
 	switch {

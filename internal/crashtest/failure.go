@@ -10,9 +10,9 @@ import (
 // A Failure is a broken guarantee, with what is needed to reproduce it.
 type Failure struct {
 	Seed  uint64 // of the history: a campaign that begins with it fails in its first history
-	Where string // which operation, and what was cut how
-	Image string // file with the disk and what it had to hold, for the replay functions; "" if there is none
-	Err   error  // begins with the number of the invariant
+	Where string // the operation and the kind of crash
+	Image string // file with the disk and its model, for Replay; "" if there is none
+	Err   error  // starts with the invariant's code
 }
 
 func (f *Failure) Error() string {
@@ -23,7 +23,7 @@ func (f *Failure) Error() string {
 	return s
 }
 
-// Unwrap returns what is wrong.
+// Unwrap returns the underlying error.
 func (f *Failure) Unwrap() error { return f.Err }
 
 // setImage records the result of saving the failure's image.
@@ -53,7 +53,7 @@ func failureAt(place string, seed uint64, err error) *Failure {
 	return &Failure{Seed: seed, Where: place, Err: err}
 }
 
-// random returns a source that depends on nothing but its two numbers.
+// random returns a generator that depends only on its two arguments.
 func random(seed, stream uint64) *rand.Rand { return rand.New(rand.NewPCG(seed, stream)) }
 
 // chance is true with probability p.
@@ -62,7 +62,7 @@ func chance(r *rand.Rand, p float64) bool { return r.Float64() < p }
 // between returns a number from lo to hi, both included.
 func between(r *rand.Rand, lo, hi int) int { return lo + r.IntN(hi-lo+1) }
 
-// fill returns n bytes: mostly noise, sometimes zeros, which a lost sector looks like too.
+// fill returns n bytes, usually random but sometimes zeros, like a lost sector.
 func fill(r *rand.Rand, n int) []byte {
 	p := make([]byte, n)
 	if chance(r, 0.05) {

@@ -9,12 +9,12 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A killPartition is what is known of a partition.
+// A killPartition is the model of a partition.
 type killPartition struct {
 	hashes    []uint64         // of every record that was seen or acknowledged so far
 	acked     map[int64]uint64 // since the last check
-	commit    int64            // the greatest offset that a commit has been acknowledged for
-	delivered int64            // up to which members of the group have been given records
+	commit    int64            // the greatest acknowledged commit
+	delivered int64            // end offset of the records that group members received
 	last      map[string]recordID
 }
 
@@ -62,8 +62,8 @@ func (s *killModel) onLine(l childLine) error {
 	return nil
 }
 
-// check opens the directory and compares. Unless it is a full one, records that earlier checks have seen are only read
-// again where something was acknowledged since.
+// check compares the directory with the model. Unless full is set, it rereads already checked records only where there
+// are new acknowledgements.
 func (s *killModel) check(dir string, _ *rand.Rand, full bool) (err error) {
 	ctx := context.Background()
 	s.stats.Checks++
@@ -212,8 +212,7 @@ func (p *killPartition) checkRecord(r *stream.Record, at int64) error {
 	return nil
 }
 
-// checkDelivered checks that the group's members are given every record, and again only those that were not known to be
-// committed.
+// checkDelivered checks that the group receives every record, and never again once it is known to be committed.
 func (p *killPartition) checkDelivered(from, to int64) error {
 	if from > p.delivered {
 		return fmt.Errorf("E5: no member received the records from %d to %d", p.delivered, from)

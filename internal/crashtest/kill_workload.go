@@ -54,10 +54,10 @@ func openKill(dir string) (*stream.Engine, error) {
 // killMembers is how many members of the group a child has.
 const killMembers = 3
 
-// consume is a member that reads and commits; sometimes it leaves, and comes back as another one. (E3, E5)
+// consume runs a group member that reads and commits. It sometimes leaves and rejoins as a new member. (E3, E5)
 func (c *killChild) consume(ctx context.Context, r *rand.Rand, count int) (err error) {
 	var co stream.Consumer
-	var manual bool // else its polls commit what earlier ones have returned
+	var manual bool // otherwise each poll commits the records of earlier polls
 	for range count / 10 {
 		if co == nil {
 			manual = chance(r, 0.5)

@@ -17,22 +17,22 @@ import (
 	"github.com/runnelmq/runnel/log"
 )
 
-// earliest is the least timestamp of a record; all lie within a second.
+// earliest is the smallest record timestamp. All others are within a second of it.
 const earliest = 1_700_000_000_000
 
 // A logPass is a compaction that has begun. The fields are exported because images are written with gob.
 type logPass struct {
-	To      int64 // it looks at the keys below
+	To      int64 // the pass covers the keys below this offset
 	Now     int64 // ms
-	Horizon int64 // what it gives to tombstones
+	Horizon int64 // the delete horizon that it gives to tombstones
 	Done    bool
 }
 
-// successors say of the records below an offset what compaction may make of them.
+// successors describes what compaction may do with the records below an offset.
 type successors struct {
 	to int64
-	// the next one of the same key; its own offset if it has no key; -1 if it is the last one, -2 if that is a
-	// tombstone
+	// Offset of the next record with the same key, or the record's own if it has no key. A key's last record has -1, or
+	// -2 if it is a tombstone.
 	next []int64
 }
 
@@ -41,7 +41,7 @@ const (
 	isTombstone = -2
 )
 
-// beginPass notes that a pass over the offsets below to begins.
+// beginPass records the start of a pass over the offsets below to.
 func (w *logModel) beginPass(to, now int64, retention time.Duration) {
 	w.Passes = append(slices.Clip(w.Passes), logPass{To: to, Now: now, Horizon: now + retention.Milliseconds()})
 	w.known = nil
@@ -64,7 +64,7 @@ func (w *logModel) endPass(done log.Compacted) error {
 	return nil
 }
 
-// compact makes a pass, and reads the log.
+// compact runs a compaction pass and reads the log.
 func (w *logModel) compact(l *log.Log, r *rand.Rand, to int64) error {
 	now := earliest + 1000 + int64(len(w.Passes))*1000
 	retention := time.Duration(r.IntN(3)) * time.Second
@@ -80,7 +80,7 @@ func (w *logModel) compact(l *log.Log, r *rand.Rand, to int64) error {
 	return err
 }
 
-// trim makes an offset the log start.
+// trim moves the log start to an offset.
 func (w *logModel) trim(l *log.Log, r *rand.Rand) error {
 	at := w.Start + r.Int64N(w.Written-w.Start+1)
 	if err := l.TrimTo(context.Background(), at); err != nil {
@@ -92,7 +92,7 @@ func (w *logModel) trim(l *log.Log, r *rand.Rand) error {
 	return err
 }
 
-// retain removes what is too much or too old.
+// retain applies retention by size or age.
 func (w *logModel) retain(l *log.Log, r *rand.Rand) error {
 	c := log.Retention{Now: earliest + 1000, Age: -1, Bytes: -1, Most: 10}
 	switch r.IntN(4) {
@@ -116,7 +116,7 @@ func (w *logModel) retain(l *log.Log, r *rand.Rand) error {
 	return err
 }
 
-// cleanUp takes something away that the log need not keep; the last segment begins at active.
+// cleanUp trims, applies retention or compacts. active is the base offset of the last segment.
 func (w *logModel) cleanUp(l *log.Log, r *rand.Rand, active int64) error {
 	switch n := r.IntN(10); {
 	case n < 6 && active > w.Start:
@@ -128,7 +128,7 @@ func (w *logModel) cleanUp(l *log.Log, r *rand.Rand, active int64) error {
 	}
 }
 
-// looked is the offset below which some pass has begun to look at keys, and below which one has ended.
+// looked returns the end offsets of the ranges covered by started passes and by completed passes.
 func (w *logModel) looked() (begun, ended int64) {
 	for _, p := range w.Passes {
 		begun = max(begun, p.To)
@@ -139,7 +139,7 @@ func (w *logModel) looked() (begun, ended int64) {
 	return begun, ended
 }
 
-// successors returns what is known of the records that passes have looked at.
+// successors returns the successors of the records that passes have covered.
 func (w *logModel) successors() *successors {
 	to, _ := w.looked()
 	if w.known != nil && w.known.to == to {
@@ -165,7 +165,7 @@ func (w *logModel) successors() *successors {
 	return s
 }
 
-// records calls fn with the records of the batches that begin at from and after it, below to.
+// records calls fn for the records of the batches that start in [from, to).
 func (w *logModel) records(from, to int64, fn func(r *batch.Record)) {
 	for _, b := range w.Sent {
 		if b.BaseOffset() < from || b.BaseOffset() >= to {
@@ -198,7 +198,7 @@ func (w *logModel) removable(offset int64) (may, must bool) {
 	}
 }
 
-// expired reports whether a tombstone has met a pass after its time; of passes that have ended only, if done is set.
+// expired reports whether a pass ran after a tombstone's delete horizon. With done, only completed passes count.
 func (w *logModel) expired(offset int64, done bool) bool {
 	horizon := int64(-1)
 	for _, p := range w.Passes {
@@ -218,12 +218,11 @@ func (w *logModel) expired(offset int64, done bool) bool {
 // A cleanScan reads a log that may have been compacted.
 type cleanScan struct {
 	w *logModel
-	// found are the offsets of the keys that have been read, as far as passes have looked.
+	// found holds the offsets of the keys read so far, within the range that passes have covered.
 	found map[string]int64
 }
 
-// checkBatch compares a batch of the log with what was sent from Sent[i] on, and returns for how many of those it
-// stands.
+// checkBatch compares a batch of the log with Sent[i:], and returns how many sent batches it covers.
 func (c *cleanScan) checkBatch(b batch.Batch, i int) (n int, err error) {
 	w := c.w
 	if i >= len(w.Sent) {
@@ -255,7 +254,7 @@ func (c *cleanScan) checkBatch(b batch.Batch, i int) (n int, err error) {
 	return n, c.records(b, w.Sent[i:i+n])
 }
 
-// records compares the records of b with those of the batches for which it stands.
+// records compares the records of b with those of the sent batches that it covers.
 func (c *cleanScan) records(b batch.Batch, sent []batch.Batch) error {
 	it := b.Iter()
 	var have batch.Record
@@ -313,7 +312,7 @@ func (c *cleanScan) absent(r *batch.Record) error {
 	return nil
 }
 
-// checkFiles says what lies in a partition's directory and belongs to no segment of a log that starts at this offset.
+// checkFiles reports files in a partition's directory that belong to no segment, given the log start offset.
 func checkFiles(fsys vfs.FS, dir string, start int64) error {
 	infos, err := fsys.List(dir)
 	if errors.Is(err, fs.ErrNotExist) {

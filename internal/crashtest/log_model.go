@@ -13,16 +13,15 @@ import (
 	"github.com/runnelmq/runnel/log"
 )
 
-// A logModel is what a partition's log must hold. Slices of Sent are only ever appended to, so that images can share
-// them.
+// A logModel is what a partition's log must hold. Sent is append-only, so images can share it.
 type logModel struct {
-	Sent    []batch.Batch // as the log must hold them, in the order of their offsets, the one in flight included
-	Written int64         // the end of what Append has acknowledged
-	Synced  int64         // the end of what the log has called durable
-	Start   int64         // the log start that has been acknowledged
-	Passes  []logPass     // compactions that have begun, shared as Sent is
+	Sent    []batch.Batch // as stored, in offset order, including the batch in flight
+	Written int64         // end offset that Append has acknowledged
+	Synced  int64         // end offset that the log has reported as durable
+	Start   int64         // acknowledged log start offset
+	Passes  []logPass     // started compactions; shared like Sent
 
-	known *successors // follows from the rest
+	known *successors // derived from the other fields
 }
 
 func (w *logModel) end() int64 {
@@ -39,7 +38,7 @@ func (w *logModel) clone() logModel {
 	return c
 }
 
-// truncated returns what is left after recovery has found n batches.
+// truncated returns the model after recovery has found n batches.
 func (w *logModel) truncated(n int) logModel {
 	c := *w
 	c.Sent = w.Sent[:n:n]
@@ -50,8 +49,8 @@ func (w *logModel) truncated(n int) logModel {
 
 func (w *logModel) markDurable(durable int64) { w.Synced = max(w.Synced, durable) }
 
-// verify reads the whole log, compares it with what was sent, and returns how many batches, from the first offset on,
-// it holds or has held.
+// verify compares the whole log with what was sent. It returns the number of batches, including those that the log has
+// since removed.
 func (w *logModel) verify(l *log.Log, lower, upper int64) (n int, err error) {
 	start, end := l.StartOffset(), l.EndOffset()
 	if start < w.Start || start > w.end() {
@@ -83,7 +82,7 @@ func (w *logModel) verify(l *log.Log, lower, upper int64) (n int, err error) {
 			return n, fmt.Errorf("A4: batch at offset %d: %w", at, err)
 		}
 		if at == start {
-			n = w.index(b.BaseOffset()) // compaction may have made one of it and those before it
+			n = w.index(b.BaseOffset()) // compaction may have merged it with earlier batches
 		}
 		took, err := scan.checkBatch(b, n)
 		if err != nil {
@@ -106,7 +105,7 @@ func (w *logModel) verify(l *log.Log, lower, upper int64) (n int, err error) {
 	return n, nil
 }
 
-// index is the number of the batch that holds an offset; at the end, how many there are.
+// index returns the index of the batch that holds an offset, or the number of batches for the end offset.
 func (w *logModel) index(offset int64) int {
 	i, _ := slices.BinarySearchFunc(w.Sent, offset, func(b batch.Batch, o int64) int {
 		return cmp.Compare(b.LastOffset(), o)
@@ -146,7 +145,7 @@ func describe(b batch.Batch) string {
 // remembered is how many batches of each producer the log recognizes as duplicates.
 const remembered = 5
 
-// A producer is the state of one producer id, as it follows from the batches.
+// A producer is the state of one producer id, derived from the batches.
 type producer struct {
 	id    int64
 	epoch int16
@@ -173,7 +172,7 @@ func (w *logModel) producer(id int64) *producer {
 // after is the sequence number n records later; 0 follows 2^31-1.
 func after(seq int32, n int) int32 { return int32((int64(seq) + int64(n)) & 0x7fffffff) }
 
-// next draws the next batch, of one of the producers or of none, about as large as one of sizes.
+// next returns a random batch, with or without a producer id, about as large as one of sizes.
 func (w *logModel) next(r *rand.Rand, sizes ...int) batch.Batch {
 	stamp := batch.NoProducer()
 	if i := r.IntN(len(producerIDs) + 1); i < len(producerIDs) {
@@ -209,20 +208,20 @@ func (w *logModel) next(r *rand.Rand, sizes ...int) batch.Batch {
 	return buildAll(rs, stamp)
 }
 
-// asSent returns the bytes of a batch as a client sends them: without what the log has filled in.
+// asSent returns a batch's bytes as a client sends them, without the fields that the log fills in.
 func asSent(b batch.Batch) batch.Batch {
 	c := bytes.Clone(b)
 	batch.Batch(c).SetOffset(-7, -7)
 	return c
 }
 
-// checkProducers retries, skips and goes back in time with every known producer. (C1, C2)
+// checkProducers tries duplicates, sequence gaps and old epochs for every known producer. (C1, C2)
 func (w *logModel) checkProducers(l *log.Log, ids []int64) error {
 	end := l.EndOffset()
 	for _, id := range ids {
 		p := w.producer(id)
 		if p == nil || p.last[len(p.last)-1].LastOffset() < w.Start {
-			continue // it may be forgotten
+			continue // the log may have dropped its state
 		}
 		for i, b := range p.last {
 			if b.LastOffset() < w.Start {
@@ -266,7 +265,7 @@ type record struct {
 	timestamp  int64
 }
 
-// build seals one record.
+// build returns a sealed batch of one record.
 func build(r record, s batch.Stamp) batch.Batch { return buildAll([]record{r}, s) }
 
 func buildAll(rs []record, s batch.Stamp) batch.Batch {

@@ -52,7 +52,7 @@ type logState struct {
 	Exact int64 // the end offset that recovery must find, or -1 if unknown
 }
 
-// maxDepth bounds images of images.
+// maxDepth limits the nesting of images.
 const maxDepth = 3
 
 // newLogImage takes an image of a log's disk and checkpoint store.
@@ -78,7 +78,7 @@ func (s *logState) checkRecovery(im *image, inner *[]*image) error {
 		m.Dirty = true // recovering what was closed cleanly changes nothing
 	}
 
-	rate := 0.0 // of operations after which an image is taken
+	rate := 0.0 // share of operations that are followed by an image
 	phase := ""
 	reached := func(op string) {
 		if chance(r, rate) {
@@ -89,7 +89,7 @@ func (s *logState) checkRecovery(im *image, inner *[]*image) error {
 	im.disk.OnOp(func(op vfs.Op) { reached(op.String()) })
 	st.reached = reached
 
-	// A crash in the middle of recovery, after one that kept only what was durable, changes nothing. (A7)
+	// If the first crash kept only durable data, a second crash during recovery changes nothing. (A7)
 	if im.Depth < maxDepth && chance(r, 0.4) {
 		rate, phase = 0.5, "recovering: "
 		if im.Cut {
@@ -140,14 +140,14 @@ func (s *logState) checkRecovery(im *image, inner *[]*image) error {
 		return w.checkProducers(l, producerIDs)
 	}
 
-	// The space of what was lost is filled by batches of the same sizes, and then the power is cut again. (A6)
+	// Overwrite the lost batches with others of the same sizes, then cut the power again. (A6)
 	rate, phase = 0.04, "after recovery: "
 	if s.Shape.Clean && chance(r, 0.3) {
 		if err := w.cleanUp(l, r, activeBase(im.disk, partitionDir(0))); err != nil {
 			return err
 		}
 	}
-	same := chance(r, 0.4) // the client retries what it got no answer for (C1)
+	same := chance(r, 0.4) // the client retries unacknowledged batches (C1)
 	noise := func(n int) []byte { return fill(r, n) }
 	lost = lost[:min(len(lost), between(r, 0, 4))]
 	if same && len(lost) > 0 {
@@ -210,7 +210,7 @@ func (s *logState) checkRecovery(im *image, inner *[]*image) error {
 	return nil
 }
 
-// appendTo appends a batch and checks the answer.
+// appendTo appends a batch and checks the result.
 func appendTo(l *log.Log, w *logModel, b batch.Batch, epoch int32) error {
 	want := bytes.Clone(b)
 	batch.Batch(want).SetOffset(w.end(), epoch)

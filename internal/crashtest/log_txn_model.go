@@ -58,8 +58,7 @@ func (x *logTxns) mark(l *log.Log, w *logModel, i int, commit bool) error {
 	return nil
 }
 
-// aborted are the aborted transactions, in the order of their markers, and the last stable offset, as they follow from
-// the batches.
+// aborted derives from the batches the aborted transactions, in marker order, and the last stable offset.
 func (w *logModel) aborted() (all []index.AbortedTxn, stable int64) {
 	open := map[int64]int64{}
 	for _, b := range w.Sent {
@@ -83,7 +82,7 @@ func (w *logModel) aborted() (all []index.AbortedTxn, stable int64) {
 	return all, min(stable, w.end())
 }
 
-// probeAborted asks which transactions have been aborted somewhere. (B2)
+// probeAborted checks the aborted transactions of a random range. (B2)
 func (w *logModel) probeAborted(l *log.Log, r *rand.Rand) error {
 	all, stable := w.aborted()
 	if is := l.LastStableOffset(); is != stable {

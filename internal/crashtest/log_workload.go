@@ -27,9 +27,9 @@ type logHistory struct {
 	want  logModel
 	step  string
 
-	images bool // taken after each operation
+	images bool // take images after each operation
 	inside bool // an append inside a sync is running
-	nested bool // appends inside the next sync are wanted
+	nested bool // append during the next sync
 
 	err error
 }
@@ -132,7 +132,7 @@ func (h *logHistory) onOp(op string) {
 	}
 }
 
-// firstOps is about how many operations it takes to make a partition and its first segment.
+// firstOps is roughly the number of operations that create a partition and its first segment.
 const firstOps = 20
 
 func (h *logHistory) checkCrash(place string, keep float64) {
@@ -142,7 +142,7 @@ func (h *logHistory) checkCrash(place string, keep float64) {
 	h.err = h.checkImages(newLogImage(h.disk, h.st, &h.want, h.shape, keep, h.r, 0, place))
 }
 
-// appendDuringSync appends while the disk is writing: such a batch is not covered by the sync that is running.
+// appendDuringSync appends a batch during a sync, which therefore does not cover it.
 func (h *logHistory) appendDuringSync(string, bool) {
 	if !h.nested || h.inside || !chance(h.r, 0.5) {
 		return
@@ -235,13 +235,13 @@ func (h *logHistory) act() error {
 	return nil
 }
 
-// cleanUp takes away what the log need not keep.
+// cleanUp trims, applies retention or compacts.
 func (h *logHistory) cleanUp() error {
 	h.stats.Cleanups++
 	if err := h.want.cleanUp(h.log, h.r, activeBase(h.disk, partitionDir(0))); err != nil {
 		return err
 	}
-	// A segment that was the last one when the log start moved after it goes with the next retention.
+	// If the log start moved past the active segment, the next retention pass removes that segment.
 	return checkFiles(h.disk, partitionDir(0), 0)
 }
 
@@ -260,14 +260,14 @@ func (h *logHistory) crashAndOpen(keep float64) error {
 	return h.open()
 }
 
-// append appends a batch and images every operation of that.
+// append appends a batch and takes images after each of its operations.
 func (h *logHistory) append(b batch.Batch) error {
 	h.stats.Batches++
 	h.stats.Bytes += len(b)
 	return appendTo(h.log, &h.want, b, h.epoch)
 }
 
-// batch draws the next batch, of one of the producers or of none.
+// batch returns a random batch, with or without a producer id.
 func (h *logHistory) batch() batch.Batch {
 	return h.want.next(h.r, 0, 100, 600, 600, 2000, 6000)
 }
@@ -280,7 +280,7 @@ func (h *logHistory) retry() error {
 	}
 	b := p.last[max(0, len(p.last)-between(h.r, 1, remembered))]
 	if b.LastOffset() < h.want.Start {
-		return nil // it may be forgotten
+		return nil // the log may have dropped its state
 	}
 	a, err := h.log.Append(asSent(b))
 	if err != nil || !a.Duplicate || a.Base != b.BaseOffset() || a.Last != b.LastOffset() {

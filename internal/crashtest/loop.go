@@ -12,8 +12,8 @@ import (
 	"time"
 )
 
-// A Loop starts a child process again and again, crashes it at a random moment, opens its directory and compares that
-// with what the child has reported. Kill and PowerCut are the two ways to run it.
+// A Loop repeatedly starts a child process, crashes it at a random moment, and compares its directory with what it
+// reported. Run it with Kill or PowerCut.
 type Loop struct {
 	Seed   uint64
 	Rounds int
@@ -31,7 +31,7 @@ type LoopStats struct {
 	Delivered              int // records that group members received
 	Records                int // read and compared
 	Transfers              int // applied by the bank, as of the last check
-	Ranges                 int // of files, written back before a power cut
+	Ranges                 int // file ranges written back before a power cut
 	Topics                 int // temporary topics created
 	Passes, Trims          int // passes of retention and compaction; calls of DeleteRecords
 	Lost                   int // records acknowledged as written and lost in a power cut
@@ -53,7 +53,7 @@ type loopRun struct {
 	dir       string
 	want      childModel
 	checkRate float64 // share of rounds that end with a check; after the others the next child recovers
-	fullEvery int     // a check in every such round reads all records
+	fullEvery int     // interval, in rounds, of checks that read all records
 }
 
 // runRounds calls crash for n rounds, starting with first, and returns the round that failed. The last round always
@@ -72,7 +72,7 @@ func (l *loopRun) runRounds(first, n int, crash func(round int) error) (int, err
 	return 0, nil
 }
 
-// A crashPoint says when a child crashes. The end of its workload is the latest moment.
+// A crashPoint says when a child crashes: at the latest, when its workload ends.
 type crashPoint struct {
 	lines int           // at this line of the child
 	after time.Duration // or this long after its start, unless 0
@@ -199,6 +199,6 @@ func (l *childListener) listen(r io.Reader) {
 		if l.lines > 0 {
 			close(l.due)
 		}
-		io.Copy(io.Discard, r) // else the child waits for its reader
+		io.Copy(io.Discard, r) // otherwise the child blocks on the pipe
 	}
 }

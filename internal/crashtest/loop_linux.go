@@ -67,15 +67,15 @@ type cutState struct {
 // A cutPlan is what a round does to its child.
 type cutPlan struct {
 	crashPoint
-	ranges int // how often files are written back before
+	ranges int // number of writebacks before the cut
 	kind   CutKind
-	linger time.Duration // for which the child continues without a disk
+	linger time.Duration // how long the child continues without a disk
 }
 
 func (s *cutState) plan() cutPlan {
 	p := cutPlan{crashPoint: crashPoint{lines: between(s.r, 2, 250), hang: cutHang}, ranges: s.r.IntN(4), kind: CutAtOnce}
 	switch {
-	case chance(s.r, 0.2): // which may be before the engine is open
+	case chance(s.r, 0.2): // possibly before the engine is open
 		p.after = time.Duration(between(s.r, 1, 100_000)) * time.Microsecond
 	case chance(s.r, 0.1):
 		p.lines = 1
@@ -86,13 +86,13 @@ func (s *cutState) plan() cutPlan {
 	switch {
 	case chance(s.r, 0.3):
 		p.linger = time.Duration(s.r.IntN(5_000)) * time.Microsecond
-	case chance(s.r, 0.03): // the engine begins to try after 100 ms
+	case chance(s.r, 0.03): // the engine starts to retry after 100 ms
 		p.linger = 300 * time.Millisecond
 	}
 	return p
 }
 
-// round runs one child until its disk is gone, and mounts that again.
+// round runs one child, cuts the power and mounts the file system again.
 func (s *cutState) round(round int) error {
 	plan := s.plan()
 	s.did = "before it"
@@ -110,7 +110,7 @@ func (s *cutState) round(round int) error {
 	return s.mount.Reboot()
 }
 
-// cutPower writes something back and cuts the power, and then tells the child that it has no disk.
+// cutPower writes some pages back, cuts the power, and notifies the child that it has no disk.
 func (s *cutState) cutPower(plan cutPlan, l *childListener, stdin io.Writer) error {
 	ranges := 0
 	for range plan.ranges {
@@ -127,7 +127,7 @@ func (s *cutState) cutPower(plan cutPlan, l *childListener, stdin io.Writer) err
 	if err := s.mount.Cut(plan.kind); err != nil {
 		return err
 	}
-	io.WriteString(stdin, "dead\n") // a child that is gone already is noticed later
+	io.WriteString(stdin, "dead\n") // a child that has already exited is detected later
 	time.Sleep(plan.linger)
 	return nil
 }

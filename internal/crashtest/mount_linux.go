@@ -19,20 +19,20 @@ import (
 // ErrNoMount means that root, a loop device, mkfs or the file system is unavailable. Tests skip on it.
 var ErrNoMount = errors.New("file systems cannot be mounted here")
 
-// A FileSystem says what to make and how to mount it.
+// A FileSystem describes how to create and mount a file system.
 type FileSystem struct {
 	Name    string   // for reports
 	Type    string   // ext4, xfs or tmpfs
-	Bytes   int64    // size; XFS takes no less than 300 MiB. The image is sparse
+	Bytes   int64    // size of the sparse image; XFS needs at least 300 MiB
 	Make    []string // options of mkfs
-	Options string   // of the mount, as after -o
+	Options string   // as for mount -o
 	// Repair makes Mount run e2fsck -fy first, since there is no journal to replay. A cut of such a file system loses
 	// data but no metadata: that is in the device's buffers, which unmounting writes. Without them the rest would be
 	// unusable, because a synced directory may name inodes that were never written or have been reused.
 	Repair bool
 }
 
-// FileSystems are those that Runnel is tried on: ext4 in four ways, and XFS.
+// FileSystems are the tested file systems: four configurations of ext4, and XFS.
 func FileSystems() []FileSystem {
 	const size = 64 << 20
 	return []FileSystem{
@@ -44,13 +44,13 @@ func FileSystems() []FileSystem {
 	}
 }
 
-// Tmpfs is a file system in memory that is full at this many bytes.
+// Tmpfs returns an in-memory file system of the given size in bytes.
 func Tmpfs(bytes int64) FileSystem { return FileSystem{Name: "tmpfs", Type: "tmpfs", Bytes: bytes} }
 
 // A Mount is a private file system, on a loop device or in memory. Not for concurrent use.
 type Mount struct {
-	Dir    string // where it is mounted
-	Image  string // the file that holds it; "" for a tmpfs
+	Dir    string // mount point
+	Image  string // backing file; "" for a tmpfs
 	Device string // the loop device; "" for a tmpfs
 
 	fs      FileSystem
@@ -58,8 +58,8 @@ type Mount struct {
 	mounted bool
 }
 
-// NewMount creates a file system, with its image in dir ("": the system's temporary directory), and mounts it. The test
-// is skipped without -long, or if that is impossible here. Nothing is left when the test has ended; files of it must be
+// NewMount creates and mounts a file system with its image in dir; "" is the temporary directory. It skips the test
+// without -long, or if mounting is impossible. The file system is removed when the test ends, so its files must be
 // closed by then.
 func NewMount(t testing.TB, dir string, fs FileSystem) *Mount {
 	t.Helper()
@@ -119,17 +119,17 @@ func OpenMount(dir string, fs FileSystem) (_ *Mount, err error) {
 	return m, m.Mount()
 }
 
-// Format creates the file system anew. It must not be mounted, nor be a tmpfs.
+// Format recreates the file system. It must not be mounted or be a tmpfs.
 func (m *Mount) Format() error {
 	force := map[string]string{"ext4": "-F", "xfs": "-f"}[m.fs.Type]
 	_, err := run("mkfs."+m.fs.Type, append([]string{"-q", force}, append(m.fs.Make, m.Device)...)...)
 	if err == nil {
-		_, err = run("fallocate", "--dig-holes", m.Image) // of the zeros of XFS's log
+		_, err = run("fallocate", "--dig-holes", m.Image) // frees the zeros of XFS's log
 	}
 	return err
 }
 
-// Mount mounts what is not mounted: a journal is replayed, what has none is repaired first.
+// Mount mounts the file system, which replays its journal. One without a journal is repaired first.
 func (m *Mount) Mount() error {
 	if m.fs.Repair {
 		if err := m.repair(); err != nil {
@@ -151,7 +151,7 @@ func (m *Mount) Mount() error {
 	return nil
 }
 
-// Remount changes the flags of what is mounted, such as unix.MS_RDONLY.
+// Remount changes the mount flags, such as unix.MS_RDONLY.
 func (m *Mount) Remount(flags uintptr) error {
 	if err := unix.Mount("", m.Dir, "", unix.MS_REMOUNT|flags, ""); err != nil {
 		return fmt.Errorf("remount %s: %w", m.fs.Name, err)
@@ -162,7 +162,7 @@ func (m *Mount) Remount(flags uintptr) error {
 // unmountWait is how long Unmount waits for files that are still being closed.
 const unmountWait = 10 * time.Second
 
-// Unmount unmounts what is mounted. The contents of a tmpfs are gone then.
+// Unmount unmounts the file system if it is mounted. A tmpfs loses its contents.
 func (m *Mount) Unmount() error {
 	if !m.mounted {
 		return nil
@@ -179,7 +179,7 @@ func (m *Mount) Unmount() error {
 	}
 }
 
-// Close removes the file system and its image. If it is in use, that is an error, and it goes when it no longer is.
+// Close removes the file system and its image. If it is in use, Close returns an error and unmounts it lazily.
 func (m *Mount) Close() error {
 	var errs []error
 	if err := m.Unmount(); err != nil {
@@ -203,7 +203,7 @@ func (m *Mount) repair() error {
 	return err
 }
 
-// run runs a tool of the system and returns what it prints.
+// run runs a system command and returns its output.
 func run(tool string, args ...string) (string, error) {
 	name, err := exec.LookPath(tool)
 	for _, dir := range []string{"/usr/sbin", "/sbin"} { // often not in the path
@@ -223,8 +223,8 @@ func run(tool string, args ...string) (string, error) {
 	return out.String(), nil
 }
 
-// Reboot mounts what Cut has stopped. Files of it must be closed by then. The image as the cut has left it is kept
-// until the next time.
+// Reboot mounts the file system again after Cut. Its files must be closed. A snapshot of the image after the cut is
+// kept until the next Reboot.
 func (m *Mount) Reboot() error {
 	_, err := run("cp", m.Image, m.snapshotName())
 	return errors.Join(err, m.Unmount(), m.Mount())
@@ -232,7 +232,7 @@ func (m *Mount) Reboot() error {
 
 func (m *Mount) snapshotName() string { return filepath.Join(m.home, "snapshot") }
 
-// saveSnapshot copies the last snapshot into a file in dir ("": the system's temporary directory).
+// saveSnapshot copies the last snapshot to a file in dir; "" is the temporary directory.
 func (m *Mount) saveSnapshot(dir string) (name string, err error) {
 	f, err := os.CreateTemp(dir, "runnel-powercut-*.image")
 	if err != nil {

@@ -12,16 +12,15 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// A mutation is damage to one file, or to one name, of a directory. It follows from its fields and from what the disk
-// holds, so that an image of a failure needs no more than the disk before it. The fields are exported because images
-// are written with gob.
+// A mutation is damage to one file or name in a directory. It depends only on its fields and the disk's contents, so a
+// failure's image needs only the undamaged disk. The fields are exported because images are written with gob.
 type mutation struct {
 	Op    mutationOp
 	Name  string // path of the file or directory
-	Other string // of the copy, or what is swapped with Name
+	Other string // path of the copy, or the path swapped with Name
 	Off   int64
 	Len   int64  // bytes, or the number of the bit
-	Seed  uint64 // of noise
+	Seed  uint64 // for random bytes
 }
 
 type mutationOp string
@@ -48,7 +47,7 @@ func (m mutation) String() string {
 	return fmt.Sprintf("%s %d+%d in %s", m.Op, m.Off, m.Len, m.Name)
 }
 
-// names returns the one or two names that are touched.
+// names returns the one or two affected paths.
 func (m mutation) names() []string {
 	if m.Other == "" {
 		return []string{m.Name}
@@ -75,7 +74,7 @@ func (m mutation) apply(d *vfs.Sim) error {
 	return writeWhole(d, m.Name, m.change(b))
 }
 
-// change returns what becomes of a file's bytes.
+// change returns a file's bytes after the mutation.
 func (m mutation) change(b []byte) []byte {
 	size := int64(len(b))
 	from, to := min(m.Off, size), min(m.Off+m.Len, size)
@@ -101,7 +100,7 @@ func (m mutation) change(b []byte) []byte {
 	return b
 }
 
-// drawMutation draws damage to a file or directory of a tree.
+// drawMutation picks a random mutation of a file or directory in a tree.
 func drawMutation(r *rand.Rand, tree []treeFile, f treeFile) mutation {
 	m := mutation{Name: f.Name, Seed: r.Uint64()}
 	ops := []mutationOp{
@@ -114,7 +113,7 @@ func drawMutation(r *rand.Rand, tree []treeFile, f treeFile) mutation {
 		ops = []mutationOp{opAppend, opDelete, opCopy, opSwap}
 	}
 	m.Op = ops[r.IntN(len(ops))]
-	// Most of an active segment is reserved space: what is written counts.
+	// Most of an active segment is preallocated, so aim at the written part.
 	used := max(f.Used, 1)
 	switch m.Op {
 	case opFlipBit:
@@ -145,7 +144,7 @@ func drawMutation(r *rand.Rand, tree []treeFile, f treeFile) mutation {
 	return m
 }
 
-// drawOther draws another file of the same kind, "" if there is none.
+// drawOther picks another file of the same kind, or "" if there is none.
 func drawOther(r *rand.Rand, tree []treeFile, f treeFile) string {
 	var same []string
 	for _, o := range tree {
@@ -159,7 +158,7 @@ func drawOther(r *rand.Rand, tree []treeFile, f treeFile) string {
 	return same[r.IntN(len(same))]
 }
 
-// drawCopy draws another name that a file of its kind can have, which may be taken.
+// drawCopy picks another valid name for a file of this kind. The name may already exist.
 func drawCopy(r *rand.Rand, tree []treeFile, f treeFile) string {
 	dir, base := path.Split(f.Name)
 	switch kindOf(f.Name, f.Dir) {
@@ -194,10 +193,10 @@ type treeFile struct {
 	Name string
 	Dir  bool
 	Size int64
-	Used int64 // without zeros at the end
+	Used int64 // size without trailing zeros
 }
 
-// readTree lists what lies under a directory, which it begins with, and reads the files.
+// readTree lists a directory and then everything below it, and reads the files.
 func readTree(d *vfs.Sim, dir string) (tree []treeFile, content map[string][]byte, err error) {
 	content = map[string][]byte{}
 	tree = append(tree, treeFile{Name: dir, Dir: true})
@@ -244,7 +243,7 @@ func readWhole(d *vfs.Sim, name string) ([]byte, error) {
 	return b, errors.Join(err, f.Close())
 }
 
-// writeWhole gives a file other bytes, durably, making it if it is missing.
+// writeWhole durably creates or overwrites a file.
 func writeWhole(d *vfs.Sim, name string, b []byte) error {
 	f, err := d.Open(name, 0)
 	if errors.Is(err, fs.ErrNotExist) {

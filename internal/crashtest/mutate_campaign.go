@@ -17,24 +17,23 @@ import (
 type MutationCampaign struct {
 	Seed      uint64
 	Mutations int    // how many directories to damage
-	Images    string // directory for the image of a failure; "": the system's
+	Images    string // directory for the image of a failure; "" is the temporary directory
 }
 
-// MutationStats says what a campaign has done: for each kind of file how many mutations had which outcome, and what was
-// seen of them.
+// MutationStats counts a campaign's outcomes and observed effects by kind of file.
 type MutationStats struct {
 	Mutations int
 	Outcomes  map[string]map[string]int
 	Notes     map[string]map[string]int
 }
 
-// mutationTimeout is how long one mutation may take before it counts as hanging: it takes some 20 ms.
+// mutationTimeout is the time after which a mutation counts as hanging. A typical one takes 20 ms.
 const mutationTimeout = 2 * time.Minute
 
-// mutationAllocLimit is how much one mutation may allocate, in bytes: it allocates some 20 MB.
+// mutationAllocLimit is how many bytes one mutation may allocate. A typical one allocates 20 MB.
 const mutationAllocLimit = 512 << 20
 
-// mutationsPerGolden is how many mutations are done before new directories are made.
+// mutationsPerGolden is the number of mutations before new directories are created.
 const mutationsPerGolden = 1000
 
 // Run returns after the wanted number of mutations, or with a *Failure.
@@ -80,7 +79,7 @@ func count(m map[string]map[string]int, kind, what string) {
 	m[kind][what]++
 }
 
-// guarded is check that reports a hang, and memory without bounds, instead of hanging.
+// guarded runs check with limits on time and allocation.
 func (im *mutationImage) guarded(ctx context.Context) (t *mutationTrial, err error) {
 	before := allocated()
 	done := make(chan struct{})
@@ -102,15 +101,15 @@ func (im *mutationImage) guarded(ctx context.Context) (t *mutationTrial, err err
 	return t, err
 }
 
-// allocated is how much this process has ever allocated on its heap.
+// allocated returns the cumulative heap allocation of this process.
 func allocated() uint64 {
 	s := []metrics.Sample{{Name: "/gc/heap/allocs:bytes"}}
 	metrics.Read(s)
 	return s[0].Value.Uint64()
 }
 
-// draw draws what is damaged: a segment, or first a kind, so that the many files of one kind do not hide the few of
-// another.
+// draw picks the file to damage. Unless it picks a segment, it picks a kind first, so that kinds with few files are
+// covered too.
 func (g *golden) draw(r *rand.Rand) treeFile {
 	kinds := map[string][]treeFile{}
 	for _, f := range g.tree {
@@ -125,7 +124,7 @@ func (g *golden) draw(r *rand.Rand) treeFile {
 	return fs[r.IntN(len(fs))]
 }
 
-// String is a table: a line for each kind, with its outcomes and what was seen.
+// String returns a table of outcomes and observed effects, with one line for each kind.
 func (s MutationStats) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%d mutations", s.Mutations)

@@ -17,8 +17,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A golden is a directory before it is damaged, and what it holds. The fields are exported because images are written
-// with gob.
+// A golden is an undamaged directory and its model. The fields are exported because images are written with gob.
 type golden struct {
 	Name  string
 	Clean bool // the engine had been closed cleanly
@@ -35,14 +34,14 @@ type golden struct {
 type goldenPart struct {
 	RecoveryPoint int64
 	Start         int64   // log start offset
-	Offsets       []int64 // of the records that are there
-	Times         []int64 // of the same, in ms
-	Committed     []int64 // of those that a reader of committed records is shown
-	Commits       []int64 // all offsets that the group ever had
+	Offsets       []int64 // of the existing records
+	Times         []int64 // their timestamps in ms
+	Committed     []int64 // offsets that a read-committed consumer sees
+	Commits       []int64 // every offset that the group has committed
 	Batches       []goldenBatch
 }
 
-// A goldenBatch is where the records [Base, Next) lie.
+// A goldenBatch is the location of the records [Base, Next).
 type goldenBatch struct {
 	File       string
 	Pos, Size  int64
@@ -52,7 +51,7 @@ type goldenBatch struct {
 // goldenDisk is the size of the disk. A finite disk gets a ballast of a sixteenth of its size.
 const goldenDisk = 4 << 20
 
-// goldenTime is the first record's, and about the time at which directories are made and looked at.
+// goldenTime is the first record's timestamp, and roughly the time at which directories are created and checked.
 const goldenTime = 1_700_000_000_000
 
 // openQuiet opens an engine that writes nothing by itself: its compaction is throttled indefinitely.
@@ -76,14 +75,14 @@ type goldenMaker struct {
 	passed  chan struct{} // a pass of compaction has ended
 }
 
-// Topics with a part of their records: one that is compacted, and one whose log start has moved.
+// Topics that keep only some records: one is compacted, and the other's log start has moved.
 const (
 	keyedTopic   = "keys"
 	trimmedTopic = "events"
 )
 
-// makeGoldens creates the directories of a seed: closed cleanly, killed, cut off its power, and killed in the middle of
-// a compaction, before and after its segment is complete.
+// makeGoldens creates a seed's directories: after a clean shutdown, a kill, a power cut, and kills during a compaction,
+// before and after its segment is complete.
 func makeGoldens(ctx context.Context, seed uint64) ([]*golden, error) {
 	g := &goldenMaker{r: random(seed, 20), commits: map[stream.TopicPartition][]int64{}, times: goldenTime}
 	g.disk = vfs.NewSim(g.r.Uint64())
@@ -151,7 +150,7 @@ func (g *goldenMaker) runEngine(ctx context.Context, stop func(*stream.Engine) e
 }
 
 func (g *goldenMaker) act(ctx context.Context, e *engineClient) error {
-	// The last run has a topic and a name of its own: the store has them in its log only.
+	// The last run has its own topic and named producer, which exist only in the store's write-ahead log.
 	for i, name := range []string{"orders", trimmedTopic, keyedTopic, "late", ledgerTopic} {
 		if _, there := g.want.Topics[name]; there || name == "late" && g.lives < 3 {
 			continue
@@ -165,7 +164,7 @@ func (g *goldenMaker) act(ctx context.Context, e *engineClient) error {
 		}
 		t := topicModel{Incarnation: len(g.want.Topics) + 1, Partitions: n, Parts: newParts(n)}
 		t.allowConfig(c.Config)
-		t.Compacts = name == ledgerTopic // as there, not every offset has a record
+		t.Compacts = name == ledgerTopic // as in a compacted topic, some offsets have no record
 		g.want.Topics[name] = t
 	}
 	if err := g.transact(ctx, e); err != nil {
@@ -183,7 +182,7 @@ func (g *goldenMaker) act(ctx context.Context, e *engineClient) error {
 			return err
 		}
 	}
-	for _, tp := range g.plain() { // above the last commit, which has synced
+	for _, tp := range g.plain() { // after the last commit, which synced the log
 		if err := g.write(ctx, e, tp); err != nil {
 			return err
 		}
@@ -191,12 +190,12 @@ func (g *goldenMaker) act(ctx context.Context, e *engineClient) error {
 	return nil
 }
 
-// plain are the partitions without transactions.
+// plain returns the partitions without transactions.
 func (g *goldenMaker) plain() []stream.TopicPartition {
 	return slices.DeleteFunc(g.want.partitions(), func(tp stream.TopicPartition) bool { return tp == ledgerTP })
 }
 
-// write sends a few records to a partition, of a named producer or in one batch.
+// write sends a few records to a partition, through a named producer or in one batch.
 func (g *goldenMaker) write(ctx context.Context, e *engineClient, tp stream.TopicPartition) error {
 	name, n := "", between(g.r, 1, 5)
 	if chance(g.r, 0.4) {
@@ -259,8 +258,8 @@ func (g *goldenMaker) trim(ctx context.Context, eng *stream.Engine, tp stream.To
 	return nil
 }
 
-// compact has the keyed topic compacted, and returns the disk as it was when the first new segment was being written,
-// and when its name said that it was complete.
+// compact compacts the keyed topic. It returns copies of the disk from while the first new segment was being written,
+// and from after the rename that marks it complete.
 func (g *goldenMaker) compact(ctx context.Context, eng *stream.Engine) (cleaned, swapped *vfs.Sim, err error) {
 	t := g.want.Topics[keyedTopic]
 	config := map[string]string{
@@ -312,7 +311,7 @@ func (g *goldenMaker) commit(ctx context.Context, e *engineClient, tp stream.Top
 	return nil
 }
 
-// explore opens a copy and notes what is there, which must be what was acknowledged.
+// explore opens a copy, records its contents and checks them against the acknowledgements.
 func (g *golden) explore(ctx context.Context, commits map[stream.TopicPartition][]int64) (err error) {
 	g.Parts = map[stream.TopicPartition]*goldenPart{}
 	if g.tree, g.content, err = readTree(g.disk, engineDir); err != nil {
@@ -397,8 +396,7 @@ func lastBase(tree []treeFile, tp stream.TopicPartition) (last int64) {
 	return last
 }
 
-// findBatches walks the segments of a partition up to its end. A segment that takes the place of others is walked
-// instead of them.
+// findBatches scans a partition's segments up to its end. A replacement segment is scanned instead of its sources.
 func findBatches(tree []treeFile, content map[string][]byte, dir string, end int64) (bs []goldenBatch) {
 	next := int64(-1)
 	for _, f := range segmentsOf(tree, dir) {

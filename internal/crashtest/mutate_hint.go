@@ -18,15 +18,15 @@ import (
 type HintCampaign struct {
 	Seed      uint64
 	Mutations int
-	Images    string // directory for the image of a failure; "": the system's
+	Images    string // directory for the image of a failure; "" is the temporary directory
 }
 
-// HintStats says what a campaign has done.
+// HintStats counts the work of a campaign.
 type HintStats struct {
 	Mutations, Logs int
 }
 
-// mutationsPerLog is how many mutations are done before a new log is made.
+// mutationsPerLog is the number of mutations before a new log is created.
 const mutationsPerLog = 500
 
 // Run returns after the wanted number of mutations, or with a *Failure.
@@ -54,17 +54,17 @@ func (c HintCampaign) Run() (HintStats, error) {
 	return s, nil
 }
 
-// A hintImage is a log, what it holds, and damage to one of its hints.
+// A hintImage is a log, its model, and a mutation of one of its hint files.
 type hintImage struct {
 	Shape    shape
 	Marks    marks
 	Want     logModel
 	Mutation mutation
-	Seed     uint64 // decides what is asked
+	Seed     uint64 // selects the queries
 
 	disk  *vfs.Sim // without the damage
 	tree  []treeFile
-	hints []treeFile // what may be damaged
+	hints []treeFile // files that may be damaged
 }
 
 // makeLogs creates a log of several segments, killed and closed cleanly.
@@ -107,7 +107,7 @@ func makeLogs(r *rand.Rand) ([]*hintImage, error) {
 			l.Abandon()
 			return nil, err
 		}
-		if chance(r, 0.05) { // the files of the active segment get what memory has
+		if chance(r, 0.05) { // write the active segment's in-memory state to its files
 			if err := l.Flush(context.Background()); err != nil {
 				l.Abandon()
 				return nil, err
@@ -142,7 +142,7 @@ func makeLogs(r *rand.Rand) ([]*hintImage, error) {
 	return logs, errors.Join(st.closed(end, true), add(disk))
 }
 
-// check damages the log, opens it and asks it everything, twice.
+// check damages the log, then opens and queries it twice.
 func (im *hintImage) check() error {
 	disk := im.disk.Crash()
 	if err := im.Mutation.apply(disk); err != nil {
@@ -174,7 +174,7 @@ func (im *hintImage) check() error {
 	return nil
 }
 
-// ask asks for offsets and times before and after the whole log has been read, and retries what producers have sent.
+// ask looks up offsets and times before and after a full read of the log, and retries the producers' batches.
 func (im *hintImage) ask(l *log.Log, w *logModel, r *rand.Rand) error {
 	for range 2 {
 		for range 3 {
@@ -192,7 +192,7 @@ func (im *hintImage) ask(l *log.Log, w *logModel, r *rand.Rand) error {
 	return nil
 }
 
-// probeTime looks for a time that a record has, or nearly. (A13)
+// probeTime looks up a time at or near a record's timestamp. (A13)
 func (w *logModel) probeTime(l *log.Log, r *rand.Rand) error {
 	times := w.times()
 	t := times[r.IntN(len(times))] + r.Int64N(3) - 1

@@ -14,8 +14,8 @@ const (
 	kindTimeIndex = ".timeindex"
 	kindTxnIndex  = ".txnindex"
 	kindSnapshot  = ".snapshot"
-	kindCleaned   = ".cleaned" // of a compaction that has not come to its end
-	kindSwap      = ".swap"    // of one that has
+	kindCleaned   = ".cleaned" // output of an incomplete compaction
+	kindSwap      = ".swap"    // output of a complete compaction
 	kindMetadata  = "partition.metadata"
 
 	kindWAL      = "meta: log"
@@ -36,7 +36,7 @@ const (
 	kindOther     = "other"
 )
 
-// kindOf tells what a path is by its name.
+// kindOf classifies a path by its name.
 func kindOf(name string, dir bool) string {
 	base, parent := path.Base(name), path.Base(path.Dir(name))
 	ext := path.Ext(base)
@@ -78,13 +78,13 @@ func kindOfMeta(base string) string {
 	return kindMetaFile
 }
 
-// harmless are the kinds of files that decide nothing: whatever they hold, everything is as it was. (A14, C3)
+// harmless covers the kinds of files whose contents must not affect any result. (A14, C3)
 var harmless = map[string]bool{
 	kindIndex: true, kindTimeIndex: true, kindTxnIndex: true, kindSnapshot: true, kindCleaned: true, kindLock: true,
 	kindBallast: true, kindLockFile: true,
 }
 
-// ofMeta tells the kinds that belong to the metadata store.
+// ofMeta reports whether a kind belongs to the metadata store.
 func ofMeta(kind string) bool { return strings.HasPrefix(kind, "meta") }
 
 // dirOf is the directory of a partition.

@@ -9,8 +9,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// ledgerTopic is written to in transactions. In the model a marker is a record without anything, at whose offset no
-// record comes.
+// ledgerTopic is the transactional topic. The model stores a marker as an empty record, which readers never receive.
 const ledgerTopic = "ledger"
 
 var ledgerTP = stream.TopicPartition{Topic: ledgerTopic}
@@ -63,7 +62,7 @@ func (g *goldenMaker) transact(ctx context.Context, e *engineClient) error {
 			if err != nil {
 				return err
 			}
-			for range after[ledgerTP].Offset - before[ledgerTP].Offset { // none of one that has sent nothing
+			for range after[ledgerTP].Offset - before[ledgerTP].Offset { // an empty transaction has no marker
 				p.Sent = append(p.Sent, sentRecord{})
 			}
 		}
@@ -76,7 +75,7 @@ func (g *goldenMaker) transact(ctx context.Context, e *engineClient) error {
 	return e.send(ctx, ledgerTP, sentRecord{Key: []byte("2"), Value: []byte("outside of transactions")}, stream.AcksSynced)
 }
 
-// readLedger reads what a reader of committed records is shown of a partition, over all damage that it is notified of.
+// readLedger reads a partition with read-committed isolation and skips all reported damage.
 func (v *partView) readLedger(ctx context.Context, eng *stream.Engine, end int64) (offsets []int64, err error) {
 	c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{
 		Reset: stream.ResetNone, Isolation: stream.ReadCommitted, MaxWait: -1,
@@ -111,8 +110,8 @@ func (v *partView) readLedger(ctx context.Context, eng *stream.Engine, end int64
 	return nil, errors.New("F7: a thousand polls did not come to the end")
 }
 
-// askLedger looks at the ledger as a reader of committed records. Without damage to its logs everything is as it was;
-// else some may be missing, and nothing else may be shown. (B2)
+// askLedger checks the ledger with read-committed isolation. Records may be missing only if its logs are damaged, and
+// no other record may appear. (B2)
 func (v *partView) askLedger(ctx context.Context, eng *stream.Engine, end int64) error {
 	is, err := v.readLedger(ctx, eng, end)
 	if err != nil {
@@ -130,10 +129,9 @@ func (v *partView) askLedger(ctx context.Context, eng *stream.Engine, end int64)
 	return nil
 }
 
-// askDamagedLedger is ask for a ledger whose logs are damaged: its transactions may have been ended again, after what
-// is left.
+// askDamagedLedger is ask for a ledger with damaged logs, where new markers may follow the surviving records.
 func (v *partView) askDamagedLedger(ctx context.Context, eng *stream.Engine, a *partAnswer) error {
-	a.Foreign = true // nothing else is asked
+	a.Foreign = true // skip the other checks
 	ends, err := eng.Admin().EndOffsets(ctx, v.tp)
 	if err != nil {
 		a.Failed = errorKind(err)

@@ -11,7 +11,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A partView is a partition of a damaged directory: what it held, and what of that the damage can have changed.
+// A partView is a partition of a damaged directory: its original contents, and what the damage may have changed.
 type partView struct {
 	t    *mutationTrial
 	tp   stream.TopicPartition
@@ -19,7 +19,7 @@ type partView struct {
 	part *goldenPart
 
 	hit   bool // the damage is in files that its records depend on
-	loose bool // and not confined to bytes: files have come, gone or changed places as a whole
+	loose bool // whole files were added, removed or swapped
 	harm  []goldenBatch
 }
 
@@ -44,8 +44,8 @@ func (t *mutationTrial) view(tp stream.TopicPartition) *partView {
 	return v
 }
 
-// short reports whether the last batch below the recovery point is damaged: then nothing shows that the log went on to
-// there.
+// short reports whether the last batch below the recovery point is damaged, so that nothing proves that the log reached
+// that point.
 func (v *partView) short() bool {
 	for _, b := range v.harm {
 		if b.Next == v.part.RecoveryPoint {
@@ -55,20 +55,20 @@ func (v *partView) short() bool {
 	return false
 }
 
-// end is where the partition ended.
+// end returns the original end offset.
 func (v *partView) end() int64 { return int64(len(v.want.Sent)) }
 
 // A span is offsets [From, To) that cannot be read.
 type span struct{ From, To int64 }
 
-// A partAnswer is what one partition has said.
+// A partAnswer holds the query results for one partition.
 type partAnswer struct {
 	Failed    string // it cannot be opened
 	Start     int64
 	End       int64
 	Lost      []span
 	Committed int64            // -1: none, -2: an explicit error
-	Last      map[string]int64 // sequences of names; -2: an explicit error
+	Last      map[string]int64 // sequences of named producers; -2: an explicit error
 	Foreign   bool
 }
 
@@ -77,7 +77,7 @@ func (a partAnswer) String() string {
 		a.Failed, a.Start, a.End, a.Lost, a.Committed, a.Last)
 }
 
-// damaged is nil if err may come of the damage: it is explicit, and the damage is in this partition.
+// damaged returns nil if the damage explains err: the error is explicit, and this partition is damaged.
 func (v *partView) damaged(what string, err error) error {
 	if v.hit && errors.Is(err, stream.ErrCorrupt) {
 		v.t.raiseOutcome(outError)
@@ -87,7 +87,7 @@ func (v *partView) damaged(what string, err error) error {
 	return fmt.Errorf("F7: %s: %w", what, err)
 }
 
-// ask reads the partition and looks everything up in it.
+// ask reads the partition and runs all lookups on it.
 func (v *partView) ask(ctx context.Context, eng *stream.Engine) (a partAnswer, err error) {
 	a.Last = map[string]int64{}
 	if v.tp == ledgerTP && v.hit {
@@ -144,11 +144,11 @@ func (v *partView) askStart(ctx context.Context, eng *stream.Engine, a *partAnsw
 	return nil
 }
 
-// compacts reports whether records may be missing, and others there that had been superseded.
+// compacts reports whether records may be missing and superseded ones may reappear.
 func (v *partView) compacts() bool { return v.t.Golden.Want.Topics[v.tp.Topic].Compacts }
 
-// holed reports whether files have changed places with those of a compacted topic, or of one with markers, or were made
-// of them: then holes are anywhere.
+// holed reports whether offset gaps may be anywhere, because files were swapped with or copied from those of a
+// compacted or transactional topic.
 func (v *partView) holed() bool {
 	m := v.t.Mutation
 	if m.Op != opSwap && m.Op != opCopy {
@@ -159,7 +159,7 @@ func (v *partView) holed() bool {
 	})
 }
 
-// due is the first record at or after an offset that must exist, the end if there is none.
+// due returns the first record at or after an offset that must exist, or the end if there is none.
 func (v *partView) due(at, end int64) int64 {
 	i, _ := slices.BinarySearch(v.part.Offsets, at)
 	if i == len(v.part.Offsets) {
@@ -168,7 +168,7 @@ func (v *partView) due(at, end int64) int64 {
 	return min(v.part.Offsets[i], end)
 }
 
-// askRecords reads the partition from its start to its end, over all damage that it is notified of.
+// askRecords reads the whole partition and skips all reported damage.
 func (v *partView) askRecords(ctx context.Context, eng *stream.Engine, a *partAnswer) (err error) {
 	c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{Reset: stream.ResetNone, MaxWait: -1})
 	if err != nil {
@@ -188,7 +188,7 @@ func (v *partView) askRecords(ctx context.Context, eng *stream.Engine, a *partAn
 			return nil
 		}
 		if a.Foreign && errors.Is(err, stream.ErrOffsetOutOfRange) {
-			return nil // the other's records continue after this one's end
+			return nil // the other partition's records continue past this one's end
 		}
 		if err != nil {
 			s, err := v.hole(err, at, a.End)
@@ -215,7 +215,7 @@ func (v *partView) askRecords(ctx context.Context, eng *stream.Engine, a *partAn
 	return errors.New("F7: a thousand polls did not come to the end")
 }
 
-// hole reads out of an error which offsets are lost. They must begin where reading stopped, and cover damage only. (A8)
+// hole extracts the lost offsets from an error. They must start where reading stopped, and cover only damage. (A8)
 func (v *partView) hole(err error, at, end int64) (span, error) {
 	var where *stream.CorruptError
 	if !errors.As(err, &where) || !errors.Is(err, stream.ErrCorrupt) {
@@ -245,8 +245,8 @@ func (v *partView) harmed(b goldenBatch) bool {
 	return false
 }
 
-// matches compares a record with the one that was sent. Files that have changed places hold what was sent to another
-// partition: no batch says whose it is.
+// matches compares a record with the one that was sent. Swapped files yield another partition's records, because a
+// batch does not name its partition.
 func (v *partView) matches(r *stream.Record, a *partAnswer) error {
 	err := fmt.Errorf("there were %d records", v.end())
 	if r.Offset < v.end() {
@@ -271,7 +271,7 @@ func (v *partView) checkEnd(a *partAnswer) error {
 	if a.Foreign || a.End == v.end() {
 		return nil
 	}
-	if a.End > v.end() && v.holed() { // the other's batches may be empty
+	if a.End > v.end() && v.holed() { // the other partition's batches may be empty
 		a.Foreign = true
 		v.t.raiseOutcome(outSwapped)
 		return nil
@@ -298,7 +298,7 @@ func (v *partView) checkEnd(a *partAnswer) error {
 		a.End, v.end(), v.part.RecoveryPoint)
 }
 
-// checkTail looks for what lay from a batch on: it is reported, and in the quarantine, or there was nothing.
+// checkTail checks that the data from a batch onward, if there was any, is reported and quarantined.
 func (v *partView) checkTail(b goldenBatch) error {
 	is := v.t.content[b.File]
 	tail := bytes.TrimRight(is[min(b.Pos, int64(len(is))):], "\x00")
@@ -314,7 +314,7 @@ func (v *partView) checkTail(b goldenBatch) error {
 	return fmt.Errorf("A8: %d bytes after offset %d were cut, and no event names a file that has them", len(tail), b.Base)
 }
 
-// askTime looks a time up. The answer is the first record that is there, or an earlier one. (A13, A14)
+// askTime looks up a timestamp. The result must be the first surviving match, or an earlier record. (A13, A14)
 func (v *partView) askTime(ctx context.Context, eng *stream.Engine, a *partAnswer, ms int64) error {
 	want := int64(-1)
 	for i, t := range v.part.Times {

@@ -9,7 +9,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// askNames asks where the named producers stand, and sends the last record of each again. (C1, C3)
+// askNames looks up each named producer's last sequence and resends its last record. (C1, C3)
 func (t *mutationTrial) askNames(ctx context.Context, eng *stream.Engine, a *answers) error {
 	for _, name := range producerNames {
 		p, err := eng.NewProducer(ctx, stream.ProducerConfig{Name: name, Partitioner: stream.ManualPartitioner()})
@@ -45,7 +45,7 @@ func (v *partView) askSequence(ctx context.Context, p stream.Producer, name stri
 		want = last
 	}
 	for _, lost := range slices.Backward(a.Lost) {
-		// Recovery has met the damage, so only the log knew of these records. Their producer may send them again.
+		// Recovery found the damage, so these records were recorded only in the log. Their producer may resend them.
 		if last != want && lost.To > v.part.RecoveryPoint && want == v.want.last(name, lost.To) {
 			want = v.want.last(name, lost.From)
 		}

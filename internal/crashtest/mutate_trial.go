@@ -15,27 +15,27 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// An outcome is what became of a damaged directory.
+// An outcome classifies the effect of a mutation.
 type outcome string
 
 const (
-	outSame    outcome = "same"    // everything is as it was
+	outSame    outcome = "same"    // nothing changed
 	outError   outcome = "error"   // an explicit error says what cannot be read
-	outPrefix  outcome = "prefix"  // a log above its recovery point was cut, as after a power cut
-	outSwapped outcome = "foreign" // files of two partitions changed places, and what one holds now was sent to the other
-	outMeta    outcome = "meta"    // the metadata store has lost its end silently
+	outPrefix  outcome = "prefix"  // a log was truncated above its recovery point, as after a power cut
+	outSwapped outcome = "foreign" // files were swapped, so a partition holds another's records
+	outMeta    outcome = "meta"    // the metadata store silently lost its latest writes
 )
 
-// A mutationImage is a golden directory and damage that is done to it.
+// A mutationImage is a golden directory and a mutation of it.
 type mutationImage struct {
 	Golden   *golden
 	Mutation mutation
-	Seed     uint64 // decides what is asked
+	Seed     uint64 // selects the queries
 
 	disk *vfs.Sim // without the damage
 }
 
-// A mutationTrial is one damaged directory being looked at.
+// A mutationTrial is the check of one damaged directory.
 type mutationTrial struct {
 	*mutationImage
 	kind    string // of the damaged file
@@ -44,14 +44,14 @@ type mutationTrial struct {
 	ev      trialEvents
 
 	out   outcome
-	notes []string // what was seen of it
+	notes []string // observed effects
 }
 
-// trialEvents are what the engine has said of itself.
+// trialEvents are the events that the engine reported.
 type trialEvents struct {
 	sync.Mutex
 	cuts    []tailCut
-	strays  map[string]string // from where to where
+	strays  map[string]string // old path to new path
 	clamped map[stream.TopicPartition]int64
 }
 
@@ -96,7 +96,7 @@ func (im *mutationImage) try(
 	return t, look(t, ctx)
 }
 
-// kind is kindOf for something in the directory.
+// kind is kindOf for a path in the directory.
 func (g *golden) kind(name string) string {
 	return kindOf(name, slices.ContainsFunc(g.tree, func(f treeFile) bool { return f.Name == name && f.Dir }))
 }
@@ -107,7 +107,7 @@ func (t *mutationTrial) note(s string) {
 	}
 }
 
-// raiseOutcome raises the outcome; an error outranks what is the same.
+// raiseOutcome keeps the more severe outcome: outError outranks outSame.
 func (t *mutationTrial) raiseOutcome(o outcome) {
 	if t.out == outSame || o == outSwapped || t.out == outError && o == outPrefix {
 		t.out = o
@@ -134,8 +134,8 @@ func (t *mutationTrial) open() (*stream.Engine, error) {
 	})
 }
 
-// inspect opens the engine twice. The first time it only reads, and no byte of a log may change; the second time must
-// give the same answers, and then takes records. (F7)
+// inspect opens the engine twice. The first run only reads, and no byte of a log may change. The second must return the
+// same results and accept appends. (F7)
 func (t *mutationTrial) inspect(ctx context.Context) error {
 	first, err := t.visit(ctx, nil)
 	if err != nil {
@@ -150,14 +150,13 @@ func (t *mutationTrial) inspect(ctx context.Context) error {
 	return nil
 }
 
-// answers are what one opening of the engine has said.
+// answers are the results of one run of the engine.
 type answers struct {
 	refused string
 	parts   map[stream.TopicPartition]partAnswer
 }
 
-// visit opens the engine, asks it everything and closes it. With the answers of an earlier one it compares, and
-// appends.
+// visit opens the engine, runs all queries and closes it. Given an earlier run's results, it also compares and appends.
 func (t *mutationTrial) visit(ctx context.Context, before *answers) (_ *answers, err error) {
 	eng, err := t.open()
 	if err != nil {
@@ -216,12 +215,12 @@ func (t *mutationTrial) mayForget() bool {
 	return t.kind == kindWAL || t.kind == kindManifest && (t.Mutation.Op == opSwap || t.Mutation.Op == opCopy)
 }
 
-// mayRefuse reports whether Open may fail: the damage is not in one partition.
+// mayRefuse reports whether Open may fail because the damage is not confined to one partition.
 func (t *mutationTrial) mayRefuse() bool {
 	return ofMeta(t.kind) && t.kind != kindLockFile || t.kind == kindRunnel
 }
 
-// errorKind names the explicit error that err is, "" if it is none.
+// errorKind returns the name of an explicit error, or "" for any other.
 func errorKind(err error) string {
 	switch {
 	case errors.Is(err, stream.ErrCorrupt):
@@ -234,8 +233,8 @@ func errorKind(err error) string {
 	return ""
 }
 
-// checkBytes compares the logs with what they were before the engine came: they are as they were, but for what was cut
-// off after the end, which was zero or lies in the quarantine, and for what moved there, or aside, as a whole. (A8)
+// checkBytes checks that the engine left the log files unchanged, with two exceptions. A tail may be truncated if it
+// was zero or is quarantined, and a whole file may be quarantined or set aside. (A8)
 func (t *mutationTrial) checkBytes() error {
 	_, now, err := readTree(t.disk, engineDir)
 	if err != nil {
@@ -259,7 +258,7 @@ func (t *mutationTrial) checkBytes() error {
 		}
 		cut := was[min(len(is), len(was)):]
 		switch {
-		case path.Ext(name) == kindSwap && quarantined(now, was): // the segments that it was made of are there
+		case path.Ext(name) == kindSwap && quarantined(now, was): // its source segments still exist
 		case !bytes.HasPrefix(was, is):
 			return fmt.Errorf("A8: %s was changed", name)
 		case len(bytes.Trim(cut, "\x00")) > 0 && !quarantined(now, cut):
@@ -270,15 +269,15 @@ func (t *mutationTrial) checkBytes() error {
 	return nil
 }
 
-// endsAgain reports whether markers may have been appended to the logs of a directory: it has damaged segments of the
-// ledger, its own or ones that have changed places with its own, in which transactions seem to be open.
+// endsAgain reports whether the engine may have appended markers to a directory's logs. Transactions can appear open in
+// damaged segments of the ledger, including segments that were swapped into the directory.
 func (t *mutationTrial) endsAgain(dir string) bool {
 	return t.view(ledgerTP).hit && slices.ContainsFunc(t.Mutation.names(), func(name string) bool {
 		return touches(name, dir)
 	})
 }
 
-// replaced reports whether a segment is one that may go: a complete .swap file takes its place, or its name lies before
+// replaced reports whether a segment may be removed: a complete .swap file replaces it, or its base offset is before
 // the log start.
 func (g *golden) replaced(name string) bool {
 	for tp, p := range g.Parts {
@@ -301,7 +300,7 @@ func (g *golden) replaced(name string) bool {
 	return false
 }
 
-// quarantined reports whether bytes lie in the quarantine; zeros at the end do not count.
+// quarantined reports whether the quarantine holds the bytes, ignoring trailing zeros.
 func quarantined(now map[string][]byte, b []byte) bool {
 	b = bytes.TrimRight(b, "\x00")
 	for name, q := range now {

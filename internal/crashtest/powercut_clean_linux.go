@@ -12,9 +12,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// cutCleaned are the topics that the cleaner works on while the power fails, each of one partition: one is compacted,
-// one has retention by bytes, and of one records are deleted. One worker sends to all of them, one record after the
-// other.
+// cutCleaned are the single-partition topics that are cleaned while the power fails: by compaction, by size retention
+// and by DeleteRecords. One worker sends to all of them, one record at a time.
 var cutCleaned = []struct {
 	name string
 	c    stream.TopicConfig
@@ -28,13 +27,13 @@ var cutCleaned = []struct {
 }
 
 const (
-	cutCompacted = 0 // in cutCleaned
+	cutCompacted = 0 // index in cutCleaned
 	cutAged      = 1
 	cutTrimmed   = 2
 
 	cutRetention = 6 << 10
 	cutKeys      = 12
-	// cutMost is more than a batch of one record takes in a segment.
+	// cutMost is an upper bound on the stored size of a batch of one record.
 	cutMost = 350
 )
 
@@ -47,7 +46,7 @@ func cutCleanTPs() (tps []stream.TopicPartition) {
 	return tps
 }
 
-// A cutID says which record it is: that of a round with this number in its partition. Later ones are greater.
+// A cutID identifies a record by its round and its number in the partition. Later records have greater ids.
 type cutID struct {
 	round  int
 	number int64
@@ -64,7 +63,7 @@ func parseCutID(text string) (id cutID, err error) {
 	return id, err
 }
 
-// key is what the record's key is, and whether it is a tombstone.
+// key returns the record's key and whether it is a tombstone.
 func (id cutID) key() (key string, tombstone bool) {
 	h := hashRecord(nil, []byte(id.String()))
 	return fmt.Sprint(h % cutKeys), h%29 == 0
@@ -82,7 +81,7 @@ func (id cutID) record(i int) *stream.Record {
 	return r
 }
 
-// cleanID reads a record and compares it with what it must be.
+// cleanID parses a record's id and verifies its contents.
 func cleanID(r *stream.Record, i int) (id cutID, err error) {
 	if len(r.Headers) == 1 {
 		id, err = parseCutID(string(r.Headers[0].Value))
@@ -95,7 +94,7 @@ func cleanID(r *stream.Record, i int) (id cutID, err error) {
 	return id, nil
 }
 
-// openClean creates the topics that are not there, and says where their logs begin and end:
+// openClean creates the missing topics and reports their start and end offsets:
 //
 //	done clean bounds START END...
 func (c *cutChild) openClean(ctx context.Context) error {
@@ -124,8 +123,8 @@ func (c *cutChild) openClean(ctx context.Context) error {
 //
 //	done clean sent TOPIC OFFSET ID LEVEL   a record is at this offset; level as for record
 //	done clean trimming OFFSET              the records before this offset are about to be deleted
-//	done clean trimmed OFFSET               they are
-//	done clean passed WHAT                  the cleaner has done something
+//	done clean trimmed OFFSET               they are deleted
+//	done clean passed WHAT                  the cleaner completed a pass
 func (c *cutChild) clean(ctx context.Context, r *rand.Rand, count int) error {
 	return c.produce(ctx, "", func(p stream.Producer) error {
 		for range 2 * count {
@@ -155,13 +154,13 @@ func (c *cutChild) clean(ctx context.Context, r *rand.Rand, count int) error {
 	})
 }
 
-// A cleanPart is what is known of a partition that is cleaned.
+// A cleanPart is the model of a partition of cutCleaned.
 type cleanPart struct {
 	start    int64 // the greatest log start that was seen
-	trimming int64 // the greatest that was asked for by deleting records
+	trimming int64 // the greatest offset passed to DeleteRecords
 	durable  int64
 	end      int64           // after the greatest offset that was reported
-	most     int64           // the same, of runs before the last loss too
+	most     int64           // like end, but including runs before the last power cut
 	known    map[int64]cutID // what was acknowledged, or seen by the last check
 }
 
@@ -173,7 +172,7 @@ func newCleanParts() []cleanPart {
 	return ps
 }
 
-// onCleanLine records what the child says of cleaning.
+// onCleanLine records a line of the child about cleaning.
 func (w *cutModel) onCleanLine(text string) error {
 	what, rest, _ := strings.Cut(text, " ")
 	switch what {
@@ -229,7 +228,7 @@ func (w *cutModel) onCleanLine(text string) error {
 	return nil
 }
 
-// opened records where the log begins and ends when the engine has been opened.
+// opened records the start and end offsets after Open.
 func (p *cleanPart) opened(i int, start, end int64) error {
 	switch {
 	case end < p.durable:
@@ -251,8 +250,8 @@ func (p *cleanPart) opened(i int, start, end int64) error {
 	return nil
 }
 
-// checkClean reads the partitions that are cleaned: what was acknowledged as durable is there, unless a later record of
-// its key, retention or a deletion has taken its place.
+// checkClean checks that the cleaned partitions hold every record acknowledged as durable, unless compaction, retention
+// or DeleteRecords was allowed to remove it.
 func (w *cutModel) checkClean(ctx context.Context, eng *stream.Engine, c stream.Consumer) error {
 	for i := range w.clean {
 		if err := w.checkCleanPart(ctx, eng, c, i); err != nil {
@@ -265,7 +264,7 @@ func (w *cutModel) checkClean(ctx context.Context, eng *stream.Engine, c stream.
 func (w *cutModel) checkCleanPart(ctx context.Context, eng *stream.Engine, c stream.Consumer, i int) error {
 	p, tp := &w.clean[i], cutCleanTP(i)
 	if _, err := eng.Admin().Topics(ctx, tp.Topic); errors.Is(err, stream.ErrUnknownTopic) && !w.made {
-		return nil // the child had not come so far
+		return nil // the child did not get that far
 	}
 	ends, err := eng.Admin().EndOffsets(ctx, tp)
 	if err != nil {
@@ -328,7 +327,7 @@ func readClean(
 		for at := start; at < end && !moved; {
 			rs, err := c.Poll(ctx, 1000)
 			if moved = errors.Is(err, stream.ErrOffsetOutOfRange); moved {
-				break // retention has come by
+				break // retention overtook the reader
 			}
 			if err != nil {
 				return nil, 0, fmt.Errorf("A2: poll at %d: %w", at, err)

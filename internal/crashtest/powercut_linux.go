@@ -16,13 +16,13 @@ import (
 type CutKind uint32
 
 const (
-	// CutWithJournal writes the journal out first: names and sizes survive whose data does not.
+	// CutWithJournal flushes the journal first, so names and sizes may survive without their data.
 	CutWithJournal CutKind = 1
 	// CutAtOnce leaves what has reached the device.
 	CutAtOnce CutKind = 2
 )
 
-// ioctlShutdown is EXT4_IOC_SHUTDOWN and XFS_IOC_GOINGDOWN, which are one number.
+// ioctlShutdown is the value of both EXT4_IOC_SHUTDOWN and XFS_IOC_GOINGDOWN.
 const ioctlShutdown = 0x8004587d
 
 // Cut shuts the file system down like a power cut: nothing more reaches the device, and further writes fail. Reboot
@@ -42,11 +42,11 @@ func (m *Mount) Cut(kind CutKind) error {
 	return errors.Join(err, d.Close())
 }
 
-// writeBack writes random pages to the device of those files that are being written, as the kernel may do at any time
-// and in any order: the newest log of each directory and what belongs to it, and what compaction writes. It returns how
-// many ranges it has written. Files may come and go meanwhile.
+// writeBack writes random pages to the device, as the kernel may do at any time and in any order. It covers the files
+// of each directory's newest log and the output of compaction, and returns the number of ranges written. Files may be
+// created and removed concurrently.
 func (m *Mount) writeBack(r *rand.Rand) (ranges int, err error) {
-	newest := map[string]string{} // by directory: WalkDir goes in the order of names
+	newest := map[string]string{} // by directory; WalkDir visits names in order
 	var names []string
 	err = filepath.WalkDir(m.Dir, func(name string, d fs.DirEntry, err error) error {
 		if err == nil && strings.HasSuffix(name, ".log") {
@@ -80,7 +80,7 @@ func (m *Mount) writeBack(r *rand.Rand) (ranges int, err error) {
 	return ranges, nil
 }
 
-// writeBackFile writes some runs of pages of a file to the device, without what a sync does beside that.
+// writeBackFile writes some page ranges of a file to the device, without the other effects of a sync.
 func writeBackFile(r *rand.Rand, name string) (ranges int, err error) {
 	const now = unix.SYNC_FILE_RANGE_WAIT_BEFORE | unix.SYNC_FILE_RANGE_WRITE | unix.SYNC_FILE_RANGE_WAIT_AFTER
 	f, err := os.Open(name)

@@ -12,36 +12,36 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A cutAck is what was acknowledged of an offset.
+// A cutAck is the acknowledgement for an offset.
 type cutAck struct {
 	hash  uint64
 	epoch int32
 }
 
-// A cutPart is what is known of a partition.
+// A cutPart is the model of a partition.
 type cutPart struct {
 	acked   map[int64]cutAck
-	start   int64 // where the log ended when the engine was opened
-	durable int64 // what is below it was promised to survive a power cut
+	start   int64 // end offset at Open
+	durable int64 // records below this offset must survive a power cut
 	end     int64 // after the greatest offset that was acknowledged
-	commit  int64 // the greatest offset that a commit has been acknowledged for
+	commit  int64 // the greatest acknowledged commit
 	epoch   int32 // the greatest that was reported
-	must    int32 // the least that new records may have
+	must    int32 // minimum epoch of new records
 	used    bool  // something was acknowledged, and the engine has not begun to close since
 
-	seen []uint64            // the hashes of all records, as the last check has found them
-	last map[string]recordID // of each worker, among them
-	// readEpoch is that of the last of them.
+	seen []uint64            // hashes of all records at the last check
+	last map[string]recordID // each worker's last record in seen
+	// readEpoch is the epoch of the last record in seen.
 	readEpoch int32
 }
 
 // A cutModel is what a directory must hold.
 type cutModel struct {
 	stats *LoopStats
-	made  bool // a child has been ready, so that the topics are there
+	made  bool // a child was ready, so the topics exist
 	parts [cutPartitions]cutPart
 
-	topics map[string]cutTopic // that come and go
+	topics map[string]cutTopic // temporary topics
 	clean  []cleanPart         // of cutCleaned
 }
 
@@ -95,13 +95,13 @@ func (w *cutModel) onLine(k childLine) error {
 	return nil
 }
 
-// onDoneLine records what the child has done to the engine as a whole, or to a topic.
+// onDoneLine records an operation of the child on the engine or a topic.
 func (w *cutModel) onDoneLine(text string) error {
 	switch what, list, _ := strings.Cut(text, " "); what {
 	case "closing", "closed":
 		for i := range w.parts {
 			p := &w.parts[i]
-			p.used = false // also if it closes while the power fails: then it may have come to its end
+			p.used = false // a Close that overlaps the power cut may still complete
 			if what == "closed" {
 				p.durable = max(p.durable, p.end)
 			}
@@ -125,15 +125,15 @@ func (w *cutModel) onDoneLine(text string) error {
 	return w.onTopicLine(text)
 }
 
-// relaxes reports whether a line makes less certain what must exist. Such a line counts also when the power is failing.
+// relaxes reports whether a line weakens the model. Such a line counts even during a power cut.
 func relaxes(k childLine) bool {
 	what, _, _ := strings.Cut(k.text, " ")
 	return k.kind == "done" && (what == "closing" || what == "making" || what == "deleting" ||
 		strings.HasPrefix(k.text, "clean trimming "))
 }
 
-// opened records where the log of a partition ends when the engine has been opened. What is left of it has survived a
-// power cut, so another cannot take it.
+// opened records a partition's end offset after Open. Those records survived one power cut, so they must survive the
+// next.
 func (w *cutModel) opened(i int32, end int64) error {
 	p := &w.parts[i]
 	if end < p.durable {
@@ -180,7 +180,7 @@ func (w *cutModel) onPowerCut() {
 	}
 }
 
-// check opens the directory and compares. Unless it is a full one, what earlier checks have seen is only counted.
+// check compares the directory with the model. Unless full is set, it only counts the records that earlier checks saw.
 func (w *cutModel) check(dir string, r *rand.Rand, full bool) (err error) {
 	ctx := context.Background()
 	w.stats.Checks++
@@ -227,7 +227,7 @@ func (w *cutModel) check(dir string, r *rand.Rand, full bool) (err error) {
 	for i := range int32(cutPartitions) {
 		tp := cutTP(i)
 		if int(tp.Partition) >= have[tp.Topic] && !w.made {
-			continue // the child had not come so far
+			continue // the child did not get that far
 		}
 		if err := w.checkPart(ctx, eng, c, i, full); err != nil {
 			return fmt.Errorf("partition %v: %w", tp, err)
@@ -317,7 +317,7 @@ func (p *cutPart) read(r *stream.Record, partition int32, at int64) error {
 	if err != nil {
 		return fmt.Errorf("C1: %w", err)
 	}
-	// A worker's records come whole and in order: the next of the same run, or the first of a later one.
+	// A worker's records are in order and have no gaps: each is the next of the same run, or the first of a later one.
 	last := p.last[id.worker]
 	want := last.number + 1
 	if id.round > last.round {

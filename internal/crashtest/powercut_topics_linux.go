@@ -10,8 +10,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// cutTopics are small, so that their segments are rolled all the time. Lines and ids count partitions through all of
-// them.
+// cutTopics have small segments, which roll often. Lines and ids number the partitions across all of them.
 var cutTopics = []struct {
 	name         string
 	partitions   int32
@@ -46,16 +45,16 @@ func cutIndex(topic string, partition int32) int32 {
 	panic("no such topic")
 }
 
-// cutTempTopics is how many topics come and go beside those that stay.
+// cutTempTopics is the number of temporary topics.
 const cutTempTopics = 3
 
 func cutTempName(i int) string { return fmt.Sprintf("passing-%d", i) }
 
-// churn creates topics, puts one record into each, and deletes them. It tells of each step before and after:
+// churn creates topics, puts one record into each, and deletes them. It reports each step before and after:
 //
-//	done topics NAME=PARTITIONS...     these are there; said once an engine is open
-//	done making NAME PARTITIONS MARK   a topic is about to be made, and a record with this value to be put into it
-//	done made NAME                     the topic is there
+//	done topics NAME=PARTITIONS...     the topics that exist after Open
+//	done making NAME PARTITIONS MARK   a topic is about to be created, with a record of this value
+//	done made NAME                     the topic exists
 //	done filled NAME                   the record is synced
 //	done deleting NAME                 the topic is about to be deleted
 //	done deleted NAME                  it is gone
@@ -92,7 +91,7 @@ func (c *cutChild) churn(ctx context.Context, r *rand.Rand, count int) error {
 	return nil
 }
 
-// tempTopics returns how many partitions each topic has of those that come and go.
+// tempTopics returns the partition count of each temporary topic.
 func tempTopics(infos []stream.TopicInfo) map[string]int {
 	parts := map[string]int{}
 	for _, t := range infos {
@@ -103,10 +102,11 @@ func tempTopics(infos []stream.TopicInfo) map[string]int {
 	return parts
 }
 
-// A cutTopic is what is known of a topic that comes and goes.
+// A cutTopic is the model of a temporary topic.
 type cutTopic struct {
-	must bool // it is there
-	// what may exist, as a whole; more than one if the power failed between its end and another beginning
+	must bool // the topic must exist
+	// Incarnations that may exist, each as a whole. There are several if the power failed between a deletion and the next
+	// creation.
 	lives []topicIncarnation
 }
 
@@ -114,10 +114,10 @@ type cutTopic struct {
 type topicIncarnation struct {
 	parts  int
 	mark   string // the value of the only record that may be in it
-	filled bool   // which is synced
+	filled bool   // that record is synced
 }
 
-// onTopicLine records what the child says of a topic.
+// onTopicLine records a line of the child about a topic.
 func (w *cutModel) onTopicLine(text string) error {
 	what, name, _ := strings.Cut(text, " ")
 	name, _, _ = strings.Cut(name, " ")

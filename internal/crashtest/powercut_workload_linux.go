@@ -37,14 +37,14 @@ func PowerCutWorkload(base *child, r *rand.Rand) error {
 		return nil
 	}
 	<-c.dead
-	// Again and again, since the engine tries by itself to come back.
+	// Repeat, because the engine tries to recover by itself.
 	for err = nil; err == nil; time.Sleep(10 * time.Millisecond) {
 		err = c.probeDeadDisk(context.Background())
 	}
 	return err
 }
 
-// probeDeadDisk tries what needs a disk when there is none, and returns an error if it works. (F4)
+// probeDeadDisk returns an error if a call that needs the disk succeeds after the disk is gone. (F4)
 func (c *cutChild) probeDeadDisk(ctx context.Context) error {
 	p, err := c.eng.NewProducer(ctx, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()})
 	if err != nil {
@@ -71,20 +71,20 @@ func (c *cutChild) probeDeadDisk(ctx context.Context) error {
 	return nil
 }
 
-// openCut opens the engine as it is always opened here.
+// openCut opens the engine with the options for power cuts.
 func openCut(dir string, r *rand.Rand, events stream.Events) (*stream.Engine, error) {
 	return stream.Open(dir, &stream.Options{
 		MinFree:      -1,
 		SyncInterval: []time.Duration{0, 2 * time.Millisecond}[r.IntN(2)],
 		SyncBytes:    []int64{0, 16 << 10}[r.IntN(2)],
 		Events:       events,
-		// The cleaner is always at work.
+		// Keep the cleaner busy.
 		CleanInterval: time.Millisecond,
 		CleanRate:     -1,
 	})
 }
 
-// phase opens the engine if it is not open, and does some of everything. Afterwards it may close.
+// phase opens the engine if needed, runs every kind of worker, and sometimes closes it.
 func (c *cutChild) phase(r *rand.Rand) error {
 	ctx := context.Background()
 	if c.eng == nil {

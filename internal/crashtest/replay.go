@@ -10,7 +10,7 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// An imageFile is what is written of a failure: one of the kinds of image, and its disk.
+// An imageFile is a saved failure: an image of any kind, and its disk.
 type imageFile struct {
 	Crash    *image
 	Mutation *mutationImage
@@ -18,7 +18,7 @@ type imageFile struct {
 	Disk     []byte
 }
 
-// registerModels tells gob the implementations of imageModel.
+// registerModels registers the implementations of imageModel with gob.
 func registerModels() {
 	gob.RegisterName("log", &logState{})
 	gob.RegisterName("engine", &engineModel{})

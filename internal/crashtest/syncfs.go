@@ -2,8 +2,8 @@ package crashtest
 
 import "github.com/runnelmq/runnel/internal/vfs"
 
-// syncFS tells when a Sync of a file is about to begin and when it is done but has not returned yet: the two moments at
-// which another goroutine's append must not count as durable.
+// syncFS calls back just before a file's Sync starts and just before it returns. Another goroutine's append at either
+// moment must not count as durable.
 type syncFS struct {
 	vfs.FS
 	around func(name string, done bool)

@@ -15,8 +15,8 @@ type txnAct struct {
 	do   func(ctx context.Context) error
 }
 
-// acts are what a script is made of. Each of them comes twice, in random order, so that partitions are written to after
-// they have been idle for some transactions.
+// acts are the steps of a script. Each runs twice, in random order, so that partitions get writes after being idle for
+// some transactions.
 func (x *txnRun) acts() []txnAct {
 	first, second := txnNames[0], txnNames[1]
 	return []txnAct{
@@ -51,8 +51,8 @@ func (x *txnRun) some(n int) (tps []stream.TopicPartition) {
 	return tps
 }
 
-// producer returns the producer of an id; anew: another one, which fences it and aborts what it has open. Its epoch, or
-// its producer id, is one that was never seen. (D4)
+// producer returns the producer of an id. With anew it creates one, which fences the old producer and aborts its open
+// transaction. The epoch or the producer id must then be new. (D4)
 func (x *txnRun) producer(ctx context.Context, id string, anew bool) (stream.Producer, error) {
 	if p := x.ids[id]; p != nil && !anew {
 		return p, nil
@@ -66,14 +66,14 @@ func (x *txnRun) producer(ctx context.Context, id string, anew bool) (stream.Pro
 	return p, x.checkEpoch(ctx, id, true)
 }
 
-// txnProducer configures the producer of an id. A machine that stands still for a minute aborts nothing.
+// txnProducer configures the producer of an id, so that a stall of a minute aborts nothing.
 func txnProducer(id string) stream.ProducerConfig {
 	return stream.ProducerConfig{
 		TransactionalID: id, TransactionTimeout: 15 * time.Minute, Partitioner: stream.ManualPartitioner(),
 	}
 }
 
-// expectAbort says that the open transaction of an id, if there is one, is about to be aborted by others.
+// expectAbort records that an id's open transaction, if any, is about to be aborted from outside.
 func (x *txnRun) expectAbort(id string) {
 	if t := x.live[id]; t != nil {
 		x.update(func(w *txnModel) { w.ending(t.n, txnAborted) })
@@ -120,7 +120,7 @@ func (x *txnRun) begin(ctx context.Context, id string) (*openTxn, error) {
 	return t, nil
 }
 
-// record draws what is sent next in a transaction.
+// record returns the next random record of a transaction.
 func (x *txnRun) record(n int, tp stream.TopicPartition) (rec *stream.Record, offset int64) {
 	x.update(func(w *txnModel) {
 		value := append(fmt.Appendf(nil, "%d/%d/", n, w.Txns[n].Records), fill(x.r, x.r.IntN(400))...)
@@ -198,7 +198,7 @@ func (x *txnRun) finish(ctx context.Context, id string, commit bool) (err error)
 	return x.checkEpoch(ctx, id, false)
 }
 
-// transact is a transaction from beginning to end.
+// transact runs a whole transaction.
 func (x *txnRun) transact(ctx context.Context, id string, tps []stream.TopicPartition, commit bool) error {
 	t, err := x.begin(ctx, id)
 	if err != nil {
@@ -222,7 +222,7 @@ func (x *txnRun) leaveOpen(ctx context.Context, id string) error {
 	return x.ids[id].Flush(ctx)
 }
 
-// together are two transactions at once, in the same partitions.
+// together runs two overlapping transactions on the same partitions.
 func (x *txnRun) together(ctx context.Context) error {
 	commit := x.r.IntN(4)
 	for range 2 {
@@ -246,7 +246,7 @@ func (x *txnRun) together(ctx context.Context) error {
 	return nil
 }
 
-// takeOver has another producer take the id of one with an open transaction, which is told so.
+// takeOver fences a producer that has an open transaction. That producer must get an error.
 func (x *txnRun) takeOver(ctx context.Context, id string) error {
 	if err := x.leaveOpen(ctx, id); err != nil {
 		return err
@@ -261,7 +261,7 @@ func (x *txnRun) takeOver(ctx context.Context, id string) error {
 	return x.transact(ctx, id, x.some(2), true)
 }
 
-// abortByAdmin has an open transaction aborted from outside.
+// abortByAdmin aborts an open transaction from outside its producer.
 func (x *txnRun) abortByAdmin(ctx context.Context, id string) error {
 	if err := x.leaveOpen(ctx, id); err != nil {
 		return err
@@ -312,7 +312,7 @@ func (x *txnRun) single(ctx context.Context, p stream.Producer, tp stream.TopicP
 	return nil
 }
 
-// reopen closes the engine, which aborts what is open, and opens it again.
+// reopen closes the engine, which aborts open transactions, and opens it again.
 func (x *txnRun) reopen(ctx context.Context) error {
 	if err := errors.Join(x.leaveOpen(ctx, txnNames[0]), x.leaveOffsets(ctx, txnNames[1])); err != nil {
 		return err

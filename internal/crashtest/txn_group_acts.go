@@ -11,7 +11,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// leaveOffsets leaves one open that has offsets.
+// leaveOffsets leaves a transaction with offsets open.
 func (x *txnRun) leaveOffsets(ctx context.Context, id string) error {
 	t, err := x.begin(ctx, id)
 	if err != nil {
@@ -23,7 +23,7 @@ func (x *txnRun) leaveOffsets(ctx context.Context, id string) error {
 	return x.offsets(ctx, t)
 }
 
-// offsets reads on for the group, if there is something to be read, and makes where it stands part of a transaction.
+// offsets reads the group's next records, if any, and adds its positions to a transaction.
 func (x *txnRun) offsets(ctx context.Context, t *openTxn) (err error) {
 	c, err := x.eng.NewConsumer(ctx, stream.ConsumerConfig{
 		Group: txnGroup, ManualCommit: true, Reset: stream.ResetEarliest, Isolation: stream.ReadCommitted, MaxWait: -1,
@@ -81,14 +81,14 @@ func (w *txnModel) visible() []bool {
 	return v
 }
 
-// waiting reports whether there is something to be read for a group.
+// waiting reports whether a group has records to read.
 func (w *txnModel) waiting(group string) bool {
 	visible := w.visible()
 	at := w.offsets(group, visible)
 	for tp, p := range w.Parts {
 		for _, s := range p.Sent {
 			if !w.Txns[s.Txn].Plain && w.Txns[s.Txn].State == txnOpen {
-				break // nothing after it is given
+				break // no later record is delivered
 			}
 			if s.Offset >= at[tp] && visible[s.Txn] {
 				return true
@@ -98,8 +98,8 @@ func (w *txnModel) waiting(group string) bool {
 	return false
 }
 
-// checkDelivered checks that a reader of committed records has been given those that come next for its group, and
-// returns where it stands then. (D5, E5)
+// checkDelivered checks that a read-committed consumer received its group's next records, and returns its new
+// positions. (D5, E5)
 func (w *txnModel) checkDelivered(group string, rs []stream.Record) (map[stream.TopicPartition]int64, error) {
 	visible := w.visible()
 	at, to := w.offsets(group, visible), map[stream.TopicPartition]int64{}
@@ -119,7 +119,7 @@ func (w *txnModel) checkDelivered(group string, rs []stream.Record) (map[stream.
 	return to, nil
 }
 
-// consume reads, writes, and ends both together.
+// consume reads and writes in one transaction.
 func (x *txnRun) consume(ctx context.Context, id string, commit bool) error {
 	t, err := x.begin(ctx, id)
 	if err != nil {
@@ -136,7 +136,7 @@ func (x *txnRun) consume(ctx context.Context, id string, commit bool) error {
 	return x.finish(ctx, id, commit)
 }
 
-// commit commits offsets outside of transactions: further ahead, or back.
+// commit moves the committed offsets forward or back, outside a transaction.
 func (x *txnRun) commit(ctx context.Context) (err error) {
 	c, err := x.eng.NewConsumer(ctx, stream.ConsumerConfig{Group: txnGroup, ManualCommit: true, MaxWait: -1})
 	if err != nil {
@@ -163,11 +163,10 @@ func (x *txnRun) commit(ctx context.Context) (err error) {
 // errEnough ends Process.
 var errEnough = errors.New("enough")
 
-// process runs Process over what is in topic b, to which something is added first. Its last transaction fails, and is
-// aborted.
+// process appends to topic b and runs Process over it. The last transaction fails and is aborted.
 func (x *txnRun) process(ctx context.Context) error {
 	const id = "loop"
-	for _, id := range slices.Sorted(maps.Keys(x.live)) { // the loop would wait for its end
+	for _, id := range slices.Sorted(maps.Keys(x.live)) { // Process would wait for an open transaction
 		if err := x.finish(ctx, id, chance(x.r, 0.5)); err != nil {
 			return err
 		}
@@ -184,7 +183,7 @@ func (x *txnRun) process(ctx context.Context) error {
 	if err := p.Close(ctx); err != nil {
 		return err
 	}
-	var turns sync.Mutex // of fn, for -race
+	var turns sync.Mutex // orders the calls of fn for the race detector
 	last, left := -1, between(x.r, 2, 3)
 	acked := func() {
 		if last >= 0 {

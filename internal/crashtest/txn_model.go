@@ -9,14 +9,14 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A txnState is how far a transaction has come.
+// A txnState is the progress of a transaction.
 type txnState uint8
 
 const (
 	txnOpen       txnState = iota
-	txnCommitting          // the commit was asked for: it may have happened
-	txnCommitted           // and acknowledged
-	txnAborted             // so was an abort: it must not have happened
+	txnCommitting          // commit requested; the outcome is unknown
+	txnCommitted           // commit acknowledged
+	txnAborted             // abort requested; it must not be visible
 )
 
 func (s txnState) String() string {
@@ -26,20 +26,20 @@ func (s txnState) String() string {
 // A txnRecord is a record that was sent.
 type txnRecord struct {
 	Txn    int   // index in txnModel.Txns
-	Offset int64 // where it must be
+	Offset int64 // expected offset
 	Key    []byte
 	Value  []byte
 }
 
 // A txnPart is what was sent to a partition.
 type txnPart struct {
-	Sent []txnRecord // in the order of their offsets; only ever appended to
-	End  int64       // offset of what comes next, if everything that was asked for has come
+	Sent []txnRecord // in offset order; append-only
+	End  int64       // the next offset, if all requested writes succeeded
 }
 
-// A txnPast is one transaction, or a record or a commit of offsets outside of any.
+// A txnPast is one transaction, or a non-transactional record or offset commit.
 type txnPast struct {
-	Plain   bool // outside of any
+	Plain   bool // non-transactional
 	State   txnState
 	Records int
 	// Marks maps each partition that it wrote to the expected offset of its marker, or -1 if none was requested.
@@ -58,7 +58,7 @@ type txnID struct {
 type txnModel struct {
 	Parts map[stream.TopicPartition]txnPart
 	Txns  []txnPast
-	Order []int // in which transactions were asked to commit
+	Order []int // transactions in the order of their commit requests
 	IDs   map[string]txnID
 }
 
@@ -94,7 +94,7 @@ func (w *txnModel) sending(n int, tp stream.TopicPartition, key, value []byte) i
 	return at
 }
 
-// ending says that a transaction is about to be ended, and where its markers will be.
+// ending records that a transaction is about to end, and the expected offsets of its markers.
 func (w *txnModel) ending(n int, s txnState) {
 	t := &w.Txns[n]
 	t.State = s
@@ -117,8 +117,8 @@ func (w *txnModel) partitions() []stream.TopicPartition {
 	})
 }
 
-// checkRecords checks what readers see, and says which transactions are visible. Records are those of a reader of
-// everything and of one of committed records. (D1, B2)
+// checkRecords checks the results of a read-uncommitted and a read-committed reader, and returns which transactions are
+// visible. (D1, B2)
 func (w *txnModel) checkRecords(
 	all, committed map[stream.TopicPartition][]stream.Record, ends stream.Offsets,
 ) (visible []bool, err error) {
@@ -176,8 +176,8 @@ func (w *txnModel) checkRecords(
 	return visible, nil
 }
 
-// endsAt checks the end of a partition that has the first n records: after them are the markers of those transactions,
-// each once, and of others that were to write there.
+// endsAt checks the end offset of a partition that holds the first n records. They are followed by the markers of their
+// transactions, once each, and of others that were about to write there.
 func (w *txnModel) endsAt(tp stream.TopicPartition, n int, end int64) error {
 	sent := w.Parts[tp].Sent[:n]
 	last, has := int64(-1), map[int]bool{}
@@ -234,7 +234,7 @@ func (w *txnModel) reduceTo(all map[stream.TopicPartition][]stream.Record, ends 
 	}
 }
 
-// matches reports whether a record is the one that was sent, in its place.
+// matches reports whether a record has the expected contents and offset.
 func (s *txnRecord) matches(r *stream.Record) error {
 	switch {
 	case r.Offset != s.Offset:
@@ -246,7 +246,7 @@ func (s *txnRecord) matches(r *stream.Record) error {
 	return nil
 }
 
-// offsets are what a group has committed if exactly the visible transactions count.
+// offsets returns a group's committed offsets, counting only the visible transactions.
 func (w *txnModel) offsets(group string, visible []bool) map[stream.TopicPartition]int64 {
 	m := map[stream.TopicPartition]int64{}
 	for _, n := range w.Order {

@@ -29,7 +29,7 @@ func (w *txnModel) checkRecovery(im *image, inner *[]*image) (err error) {
 	return x.resume(context.Background())
 }
 
-// verify checks everything that readers see against what must exist, and reduces the latter to what is.
+// verify compares what readers see with the model, and reduces the model to what it finds.
 func (w *txnModel) verify(ctx context.Context, eng *stream.Engine, _ bool) error {
 	tps := w.partitions()
 	ends, err := eng.Admin().EndOffsets(ctx, tps...)
@@ -55,7 +55,7 @@ func (w *txnModel) verify(ctx context.Context, eng *stream.Engine, _ bool) error
 	return w.verifyIDs(ctx, eng)
 }
 
-// readAs reads partitions, which must end where the log does for this reader too: no transaction is open. (D3)
+// readAs reads partitions. No transaction is open, so the reader must reach the log end. (D3)
 func readAs(
 	ctx context.Context, eng *stream.Engine, tps []stream.TopicPartition, ends stream.Offsets, as stream.Isolation,
 ) (got map[stream.TopicPartition][]stream.Record, err error) {
@@ -90,10 +90,10 @@ func readAs(
 	return got, nil
 }
 
-// verifyMoves checks that offsets have moved with the transactions that are visible, and with no others. Of one without
-// records the offsets decide. (D5)
+// verifyMoves checks that exactly the visible transactions have moved the offsets. For a transaction without records,
+// the offsets decide whether it is visible. (D5)
 func (w *txnModel) verifyMoves(ctx context.Context, eng *stream.Engine, visible []bool) error {
-	var open []int // that may have happened or not
+	var open []int // transactions with an unknown outcome
 	for n, t := range w.Txns {
 		if t.Records > 0 || t.Moves == nil {
 			continue
@@ -150,7 +150,7 @@ func committedOf(
 	return m, nil
 }
 
-// verifyIDs checks that ids are there and have not gone back, and that nothing of theirs is open. (D3, D4)
+// verifyIDs checks that the transactional ids exist, have not gone back, and have no open transaction. (D3, D4)
 func (w *txnModel) verifyIDs(ctx context.Context, eng *stream.Engine) error {
 	now, err := eng.Admin().Transactions(ctx)
 	if err != nil {

@@ -22,8 +22,8 @@ func TxnWorkload(share float64) Workload {
 }
 
 const (
-	txnGroup = "g" // of consumers that are assigned
-	txnLoop  = "p" // of Process
+	txnGroup = "g" // group of consumers that use Assign
+	txnLoop  = "p" // group of Process
 )
 
 var (
@@ -32,7 +32,7 @@ var (
 	txnParts  = []stream.TopicPartition{{Topic: "a"}, {Topic: "a", Partition: 1}, {Topic: "b"}}
 )
 
-// A txnRun is an engine that is driven by one goroutine: a script, or what is done with an image.
+// A txnRun drives an engine from one goroutine, to run a script or to check an image.
 type txnRun struct {
 	driver[txnModel, *txnModel]
 	ids  map[string]stream.Producer
@@ -41,7 +41,7 @@ type txnRun struct {
 
 // An openTxn is an open transaction.
 type openTxn struct {
-	n  int // in the model
+	n  int // index in the model
 	tx stream.Txn
 }
 
