@@ -22,16 +22,15 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A budgetLoad is an engine with more partitions and segments than it may have files open or mapped, and everything
-// that happens in one: four producers, a consumer of owned records that commits and one of borrowed records, both of
-// all partitions, small segments, retention, compaction and deletion of records. Of each partition one producer sends
-// all records, one after the other, so that a record's number is its offset.
+// A budgetLoad is an engine with more partitions and segments than it may keep open or mapped. It has small segments,
+// retention, compaction, DeleteRecords and four producers. Two consumers read all partitions: one commits owned
+// records, the other borrows. Each partition has one sequential producer, so a record's number is its offset.
 type budgetLoad struct {
 	t   *testing.T
 	dir string
 	eng *stream.Engine
 	tps []stream.TopicPartition
-	// sent is how many records each partition has got.
+	// sent is the number of records sent to each partition.
 	sent map[stream.TopicPartition]*atomic.Int64
 
 	mostFiles, mostMaps int
@@ -85,7 +84,7 @@ func (b *budgetLoad) open() {
 		}})
 }
 
-// run does it all and returns how many files and mappings of segments there were, at most.
+// run runs the load and returns the peak numbers of open files and mappings of segments.
 func (b *budgetLoad) run() (files, maps int) {
 	ctx, t := hangContext(b.t), b.t
 	var producers, consumers sync.WaitGroup
@@ -334,7 +333,7 @@ func (b *budgetLoad) countOpen() {
 	b.mostMaps = max(b.mostMaps, bytes.Count(text, []byte(b.dir)))
 }
 
-// fastTempDir is a directory of the test's own, in memory if there is room.
+// fastTempDir returns a temporary directory, in memory if there is room.
 func fastTempDir(t *testing.T) string {
 	t.Helper()
 	dir, err := os.MkdirTemp(fastDir(), "runnel-")
@@ -377,8 +376,8 @@ const (
 	fewMaps, crowd = 2000, 1500
 )
 
-// Where the kernel allows a process 2000 mappings, the engine takes a quarter of them, and reads and writes the
-// segments beyond those without. (F12)
+// With a kernel limit of 2000 mappings, the engine uses a quarter of them. It reads and writes further segments without
+// mapping them. (F12)
 func TestFewMappings(t *testing.T) {
 	testkit.LongOnly(t, "needs root")
 	if args := childArgs(); args != nil {
@@ -461,7 +460,7 @@ func setFewMaps(t *testing.T) {
 	}
 }
 
-// crowded names a process, other than one, that has more mappings than can be taken for safe.
+// crowded names a process, other than the given one, that has too many mappings to lower the limit safely.
 func crowded(but int) string {
 	names, _ := filepath.Glob("/proc/[0-9]*/maps")
 	for _, name := range names {

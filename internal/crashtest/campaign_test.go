@@ -44,7 +44,7 @@ func runCampaign(t *testing.T, c Campaign) {
 	}
 }
 
-// A failure's image fails again.
+// Replaying a failure's image reproduces the failure.
 func TestReplay(t *testing.T) {
 	if *replay == "" {
 		t.Skip("no -replay")

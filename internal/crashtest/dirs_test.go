@@ -26,8 +26,8 @@ import (
 var newDirs = flag.String("newdirs", "",
 	"name of a version of the format, such as v2: TestOldDirectories first makes its directories anew in testdata/dirs")
 
-// oldDirs is where archives of directories lie, one for each version of the format: those of viewDirs, with more in
-// them, and oldWant.
+// oldDirs holds one archive for each format version. An archive contains oldWant and the directories of viewDirs, with
+// extra data.
 const (
 	oldDirs = "testdata/dirs"
 	oldWant = "want.json"
@@ -48,11 +48,10 @@ type oldPart struct {
 
 type oldRecord struct {
 	Offset, Timestamp int64
-	Key, Hash         string // the hash is that of key, value and headers
+	Key, Hash         string // the hash covers key, value and headers
 }
 
-// compacted reports whether got is what compaction may have left of p: some of its records, the last of each key among
-// them.
+// compacted reports whether got is a valid compaction of p: a subset that includes the last record of each key.
 func (p oldPart) compacted(got oldPart) bool {
 	last := map[string]oldRecord{}
 	for _, r := range p.Records {
@@ -232,7 +231,7 @@ func oldParts(ctx context.Context, eng *stream.Engine) (map[string]oldPart, erro
 	return all, nil
 }
 
-// makeOldDirs creates directories, and an archive of them and of what they hold.
+// makeOldDirs creates directories and archives them with their expected contents.
 func makeOldDirs(t *testing.T, archive string) {
 	home := t.TempDir()
 	want := map[string]map[string]oldPart{}
@@ -276,7 +275,7 @@ func makeOldDirs(t *testing.T, archive string) {
 
 var oldCodecs = []batch.Codec{batch.Gzip, batch.Snappy, batch.LZ4, batch.Zstd}
 
-// fillOld creates what is not in every view: records of a named producer, and compressed batches.
+// fillOld adds the extra data: records of a named producer, and compressed batches.
 func fillOld(t *testing.T, eng *stream.Engine) {
 	ctx := hangContext(t)
 	createTopic(t, eng, oldNamed, stream.TopicConfig{})

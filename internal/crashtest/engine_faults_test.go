@@ -31,7 +31,7 @@ func TestEngineSurvivesFailingOperations(t *testing.T) {
 	runEngineFaults(t, *engineFaults, false)
 }
 
-// The same with four producers and a consumer that commits, all at once.
+// The engine also survives failing operations with four concurrent producers and a committing consumer.
 func TestEngineSurvivesFailingOperationsUnderLoad(t *testing.T) {
 	runEngineFaults(t, *loadFaults, true)
 }
@@ -47,7 +47,7 @@ func runEngineFaults(t *testing.T, runs int, load bool) {
 		}
 		ops := dry.fault.count()
 		histories++
-		// A prime stride: a short test sees all of the history too, and so many seeds see every operation.
+		// With a prime stride, a short test spans the whole history, and as many seeds as the stride cover every operation.
 		for i := 0; i < ops && n < runs; i++ {
 			at := 1 + (i*7919+int(seed%1000)*31)%ops
 			for j := range 3 {
@@ -89,7 +89,7 @@ type engineFaultRun struct {
 	names map[string]stream.Producer
 	plain stream.Producer
 	grown bool // the second topic may have another partition
-	third int  // topic c: 0 it is not there, 1 it may be, 2 it is
+	third int  // topic c: 0 absent, 1 unknown, 2 present
 
 	mu struct {
 		sync.Mutex
@@ -99,7 +99,7 @@ type engineFaultRun struct {
 	}
 }
 
-// A missedRecord was sent by name and not acknowledged.
+// A missedRecord is a named producer's unacknowledged record.
 type missedRecord struct {
 	rec      *ledgerRecord
 	sequence int64
@@ -111,7 +111,7 @@ const (
 	faultTopicB   = "b"
 	faultTopicC   = "c"
 	faultPatience = 2 * time.Minute // of virtual time
-	faultTries    = 5               // of what fails before there is anything else to do
+	faultTries    = 5               // attempts at a call that later steps depend on
 )
 
 var faultParts = []stream.TopicPartition{{Topic: faultTopicA}, {Topic: faultTopicA, Partition: 1}, {Topic: faultTopicB}}
@@ -332,7 +332,7 @@ func (x *engineFaultRun) act(ctx context.Context) error {
 	}
 }
 
-// clients are four producers and a consumer at once.
+// clients runs four producers and a consumer concurrently.
 func (x *engineFaultRun) clients(ctx context.Context) error {
 	x.step = "clients"
 	if _, err := x.producer(ctx); err != nil {
@@ -384,7 +384,7 @@ func (x *engineFaultRun) clients(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// awaitRecovery waits until the engine says that it has recovered.
+// awaitRecovery waits until the engine reports that it has recovered.
 func (x *engineFaultRun) awaitRecovery(ctx context.Context) error {
 	var hs []stream.PartitionHealth
 	for range faultPatience / (50 * time.Millisecond) {
@@ -477,7 +477,7 @@ func (x *engineFaultRun) produce(ctx context.Context, client int, r *rand.Rand, 
 	return x.send(ctx, p, x.led.sending(client, "", tp, x.drawAcks(r)), 0)
 }
 
-// send sends a record, perhaps again, and enters the answer.
+// send sends or resends a record and notes the result.
 func (x *engineFaultRun) send(ctx context.Context, p stream.Producer, rec *ledgerRecord, sequence int64) error {
 	acks := rec.acks
 	rc, err := p.ProduceSync(ctx, &stream.Record{
@@ -519,8 +519,8 @@ func (x *engineFaultRun) produceAll(ctx context.Context) error {
 	return x.checkError("produce all", err)
 }
 
-// produceNamed sends a record with a sequence. One that was not acknowledged must be sent again before the next of its
-// name, or to be given up. (C1)
+// produceNamed sends a record with a sequence. An unacknowledged record must be resent or abandoned before its producer
+// sends the next. (C1)
 func (x *engineFaultRun) produceNamed(
 	ctx context.Context, client int, r *rand.Rand, tp stream.TopicPartition, name string,
 ) error {
@@ -565,7 +565,7 @@ func (x *engineFaultRun) produceNamed(
 	return nil
 }
 
-// consume reads on from the committed offsets and commits. (E3)
+// consume reads from the committed offsets and commits. (E3)
 func (x *engineFaultRun) consume(ctx context.Context, r *rand.Rand) (err error) {
 	c, err := x.eng.NewConsumer(ctx, stream.ConsumerConfig{
 		Group: faultGroup, ManualCommit: true, Reset: stream.ResetEarliest, MaxWait: -1,
@@ -598,7 +598,7 @@ func (x *engineFaultRun) consume(ctx context.Context, r *rand.Rand) (err error) 
 	return nil
 }
 
-// use does everything once, and nothing of it may fail.
+// use makes every kind of call once. None may fail.
 func (x *engineFaultRun) use(ctx context.Context) error {
 	for i, tp := range faultParts {
 		rec := x.led.sending(0, "", tp, stream.AcksSynced)
@@ -656,7 +656,7 @@ func (x *engineFaultRun) check(ctx context.Context, cut bool) error {
 	return x.checkState(ctx, got, ends)
 }
 
-// checkState checks the offsets of the group and the sequences of the names.
+// checkState checks the group's offsets and the named producers' sequences.
 func (x *engineFaultRun) checkState(
 	ctx context.Context, got map[stream.TopicPartition][]stream.Record, ends stream.Offsets,
 ) (err error) {
@@ -701,8 +701,8 @@ func (x *engineFaultRun) checkState(
 	return nil
 }
 
-// Partitions that have failed together are opened again together, each with a greater leader epoch, and after Close and
-// Open what they wrote then can be read. (A5, F4)
+// Partitions that fail together reopen together, each with a greater leader epoch. Their later writes are readable
+// after Close and Open. (A5, F4)
 func TestPartitionsThatFailedTogether(t *testing.T) {
 	for round := range testkit.Size(30, 300) {
 		var err error

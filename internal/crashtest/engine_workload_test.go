@@ -43,7 +43,7 @@ func TestCleanMarkGoesBeforeTheFirstAppend(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	// Before everything that is done to partitions, and before Open has returned.
+	// The write must precede every partition operation and the return of Open.
 	touches := func(op string) bool { return strings.Contains(op, engineDir+"/topics/") }
 	if !slices.ContainsFunc(trace, touches) {
 		t.Fatalf("no operation on a partition:\n%s", strings.Join(trace, "\n"))
@@ -51,7 +51,7 @@ func TestCleanMarkGoesBeforeTheFirstAppend(t *testing.T) {
 	if i := slices.IndexFunc(opened, touches); i >= 0 {
 		opened = opened[:i]
 	}
-	written := false // by the store, into its log
+	written := false // the store has written to its log
 	for _, op := range opened {
 		kind, name, _ := strings.Cut(op, " ")
 		if !strings.HasPrefix(name, engineDir+"/meta/") || !strings.Contains(name, ".log") {
@@ -76,8 +76,8 @@ func produceTo(t *testing.T, eng *stream.Engine, value string) {
 	}
 }
 
-// What was only written and has survived a kill may be committed afterwards, and then survives a power cut too, also
-// where the batch fills its segment to the last byte and recovery has nothing to cut. (E3, A2)
+// Unsynced records that survive a kill and are then committed also survive a power cut. This holds even if the batch
+// fills its segment exactly, so that recovery truncates nothing. (E3, A2)
 func TestCommitAfterKillIsDurable(t *testing.T) {
 	ctx := t.Context()
 	for _, size := range []int{10, 900, 3000} {

@@ -25,8 +25,8 @@ func (c *wallClock) now() time.Time { return time.UnixMilli(c.ms.Load()) }
 
 const hour = int64(time.Hour / time.Millisecond)
 
-// While the wall clock steps back and forth, timestamps follow it, offsets and their order stay, and a lookup by time
-// finds what a scan finds, also among timestamps of clients that lie in the far future. (F8, A13)
+// When the wall clock steps back and forth, timestamps follow it and offsets keep their order. A lookup by time agrees
+// with a scan, even with client timestamps in the far future. (F8, A13)
 func TestClockSteps(t *testing.T) {
 	r := random(testkit.Seed(t), 20)
 	dir, tp, clock := t.TempDir(), part("t", 0), newWallClock()
@@ -137,8 +137,7 @@ func TestClockSwingsRollNoSegmentPerRecord(t *testing.T) {
 	}
 }
 
-// Timers do not look at the wall clock: polls end, and the background sync comes, while it goes back an hour with every
-// reading. (F8)
+// Timers ignore the wall clock. Polls end and background syncs run although it goes back an hour at every reading. (F8)
 func TestTimersDoNotFollowTheWallClock(t *testing.T) {
 	clock := newWallClock()
 	back := func() time.Time { return time.UnixMilli(clock.ms.Add(-hour) + 100_000*hour) }

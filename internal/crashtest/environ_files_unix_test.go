@@ -49,7 +49,7 @@ func truncateUnderReaders(t *testing.T, dir string, reopened, half bool) {
 		book.sender(t, eng, "fill", stream.AcksWritten).sendAll(t, tp, 1500)
 		book.sender(t, eng, "synced", stream.AcksSynced).sendAll(t, tp, 1)
 	}
-	if reopened { // everything lies below the recovery point then
+	if reopened { // all data is then below the recovery point
 		if err := eng.Close(); err != nil {
 			t.Fatal(err)
 		}
@@ -91,7 +91,7 @@ func truncateUnderReaders(t *testing.T, dir string, reopened, half bool) {
 						t.Errorf("B1: a reader got %v", err)
 					}
 					if pass > 0 {
-						<-stop // a fault costs much, and the writers need the processors
+						<-stop // faults are expensive, and the writers need the CPU
 					}
 				}
 				if pass == 0 {
@@ -171,7 +171,7 @@ func isClosed(c chan struct{}) bool {
 	}
 }
 
-// readPass reads a partition from its start to its end and looks at every byte.
+// readPass reads a whole partition and checks every byte.
 func readPass(ctx context.Context, c stream.Consumer, tp stream.TopicPartition) error {
 	if err := c.SeekToStart(tp); err != nil {
 		return err

@@ -12,7 +12,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// An entry is what an acknowledgement said of a record. The fields are exported because ledgers are written with gob.
+// An entry is a record's acknowledgement. The fields are exported because ledgers are written with gob.
 type entry struct {
 	Hash   uint64
 	Epoch  int32
@@ -24,14 +24,14 @@ type entry struct {
 type ledger struct {
 	mu      sync.Mutex
 	Acked   map[stream.TopicPartition]map[int64]entry
-	Refused map[string]string // ids of records that were not kept, and why
+	Refused map[string]string // ids of refused records, with the reason
 }
 
 func newLedger() *ledger {
 	return &ledger{Acked: map[stream.TopicPartition]map[int64]entry{}, Refused: map[string]string{}}
 }
 
-// A sender sends records of its own, one after the other, and enters them in a ledger.
+// A sender sends its own records one at a time and adds them to a ledger.
 type sender struct {
 	book   *ledger
 	p      stream.Producer
@@ -85,7 +85,7 @@ func (s *sender) sendAll(t *testing.T, tp stream.TopicPartition, n int) {
 	}
 }
 
-// markDurable enters records that the engine shows as durable: they are as good as acknowledged.
+// markDurable treats the records that the engine reports as durable as acknowledged.
 func (l *ledger) markDurable(t *testing.T, rs []stream.Record) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -102,9 +102,8 @@ func (l *ledger) markDurable(t *testing.T, rs []stream.Record) {
 	}
 }
 
-// verify reads a partition from its start and compares. With lossy, what was not acknowledged as synced may be lost: a
-// suffix, whose offsets later incarnations may have given again; and a partition that has failed is read up to its
-// durable end.
+// verify compares a whole partition with the ledger. With lossy, a suffix that was not acknowledged as synced may be
+// lost and its offsets reused, and a failed partition is read up to its durable end.
 func (l *ledger) verify(t *testing.T, eng *stream.Engine, lossy bool, tps ...stream.TopicPartition) {
 	t.Helper()
 	for _, tp := range tps {
@@ -137,7 +136,7 @@ func (l *ledger) compare(tp stream.TopicPartition, got []stream.Record, lossy bo
 			return fmt.Errorf("A1: %v is at offset %d, and its error was %s", id, r.Offset, why)
 		}
 	}
-	durable := int64(-1) // the last offset that was acknowledged as synced: all before it is durable too
+	durable := int64(-1) // the last offset acknowledged as synced; earlier ones are durable too
 	for offset, e := range l.Acked[tp] {
 		if e.Synced {
 			durable = max(durable, offset)
@@ -160,8 +159,8 @@ func (l *ledger) compare(tp stream.TopicPartition, got []stream.Record, lossy bo
 	return nil
 }
 
-// readFrom reads a partition from an offset to its end, which is looked up first. What was read is returned beside an
-// error.
+// readFrom looks up a partition's end and reads up to it from an offset. On error it also returns the records read so
+// far.
 func readFrom(
 	ctx context.Context, eng *stream.Engine, tp stream.TopicPartition, from int64,
 ) (got []stream.Record, err error) {

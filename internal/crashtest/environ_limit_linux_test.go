@@ -9,8 +9,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A limit on the size of files (ulimit -f) is a full disk and no signal: reads, commits and the other partition
-// continue, and appends too when the limit is raised. (F13)
+// A file size limit (ulimit -f) acts as a full disk and causes no fatal signal. Reads, commits and the other partition
+// continue, and appends resume when the limit is raised. (F13)
 func TestFileSizeLimit(t *testing.T) {
 	args := childArgs()
 	if args == nil {

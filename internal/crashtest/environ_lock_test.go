@@ -73,7 +73,7 @@ func holdDirectory(t *testing.T, dir string) {
 	io.Copy(io.Discard, os.Stdin)
 }
 
-// startHolder returns when the child holds the directory. kill kills it and returns when it is gone.
+// startHolder returns once the child holds the directory. kill kills the child and waits for it to exit.
 func startHolder(t *testing.T, dir string) (pid int, kill func()) {
 	t.Helper()
 	cmd := childCommand(t, nil, dir)
@@ -96,7 +96,7 @@ func startHolder(t *testing.T, dir string) (pid int, kill func()) {
 		gone = true
 		cmd.Process.Kill()
 		io.Copy(io.Discard, stdout) // for Wait to return
-		cmd.Wait()                  // its error is that it was killed
+		cmd.Wait()                  // the error only reports the kill
 		stdin.Close()
 	}
 	t.Cleanup(kill)
@@ -110,8 +110,8 @@ func startHolder(t *testing.T, dir string) (pid int, kill func()) {
 	return 0, nil
 }
 
-// A second opener in the same process is kept out too, whatever the path to the directory is called and even if LOCK
-// was removed, and the first engine does not notice. (F6)
+// A second Open in the same process also fails, through any path to the directory and even if LOCK was removed. The
+// first engine is unaffected. (F6)
 func TestLockInThisProcess(t *testing.T) {
 	dir := t.TempDir()
 	link := filepath.Join(t.TempDir(), "link")

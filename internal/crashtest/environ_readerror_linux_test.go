@@ -17,8 +17,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// Where the device cannot be read, the fetch fails and says where; no other partition notices, and no signal ends the
-// process, although readers look at mapped files. (F3, B1)
+// A device read error fails the fetch, and the error gives the location. Other partitions are unaffected, and no signal
+// kills the process, although readers use mapped files. (F3, B1)
 func TestUnreadableDevice(t *testing.T) {
 	testkit.LongOnly(t, "mounts file systems")
 	const partitions = 4
@@ -33,7 +33,7 @@ func TestUnreadableDevice(t *testing.T) {
 	m := NewMount(t, fastDir(), FileSystems()[0])
 	dir, book := filepath.Join(m.Dir, "data"), filepath.Join(t.TempDir(), "book")
 	runInChild(t, "fill", dir, book)
-	if err := errors.Join(m.Unmount(), m.Mount()); err != nil { // nothing is cached any more
+	if err := errors.Join(m.Unmount(), m.Mount()); err != nil { // empties the page cache
 		t.Fatal(err)
 	}
 	runInChild(t, "read", dir, book, m.Image)
@@ -43,7 +43,7 @@ func fillDevice(t *testing.T, dir, name string, partitions int32) {
 	eng := openAt(t, dir, stream.Options{})
 	createTopic(t, eng, "t", stream.TopicConfig{Partitions: int(partitions), SegmentBytes: 512 << 10})
 	book := newLedger()
-	for p := range partitions { // one after the other, to get this order on the device
+	for p := range partitions { // sequentially, to get this order on the device
 		book.sender(t, eng, "fill", stream.AcksWritten).sendAll(t, part("t", p), 4000)
 		book.sender(t, eng, "synced", stream.AcksSynced).sendAll(t, part("t", p), 1)
 	}
@@ -68,7 +68,7 @@ func readCutDevice(t *testing.T, dir, name, image string) {
 		for _, f := range files[:last] {
 			ends[tp] = max(ends[tp], deviceEnd(t, f))
 		}
-		// The active segment is read before the cut, wherever it lies.
+		// Read the active segment before the cut, because it may be anywhere on the device.
 		var base int64
 		if _, err := fmt.Sscanf(filepath.Base(files[last]), "%d.log", &base); err != nil {
 			t.Fatal(err)

@@ -65,9 +65,8 @@ func TestReadOnlyDirectory(t *testing.T) {
 	opens("third")
 }
 
-// A file system that turns read-only under a running engine: appends and commits fail, with typed errors; reads
-// continue; the process survives, Close returns, and what was acknowledged is there when the file system is mounted
-// again. (F5, F4)
+// If the file system turns read-only under a running engine, appends and commits fail with typed errors and reads
+// continue. The process survives, Close returns, and acknowledged data is present after a remount. (F5, F4)
 func TestFileSystemTurnsReadOnly(t *testing.T) {
 	testkit.LongOnly(t, "mounts file systems")
 	if args := childArgs(); args != nil {
@@ -141,8 +140,8 @@ func turnReadOnly(t *testing.T, dir, name, trigger string) {
 	book.save(t, name)
 }
 
-// afterFailure opens what a failed file system has left, when that works again: everything that was durable is there,
-// and everything continues.
+// afterFailure opens the directory once the file system works again. All durable data must be present, and the engine
+// must be usable.
 func afterFailure(t *testing.T, dir, name string) {
 	book := loadLedger(t, name)
 	eng := openAt(t, dir, stream.Options{})

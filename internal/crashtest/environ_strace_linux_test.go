@@ -68,8 +68,8 @@ func failSyncs(t *testing.T, dir, name string) {
 	book.save(t, name)
 }
 
-// Every sync fails from some moment on, those of the metadata store and of directories too, and while opening and
-// closing: errors are typed, the process survives, and what was acknowledged before is there afterwards. (F4)
+// If all syncs start to fail, errors are typed, and the process and the acknowledged data survive. This includes syncs
+// of the metadata store and of directories, and those in Open and Close. (F4)
 func TestAllSyncsFail(t *testing.T) {
 	testkit.LongOnly(t, "needs strace")
 	if args := childArgs(); args != nil {
@@ -83,7 +83,7 @@ func TestAllSyncsFail(t *testing.T) {
 	strace := findStrace(t)
 	r := random(testkit.Seed(t), 25)
 	for range 3 {
-		when := strconv.Itoa(between(r, 1, 25)) + "+" // of each thread
+		when := strconv.Itoa(between(r, 1, 25)) + "+" // counted per thread
 		t.Logf("from %s on", when)
 		dir, book := filepath.Join(t.TempDir(), "data"), filepath.Join(t.TempDir(), "book")
 		inject := append(strace, "-e", "inject=fdatasync,fsync:error=EIO:when="+when)

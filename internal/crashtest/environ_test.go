@@ -19,13 +19,13 @@ import (
 
 var environ = flag.Int("environ", 1, "rounds of full and failing disks; NIGHT: 50")
 
-// environEnv makes this binary the child of a test of the environment: it holds the arguments, one a line.
+// environEnv makes this binary the child of an environment test. It holds the arguments, one per line.
 const environEnv = "RUNNEL_CRASHTEST_ENVIRON"
 
 // hang is the time after which a quick operation is reported as hanging.
 const hang = 60 * time.Second
 
-// childArgs returns the arguments of a child; nil in the process that the tests run in.
+// childArgs returns a child's arguments, or nil in the parent process.
 func childArgs() []string {
 	if env := os.Getenv(environEnv); env != "" {
 		return strings.Split(env, "\n")
@@ -33,8 +33,7 @@ func childArgs() []string {
 	return nil
 }
 
-// childCommand is the command of a child that runs the calling test again with arguments. wrap is what stands before
-// it.
+// childCommand returns a command that reruns the calling test in a child with arguments. wrap is a command prefix.
 func childCommand(t *testing.T, wrap []string, args ...string) *exec.Cmd {
 	t.Helper()
 	self, err := os.Executable()
@@ -53,11 +52,11 @@ func childCommand(t *testing.T, wrap []string, args ...string) *exec.Cmd {
 	return cmd
 }
 
-// runInChild runs the calling test again in a process of its own, where childArgs returns args, and fails unless that
-// process lives to its end and the test succeeds there: no environment may end the host of an engine.
+// runInChild reruns the calling test in a child process, where childArgs returns args. The child must survive and pass,
+// because no environment may terminate an engine's host process.
 func runInChild(t *testing.T, args ...string) { runInChildUnder(t, nil, args...) }
 
-// runInChildUnder is alive with something before the child's command.
+// runInChildUnder is runInChild with a prefix for the child's command.
 func runInChildUnder(t *testing.T, wrap []string, args ...string) {
 	t.Helper()
 	out, err := childCommand(t, wrap, args...).CombinedOutput()
@@ -67,7 +66,7 @@ func runInChildUnder(t *testing.T, wrap []string, args ...string) {
 	t.Logf("%s", out)
 }
 
-// hangContext is a context for what must not hang.
+// hangContext returns a context for calls that must not hang.
 func hangContext(t *testing.T) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), hang)
 	t.Cleanup(cancel)
@@ -133,7 +132,7 @@ func createTopic(t *testing.T, eng *stream.Engine, name string, c stream.TopicCo
 	}
 }
 
-// wantState checks what the engine says of partitions.
+// wantState checks the partition states that the engine reports.
 func wantState(t *testing.T, eng *stream.Engine, want stream.PartitionState, tps ...stream.TopicPartition) {
 	t.Helper()
 	hs, err := eng.Admin().Health(hangContext(t), tps...)

@@ -95,7 +95,8 @@ func closeMount(t *testing.T, m *Mount) {
 	}
 }
 
-// exhaustDevice writes until the device is full, continues for a while, lets it grow and sees what comes back.
+// exhaustDevice writes until the device is full and for a while longer. It then grows the device and checks the
+// recovery.
 func exhaustDevice(t *testing.T, dir, name, ground string, r *rand.Rand) {
 	ctx := t.Context()
 	eng := openAt(t, dir, stream.Options{SyncInterval: time.Duration(between(r, 1, 50)) * time.Millisecond})

@@ -17,14 +17,14 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A faultMode says which operations fail, from one of them on.
+// A faultMode selects which operations fail, starting at a given one.
 type faultMode uint8
 
 const (
-	faultOnce  faultMode = iota // that one
-	faultEver                   // it and all that follow
-	faultKind                   // it and those of its kind that follow
-	faultTorn                   // that one, a write, after some of its bytes
+	faultOnce  faultMode = iota // only that operation
+	faultEver                   // that operation and all later ones
+	faultKind                   // that operation and later ones of its kind
+	faultTorn                   // that operation, a write, after some of its bytes
 	faultFull                   // none, but there is no space left
 	faultModes                  // how many modes there are
 )
@@ -33,13 +33,13 @@ func (m faultMode) String() string {
 	return [...]string{"once", "for ever", "its kind for ever", "torn", "full disk"}[m]
 }
 
-// A fault makes operations of a disk fail. It may be asked by several goroutines.
+// A fault makes operations of a disk fail. Safe for concurrent use.
 type fault struct {
-	At   int // the first one, counted from 1; 0: none
+	At   int // first operation to fail, counted from 1; 0: none
 	Mode faultMode
 	Err  syscall.Errno
-	Free int64  // of faultFull: space that is left
-	Path string // only operations on names with this in them count; "": all
+	Free int64  // remaining space for faultFull
+	Path string // only paths that contain this count; "": all
 
 	disk *vfs.Sim
 	mu   struct {
@@ -170,7 +170,7 @@ type sendResult uint8
 const (
 	fatePending sendResult = iota // no result yet, or an unknown outcome: the record may exist
 	fateFailed                    // it has not been appended
-	fateKept                      // it is at its offset
+	fateKept                      // it is stored at its offset
 )
 
 // A ledgerRecord is a record that was sent once, and perhaps again with the same name and sequence.
@@ -182,9 +182,9 @@ type ledgerRecord struct {
 	fate   sendResult
 	acks   stream.Acks
 	offset int64 // -1 if it is not known
-	fails  int   // of the partition before the record was sent
-	again  bool  // it was sent more than once: its place among others is not known
-	doubt  bool  // an earlier answer left it open
+	fails  int   // failures of the partition before the record was sent
+	again  bool  // sent more than once, so its order is unknown
+	doubt  bool  // an earlier attempt had an unknown outcome
 }
 
 // A faultLedger records the results that clients got from an engine with a failing disk. A failed partition may lose
@@ -195,7 +195,7 @@ type faultLedger struct {
 		records map[uint64]*ledgerRecord
 		fails   map[stream.TopicPartition]int
 		commits map[stream.TopicPartition]ledgerCommit
-		last    map[ledgerName]int64 // sequence of the last record that a name has sent
+		last    map[ledgerName]int64 // last sequence sent by each named producer
 		bad     []error
 	}
 }
@@ -205,10 +205,10 @@ type ledgerName struct {
 	tp   stream.TopicPartition
 }
 
-// A ledgerCommit is what a group's offset may be.
+// A ledgerCommit holds the possible values of a group's offset.
 type ledgerCommit struct {
 	acked int64
-	may   []int64 // asked for since, without an answer that it is done
+	may   []int64 // requested since, but not acknowledged
 }
 
 func newFaultLedger() *faultLedger {
@@ -220,7 +220,7 @@ func newFaultLedger() *faultLedger {
 	return l
 }
 
-// ledgerValue is the value of a record: its id and what follows from that.
+// ledgerValue returns a record's value: its id and bytes derived from it.
 func ledgerValue(id uint64) []byte {
 	r := random(id, 11)
 	return append(binary.BigEndian.AppendUint64(nil, id), fill(r, r.IntN(400))...)
@@ -238,14 +238,14 @@ func (l *faultLedger) err() error {
 	return errors.Join(l.mu.bad...)
 }
 
-// failed notes that a partition has failed: what it holds beyond its durable end may go.
+// failed notes that a partition has failed, so records after its durable end may be lost.
 func (l *faultLedger) failed(tp stream.TopicPartition) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.mu.fails[tp]++
 }
 
-// sending enters a record that is about to be sent.
+// sending adds a record that is about to be sent.
 func (l *faultLedger) sending(client int, name string, tp stream.TopicPartition, acks stream.Acks) *ledgerRecord {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -256,12 +256,12 @@ func (l *faultLedger) sending(client int, name string, tp stream.TopicPartition,
 	return r
 }
 
-// answered enters what was said of a record.
+// answered notes a record's result.
 func (l *faultLedger) answered(r *ledgerRecord, rc stream.Receipt, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {
-	case r.acks == stream.AcksNone: // no answer says anything
+	case r.acks == stream.AcksNone: // the result guarantees nothing
 	case err == nil:
 		r.fate, r.offset, r.acks = fateKept, rc.Offset, rc.Acks // a duplicate's offset is not known
 	case errors.Is(err, stream.ErrOutcomeUnknown):
@@ -278,7 +278,7 @@ func (l *faultLedger) nameOf(r *stream.Record) string {
 	return l.mu.records[binary.BigEndian.Uint64(r.Value)].name
 }
 
-// next returns a sequence for a name, after all that it has sent.
+// next returns a sequence greater than any that the named producer has sent.
 func (l *faultLedger) next(name string, tp stream.TopicPartition) int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -328,8 +328,7 @@ func (l *faultLedger) checkCommits(got stream.Offsets, ends stream.Offsets) erro
 	return nil
 }
 
-// checkRecords compares what is in partitions with what was acknowledged; after a power cut what was only written may
-// be gone.
+// checkRecords compares partitions with the acknowledgements. After a power cut, unsynced records may be missing.
 func (l *faultLedger) checkRecords(got map[stream.TopicPartition][]stream.Record, cut bool) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()

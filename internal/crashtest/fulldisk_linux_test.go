@@ -19,10 +19,9 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// While something fills and frees the disk at random, appends are refused before there is damage, reads, commits, new
-// and deleted topics continue, appends succeed again by themselves, and nothing that was acknowledged is lost. Without
-// a reserve (MinFree negative) the disk is full to its last block: then also the metadata store may fail, and comes
-// back by itself. (F2)
+// Nothing acknowledged is lost while another file randomly fills and frees the disk. Appends are refused before they
+// cause damage, and resume by themselves. Reads, commits, and topic creation and deletion continue. Without a reserve
+// (negative MinFree) the disk fills completely, so the metadata store may fail too and must recover by itself. (F2)
 func TestFullDisk(t *testing.T) {
 	testkit.LongOnly(t, "mounts file systems")
 	ext4 := FileSystems()[0]
@@ -117,7 +116,7 @@ func (d *fullDisk) open() {
 	d.eng = openAt(d.t, d.dir, o)
 }
 
-// start creates what uses the engine.
+// start creates the engine's clients.
 func (d *fullDisk) start(life string) {
 	d.senders = nil
 	for i, acks := range []stream.Acks{stream.AcksSynced, stream.AcksWritten, stream.AcksSynced, stream.AcksWritten} {
@@ -133,7 +132,7 @@ func (d *fullDisk) start(life string) {
 	d.group = c
 }
 
-// allowed counts an error of a full disk and reports every other one.
+// allowed counts disk-full errors and reports all others.
 func (d *fullDisk) allowed(what string, err error) {
 	switch {
 	case err == nil:
@@ -146,7 +145,7 @@ func (d *fullDisk) allowed(what string, err error) {
 	}
 }
 
-// step lets everything work at once, with the disk as it is and while that changes.
+// step runs all clients concurrently, both with constant free space and while it changes.
 func (d *fullDisk) step(r *rand.Rand, filler *filler) {
 	ctx := hangContext(d.t)
 	var wg sync.WaitGroup
@@ -175,7 +174,7 @@ func (d *fullDisk) step(r *rand.Rand, filler *filler) {
 	wg.Wait()
 }
 
-// commitSome commits the ends of partitions, with much text, so that the store must flush.
+// commitSome commits end offsets with large metadata, which forces the store to flush.
 func (d *fullDisk) commitSome(ctx context.Context, r *rand.Rand) {
 	for range 30 {
 		tp := d.tps[r.IntN(len(d.tps))]
@@ -212,7 +211,7 @@ func (d *fullDisk) churn(ctx context.Context, r *rand.Rand) {
 	d.allowed("delete topic", d.eng.Admin().DeleteTopic(ctx, name))
 }
 
-// readSome reads a partition from anywhere.
+// readSome reads a partition from a random offset.
 func (d *fullDisk) readSome(ctx context.Context, r *rand.Rand) {
 	tp := d.tps[r.IntN(len(d.tps))]
 	ends, err := d.eng.Admin().EndOffsets(ctx, tp)
@@ -231,8 +230,7 @@ func (d *fullDisk) readSome(ctx context.Context, r *rand.Rand) {
 	}
 }
 
-// checkResumed checks that everything works again: with a reserve at the first call, without one as soon as the store
-// has come back.
+// checkResumed checks that all calls work again: immediately with a reserve, otherwise once the store has recovered.
 func (d *fullDisk) checkResumed() {
 	ctx := hangContext(d.t)
 	works := func(what string, try func() error) {
@@ -280,7 +278,7 @@ type filler struct {
 	t       *testing.T
 	f       *os.File
 	size    int64
-	reserve bool // leave what the engine keeps for itself
+	reserve bool // leave the engine's reserve free
 	total   int64
 }
 
@@ -304,7 +302,7 @@ func (x *filler) free() (free, total int64) {
 	return int64(st.Bavail) * int64(st.Bsize), int64(st.Blocks) * int64(st.Bsize)
 }
 
-// move leaves a random part of the disk free: often nothing, or what is kept from appends.
+// move leaves a random amount of space free: often none, or just the reserve that appends may not use.
 func (x *filler) move(r *rand.Rand) {
 	least := int64(0)
 	if x.reserve {
@@ -329,7 +327,7 @@ func (x *filler) leaveFree(want int64) {
 			x.truncate(size)
 			return
 		}
-		size = x.size + free + x.total/10 // what is kept for root, too
+		size = x.size + free + x.total/10 // include the blocks reserved for root
 	}
 	for step := size - x.size; step >= 1024; {
 		if unix.Fallocate(int(x.f.Fd()), 0, x.size, step) == nil {
@@ -337,7 +335,7 @@ func (x *filler) leaveFree(want int64) {
 			step = min(step, size-x.size)
 			continue
 		}
-		x.truncate(x.size) // it may have taken a part
+		x.truncate(x.size) // undo a partial allocation
 		step /= 2
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A member of an old generation can neither commit nor send heartbeats, whatever it was told before. (E2)
+// A member of an old generation can neither commit nor send heartbeats, regardless of earlier responses. (E2)
 func TestOldGenerationsAreRefused(t *testing.T) {
 	eng, err := stream.OpenMemory(nil)
 	if err != nil {

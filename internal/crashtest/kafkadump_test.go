@@ -30,7 +30,7 @@ var (
 type dumpTopic struct {
 	name      string
 	config    stream.TopicConfig
-	records   int // in all
+	records   int // total
 	batchSize int // of its producers
 	record    func(r *rand.Rand, i int) stream.Record
 	single    float64 // probability that a record is sent alone, not with others
@@ -52,12 +52,12 @@ var dumpTopics = []dumpTopic{
 	},
 	{name: "large", config: smallSegments(2, nil), records: 60, batchSize: 1 << 20, single: 0.3,
 		record: func(r *rand.Rand, i int) stream.Record {
-			return stream.Record{Value: randomBytes(r, r.IntN(100_000))} // most are greater than a segment
+			return stream.Record{Value: randomBytes(r, r.IntN(100_000))} // most are larger than a segment
 		}},
 	{name: "late", config: smallSegments(1, nil), records: 2000, batchSize: 1000, single: 0.1,
 		record: func(r *rand.Rand, i int) stream.Record {
 			rec := mixedRecord(r, i)
-			rec.Timestamp = time.UnixMilli(1_700_000_000_000 + int64(i) - r.Int64N(500)) // neither rising nor falling
+			rec.Timestamp = time.UnixMilli(1_700_000_000_000 + int64(i) - r.Int64N(500)) // not monotonic
 			return rec
 		}},
 	{name: "ancient", config: smallSegments(1, nil), records: 1000, batchSize: 1000,
@@ -83,7 +83,7 @@ var dumpTopics = []dumpTopic{
 	{name: "few", config: smallSegments(4, nil), records: 2, single: 1, record: mixedRecord},
 }
 
-// mixedRecord has everything that a record can have, and that it can lack.
+// mixedRecord covers every optional part of a record, both present and absent.
 func mixedRecord(r *rand.Rand, i int) stream.Record {
 	rec := stream.Record{Key: fmt.Appendf(nil, "key %d", r.IntN(100)), Value: randomBytes(r, r.IntN(200))}
 	switch r.IntN(6) {
@@ -117,7 +117,7 @@ func TestKafkaDump(t *testing.T) {
 	needKafkaDump(t)
 	r := random(testkit.Seed(t), 77)
 	dir := dumpDir(t, "written")
-	// The engine is opened again with half of the records written: segments and snapshots continue where they ended.
+	// Reopen the engine after half of the records, so that it continues existing segments and snapshots.
 	for part := range 2 {
 		writeDumpTopics(t, r, dir, part, dumpTopics...)
 	}
@@ -133,7 +133,7 @@ func TestKafkaDumpAfterKills(t *testing.T) {
 	runKafkaDump(t, dir, 0)
 }
 
-// Damage that Runnel would report is reported here too, so a clean verdict says something.
+// The script detects damage that Runnel would report, so a pass is meaningful.
 func TestKafkaDumpNoticesDamage(t *testing.T) {
 	needKafkaDump(t)
 	dir := dumpDir(t, "damaged")
@@ -186,7 +186,7 @@ func TestKafkaDumpNoticesDamage(t *testing.T) {
 	runKafkaDump(t, dir, 0)
 }
 
-// flip turns a bit of one byte.
+// flip flips a bit of one byte.
 func flip(at int) func(b []byte) []byte {
 	return func(b []byte) []byte { b[at] ^= 1; return b }
 }
@@ -217,7 +217,7 @@ func dumpDir(t *testing.T, name string) string {
 	return dir
 }
 
-// runKafkaDump demands an exit status of the script and returns what it has said.
+// runKafkaDump runs the script, checks its exit status and returns its output.
 func runKafkaDump(t *testing.T, dir string, status int) []byte {
 	t.Helper()
 	args := []string{filepath.Join("kafkadump", "run")}
@@ -271,7 +271,7 @@ func writeDumpTopics(t *testing.T, r *rand.Rand, dir string, part int, topics ..
 	}
 }
 
-// write sends the records from, from+1 … to-1 by four producers in turn, of which two have a name.
+// write sends the records [from, to) through four producers in turn, two of them named.
 func (d dumpTopic) write(ctx context.Context, r *rand.Rand, eng *stream.Engine, from, to int) error {
 	var producers [4]stream.Producer
 	for i := range producers {

@@ -33,10 +33,10 @@ type linearKind uint8
 
 const (
 	linearAppend linearKind = iota // id is appended at offset
-	linearRead                     // at offset there is id, or nothing (0)
+	linearRead                     // offset holds id, or nothing (0)
 	linearEnd                      // the end is offset
-	linearKill                     // the process ends; after it there are the records below offset
-	linearCut                      // the power is cut; after it there are the records below offset
+	linearKill                     // a kill; the records below offset survive
+	linearCut                      // a power cut; the records below offset survive
 )
 
 type linearInput struct {
@@ -50,19 +50,18 @@ type linearOutput struct {
 	id     uint32 // read
 	offset int64  // append, end, kill, cut
 	synced bool   // append
-	maybe  bool   // an append without an answer: if it has happened, it is at offset
+	maybe  bool   // an unacknowledged append: if it took effect, it is at offset
 }
 
 // A linearState is a partition as its clients see it.
 type linearState struct {
 	ids    []uint32
-	synced int64 // what a power cut cannot take
+	synced int64 // records below this offset survive a power cut
 	life   int
 }
 
-// appendOnlyList allows a power cut to take a suffix that was not acknowledged as synced, and the end of a process
-// nothing. An append without an answer has happened if it comes before the crash of its run, and never will if it comes
-// after.
+// appendOnlyList allows a power cut to lose a suffix that was not acknowledged as synced. A kill loses nothing. An
+// unacknowledged append takes effect only if it is ordered before the crash of its run.
 var appendOnlyList = porcupine.Model{
 	Init: func() any { return linearState{} },
 	Step: func(state, input, output any) (bool, any) {
@@ -124,9 +123,9 @@ type linearHistory struct {
 	tp      stream.TopicPartition
 	clock   atomic.Int64
 	ids     atomic.Uint32
-	end     atomic.Int64 // about where the log ends: where it is worth reading
+	end     atomic.Int64 // approximate log end, for choosing offsets to read
 	life    int
-	stopped atomic.Bool // this run is over: what is done from here on does not count
+	stopped atomic.Bool // this run has crashed, so later operations do not count
 	mu      struct {
 		sync.Mutex
 		ops []porcupine.Operation
@@ -155,7 +154,7 @@ func TestPartitionIsLinearizable(t *testing.T) {
 	t.Logf("%d histories, %d operations", *histories, ops)
 }
 
-// check looks for an order of the operations that explains them.
+// check searches for a valid linearization of the operations.
 func (h *linearHistory) check(t *testing.T, seed uint64) {
 	t.Helper()
 	if porcupine.CheckOperations(appendOnlyList, h.mu.ops) {
@@ -274,7 +273,7 @@ func (h *linearHistory) client(ctx context.Context, client int, r *rand.Rand, p 
 	return nil
 }
 
-// record draws a record that carries its id and what follows from it.
+// record returns a random record with its id and bytes derived from it.
 func (h *linearHistory) record(r *rand.Rand) (*stream.Record, linearInput) {
 	id := h.ids.Add(1)
 	acks := stream.AcksWritten
@@ -323,12 +322,11 @@ func (h *linearHistory) read(ctx context.Context, client int, c stream.Consumer,
 var crashHistories = testkit.SizeFlag("crashhistories", 10, 1000,
 	"histories of concurrent operations with stops and recoveries in them")
 
-// linearRuns is how often the engine is opened in a history with stops.
+// linearRuns is how often the engine is opened in a history with crashes.
 const linearRuns = 4
 
-// Append, read and end offset of a partition are linearizable also if the process ends or the power is cut in between:
-// an operation without an answer may have happened, and a power cut may take a suffix of what was not acknowledged as
-// synced. (B3, A1 to A4)
+// Append, read and end offset of a partition are linearizable across kills and power cuts. An unacknowledged operation
+// may have taken effect, and a power cut may lose a suffix that was not acknowledged as synced. (B3, A1 to A4)
 func TestPartitionIsLinearizableAcrossStops(t *testing.T) {
 	start := testkit.Seed(t)
 	begin := time.Now()
@@ -354,10 +352,10 @@ func TestPartitionIsLinearizableAcrossStops(t *testing.T) {
 type linearStop struct {
 	kind        linearKind
 	disk        *vfs.Sim
-	call, until int64 // of the image
+	call, until int64 // when the image was taken
 }
 
-// runWithCrashes runs the clients on a disk, stops it after one of its operations, and continues with what is left.
+// runWithCrashes runs the clients, crashes after some disk operation, and continues on the image.
 func (h *linearHistory) runWithCrashes(ctx context.Context, seed uint64) (err error) {
 	r := random(seed, 13)
 	disk := vfs.NewSim(seed)
@@ -388,7 +386,7 @@ func (h *linearHistory) runWithCrashes(ctx context.Context, seed uint64) (err er
 		if h.life == linearRuns-1 {
 			return errors.Join(h.readEverything(ctx), h.eng.Close())
 		}
-		// About as many operations of the disk as the clients do, metadata included.
+		// Roughly the number of disk operations that the clients cause, including metadata.
 		after, keep, cut := between(r, 1, 250), r.Float64()*1.4-0.2, r.Uint64()
 		kind := []linearKind{linearKill, linearCut}[r.IntN(2)]
 		h.stopped.Store(false)
@@ -403,7 +401,7 @@ func (h *linearHistory) runWithCrashes(ctx context.Context, seed uint64) (err er
 			stop.until = h.clock.Add(1)
 			h.stopped.Store(true)
 		}
-		// Or soon after a write that a sync may seem to have covered and has not.
+		// Or crash soon after a write that a sync only appears to cover.
 		late, soon := chance(r, 0.5), between(r, 1, 4)
 		disk.OnOp(func(op vfs.Op) {
 			after--
@@ -430,7 +428,7 @@ func (h *linearHistory) runWithCrashes(ctx context.Context, seed uint64) (err er
 	return nil
 }
 
-// discardAfterCrash takes back what was done after a crash. What was running has no answer any more.
+// discardAfterCrash drops the operations that started after a crash. Those in flight lose their results.
 func (h *linearHistory) discardAfterCrash(stop linearStop) {
 	var kept []porcupine.Operation
 	for _, op := range h.mu.ops {
@@ -451,7 +449,7 @@ func (h *linearHistory) discardAfterCrash(stop linearStop) {
 	h.clock.Store(stop.until + 1)
 }
 
-// recovered completes the crash before this run with what it has left.
+// recovered records what survived the crash before this run.
 func (h *linearHistory) recovered(ctx context.Context) error {
 	ends, err := h.eng.Admin().EndOffsets(ctx, h.tp)
 	if errors.Is(err, stream.ErrUnknownTopic) {

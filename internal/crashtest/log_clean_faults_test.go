@@ -62,7 +62,7 @@ type cleanPlan struct {
 	disk  *vfs.Sim
 	marks marks
 	want  logModel
-	half  *vfs.Sim // as disk, with a compaction that was stopped in the middle
+	half  *vfs.Sim // like disk, but with an interrupted compaction
 }
 
 func prepareCleaning(seed uint64) (*cleanPlan, error) {
@@ -103,7 +103,7 @@ func prepareCleaning(seed uint64) (*cleanPlan, error) {
 	return p, p.stopHalfway(r)
 }
 
-// stopHalfway compacts a copy of the log, and ends its process somewhere after the first rename.
+// stopHalfway compacts a copy of the log, and simulates a kill at some point after the first rename.
 func (p *cleanPlan) stopHalfway(r *rand.Rand) error {
 	disk := p.disk.Crash()
 	m := p.marks
@@ -132,7 +132,7 @@ func (p *cleanPlan) stopHalfway(r *rand.Rand) error {
 	return err
 }
 
-// A cleanFaultRun does one thing to such a log while an operation fails.
+// A cleanFaultRun runs one action on a cleanPlan's log while an operation fails.
 type cleanFaultRun struct {
 	*cleanPlan
 	what  string
@@ -158,7 +158,7 @@ func (p *cleanPlan) run(what string, at int, mode faultMode, errno syscall.Errno
 	return x
 }
 
-// contained runs it and reports one that does not end, or panics.
+// contained performs the run and reports a hang or a panic.
 func (x *cleanFaultRun) contained() error {
 	done := make(chan error, 1)
 	go func() { done <- catchPanic(x.play) }()
@@ -235,7 +235,7 @@ func (x *cleanFaultRun) open() error {
 	return nil
 }
 
-// clean does what the run is about.
+// clean performs the action under test.
 func (x *cleanFaultRun) clean() error {
 	ctx, w := context.Background(), &x.want
 	switch x.what {
@@ -246,7 +246,7 @@ func (x *cleanFaultRun) clean() error {
 			return err
 		}
 		for _, d := range done.Damaged {
-			// What cannot be read now is no damage.
+			// A temporary read error is not corruption.
 			if !x.fault.hit() || !x.fault.caused(d) || errors.Is(d, kafka.ErrCorrupt) {
 				return fmt.Errorf("F3: damage: %w", d)
 			}
@@ -287,7 +287,7 @@ func (x *cleanFaultRun) checkError(err error) error {
 	return nil
 }
 
-// readAndRetry reads the log as it is, and tries once more what failed.
+// readAndRetry reads the log and retries the failed action.
 func (x *cleanFaultRun) readAndRetry() error {
 	if x.log == nil {
 		return nil
@@ -306,7 +306,7 @@ func (x *cleanFaultRun) readAndRetry() error {
 		if err := x.clean(); err != nil {
 			return err
 		}
-		// What could not be removed goes with the next run.
+		// The next run removes the files that this one could not.
 		_, err := x.log.Retain(log.Retention{Now: earliest, Age: -1, Bytes: -1})
 		if err = errors.Join(err, checkFiles(x.disk, partitionDir(0), x.want.Start)); err != nil {
 			return err
@@ -322,7 +322,7 @@ func (x *cleanFaultRun) readAndRetry() error {
 	return nil
 }
 
-// reopened opens what was left.
+// reopened opens the log on the surviving state.
 func (x *cleanFaultRun) reopened(is crashState) error {
 	m, w := is.marks, is.want
 	m.Dirty = true
@@ -347,7 +347,7 @@ func (x *cleanFaultRun) reopened(is crashState) error {
 	return x.expire(&w, l, is.disk, m.Epoch)
 }
 
-// expire continues until every tombstone's time is over: no older value comes back. (A12)
+// expire continues until every tombstone has expired. No older value may reappear. (A12)
 func (x *cleanFaultRun) expire(w *logModel, l *log.Log, disk *vfs.Sim, epoch int32) error {
 	for i := range int64(3) {
 		before := activeBase(disk, partitionDir(0))

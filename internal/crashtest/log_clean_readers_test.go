@@ -26,10 +26,10 @@ var readerRounds = testkit.SizeFlag("readerrounds", 1, 2,
 
 const (
 	readers     = 8
-	readerReads = 200 // runs of reads that each reader makes at least
+	readerReads = 200 // minimum number of read sequences per reader
 )
 
-// lockedStore is a store for several goroutines.
+// lockedStore is a store that is safe for concurrent use.
 type lockedStore struct {
 	mu sync.Mutex
 	st store
@@ -75,15 +75,15 @@ func ownRecord(o int64) record {
 	return r
 }
 
-// Readers of a log whose segments are compacted, retained, trimmed and closed under them meet no fault and no wrong
-// byte: on a real disk, where what is gone is unmapped, and in memory, which the race detector sees. (B1)
+// Readers get no memory fault and no wrong byte while segments are compacted, expired, trimmed and closed. The test
+// runs on a real disk, where removed segments are unmapped, and in memory, for the race detector. (B1)
 func TestReadersOfSegmentsThatAreTakenAway(t *testing.T) {
 	start := testkit.Seed(t)
 	for _, ground := range []struct {
 		name    string
 		fs      vfs.FS
 		dir     string
-		batches int // appended in a round, of 20 records
+		batches int // appended per round, with 20 records each
 	}{{"disk", vfs.NewDisk(), t.TempDir(), 150}, {"memory", vfs.NewMemory(), "/d", 1500}} {
 		t.Run(ground.name, func(t *testing.T) {
 			defer ground.fs.Close()
@@ -203,7 +203,7 @@ func (x *removalRun) remove(r *rand.Rand) error {
 	return nil
 }
 
-// follow reads from random offsets on until the log is closed.
+// follow reads from random offsets until the log is closed.
 func (x *removalRun) follow(r *rand.Rand) error {
 	c := x.log.NewCursor(0)
 	defer c.Close()
@@ -228,7 +228,7 @@ func (x *removalRun) follow(r *rand.Rand) error {
 			}
 		}
 		if left <= 0 {
-			runtime.Gosched() // the others have the processors
+			runtime.Gosched() // let the other goroutines run
 		}
 	}
 	return nil
@@ -244,7 +244,7 @@ func (x *removalRun) readOne(c *log.Cursor, r *rand.Rand) (err error) {
 		runtime.Gosched()
 		return nil
 	}
-	// As a consumer does: some time passes before the bytes are touched.
+	// Like a consumer, wait a little before touching the bytes.
 	defer vfs.Catch(vfs.Arm(), c.File(), &err)
 	for range r.IntN(4) {
 		runtime.Gosched()
@@ -272,7 +272,7 @@ func (x *removalRun) readOne(c *log.Cursor, r *rand.Rand) (err error) {
 	return it.Err()
 }
 
-// find looks for a time, which loads indexes.
+// find looks up a timestamp, which loads indexes.
 func (x *removalRun) find(r *rand.Rand) error {
 	end := x.log.EndOffset()
 	at := earliest + r.Int64N(end+1)

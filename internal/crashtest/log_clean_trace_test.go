@@ -19,7 +19,7 @@ import (
 
 var rewrite = flag.Bool("rewrite", false, "write the golden files anew")
 
-// A tracer records what a log asks of the disk and of its checkpoints.
+// A tracer records a log's disk and checkpoint operations.
 type tracer struct {
 	disk  *vfs.Sim
 	st    *store
@@ -45,7 +45,7 @@ func (x *tracer) open(t *testing.T) {
 	}
 }
 
-// append appends n records of 300 bytes of which each third one has the same key.
+// append appends n records of 300 bytes. Every third one has the same key.
 func (x *tracer) append(t *testing.T, n int) {
 	for range n {
 		end := x.log.EndOffset()
@@ -144,7 +144,7 @@ func (x *tracer) compact() error {
 	return err
 }
 
-// stopAt compacts, and ends the process after an operation.
+// stopAt compacts, and simulates a kill after an operation.
 func (x *tracer) stopAt(t *testing.T, op string) {
 	var left *vfs.Sim
 	x.disk.OnOp(func(o vfs.Op) {
@@ -164,7 +164,7 @@ func (x *tracer) stopAt(t *testing.T, op string) {
 	x.st = &store{Durable: x.st.now()}
 }
 
-// goldenTrace compares a trace with the one in testdata. Names lose the directory and most of the zeros.
+// goldenTrace compares a trace with the one in testdata. It strips the directory and most zeros from file names.
 func goldenTrace(t *testing.T, name string, lines []string) {
 	t.Helper()
 	got := strings.Join(lines, "\n") + "\n"
@@ -194,8 +194,8 @@ func goldenTrace(t *testing.T, name string, lines []string) {
 	t.Fatalf("A10: the trace ends before %s:\n%s", file, got)
 }
 
-// A topic's deletion is durable in the metadata store before the first of its files goes, and its directories are gone
-// when it returns. (A10)
+// A topic's deletion is durable in the metadata store before any of its files is removed. Its directories are gone when
+// the call returns. (A10)
 func TestTraceOfADeletion(t *testing.T) {
 	ctx := t.Context()
 	disk := vfs.NewSim(1)

@@ -62,11 +62,11 @@ type logFaultRun struct {
 	epoch int32
 	want  logModel
 	step  string
-	seen  bool // an image of the moment of the first failure has been taken
+	seen  bool // an image was taken at the first failure
 	late  []*recoveryImage
 }
 
-// watched runs the history and reports one that does not end.
+// watched runs the history and reports a hang.
 func (x *logFaultRun) watched() error {
 	done := make(chan error, 1)
 	go func() { done <- x.run() }()
@@ -117,7 +117,7 @@ func (x *logFaultRun) play() error {
 	return x.checkAfterFault()
 }
 
-// setDisk makes a disk the one that fails.
+// setDisk selects the disk on which operations fail.
 func (x *logFaultRun) setDisk(disk *vfs.Sim) {
 	x.disk = disk
 	x.fault.install(disk)
@@ -129,7 +129,7 @@ func (x *logFaultRun) setDisk(disk *vfs.Sim) {
 	})
 }
 
-// cutImage makes an image of a power cut now.
+// cutImage returns the image of a power cut at this moment.
 func (x *logFaultRun) cutImage(place string) *recoveryImage {
 	keep := []float64{0, 1, -1}[x.r.IntN(3)]
 	return &recoveryImage{
@@ -212,7 +212,7 @@ func (x *logFaultRun) checkError(err error, kinds ...error) error {
 
 var storageErrors = []error{kafka.ErrPartitionFailed, kafka.ErrDiskFull, kafka.ErrMetaFailed}
 
-// open opens the log. The disk may fail to be read; then it is tried again later.
+// open opens the log. After a read error it is retried later.
 func (x *logFaultRun) open() error {
 	x.step = "open"
 	m := x.st.now()
@@ -243,7 +243,7 @@ func (x *logFaultRun) open() error {
 		x.want.markDurable(l.DurableEnd())
 		return nil
 	}
-	// It cannot be read now: only its end says how much of it there is.
+	// The log is unreadable for now, so only its end offset shows how much survived.
 	if end := l.EndOffset(); end < x.want.Written || end > x.want.end() {
 		return fmt.Errorf("A1/A3: the log ends at %d, acknowledged is %d, sent is %d", end, x.want.Written, x.want.end())
 	}
@@ -255,8 +255,8 @@ func (x *logFaultRun) open() error {
 	return nil
 }
 
-// unreadable reports whether an error of a read is that of the disk, or of a log that shows no more than what is
-// durable, and no wrong alarm about the data.
+// unreadable reports whether a read error comes from the disk or from a log that serves only durable data, and is not a
+// false report of corruption.
 func (x *logFaultRun) unreadable(err error) bool {
 	if x.log != nil && x.log.Err() != nil && errors.Is(err, kafka.ErrPartitionFailed) {
 		return true
@@ -326,7 +326,7 @@ func (x *logFaultRun) read() error {
 	return nil
 }
 
-// find looks for a time.
+// find looks up a timestamp.
 func (x *logFaultRun) find() error {
 	x.step = "find"
 	at := 1_700_000_000_000 + x.r.Int64N(1000)
@@ -380,8 +380,7 @@ func (x *logFaultRun) close() error {
 	return nil
 }
 
-// checkAfterFault ends the fault: the log is read as it is, opened again after the end of the process and of the power,
-// and appended to.
+// checkAfterFault ends the fault, reads the log, reopens it after a kill and after a power cut, and appends to it.
 func (x *logFaultRun) checkAfterFault() error {
 	x.fault.disable()
 	if x.log != nil {
@@ -394,7 +393,7 @@ func (x *logFaultRun) checkAfterFault() error {
 				return fmt.Errorf("F4: what is durable is read: %w", err)
 			}
 		}
-		// What failed for lack of space alone continues by itself.
+		// A log that only ran out of space resumes by itself.
 		if x.fault.Mode == faultFull {
 			if err := errors.Join(x.append(), x.wait()); err != nil || x.log.Err() != nil {
 				return fmt.Errorf("F2: there is space again: %w", errors.Join(err, x.log.Err()))

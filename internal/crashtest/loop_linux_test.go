@@ -51,7 +51,8 @@ func powerCutLoop(t *testing.T, all int, env string) {
 	}
 }
 
-// TestPowerCutChild is no test but the child of one. It does not return, and ends by itself only if its parent is gone.
+// TestPowerCutChild is the child process of the power-cut tests. It never returns, and exits by itself only if its
+// parent is gone.
 func TestPowerCutChild(t *testing.T) {
 	env := os.Getenv(powerCutChildEnv)
 	if env == "" {

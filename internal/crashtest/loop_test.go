@@ -13,7 +13,7 @@ import (
 	"github.com/runnelmq/runnel/internal/testkit"
 )
 
-// What was acknowledged is there after kill -9 at any moment, on a real disk. (A1, A3 to A5, C1, E3)
+// Acknowledged data survives kill -9 at any moment, on a real disk. (A1, A3 to A5, C1, E3)
 func TestKill(t *testing.T) {
 	runKills(t, killChildEnv, *kills, killDir(t))
 }
@@ -30,7 +30,7 @@ func runKills(t *testing.T, env string, rounds int, dir string) {
 	testkit.Check(t, err)
 }
 
-// killDir is where an engine can be killed. It stays if the test fails, to be looked at.
+// killDir returns a directory for a kill loop. It is kept for inspection if the test fails.
 func killDir(t *testing.T) string {
 	dir, err := os.MkdirTemp("", "runnel-kill-")
 	if err != nil {

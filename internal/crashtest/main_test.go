@@ -36,8 +36,8 @@ func TestMain(m *testing.M) {
 	if env := os.Getenv(bankChildEnv); env != "" {
 		runAsChild(env, BankWorkload)
 	}
-	// Campaigns allocate little at a time from ever new stacks: the heap profile's table of these grows without end, and
-	// every collection walks it. With a heap of a few MB there would be a hundred of them a second.
+	// Campaigns make small allocations from many distinct stacks. The heap profile's table of stacks grows without bound,
+	// and every garbage collection walks it. With a heap of a few MB there would be a hundred collections a second.
 	runtime.MemProfileRate = 0
 	debug.SetGCPercent(800)
 	goleak.VerifyTestMain(m)

@@ -13,8 +13,8 @@ import (
 	"github.com/runnelmq/runnel/internal/testkit"
 )
 
-// Every file system keeps its files over a clean unmount, loses what was not synced in a power cut, and keeps what was.
-// Nothing of it is left afterwards.
+// Every file system keeps its files across a clean unmount. A power cut loses unsynced data and keeps synced data.
+// Cleanup removes the file system completely.
 func TestMountsLoseWhatIsNotSynced(t *testing.T) {
 	testkit.LongOnly(t, "mounts file systems")
 	for _, fs := range FileSystems() {
@@ -101,8 +101,8 @@ func TestMountTmpfs(t *testing.T) {
 	}
 }
 
-// fastDir is where images go: into memory if there is room, since what a loop device's own file system makes durable is
-// none of the test's business.
+// fastDir returns the directory for images. It is in memory if there is room, because a loop device's backing file need
+// not be durable.
 func fastDir() string {
 	if free := new(unix.Statfs_t); unix.Statfs("/dev/shm", free) == nil && free.Bavail*uint64(free.Bsize) > 512<<20 {
 		return "/dev/shm"

@@ -67,8 +67,7 @@ func TestEveryHeaderByte(t *testing.T) {
 	t.Log(s)
 }
 
-// The image of a mutation that failed is checked again as it was: one whose model is wrong fails in the same way, and
-// one that is right passes.
+// A saved mutation image replays exactly: it fails in the same way with a wrong model, and passes with a correct one.
 func TestMutationImageReplays(t *testing.T) {
 	goldens, err := makeGoldens(t.Context(), testkit.Seed(t))
 	if err != nil {

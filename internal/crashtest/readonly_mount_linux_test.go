@@ -16,7 +16,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// viewReadOnly opens a directory read only and returns what it shows; not a byte in it changes, nor a time.
+// viewReadOnly opens a directory read-only and returns its view. No byte or file time may change.
 func viewReadOnly(t *testing.T, dir string) (v view) {
 	t.Helper()
 	before := describeTree(t, dir)
@@ -46,10 +46,10 @@ func viewReadOnly(t *testing.T, dir string) (v view) {
 	return v
 }
 
-// asOpened opens a directory that was seen, with recovery and everything: it holds what was seen.
+// asOpened opens a directory for writing, with recovery, and checks that it matches the read-only view.
 func asOpened(t *testing.T, dir string, saw view) {
 	t.Helper()
-	eng := openAt(t, dir, stream.Options{MinFree: -1, CleanRate: 1}) // compaction does not come far
+	eng := openAt(t, dir, stream.Options{MinFree: -1, CleanRate: 1}) // throttles compaction
 	v, err := viewOf(t, eng)
 	if err := errors.Join(err, eng.Close()); err != nil {
 		t.Errorf("%s: %v", dir, err)
@@ -138,7 +138,7 @@ func asUnprivileged(t *testing.T, dirs []string) {
 	}
 }
 
-// cutForView cuts the power of a directory's file system while records are only written, some of their pages having
+// cutForView cuts the power of a directory's file system while it has unsynced records, some of whose pages have
 // reached the disk.
 func cutForView(t *testing.T, m *Mount) string {
 	t.Helper()
@@ -173,7 +173,7 @@ func cutForView(t *testing.T, m *Mount) string {
 	return dir
 }
 
-// tearTails puts half a batch after the end of the last segment of each partition, where space is reserved.
+// tearTails writes half a batch into the preallocated space after each partition's log end.
 func tearTails(t *testing.T, dir string) {
 	t.Helper()
 	for _, tp := range viewTPs() {
@@ -197,7 +197,7 @@ func tearTails(t *testing.T, dir string) {
 	}
 }
 
-// fillUp takes all the space there is.
+// fillUp uses up all free space.
 func fillUp(t *testing.T, name string) {
 	t.Helper()
 	f, err := os.Create(name)

@@ -17,23 +17,23 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A view is what an engine shows of a directory that fillForViews has filled.
+// A view is what an engine returns from a directory written by fillForViews.
 type view struct {
-	offsets map[stream.TopicPartition][]int64 // of the records, of which each is right
+	offsets map[stream.TopicPartition][]int64 // of the verified records
 	starts  stream.Offsets
 	commit  int64 // of the group in the first partition of viewKept
 }
 
 const (
-	viewKept      = "kept"      // everything is there
+	viewKept      = "kept"      // keeps every record
 	viewMoved     = "moved"     // its log start has moved
-	viewCompacted = "compacted" // the last record of each key is there
+	viewCompacted = "compacted" // keeps the last record of each key
 	viewEmpty     = "empty"     // never had a record
 	viewGroup     = "g"
 
 	viewRecords = 60
 	viewKeys    = 5
-	viewStart   = 37 // of viewMoved
+	viewStart   = 37 // log start offset of viewMoved
 	viewCommit  = 40
 )
 
@@ -47,7 +47,7 @@ func viewValue(tp stream.TopicPartition, offset int64) []byte {
 	return fmt.Appendf(nil, "%v/%d/%s", tp, offset, strings.Repeat("x", 100))
 }
 
-// viewKey is the key of the record at an offset: some come once, the others again and again.
+// viewKey is the key of the record at an offset. Some keys are unique, and the others repeat.
 func viewKey(offset int64) string {
 	if offset%10 < 2 {
 		return fmt.Sprintf("once %d", offset)
@@ -62,7 +62,7 @@ func viewRecord(tp stream.TopicPartition, offset int64) *stream.Record {
 	}
 }
 
-// fillForViews creates topics and everything in them; what it has made is durable. Nothing is compacted yet.
+// fillForViews creates topics and fills them durably. Nothing is compacted yet.
 func fillForViews(t *testing.T, eng *stream.Engine) {
 	t.Helper()
 	ctx := hangContext(t)
@@ -93,8 +93,7 @@ func fillForViews(t *testing.T, eng *stream.Engine) {
 	}
 }
 
-// sendView appends the records from one offset up to another, a few at a time; the last one is synced, and so all of
-// them are.
+// sendView appends the records of an offset range, a few at a time. Syncing the last one makes all durable.
 func sendView(t *testing.T, eng *stream.Engine, tp stream.TopicPartition, from, to int64) {
 	t.Helper()
 	ctx := hangContext(t)
@@ -221,7 +220,7 @@ func viewDirs(t *testing.T, home string, more ...func(*testing.T, *stream.Engine
 	return dirs
 }
 
-// viewOf reads everything, with owned and with borrowed records, and checks all that holds of every such directory.
+// viewOf reads everything, with owned and with borrowed records, and checks the properties common to all views.
 func viewOf(t *testing.T, eng *stream.Engine) (v view, err error) {
 	t.Helper()
 	ctx := hangContext(t)

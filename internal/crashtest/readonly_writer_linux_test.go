@@ -19,8 +19,8 @@ import (
 
 var besideFor = flag.Duration("beside", 3*time.Second, "how long engines that are read only look at a writer; NIGHT: 10m")
 
-// besideTopics are what the writer keeps changing: rolled all the time, and expired, compacted, cut by DeleteRecords,
-// or deleted and recreated.
+// besideTopics are the topics that the writer keeps changing. All roll often, and each is expired, compacted, trimmed
+// by DeleteRecords, or deleted and recreated.
 var besideTopics = map[string]stream.TopicConfig{
 	"kept": {Partitions: 2, SegmentBytes: 2 << 10},
 	"aged": {Partitions: 2, SegmentBytes: 2 << 10, RetentionBytes: 6 << 10},
@@ -127,7 +127,7 @@ func besideIncarnation(r *stream.Record) (life int64, err error) {
 	return life, nil
 }
 
-// first appends the first records, so that there is something to look at.
+// first appends the first records, so that readers have data.
 func (b *sharedDir) first(ctx context.Context, topic string) error {
 	p, err := b.eng.NewProducer(ctx, stream.ProducerConfig{Acks: stream.AcksWritten, Partitioner: stream.ManualPartitioner()})
 	if err != nil {
@@ -151,7 +151,7 @@ func (b *sharedDir) write(ctx context.Context, topic string, partition int32) {
 		b.t.Error(err)
 		return
 	}
-	life, offset := int64(0), int64(1) // see first
+	life, offset := int64(0), int64(1) // the method first wrote offset 0
 	tp := part(topic, partition)
 	again := time.NewTicker(300 * time.Microsecond)
 	defer again.Stop()
@@ -188,7 +188,7 @@ func (b *sharedDir) write(ctx context.Context, topic string, partition int32) {
 	}
 }
 
-// readRepeatedly opens an engine that is read only again and again, and reads for a while.
+// readRepeatedly keeps opening a read-only engine and reading from it for a while.
 func (b *sharedDir) readRepeatedly(ctx context.Context, r *rand.Rand, borrow bool) {
 	for ctx.Err() == nil {
 		eng, err := stream.Open(b.dir, &stream.Options{ReadOnly: true, Events: stream.Events{
@@ -249,14 +249,14 @@ func (b *sharedDir) readFor(ctx context.Context, eng *stream.Engine, borrow bool
 		var failed *stream.PartitionError
 		switch {
 		case err == nil:
-		case errors.As(err, &failed) && errors.Is(err, stream.ErrOffsetOutOfRange): // its first records have gone meanwhile
+		case errors.As(err, &failed) && errors.Is(err, stream.ErrOffsetOutOfRange): // its first records were removed meanwhile
 			b.ended("out of range")
 			if err := c.SeekToStart(failed.TopicPartition); err != nil {
 				b.t.Errorf("F5: seek: %v", err)
 				return
 			}
 		case errors.As(err, &failed) && errors.Is(err, stream.ErrUnknownTopic) && failed.TopicPartition.Topic == "passing":
-			b.ended("topic gone") // the poll passes it over from now on
+			b.ended("topic gone") // later polls skip it
 		default:
 			b.t.Errorf("F5: poll, borrow %t: %v", borrow, err)
 			return

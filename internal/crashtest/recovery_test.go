@@ -32,7 +32,7 @@ type recoveryKind struct{ first, later float64 }
 
 var recoveryKinds = []recoveryKind{{0, 0}, {0.5, 0.5}, {1, 1}, {2, 2}, {2, 0}, {2, 0.5}}
 
-// exact reports whether nothing can get lost between the first stop and the last recovery.
+// exact reports whether nothing can be lost between the first crash and the last recovery.
 func (k recoveryKind) exact() bool { return k.first <= 1 || k.later > 1 }
 
 // A recoveryImage is a disk after a crash with the logs of one or two partitions on it.
@@ -42,13 +42,13 @@ type recoveryImage struct {
 	place string
 }
 
-// A recoveryLog is what is known of one of them.
+// A recoveryLog is the model of one log in a recoveryImage.
 type recoveryLog struct {
 	Marks marks
 	Want  logModel
 }
 
-// after returns the image of disk after one more stop. The marks stay: recovery does not touch them.
+// after returns the image of disk after another crash. The marks are kept, because recovery does not change them.
 func (im *recoveryImage) after(disk *vfs.Sim, keep float64, seed uint64, place string) *recoveryImage {
 	in := &recoveryImage{logs: im.logs, place: place}
 	if keep > 1 {
@@ -59,20 +59,20 @@ func (im *recoveryImage) after(disk *vfs.Sim, keep float64, seed uint64, place s
 	return in
 }
 
-// A recovered is what a recovery has led to.
+// A recovered is the result of a recovery.
 type recovered struct {
 	batches     []int             // of each log
-	files       map[string]string // of the partitions' directories; of the segments also what is in them
-	quarantined []string          // what is in the files of the quarantine
+	files       map[string]string // files in the partition directories, with contents for segments
+	quarantined []string          // contents of the quarantined files
 }
 
-// A recoveryRun tries one script with one seed in one kind.
+// A recoveryRun runs one script with one seed and one recoveryKind.
 type recoveryRun struct {
 	shape      shape
 	kind       recoveryKind
 	r          *rand.Rand
-	damaged    bool      // what was acknowledged need not be there
-	want       recovered // what an undisturbed recovery gives
+	damaged    bool      // acknowledged data may be missing
+	want       recovered // result of an undisturbed recovery
 	recoveries *int
 }
 
@@ -90,7 +90,7 @@ func TestRecoveryIsIdempotent(t *testing.T) {
 			}
 			stops += len(h.stops)
 			for i, kind := range recoveryKinds {
-				// Each seed stops somewhere else; all of them together are spread over what the script does.
+				// Each seed crashes at a different point, and together they span the script.
 				stop := h.stops[int(seed%uint64(*recoverySeeds))*len(h.stops) / *recoverySeeds]
 				x := &recoveryRun{
 					shape: h.shape, kind: kind, r: random(seed, uint64(200+i)), damaged: h.damaged, recoveries: &recoveries,
@@ -114,7 +114,7 @@ func (x *recoveryRun) try(im *recoveryImage) error {
 	return x.explore(im, 1)
 }
 
-// explore recovers from an image, compares the result, and continues from images taken while it does.
+// explore recovers from an image, compares the result, and recurses into images taken during that recovery.
 func (x *recoveryRun) explore(im *recoveryImage, depth int) error {
 	var inner []*recoveryImage
 	n := 0
@@ -142,8 +142,7 @@ func (x *recoveryRun) explore(im *recoveryImage, depth int) error {
 	return nil
 }
 
-// options are those of one of the logs for recovery number n of an image: each of them is another run, with an epoch of
-// its own.
+// options returns a log's options for recovery number n of an image. Each recovery is a new run with its own epoch.
 func (x *recoveryRun) options(im *recoveryImage, i int) (log.Options, *store) {
 	m := im.logs[i].Marks
 	m.Dirty = true
@@ -152,7 +151,7 @@ func (x *recoveryRun) options(im *recoveryImage, i int) (log.Options, *store) {
 	return x.shape.of(i, im.disk, st, m), st
 }
 
-// recover opens the logs and closes them again as the end of the process would. reached is called after each operation.
+// recover opens the logs and closes them as a kill would. reached is called after each operation.
 func (x *recoveryRun) recover(im *recoveryImage, reached func(op string)) (got recovered, err error) {
 	*x.recoveries++
 	im.disk.OnOp(func(op vfs.Op) { reached(op.String()) })
@@ -192,7 +191,7 @@ func (x *recoveryRun) open(im *recoveryImage, i int) (batches int, err error) {
 	if err != nil {
 		return n, err
 	}
-	// What was in the page cache only is synced in the background, as part of recovery.
+	// Recovery includes a background sync of data that was only in the page cache.
 	if err := l.WaitDurable(context.Background(), l.EndOffset()); err != nil {
 		return n, fmt.Errorf("A7: sync of what was recovered: %w", err)
 	}
@@ -200,7 +199,7 @@ func (x *recoveryRun) open(im *recoveryImage, i int) (batches int, err error) {
 	return n, w.checkProducers(l, producerIDs)
 }
 
-// compare says in what a recovery differs from the undisturbed one.
+// compare reports how a recovery differs from the undisturbed one.
 func (x *recoveryRun) compare(got recovered) error {
 	want := x.want
 	if !x.kind.exact() {
@@ -238,7 +237,7 @@ func (g *recovered) list(im *recoveryImage) error {
 	read := func(dir string, fn func(name string) error) error {
 		infos, err := im.disk.List(dir)
 		if err != nil {
-			return nil // it is not there
+			return nil // it does not exist
 		}
 		for _, i := range infos {
 			if err := fn(path.Join(dir, i.Name)); err != nil {
@@ -254,7 +253,7 @@ func (g *recovered) list(im *recoveryImage) error {
 				return nil
 			}
 			b, err := contents(im.disk, name)
-			g.files[name] = string(bytes.TrimRight(b, "\x00")) // reserved space is no difference
+			g.files[name] = string(bytes.TrimRight(b, "\x00")) // ignore preallocated space
 			return err
 		}); err != nil {
 			return err
@@ -277,8 +276,8 @@ func contents(disk *vfs.Sim, name string) ([]byte, error) {
 	return b, cmp.Or(err, f.Close())
 }
 
-// refillAndCut fills the space of what was lost with batches of the same sizes, after which the power is cut: nothing
-// that recovery has cut away comes back. (A6)
+// refillAndCut overwrites the lost batches with others of the same sizes and cuts the power. Nothing that recovery
+// truncated may reappear. (A6)
 func (x *recoveryRun) refillAndCut(im *recoveryImage, got recovered) error {
 	noise := func(n int) []byte { return fill(x.r, n) }
 	for i := range im.logs {
@@ -322,15 +321,15 @@ func (x *recoveryRun) refillAndCut(im *recoveryImage, got recovered) error {
 	return nil
 }
 
-// A recoveryStop is a moment of a script.
+// A recoveryStop is a point at which a script can crash.
 type recoveryStop struct {
-	disk   *vfs.Sim // as it was, with what was pending
+	disk   *vfs.Sim // including unsynced writes
 	stores []*store
 	wants  []logModel
 	place  string
 }
 
-// image is what a crash at that moment leaves.
+// image returns the image of a crash at this point.
 func (s *recoveryStop) image(r *rand.Rand, keep float64) *recoveryImage {
 	im := (&recoveryImage{}).after(s.disk, keep, r.Uint64(), s.place)
 	for i, st := range s.stores {
@@ -349,14 +348,14 @@ func zeros(disk *vfs.Sim, name string, off int64, n int) error {
 	return cmp.Or(err, f.Sync(), f.Close())
 }
 
-// A recoveryScript is a small history of one or two logs that ends in a crash from which recovery has something to do.
+// A recoveryScript is a short history of one or two logs. It ends in a crash that leaves work for recovery.
 type recoveryScript struct {
 	name string
 	logs int
 	play func(s *scripted) error
 }
 
-// stops plays the script and returns the moments at which it can be stopped: those that it has watched, else its end.
+// stops runs the script and returns its crash points: those recorded by watch, or else its end.
 func (c recoveryScript) stops(seed uint64) (*scripted, error) {
 	r := random(seed, 9)
 	s := &scripted{r: r, disk: vfs.NewSim(r.Uint64()), shape: shape{SegmentBytes: 4 << 10, IndexInterval: 512}}
@@ -382,7 +381,7 @@ func (c recoveryScript) stops(seed uint64) (*scripted, error) {
 	return s, err
 }
 
-// A scripted is a script that is being played.
+// A scripted is a running script.
 type scripted struct {
 	r       *rand.Rand
 	disk    *vfs.Sim
@@ -404,7 +403,7 @@ func (s *scripted) stop(place string) {
 	s.stops = append(s.stops, p)
 }
 
-// watch plays a part of the script that may be stopped after every operation.
+// watch runs part of the script and records a crash point after every operation.
 func (s *scripted) watch(play func() error) error {
 	n := 0
 	reached := func(op string) {
@@ -448,7 +447,7 @@ func (s *scripted) append(i, n, size int) error {
 	return nil
 }
 
-// roll appends until a new segment has been begun, and watches the append that does it.
+// roll appends until the log rolls, and watches the append that causes it.
 func (s *scripted) roll(i int) error {
 	for n := s.segments(i); s.segments(i) == n; {
 		s.stops = nil
@@ -469,12 +468,12 @@ func (s *scripted) segments(i int) (n int) {
 	return n
 }
 
-// compact makes a pass over all but the last segment.
+// compact compacts all but the last segment.
 func (s *scripted) compact(i int) error {
 	return s.wants[i].compact(s.logs[i], s.r, activeBase(s.disk, partitionDir(i)))
 }
 
-// wait makes durable what has been appended.
+// wait waits until all appends are durable.
 func (s *scripted) wait(i int) error {
 	err := s.logs[i].WaitDurable(context.Background(), s.wants[i].Written)
 	if err == nil {
@@ -483,7 +482,7 @@ func (s *scripted) wait(i int) error {
 	return err
 }
 
-// flush is what the engine does in the background.
+// flush simulates the engine's background flush.
 func (s *scripted) flush(i int) error {
 	upto := s.wants[i].Written
 	err := s.logs[i].Flush(context.Background())
@@ -522,7 +521,7 @@ func (s *scripted) hole(i int) error {
 	return zeros(s.disk, path.Join(partitionDir(i), strings.Repeat("0", 20)+".log"), at, int(min(512, end-last-at)))
 }
 
-// forget takes the recovery point of log i back to the start, where an older copy of the marks has it.
+// forget resets the recovery point of log i to the start, as in an older copy of the marks.
 func (s *scripted) forget(i int) {
 	s.stores[i].Durable.RecoveryPoint = 0
 	s.stores[i].Pending = nil
@@ -635,7 +634,7 @@ var recoveryScripts = []recoveryScript{
 			return errors.New("a sync that failed was believed")
 		}
 		s.abandon(0)
-		s.wants[0].Written = s.wants[0].Synced // the page cache lies
+		s.wants[0].Written = s.wants[0].Synced // the page cache shows data that the disk does not have
 		return nil
 	}},
 	{"a compaction in progress", 1, func(s *scripted) error {

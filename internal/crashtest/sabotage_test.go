@@ -16,7 +16,7 @@ import (
 	"github.com/runnelmq/runnel/internal/sabotage"
 )
 
-// catches says which test, with which seed, notices which switch, and how its message begins.
+// catches lists for each switch the test and seed that detect it, and the start of the failure message.
 var catches = map[sabotage.Switch]struct {
 	test string
 	args []string
@@ -38,10 +38,10 @@ var catches = map[sabotage.Switch]struct {
 	sabotage.DecisionNoSync:  {"TestTransactionsSurviveEveryCut", []string{"-seed", "1"}, "D"},
 }
 
-// sabotageSizes are large enough for the seeds above to notice each switch.
+// sabotageSizes are large enough for the seeds above to detect each switch.
 var sabotageSizes = strings.Fields("-cuts 10000 -enginecuts 1000 -logfaults 8 -txnseeds 2 -txnshare 0.1")
 
-// detectTimeout is how long a switch may stay unnoticed.
+// detectTimeout is the time limit for detecting a switch.
 const detectTimeout = time.Minute
 
 // Each sabotage switch is detected by its test within a minute, and the same tests pass with no switch on.
@@ -84,7 +84,7 @@ func rerun(t *testing.T, s string, args []string) (string, error) {
 	return string(out), err
 }
 
-// line is the line of out that has text in it.
+// line returns the line of out that contains text.
 func line(out, text string) string {
 	for l := range strings.Lines(out) {
 		if strings.Contains(l, ": "+text) {

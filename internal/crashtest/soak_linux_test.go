@@ -51,13 +51,13 @@ func TestSoak(t *testing.T) {
 	}
 }
 
-// soakChild is alive for hours: the child has no time limit, ends with this process, and what it says is passed on at
-// once.
+// soakChild is runInChild for runs of hours. The child has no time limit and exits with this process, and its output is
+// forwarded immediately.
 func soakChild(t *testing.T, dir string, seed uint64) {
 	t.Helper()
 	cmd := childCommand(t, nil, dir, strconv.FormatUint(seed, 10))
 	cmd.Args = append(cmd.Args, "-test.timeout=0", "-soak="+soak.String())
-	runtime.LockOSThread() // the signal comes when the thread ends that has started the child
+	runtime.LockOSThread() // the signal is sent when the thread that started the child exits
 	defer runtime.UnlockOSThread()
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	out, err := cmd.StdoutPipe()
@@ -77,28 +77,28 @@ func soakChild(t *testing.T, dir string, seed uint64) {
 }
 
 const (
-	soakLives     = 4 // of the short form
+	soakLives     = 4 // engine runs in the short form
 	soakPart      = 64 << 10
 	soakKeys      = 300
 	soakAge       = 700 * time.Millisecond // retention by time
-	soakBothAge   = 2 * soakAge            // and of the topic that is compacted too
+	soakBothAge   = 2 * soakAge            // the same for the topic that is also compacted
 	soakRetained  = 1 << 20                // retention by bytes
 	soakTombstone = 300 * time.Millisecond
-	soakHang      = 15 * time.Minute // a run that is longer hangs
+	soakHang      = 15 * time.Minute // a longer run counts as hanging
 )
 
-// A soakKind is what is promised of a topic.
+// A soakKind is the cleanup policy of a topic.
 type soakKind int
 
 const (
-	soakBytes     soakKind = iota // goes by size
-	soakTime                      // goes by age
-	soakTrimmed                   // goes by DeleteRecords
-	soakCompacted                 // the last value of each key stays
-	soakBoth                      // the same, and goes by age; the policy changes meanwhile
+	soakBytes     soakKind = iota // retention by size
+	soakTime                      // retention by age
+	soakTrimmed                   // DeleteRecords
+	soakCompacted                 // compaction
+	soakBoth                      // compaction and retention by age; the policy keeps changing
 )
 
-// dense says that a topic's offsets have no holes.
+// dense reports whether a topic's offsets have no gaps.
 func (k soakKind) dense() bool { return k <= soakTrimmed }
 
 // soakTopics are the permanent topics, by kind; soakChurn is created and deleted.
@@ -115,7 +115,7 @@ func soakConfig(k soakKind) stream.TopicConfig {
 		c.Retention = soakAge
 	case soakCompacted:
 		c.Cleanup, c.DeleteRetention = stream.CleanupCompact, soakTombstone
-		// What is left of the batches of hundreds of producers counts as clean.
+		// Use a low ratio, because the leftover batches of hundreds of producers count as clean.
 		c.Config = map[string]string{"min.cleanable.dirty.ratio": "0.02"}
 	case soakBoth:
 		c.Cleanup, c.DeleteRetention, c.Retention = stream.CleanupCompactDelete, soakTombstone, soakBothAge
@@ -136,20 +136,20 @@ type soaker struct {
 	written, synced, async, all, named *soakSender
 
 	commits    map[stream.TopicPartition]ledgerCommit // of the group
-	generation atomic.Int64                           // of the topic that is created and deleted
+	generation atomic.Int64                           // of the temporary topic
 
-	made    bool          // the topics are there
+	made    bool          // the topics exist
 	under   bool          // in this run the engine is closed while the workers are active
 	closing atomic.Bool   // Close has been called
-	ops     atomic.Int64  // of producers, in this run
-	tick    chan struct{} // every soakTick of them
-	dueAt   int64         // at so many of them due is closed
+	ops     atomic.Int64  // producer operations in this run
+	tick    chan struct{} // signaled every soakTick operations
+	dueAt   int64         // due is closed at this many operations
 	due     chan struct{}
 	counts  soakCounts
 	passes  sync.Map // partition → *atomic.Int64: how often it has been compacted
 }
 
-// soakCounts say that what was to be tried has happened.
+// soakCounts show that the intended cases occurred.
 type soakCounts struct {
 	lives, sent, read, full, expired, compacted, trimmed, made, commits, rebuilt atomic.Int64
 }
@@ -221,7 +221,7 @@ func (s *soaker) open(ctx context.Context) {
 		SyncInterval:  time.Duration(pick(1, 20, 1000)) * time.Millisecond,
 		CleanInterval: time.Duration(pick(20, 100)) * time.Millisecond,
 		CleanRate:     pick(-1, 0, 4<<20),
-		CleanMemory:   pick(0, 2<<10), // fewer keys than there are
+		CleanMemory:   pick(0, 2<<10), // too little for all keys
 		Events:        s.events(),
 	}
 	s.closing.Store(false)
@@ -244,7 +244,7 @@ func (s *soaker) open(ctx context.Context) {
 	}
 }
 
-// events counts what must happen, and reports what must not.
+// events counts expected events and reports unexpected ones.
 func (s *soaker) events() stream.Events {
 	bad := func(format string, args ...any) { s.t.Errorf("event: "+format, args...) }
 	return stream.Events{
@@ -301,7 +301,7 @@ func (s *soaker) work(ctx context.Context) {
 		others.Go(func() {
 			select {
 			case <-s.due:
-			case <-done: // they have given up
+			case <-done: // the producers stopped early
 			}
 			s.closing.Store(true)
 			if err := s.eng.Close(); err != nil {

@@ -23,21 +23,21 @@ type soakModel struct {
 	parts map[stream.TopicPartition]*soakPartition
 }
 
-// A soakPartition is what is known of a partition.
+// A soakPartition is the model of a partition.
 type soakPartition struct {
 	kind    soakKind
 	start   int64               // log start offset, as last seen
-	entries []soakEntry         // of dense topics: of the offsets from start on
-	keys    map[string]soakKey  // of the others: the last that was acknowledged
-	unknown map[string]struct{} // ids that may or may not be there, since the last full check
+	entries []soakEntry         // dense topics: one for each offset from start
+	keys    map[string]soakKey  // other topics: the last acknowledged record of each key
+	unknown map[string]struct{} // ids with an unknown outcome since the last full check
 	trimmed int64               // the greatest offset given to DeleteRecords
 }
 
-// A soakEntry is a record at an offset: acknowledged, or only seen by a reader yet; the zero value is neither.
+// A soakEntry is a record at an offset that was acknowledged or has only been read so far. The zero value is neither.
 type soakEntry struct {
 	hash        uint64
 	acked, seen bool
-	time        int64 // of an acknowledged one, in ms
+	time        int64 // timestamp in ms, if acknowledged
 }
 
 type soakKey struct {
@@ -72,8 +72,7 @@ func soakRecord(id recordID, kind soakKind) *stream.Record {
 	return r
 }
 
-// parseSoak is the id of a record that was read, which must be the one that was sent; ok is false for a tombstone,
-// which has none.
+// parseSoak verifies a record and returns its id. ok is false for a tombstone, which has no id.
 func parseSoak(r *stream.Record, kind soakKind) (id recordID, ok bool, err error) {
 	if r.Value == nil && !kind.dense() {
 		return id, false, nil
@@ -87,7 +86,7 @@ func parseSoak(r *stream.Record, kind soakKind) (id recordID, ok bool, err error
 	return id, true, nil
 }
 
-// at is the entry of an offset of a dense topic, nil if the log began after it when that was last looked at.
+// at returns the entry for an offset of a dense topic, or nil if it is before the last known log start.
 func (p *soakPartition) at(offset int64) (*soakEntry, error) {
 	i := offset - p.start
 	if i < 0 {
@@ -102,7 +101,7 @@ func (p *soakPartition) at(offset int64) (*soakEntry, error) {
 	return &p.entries[i], nil
 }
 
-// acked enters an acknowledgement.
+// acked records an acknowledgement.
 func (b *soakModel) acked(r *stream.Record, rc stream.Receipt) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -131,10 +130,10 @@ func (b *soakModel) acked(r *stream.Record, rc stream.Receipt) error {
 	return nil
 }
 
-// soakSize is what a record takes in the log at most, alone in its batch.
+// soakSize is the maximum stored size of a record in a batch of its own.
 func soakSize(r *stream.Record) int64 { return int64(len(r.Key) + len(r.Value) + 61 + 32) }
 
-// markUnknown enters a record whose outcome is unknown.
+// markUnknown notes that a record's outcome is unknown.
 func (b *soakModel) markUnknown(tp stream.TopicPartition, id recordID) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -169,13 +168,13 @@ func (b *soakModel) checkRecord(r *stream.Record) error {
 	return nil
 }
 
-// started enters a log start offset that was just looked up, and checks that policy allows it.
+// started records a log start offset that was just looked up, and checks that the policy allows it.
 func (b *soakModel) started(tp stream.TopicPartition, start int64, now time.Time) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	p := b.parts[tp]
 	if start <= p.start {
-		return nil // of a reader that was slow
+		return nil // a stale value from a slow reader
 	}
 	young := func(offset, at int64, age time.Duration) error {
 		if was := now.Sub(time.UnixMilli(at)); at != 0 && was < age {
@@ -201,7 +200,7 @@ func (b *soakModel) started(tp stream.TopicPartition, start int64, now time.Time
 			if e.offset >= start {
 				continue
 			}
-			// A tombstone may have been compacted away before: its age does not hold its segment then.
+			// Compaction may have removed a tombstone earlier. Its timestamp then no longer keeps the segment from expiring.
 			if err := young(e.offset, e.time, soakBothAge); err != nil && !e.tombstone {
 				return err
 			}
@@ -303,7 +302,7 @@ func (p *soakPartition) wholeKeys(tp stream.TopicPartition, got []stream.Record)
 	return nil
 }
 
-// trimming enters an offset that is about to be given to DeleteRecords.
+// trimming records an offset that is about to be passed to DeleteRecords.
 func (b *soakModel) trimming(tp stream.TopicPartition, to int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -312,5 +311,5 @@ func (b *soakModel) trimming(tp stream.TopicPartition, to int64) {
 
 func (b *soakModel) kind(tp stream.TopicPartition) soakKind { return b.parts[tp].kind }
 
-// partitions are those of the topics that stay.
+// partitions returns the partitions of the permanent topics.
 func (b *soakModel) partitions() []stream.TopicPartition { return slices.Collect(maps.Keys(b.parts)) }

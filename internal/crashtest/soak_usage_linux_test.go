@@ -32,7 +32,7 @@ func (s *soaker) check(ctx context.Context) {
 	}
 }
 
-// readWhole reads what is in a partition, and enters where its log starts then.
+// readWhole reads a whole partition and then records its log start offset.
 func (s *soaker) readWhole(ctx context.Context, tp stream.TopicPartition) (got []stream.Record, end int64, err error) {
 	c, err := s.eng.NewConsumer(ctx, stream.ConsumerConfig{Reset: stream.ResetEarliest, MaxWait: -1})
 	if err != nil {
@@ -93,8 +93,8 @@ func (s *soaker) awaitPolicies(ctx context.Context) {
 	}
 }
 
-// shrinks waits until a partition has no more than so many bytes of keys and values. While it is still being compacted,
-// it does not hang.
+// shrinks waits until a partition's keys and values fit in the given size. It reports no hang while compaction is still
+// making passes.
 func (s *soaker) shrinks(ctx context.Context, tp stream.TopicPartition, most int64) {
 	again := time.NewTicker(20 * time.Millisecond)
 	defer again.Stop()
@@ -129,7 +129,7 @@ var soakColumns = []string{
 
 type soakRow [8]int64
 
-// soakUsage are what the process uses, over the runs of the engine.
+// soakUsage tracks the resource usage of the process across runs of the engine.
 type soakUsage struct {
 	begin, shown     time.Time
 	now              soakRow
@@ -145,15 +145,15 @@ func heapNow() int64 {
 	return int64(m.HeapAlloc) >> 10
 }
 
-// open looks at a process whose engine is open and at rest.
+// open measures the process while the engine is open and idle.
 func (f *soakUsage) open(s *soaker) {
 	f.now = soakRow{heapNow(), procStatus(s.t, "RssAnon"), procStatus(s.t, "VmRSS"), int64(len(openFiles(s.t, ""))),
 		int64(len(mappings(s.t, ""))),
 		int64(runtime.NumGoroutine()), diskUse(s.t, s.dir)}
 }
 
-// closed looks at it when the engine is closed, checks that nothing of the directory is in use, and shows a row every
-// minute, in the short form each.
+// closed measures the process after Close and checks that no file of the directory is in use. It logs a row every
+// minute, or every time in the short form.
 func (f *soakUsage) closed(s *soaker) {
 	if left := openFiles(s.t, s.dir); len(left) > 0 {
 		s.t.Errorf("B1: the engine is closed, and these files are open: %v", left)
@@ -234,11 +234,11 @@ func mappings(t *testing.T, dir string) (lines []string) {
 	return lines
 }
 
-// diskUse is what the files below dir take, in KiB.
+// diskUse returns the disk usage of dir in KiB.
 func diskUse(t *testing.T, dir string) (kib int64) {
 	err := filepath.WalkDir(dir, func(name string, d fs.DirEntry, err error) error {
 		if errors.Is(err, fs.ErrNotExist) {
-			return nil // the cleaner is at work
+			return nil // the cleaner removes files concurrently
 		}
 		if err != nil {
 			return err

@@ -25,7 +25,7 @@ func (s *soaker) pause(r *rand.Rand, most time.Duration, done <-chan struct{}) b
 	}
 }
 
-// reads checks the records of a poll; next has the offsets that are due.
+// reads checks the records of a poll. next holds the expected offsets.
 func (s *soaker) reads(
 	ctx context.Context, rs []stream.Record, next map[stream.TopicPartition]int64, generation int64,
 ) bool {
@@ -54,11 +54,11 @@ func (s *soaker) reads(
 	return !s.t.Failed()
 }
 
-// borrows reports whether a consumer borrows: not in a run in which others close the engine, since that takes the bytes
-// away.
+// borrows reports whether a consumer borrows records. It must not if the engine is closed concurrently, because Close
+// invalidates borrowed bytes.
 func (s *soaker) borrows(r *rand.Rand) bool { return chance(r, 0.3) && !s.under }
 
-// startsAt checks that a partition's log starts at an offset or after it: that is why a reader has come there.
+// startsAt checks that a partition's log starts at or after an offset that a reader skipped to.
 func (s *soaker) startsAt(ctx context.Context, tp stream.TopicPartition, offset int64) bool {
 	starts, err := s.eng.Admin().StartOffsets(ctx, tp)
 	if err == nil && starts[tp].Offset < offset {
@@ -144,7 +144,7 @@ func (s *soaker) checkCommits(ctx context.Context) {
 	}
 }
 
-// reread reads partitions from their starts, or from anywhere.
+// reread reads partitions from the start or from a random offset.
 func (s *soaker) reread(ctx context.Context, r *rand.Rand, done <-chan struct{}) {
 	for s.pause(r, 2*time.Millisecond, done) {
 		tp, generation := s.partition(r), s.generation.Load()
@@ -221,7 +221,7 @@ func (s *soaker) trim(ctx context.Context, r *rand.Rand, done <-chan struct{}) {
 	}
 }
 
-// observe looks where logs start, soon after that has changed. (A11)
+// observe polls the log start offsets to see changes early. (A11)
 func (s *soaker) observe(ctx context.Context, r *rand.Rand, done <-chan struct{}) {
 	for s.pause(r, 10*time.Millisecond, done) {
 		starts, err := s.eng.Admin().StartOffsets(ctx, s.book.partitions()...)
@@ -237,7 +237,7 @@ func (s *soaker) observe(ctx context.Context, r *rand.Rand, done <-chan struct{}
 	}
 }
 
-// alter changes a policy again and again, also in the middle of a pass.
+// alter keeps changing a policy, even during a pass.
 func (s *soaker) alter(ctx context.Context, r *rand.Rand, done <-chan struct{}) {
 	for s.pause(r, 100*time.Millisecond, done) {
 		policy := []string{"compact", "delete", "compact,delete"}[r.IntN(3)]
@@ -248,7 +248,7 @@ func (s *soaker) alter(ctx context.Context, r *rand.Rand, done <-chan struct{}) 
 	}
 }
 
-// churn creates a topic, uses it and deletes it: of an earlier one of the same name nothing is ever seen. (A10)
+// churn creates, uses and deletes a topic. No data from an earlier topic of the same name may appear. (A10)
 func (s *soaker) churn(ctx context.Context, r *rand.Rand, done <-chan struct{}) {
 	p := s.producer(ctx, "")
 	c, err := s.eng.NewConsumer(ctx, stream.ConsumerConfig{Group: "churn", ManualCommit: true, MaxWait: -1})
@@ -318,11 +318,11 @@ func (s *soaker) wrong(format string, args ...any) bool {
 	return false
 }
 
-// A soakSender is a producer over the runs of the engine. Its records are numbered in each partition, from 1 on.
+// A soakSender is a producer across runs of the engine. Its records are numbered from 1 in each partition.
 type soakSender struct {
 	role string
-	last map[stream.TopicPartition]int64 // number of the last record that is kept, or was given to others to keep
-	may  map[stream.TopicPartition]int64 // and of the last that was sent
+	last map[stream.TopicPartition]int64 // number of the last record that was stored or handed off for sending
+	may  map[stream.TopicPartition]int64 // number of the last record sent
 }
 
 // record creates the record with a number.
@@ -336,7 +336,7 @@ func (x *soakSender) record(
 	return id, r
 }
 
-// answered enters what was said of a record, and reports whether its sender continues.
+// answered notes a record's result and reports whether its sender should continue.
 func (s *soaker) answered(id recordID, r *stream.Record, rc stream.Receipt, err error) bool {
 	s.countOps(1)
 	switch {
@@ -354,7 +354,7 @@ func (s *soaker) answered(id recordID, r *stream.Record, rc stream.Receipt, err 
 	return s.expected("append", err) && !s.t.Failed()
 }
 
-// producer opens a producer; nil: the engine is being closed.
+// producer opens a producer. It returns nil if the engine is closing.
 func (s *soaker) producer(ctx context.Context, name string) stream.Producer {
 	p, err := s.eng.NewProducer(ctx, stream.ProducerConfig{Name: name, Partitioner: stream.ManualPartitioner()})
 	s.expected("producer", err)
@@ -373,7 +373,7 @@ func (s *soaker) sendSynced(ctx context.Context, r *rand.Rand, n int) {
 	s.sendSingly(ctx, r, n, s.synced, stream.AcksSynced)
 }
 
-// sendSingly sends one record after the other; one that was refused is sent again.
+// sendSingly sends one record at a time and retries refused ones.
 func (s *soaker) sendSingly(ctx context.Context, r *rand.Rand, n int, x *soakSender, acks stream.Acks) {
 	p := s.producer(ctx, "")
 	if p == nil {
@@ -393,7 +393,7 @@ func (s *soaker) sendSingly(ctx context.Context, r *rand.Rand, n int, x *soakSen
 	s.closeProducer(ctx, p)
 }
 
-// sendNamed does so by a name, with sequences: in each run it continues where the log says that it stands. (C1)
+// sendNamed is sendSingly for a named producer. Each run resumes from the last sequence in the log. (C1)
 func (s *soaker) sendNamed(ctx context.Context, r *rand.Rand, n int) {
 	x := s.named
 	p := s.producer(ctx, "source")
@@ -425,7 +425,7 @@ func (s *soaker) sendNamed(ctx context.Context, r *rand.Rand, n int) {
 	s.closeProducer(ctx, p)
 }
 
-// sendAsync sends without waiting, and sometimes waits for all of it.
+// sendAsync sends asynchronously and sometimes waits for all results.
 func (s *soaker) sendAsync(ctx context.Context, r *rand.Rand, n int) {
 	p := s.producer(ctx, "")
 	if p == nil {
@@ -456,7 +456,7 @@ func (s *soaker) sendAsync(ctx context.Context, r *rand.Rand, n int) {
 	s.closeProducer(ctx, p)
 }
 
-// sendAll sends slices.
+// sendAll sends records with ProduceAll.
 func (s *soaker) sendAll(ctx context.Context, r *rand.Rand, n int) {
 	p := s.producer(ctx, "")
 	if p == nil {

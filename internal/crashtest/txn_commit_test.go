@@ -13,8 +13,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// In a commit the logs are durable before the decision is written, and it is durable before any marker is; the markers
-// of one are durable before the next is decided. (D2)
+// A commit syncs the logs, then writes and syncs the decision, then writes the markers. Its markers are durable before
+// the next transaction is decided. (D2)
 func TestOrderOfACommit(t *testing.T) {
 	ctx := t.Context()
 	disk := vfs.NewSim(1)
@@ -61,7 +61,7 @@ func TestOrderOfACommit(t *testing.T) {
 		mu.Lock()
 		got := slices.Clone(steps)
 		mu.Unlock()
-		slices.Sort(got[:min(3, len(got))]) // beside each other
+		slices.Sort(got[:min(3, len(got))]) // these run concurrently
 		want := []string{"sync a-0", "sync a-1", "sync b-0", "write meta", "sync meta", "write a-0", "write a-1", "write b-0"}
 		if !slices.Equal(got, want) {
 			t.Errorf("%sthe records, in a commit:\n%q, want\n%q", before, got, want)
@@ -69,7 +69,7 @@ func TestOrderOfACommit(t *testing.T) {
 	}
 }
 
-// stepOf says what an operation is for a transaction; "" if it is nothing.
+// stepOf returns the transaction step that an operation belongs to, or "" if there is none.
 func stepOf(op vfs.Op) string {
 	if op.Kind != vfs.OpSync && op.Kind != vfs.OpWrite || path.Ext(op.Name) != kindLog {
 		return ""

@@ -75,10 +75,10 @@ type txnFaultPlay struct {
 	refused, unknown, committed int
 }
 
-// A faultTxn is what is known of a transaction.
+// A faultTxn is the model of a transaction.
 type faultTxn struct {
 	sent   map[string]stream.TopicPartition // values that were not refused
-	broken bool                             // one was: it cannot be committed
+	broken bool                             // a value was refused, so it cannot commit
 	state  txnState
 	moved  bool // it has offsets
 	at     int64
@@ -126,7 +126,7 @@ func (x *txnFaultPlay) play(ctx context.Context) (err error) {
 	return errors.Join(x.checkAfterFault(ctx), x.led.err())
 }
 
-// shut closes the engine, and so ends what is open.
+// shut closes the engine, which ends open transactions.
 func (x *txnFaultPlay) shut() error {
 	x.ids = map[string]stream.Producer{}
 	err := x.eng.Close()
@@ -134,7 +134,7 @@ func (x *txnFaultPlay) shut() error {
 	return x.allows("close", err)
 }
 
-// allows checks the error of a call of a transaction.
+// allows checks the error of a transactional call.
 func (x *txnFaultPlay) allows(what string, err error) error {
 	if x.fault.hit() && !x.isClean() {
 		for _, k := range []error{stream.ErrTxnAborted, stream.ErrConcurrentTransactions, stream.ErrOutcomeUnknown} {
@@ -154,7 +154,7 @@ func (x *txnFaultPlay) backOff(try int) {
 	time.Sleep(min(100*time.Millisecond<<try, 3*time.Second))
 }
 
-// faultAttempts is how many tries there are, most of them with a disk that works.
+// faultAttempts is the total number of attempts. The disk works again for most of them.
 const faultAttempts = 4 * faultTries
 
 // turn performs the next random action.
@@ -197,7 +197,7 @@ func (x *txnFaultPlay) turn(ctx context.Context) error {
 		return nil
 	}
 	if chance(x.r, 0.2) {
-		time.Sleep(500 * time.Millisecond) // a partition that has failed is there again
+		time.Sleep(500 * time.Millisecond) // lets a failed partition recover
 	}
 	if chance(x.r, 0.25) {
 		x.step = "abort"
@@ -232,7 +232,7 @@ func (x *txnFaultPlay) send(ctx context.Context, tx stream.Txn, t *faultTxn) err
 	if err != nil {
 		return x.allows("end offsets", err)
 	}
-	// below what this transaction has just sent: there in any case when it commits
+	// The offset is below the end of what this transaction sent, so it exists if the transaction commits.
 	at := x.r.Int64N(ends[faultParts[0]].Offset)
 	err = tx.SendOffsets(ctx, stream.GroupMetadata{Group: faultGroup, Generation: -1}, stream.Offsets{
 		faultParts[0]: {Offset: at, LeaderEpoch: -1, Metadata: fmt.Sprint(len(x.txns) - 1)},
@@ -245,7 +245,7 @@ func (x *txnFaultPlay) send(ctx context.Context, tx stream.Txn, t *faultTxn) err
 	return x.allows("offsets", err)
 }
 
-// commit commits until the answer is certain, or gives the transaction up.
+// commit retries until the outcome is known, or abandons the transaction.
 func (x *txnFaultPlay) commit(ctx context.Context, id string, tx stream.Txn, t *faultTxn) error {
 	doubt := false
 	for try := range faultAttempts {
@@ -361,7 +361,7 @@ func (x *txnFaultPlay) use(ctx context.Context) error {
 	return nil
 }
 
-// retryWhileEnding calls until the transaction before has been ended.
+// retryWhileEnding retries call until the previous transaction has ended.
 func (x *txnFaultPlay) retryWhileEnding(call func() error) (err error) {
 	for range faultTries {
 		if err = call(); !errors.Is(err, stream.ErrConcurrentTransactions) {
@@ -372,7 +372,7 @@ func (x *txnFaultPlay) retryWhileEnding(call func() error) (err error) {
 	return err
 }
 
-// check compares what readers see with what was answered.
+// check compares what readers see with the reported results.
 func (x *txnFaultPlay) check(ctx context.Context) error {
 	var got map[stream.TopicPartition][]stream.Record
 	for range faultPatience / time.Second {
@@ -384,7 +384,7 @@ func (x *txnFaultPlay) check(ctx context.Context) error {
 			break
 		}
 		got = nil
-		time.Sleep(time.Second) // a marker that could not be written is tried again
+		time.Sleep(time.Second) // lets the engine retry a failed marker write
 	}
 	if got == nil {
 		return errors.New("D3: readers of committed records do not come to the end")
@@ -421,8 +421,7 @@ func (x *txnFaultPlay) check(ctx context.Context) error {
 	return x.checkMoved(ctx, moved)
 }
 
-// checkMoved checks that the group stands where transaction n, the last one that is seen and has offsets, has brought
-// it.
+// checkMoved checks that the group has the offsets of transaction n, the last visible one with offsets.
 func (x *txnFaultPlay) checkMoved(ctx context.Context, n int) (err error) {
 	c, err := x.eng.NewConsumer(ctx, stream.ConsumerConfig{Group: faultGroup, ManualCommit: true, MaxWait: -1})
 	if err != nil {
@@ -520,7 +519,7 @@ func lostMarker(t *testing.T, first, second bool) {
 		if !stream.IsRetriable(err) && !stream.NeedsAbort(err) {
 			break
 		}
-		end(tx, false) // the last one is still being ended
+		end(tx, false) // the previous transaction is still ending
 		time.Sleep(50 * time.Millisecond)
 		tx, err = p.Begin(ctx)
 		check(err)
