@@ -22,7 +22,7 @@ func (u *abortedSet) fill(ts []index.AbortedTxn) {
 	}
 }
 
-// has reports whether a batch holds records of one of them.
+// has reports whether a batch belongs to one of the transactions.
 func (u abortedSet) has(b batch.Batch) bool {
 	if len(u) == 0 || !b.Transactional() || b.Control() {
 		return false
@@ -48,8 +48,8 @@ type AbortFilter struct {
 // abortFilterSpan is how many offsets an AbortFilter covers at a time. A transaction takes 32 bytes.
 const abortFilterSpan = 1 << 20
 
-// Aborted reports whether a batch that c has just returned is of an aborted transaction; limit, which is behind the
-// batch, is not above the last stable offset.
+// Aborted reports whether the batch that c has just returned belongs to an aborted transaction. limit must be after the
+// batch and must not exceed the last stable offset.
 func (d *AbortFilter) Aborted(c *Cursor, b batch.Batch, limit int64) (aborted bool, err error) {
 	defer vfs.Catch(vfs.Arm(), c.File(), &err)
 	if !b.Transactional() || b.Control() {
@@ -57,7 +57,7 @@ func (d *AbortFilter) Aborted(c *Cursor, b batch.Batch, limit int64) (aborted bo
 	}
 	if base := b.BaseOffset(); base < d.from || b.LastOffset() >= d.to {
 		d.aborted = nil
-		// the batch may be damaged, and say anything
+		// the batch may be damaged, so its header cannot be trusted
 		d.from, d.to = base, min(limit, max(base+abortFilterSpan, b.LastOffset()+1))
 		if d.all, err = c.l.Aborted(d.all[:0], d.from, d.to); err != nil {
 			d.from, d.to = 0, 0

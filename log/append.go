@@ -15,7 +15,7 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// Appended says where a batch went.
+// Appended is the result of an append.
 type Appended struct {
 	Base, Last  int64 // offsets of its first and last record
 	LeaderEpoch int32 // the log's current one, also for a duplicate
@@ -51,7 +51,7 @@ func (l *Log) Append(b batch.Batch) (Appended, error) {
 	return l.write(p, b)
 }
 
-// writable reports whether the log takes anything. mu is held.
+// writable returns an error if the log accepts no appends. mu is held.
 func (l *Log) writable() error {
 	if l.mu.closed {
 		return kafka.ErrClosed
@@ -62,7 +62,7 @@ func (l *Log) writable() error {
 	return l.Err()
 }
 
-// write is Append of a batch that may be appended; p is its producer, if it is known. mu is held.
+// write appends a batch that has passed Append's checks. p is its producer, if known. mu is held.
 func (l *Log) write(p *producer, b batch.Batch) (Appended, error) {
 	at := l.appendTime(b)
 	s, err := l.prepare(b)
@@ -74,7 +74,7 @@ func (l *Log) write(p *producer, b batch.Batch) (Appended, error) {
 	pos, f := s.written.Load(), *s.file.Load()
 	if _, err := f.WriteAt(b, pos); err != nil {
 		if errors.Is(err, vfs.ErrNoSpace) {
-			// Without a reservation (file systems that have none) the store itself finds the disk full.
+			// On file systems without reservations, a full disk shows only at the write.
 			if terr := f.Truncate(pos); terr == nil {
 				s.reserved = pos
 				return Appended{}, l.diskFull(err)
@@ -98,7 +98,7 @@ func (l *Log) write(p *producer, b batch.Batch) (Appended, error) {
 	return Appended{Base: base, Last: last, LeaderEpoch: l.o.Epoch, Time: at}, nil
 }
 
-// appendTime gives the records of b the time, if the settings say so. It does not go back with the clock.
+// appendTime stamps b with the log append time, if configured. That time never decreases, even if the clock does.
 func (l *Log) appendTime(b batch.Batch) int64 {
 	if !l.settings.Load().AppendTime {
 		return 0
@@ -112,7 +112,7 @@ func (l *Log) appendTime(b batch.Batch) int64 {
 	return l.mu.appended
 }
 
-// producer returns what is known of a producer, nil if that is nothing.
+// producer returns a producer's state, or nil if it is unknown.
 func (l *Log) producer(id int64) *producer {
 	if p := l.mu.recent; p != nil && p.id == id {
 		return p
@@ -124,8 +124,8 @@ func (l *Log) diskFull(err error) error {
 	return fmt.Errorf("%s: %w: %w", l.o.TopicPartition, kafka.ErrDiskFull, err)
 }
 
-// indexBatch enters a batch at pos into the indexes: an entry when more than interval bytes lie after the last one, as
-// Kafka does (checked before this batch is counted, so the first batch of a segment never gets one).
+// indexBatch adds index entries for the batch at pos if more than interval bytes follow the last entry. As in Kafka,
+// this batch is not counted yet, so the first batch of a segment never gets an entry.
 func (s *segment) indexBatch(b batch.Batch, pos, interval int64) {
 	t := b.MaxTimestamp()
 	if s.firstTime < 0 {
@@ -163,13 +163,13 @@ func (l *Log) prepare(b batch.Batch) (*segment, error) {
 		return nil, l.storageError(err)
 	}
 	keep := l.o.MinFree
-	if b.Control() { // markers let readers go on
+	if b.Control() { // markers unblock readers, so they may use more of the disk
 		keep /= 4
 	}
 	return s, l.reserve(s, s.written.Load()+size, keep)
 }
 
-// full reports whether b belongs into a new segment.
+// full reports whether b needs a new segment.
 func (l *Log) full(s *segment, b batch.Batch) bool {
 	size, set := s.written.Load(), l.settings.Load()
 	if size == 0 {
@@ -211,8 +211,8 @@ func (l *Log) storageError(err error) error {
 	return l.fail(err)
 }
 
-// makeDir makes the partition's directory with partition.metadata in it, durably. A directory that a crash left without
-// that file has no acknowledged record in it and is completed.
+// makeDir durably creates the partition's directory and partition.metadata. If a crash left the directory without that
+// file, it holds no acknowledged record and is completed.
 func (l *Log) makeDir() error {
 	fsys, dir := l.o.FS, l.o.Dir
 	if err := fsys.Mkdir(dir); err != nil && !errors.Is(err, fs.ErrExist) {
@@ -241,7 +241,7 @@ const (
 
 func metadataText(id string) string { return metadataPrefix + id + "\n" }
 
-// parseMetadata returns the id in the text of partition.metadata, if it is whole.
+// parseMetadata returns the topic id from the text of partition.metadata, if that is valid.
 func parseMetadata(text string) (id string, ok bool) {
 	rest, ok := strings.CutPrefix(text, metadataPrefix)
 	if !ok || len(rest) < metadataID {
@@ -258,8 +258,8 @@ const (
 	reserveMax = 64 << 20
 )
 
-// reserve makes sure that the segment's file has blocks for size bytes, and leaves so many bytes of the file system
-// free.
+// reserve allocates blocks for size bytes of the segment's file, and leaves the given number of bytes free on the file
+// system.
 func (l *Log) reserve(s *segment, size, keep int64) error {
 	if size <= s.reserved {
 		return nil
@@ -268,7 +268,7 @@ func (l *Log) reserve(s *segment, size, keep int64) error {
 	want := min(s.reserved+step, max(l.settings.Load().SegmentBytes, size))
 	want = max(want, size)
 	if err := l.reserveTo(s, want, keep); err != nil {
-		// The step may have been too much where the batch alone still fits.
+		// The batch alone may fit where the full step did not.
 		if want == size || !errors.Is(err, kafka.ErrDiskFull) {
 			return err
 		}

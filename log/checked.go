@@ -2,9 +2,9 @@ package log
 
 import "sync/atomic"
 
-// checkedRange is the stretch of a segment whose batches have had their checksums checked since the log was opened:
-// once is enough, and a scan that computes no checksum is twice as fast. The positions, below 2 GiB, are packed as
-// from<<32 | to. Batches that this process has appended are checked when they are first read, as all others are.
+// checkedRange is the byte range of a segment whose checksums have been verified since Open. Once is enough, and a scan
+// without checksums is twice as fast. The positions, below 2 GiB, are packed as from<<32 | to. Batches that this
+// process appended are also verified on their first read.
 type checkedRange struct{ packed atomic.Uint64 }
 
 // has reports whether the batch at pos has been checked.
@@ -13,8 +13,8 @@ func (c *checkedRange) has(pos int64) bool {
 	return uint64(pos) >= v>>32 && uint64(pos) < v&(1<<32-1)
 }
 
-// add notes that n bytes at pos have been checked, if they adjoin the stretch or begin it. Of two readers at one moment
-// one may lose: its batch is checked once more.
+// add marks n bytes at pos as verified, if they start or adjoin the range. If two readers race, one update may be lost,
+// and that batch is verified again.
 func (c *checkedRange) add(pos, n int64) {
 	v := c.packed.Load()
 	from, to := v>>32, v&(1<<32-1)

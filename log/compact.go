@@ -11,12 +11,12 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// Compaction says how Compact works.
+// Compaction holds the parameters of Compact.
 type Compaction struct {
 	Now             int64         // wall clock in ms
 	DeleteRetention time.Duration // how long a tombstone is kept after the first pass that met it (delete.retention.ms)
 	MinLag          time.Duration // segments with a record that is younger are left alone (min.compaction.lag.ms)
-	// memory for the last offset of each key, 24 bytes a key; and a quarter more for a bit of each offset
+	// memory for the key map, 24 bytes a key; a bitmap of offsets takes a quarter more
 	MapBytes int64
 	// Pace is called for every n bytes that have been read or written. It may wait; its error ends the pass.
 	Pace func(n int) error
@@ -24,9 +24,9 @@ type Compaction struct {
 	Ready func() error
 }
 
-// Compacted says what a pass has done.
+// Compacted is the result of a compaction pass.
 type Compacted struct {
-	From, To      int64 // the offsets whose keys were looked at
+	From, To      int64 // the offsets whose keys were mapped
 	Read, Written int64 // bytes
 	Records, Kept int64 // in the segments that were rewritten
 	Segments      int   // that were replaced
@@ -83,8 +83,8 @@ type plan struct {
 	from, to int64
 }
 
-// plan leaves out the active segment, and everything from the first segment on that is too young, or in which a
-// transaction is undecided.
+// plan selects the segments for a pass. It stops at the first one that is active, is too young, or has an open
+// transaction.
 func (l *Log) plan(now int64, minLag time.Duration) plan {
 	p := plan{from: max(l.cleaned.Load(), l.start.Load())}
 	p.to = p.from
@@ -107,15 +107,14 @@ func (l *Log) plan(now int64, minLag time.Duration) plan {
 // maxMapBytes caps MapBytes, so that sizes cannot overflow.
 const maxMapBytes = 1 << 36
 
-// Compact makes one pass: it remembers the last offset of each key in the segments that were not compacted before, as
-// far as the map has room, and rewrites all segments up to there without the records that have a successor. Records
-// keep their offsets and their order. Where whole batches go, an empty one without a producer takes their offsets, so
-// that each batch in a segment follows the one before it exactly. Tombstones stay for DeleteRetention. Batches that a
-// producer may repeat stay, if need be empty, for ProducerExpiry.
+// Compact runs one compaction pass. It maps each key in the uncompacted segments to its last offset, until the map is
+// full. Then it rewrites all segments up to there without the superseded records. Records keep their offsets and order.
+// An empty batch without a producer covers the offsets of removed batches, so a segment has no gaps between batches.
+// Tombstones stay for DeleteRetention. Batches that a producer may retry stay for ProducerExpiry, empty if necessary.
 //
-// The active segment is never touched. A segment that is damaged is left as it is, and reported the first time.
-// Readers, appends and retention go on beside it. Passes of one log take turns. An error leaves everything as it was,
-// or as a shorter pass would have.
+// The active segment is never touched. A damaged segment is left unchanged and reported once. Reads, appends and
+// retention run concurrently with a pass; passes of one log are serialized. After an error the log is unchanged, or is
+// as a shorter pass would have left it.
 func (l *Log) Compact(ctx context.Context, c Compaction) (done Compacted, err error) {
 	l.compactMu.Lock()
 	defer l.compactMu.Unlock()
@@ -142,7 +141,7 @@ func (l *Log) Compact(ctx context.Context, c Compaction) (done Compacted, err er
 	return done, l.wrapDiskFull(errors.Join(err, l.removeReplaced()))
 }
 
-// removeReplaced removes what the pass has left of the segments that it has replaced.
+// removeReplaced removes the leftover files of the segments that the pass replaced.
 func (l *Log) removeReplaced() error {
 	l.segmentsMu.Lock()
 	defer l.segmentsMu.Unlock()

@@ -24,7 +24,7 @@ type cleaner struct {
 	buf  []byte   // bytes not written yet
 	// Offsets [gap, due) belong to removed batches. Without any, gap equals due.
 	gap, due int64
-	epoch    int32 // of the last batch that is gone
+	epoch    int32 // of the last removed batch
 	filler   []byte
 }
 
@@ -154,12 +154,12 @@ func (l *Log) removeCleaned(name string) error {
 	l.segmentsMu.Lock()
 	defer l.segmentsMu.Unlock()
 	if l.closing.Load() {
-		return nil // Open does it
+		return nil // the next Open removes it
 	}
 	return removeFile(l.o.FS, name)
 }
 
-// wrapDiskFull gives an error of a full disk its kind.
+// wrapDiskFull classifies an out-of-space error.
 func (l *Log) wrapDiskFull(err error) error {
 	if vfs.IsNoSpace(err) {
 		return l.diskFull(err)
@@ -194,7 +194,7 @@ func (c *cleaner) run(group []*segment) error {
 	return c.flushBuffer()
 }
 
-// cleanBatch writes what stays of a batch.
+// cleanBatch writes the surviving records of a batch.
 func (c *cleaner) cleanBatch(b batch.Batch) error {
 	filler := b.Count() == 0 && b.ProducerID() < 0
 	out, kept := b, -1
@@ -205,7 +205,7 @@ func (c *cleaner) cleanBatch(b batch.Batch) error {
 		}
 	}
 	gone := filler || out.Count() == 0 && !c.repeatable(b)
-	// A filler alone is written again as it is.
+	// A lone filler is rewritten unchanged.
 	if kept >= 0 || gone && !filler || filler && c.gap < b.BaseOffset() {
 		if err := c.createFile(); err != nil {
 			return err
@@ -227,7 +227,7 @@ func (c *cleaner) cleanBatch(b batch.Batch) error {
 	return nil
 }
 
-// repeatable reports whether b's producer may send it again: it is known by its sequence, so its header stays.
+// repeatable reports whether b's producer may retry it. A retry is recognized by its sequence, so the header must stay.
 func (c *cleaner) repeatable(b batch.Batch) bool {
 	_, yes := c.p.repeatable[b.LastOffset()]
 	return yes && b.ProducerID() >= 0
@@ -312,7 +312,7 @@ func (l *Log) swap(group []*segment, t *segment, ready func() error) error {
 	if err := fsys.Rename(t.name(suffixCleaned), t.name(suffixSwap)); err != nil {
 		return err
 	}
-	// From here on only recovery could tell what the directory holds if something fails.
+	// After a failure from here on, only recovery can tell what the directory holds.
 	bases := make([]int64, len(group))
 	for i, s := range group {
 		bases[i] = s.base
@@ -321,7 +321,7 @@ func (l *Log) swap(group []*segment, t *segment, ready func() error) error {
 	if err := finishSwap(fsys, dir, bases); err != nil {
 		return l.fail(err)
 	}
-	_ = t.writeIndexes(fsys, true) // hints: without the files the next Open makes them
+	_ = t.writeIndexes(fsys, true) // only hints: the next Open rebuilds missing files
 	t.markSealed(t.next)
 	l.mu.Lock()
 	l.segments.Store(l.segments.Load().swapped(group, t))

@@ -29,7 +29,7 @@ type pass struct {
 	// firstSkipped is the first offset at which the pass had to keep records that it could not read. A tombstone may
 	// delete one of them, so later tombstones stay. The stored cleaner point stops here, and the next Open tries again.
 	firstSkipped int64
-	// repeatable are the last offsets of batches that producers may repeat.
+	// repeatable holds the last offsets of batches that producers may retry.
 	repeatable map[int64]struct{}
 	aborted    abortedSet // the aborted transactions
 
@@ -76,8 +76,8 @@ func (d *segmentError) Unwrap() error { return d.err }
 // permanent reports whether another read of the source is expected to fail too.
 func (d *segmentError) permanent() bool { return errors.Is(d.err, kafka.ErrCorrupt) }
 
-// readSegment calls fn with the batches of a segment in order. Anything but whole batches from its first offset to its
-// last is *damage.
+// readSegment calls fn with the batches of a segment in order. It fails unless valid batches cover all of the segment's
+// offsets.
 func (p *pass) readSegment(s *segment, fn func(b batch.Batch) error) error {
 	if !s.acquire() {
 		return errMoved
@@ -125,7 +125,7 @@ func (p *pass) readBatches(s *segment, f vfs.File, fn func(b batch.Batch) error)
 	return nil
 }
 
-// throttle throttles the pass, and ends it if its context has ended or the log is closed.
+// throttle limits the rate of the pass, and ends it if its context is done or the log is closed.
 func (p *pass) throttle(n int) error {
 	if p.ctx.Err() != nil {
 		return kafka.ContextError(p.ctx)
@@ -141,8 +141,8 @@ func (p *pass) throttle(n int) error {
 
 var errFull = errors.New("key map is full")
 
-// mapKeys remembers the last offset of every key from p.from on, as far as there is room. What damage hides has no
-// keys.
+// mapKeys records the last offset of every key from p.from on, until the map is full. Keys in damaged ranges are not
+// mapped.
 func (p *pass) mapKeys() error {
 	p.end = min(p.to, p.from+max(p.c.MapBytes, keySlotsMin*keySlotSize)/4*8)
 	p.keys = newKeyMap(p.end-p.from, p.c.MapBytes)
@@ -231,10 +231,10 @@ func (p *pass) noteDamage(err error) error {
 	return nil
 }
 
-// skips reports whether a segment stays as it is.
+// skips reports whether the pass leaves a segment unchanged.
 func (p *pass) skips(s *segment) bool { return s.damaged || p.failed[s] }
 
-// deleted reports whether a segment is not the log's any more.
+// deleted reports whether a segment has been removed from the log.
 func (p *pass) deleted(s *segment) bool { return !p.l.segments.Load().has(s) }
 
 // findRepeatable collects the batches that producers may retry.
@@ -252,8 +252,8 @@ func (p *pass) findRepeatable() {
 	}
 }
 
-// rewrite replaces the segments that have keys below p.end, in groups that fit one segment. Damaged ones stand alone
-// and stay.
+// rewrite replaces the segments that have keys below p.end, in groups that fit one segment. Damaged segments are
+// neither merged nor changed.
 func (p *pass) rewrite() error {
 	for i := 0; i < len(p.segments) && p.segments[i].base < p.end; {
 		if s := p.segments[i]; p.skips(s) || p.deleted(s) {
@@ -266,11 +266,11 @@ func (p *pass) rewrite() error {
 		group := p.group(i)
 		err := p.rewriteGroup(group)
 		if errors.Is(err, errMoved) && !p.l.closing.Load() {
-			continue // some of them have been deleted meanwhile: once more without those
+			continue // some were deleted meanwhile: retry without them
 		}
 		var d *segmentError
 		if errors.As(err, &d) {
-			_ = p.noteDamage(err) // it is marked now: once more without it
+			_ = p.noteDamage(err) // it is marked now: retry without it
 			continue
 		}
 		if err != nil {
@@ -320,7 +320,7 @@ func (p *pass) keep(b batch.Batch, r *batch.Record) bool {
 	return !ok || horizon > p.c.Now || p.firstSkipped <= r.Offset
 }
 
-// filterBatch returns what becomes of a batch; kept is -1 if that is the batch itself, as it is.
+// filterBatch returns the surviving part of a batch. kept is -1 if the batch is unchanged.
 func (p *pass) filterBatch(b batch.Batch) (out batch.Batch, kept int, err error) {
 	if b.BaseOffset() >= p.end {
 		return b, -1, nil

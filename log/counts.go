@@ -6,7 +6,7 @@ import "sync/atomic"
 // time.
 type Counts struct {
 	Batches, Records, Bytes atomic.Int64 // appended
-	Syncs, SyncNanos        atomic.Int64 // of segment files, and the time that they took, waiting for their turn included
+	Syncs, SyncNanos        atomic.Int64 // syncs of segment files and their duration, including the time queued
 }
 
 // appended counts a batch. The log is locked, so a load and a store suffice, and they cost less than an atomic add.

@@ -9,7 +9,7 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// errMoved says that a segment has been taken out of the segment list, or that the log is closed.
+// errMoved means that a segment has left the segment list, or that the log is closed.
 var errMoved = errors.New("segment was taken away")
 
 var errMissing = errors.New("the segment ends before its last offset")
@@ -37,11 +37,11 @@ const (
 	CheckAlways
 	// CheckLater: by the caller. Until then only the batch's length and position can be trusted.
 	CheckLater
-	// CheckWithin: by the cursor's user if the wanted offset is not the batch's first, else as CheckOnce.
+	// CheckWithin: by the caller if the wanted offset is not the batch's first, otherwise as CheckOnce.
 	CheckWithin
 )
 
-// NewCursor returns a cursor at offset. Whether the offset exists shows at Next.
+// NewCursor returns a cursor at offset. An offset out of range is reported by Next.
 func (l *Log) NewCursor(offset int64) *Cursor { return &Cursor{l: l, next: offset} }
 
 // Offset is the offset that the next batch has to hold or follow.
@@ -66,15 +66,15 @@ func (c *Cursor) releaseSegment() {
 	c.w = walker{buf: c.w.buf}
 }
 
-// File is the file that the bytes of the last batch lie in, for vfs.Catch.
+// File returns the file that holds the last batch, for vfs.Catch.
 func (c *Cursor) File() vfs.File { return c.w.f }
 
-// Next returns the next batch below the offset limit, with its checksum verified (see Check), and moves after it: the
-// batch that holds the wanted offset (its first records may lie before), or the first after it. At limit, or at the
-// log end if that is lower, it returns nil and no error.
+// Next returns the next batch below the offset limit and advances the cursor. That is the batch that holds the wanted
+// offset, possibly with earlier records, or the first batch after it. Check controls when its checksum is verified. At
+// limit or at the log end, Next returns nil and no error.
 //
-// The bytes alias the file or the cursor's buffer, are valid until the next call and must not be changed; touching
-// them can fault, so their user defers vfs.Catch(vfs.Arm(), c.File(), &err).
+// The bytes alias the file or the cursor's buffer. They are valid until the next call and must not be modified.
+// Accessing them can fault, so the caller defers vfs.Catch(vfs.Arm(), c.File(), &err).
 //
 // Errors: kafka.ErrOffsetOutOfRange; *kafka.CorruptError, after which the cursor has not moved.
 func (c *Cursor) Next(limit int64) (batch.Batch, error) {
@@ -113,17 +113,17 @@ func (c *Cursor) Next(limit int64) (batch.Batch, error) {
 		if c.l.o.ReadOnly && errors.Is(c.l.Refresh(), kafka.ErrUnknownTopic) {
 			return nil, fmt.Errorf("%s: %w", c.l.o.TopicPartition, kafka.ErrUnknownTopic)
 		}
-		if c.next < c.l.start.Load() { // it has moved under the reader, and what was wanted is gone
+		if c.next < c.l.start.Load() { // the wanted offset was removed during the read
 			return nil, c.outOfRange(c.l.end.Load())
 		}
 		if ferr := c.l.Err(); ferr != nil && c.next >= c.l.durable.Load() {
-			return nil, ferr // it failed under the reader, and may have been cut by now
+			return nil, ferr // the log failed during the read, and may be truncated by now
 		}
 	}
 	return b, err
 }
 
-// shouldRetry reports whether the cursor retries after err: in the current segments, or after damage that was given up.
+// shouldRetry reports whether the cursor retries after err: with the current segment list, or after skipped damage.
 func (c *Cursor) shouldRetry(err error) bool {
 	if errors.Is(err, errMoved) {
 		return !c.l.closing.Load()
@@ -139,8 +139,8 @@ func (c *Cursor) shouldRetry(err error) bool {
 	return true
 }
 
-// Unreadable says that the records of the batch that Next has returned last cannot be read, though its checksum is
-// right; nil if that has been given up (Skip).
+// Unreadable returns the error for the last batch from Next when its checksum is valid but its records cannot be
+// decoded. It returns nil if Skip covers the batch.
 func (c *Cursor) Unreadable(b batch.Batch, reason error) error {
 	if c.l.Skipped(b.BaseOffset(), b.LastOffset()+1) {
 		return nil
@@ -153,7 +153,7 @@ func (c *Cursor) outOfRange(end int64) error {
 		c.l.o.TopicPartition, kafka.ErrOffsetOutOfRange, c.next, c.l.start.Load(), end)
 }
 
-// missing says that the segments before the first one that is there are lost.
+// missing returns the error for lost segments before the first existing one.
 func (l *Log) missing(r *segmentList, offset int64) error {
 	s := r.after(offset)
 	return l.corrupt(s, offset, s.base, 0, errors.New("the segment before this one is missing"))
@@ -265,7 +265,7 @@ func (c *Cursor) checkedBatch() (batch.Batch, error) {
 		if err != nil {
 			return nil, err
 		}
-		// What is passed over on the way to the wanted offset is checked here: its user does not see it.
+		// Batches before the wanted offset are checked here, because the caller never sees them.
 		left := h.LastOffset() >= c.next && (c.Check == CheckLater || c.Check == CheckWithin && h.BaseOffset() < c.next)
 		if left || c.s.checked.has(c.pos) {
 			return c.w.bytes(c.pos, n)
@@ -278,8 +278,8 @@ func (c *Cursor) checkedBatch() (batch.Batch, error) {
 	return b, err
 }
 
-// skipDamage moves to the first whole batch after the damage. If the damage hides the wanted offset, it returns that
-// error.
+// skipDamage moves to the first valid batch after the damage. It returns an error if the damage covers the wanted
+// offset.
 func (c *Cursor) skipDamage(reason error) error {
 	from := c.next
 	if c.due >= 0 {

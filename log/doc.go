@@ -11,7 +11,7 @@
 //   - Each batch begins at the offset after the previous one, also across segments. Compaction leaves holes only within
 //     batches, so indexes, cursors and committed offsets do not notice it. No checksum covers a base offset; this rule
 //     finds a wrong one.
-//   - The log start offset never goes back, is durable before anything is removed, and never leads the durable end.
+//   - The log start offset never goes back, is durable before anything is removed, and never exceeds the durable end.
 //   - Compaction removes only superseded records, expired tombstones, records without a key, and aborted records. The
 //     others keep their offsets, order and timestamps. It stops at the last stable offset and acts only on durable
 //     markers.
@@ -31,19 +31,19 @@
 //
 //	<topic>-<partition>/
 //	  partition.metadata                version: 0 / topic_id: <22 characters>
-//	  00000000000000000000.log          batches back to back; zeros (reserved space) behind the end while active
+//	  00000000000000000000.log          batches back to back; zeros (reserved space) after the end while active
 //	  00000000000000000000.index        offset index, package index
 //	  00000000000000000000.timeindex    time index, package index
-//	  00000000000000000000.txnindex     aborted transactions, package index, if the segment has markers of such
+//	  00000000000000000000.txnindex     aborted transactions, package index, if the segment has abort markers
 //	  00000000000000000000.snapshot     producer state before this offset, see snapshot.go
 //	  00000000000000000000.log.cleaned  being written by compaction
-//	  00000000000000000000.log.swap     complete: stands for every segment whose offsets it has
+//	  00000000000000000000.log.swap     complete: replaces every segment whose offsets it covers
 //
 // The number is the offset of the first record that the file may hold (its base offset), twenty digits.
 //
 // # Append
 //
-//  1. The producer's sequence is checked. A duplicate is answered with its first offsets.
+//  1. The producer's sequence is checked. A duplicate gets its original offsets.
 //  2. The first append since Open creates the directory and marks the partition dirty, durably. Every name is synced
 //     before a record under it is acknowledged.
 //  3. A full segment is sealed: trimmed, indexes written, all synced. The recovery point moves to its end, durably.

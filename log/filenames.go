@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// Every name that this package puts on the disk.
+// All file names that this package creates.
 const (
 	suffixLog       = ".log"
 	suffixIndex     = ".index"
@@ -15,7 +15,7 @@ const (
 	suffixTxnIndex  = ".txnindex"
 	suffixSnapshot  = ".snapshot"
 	suffixCleaned   = ".log.cleaned" // being written by compaction
-	suffixSwap      = ".log.swap"    // whole, and about to take the place of the segments whose offsets it has
+	suffixSwap      = ".log.swap"    // complete, and about to replace the segments whose offsets it covers
 	fileMetadata    = "partition.metadata"
 )
 
@@ -25,8 +25,7 @@ func fileName(dir string, offset int64, suffix string) string {
 	return path.Join(dir, fmt.Sprintf("%0*d%s", digits, offset, suffix))
 }
 
-// isOwnName reports whether a file of a partition's directory has a name that this package gives. Others are not
-// touched.
+// isOwnName reports whether this package creates files with this name. Other files are never touched.
 func isOwnName(name string) bool {
 	if name == fileMetadata {
 		return true

@@ -18,7 +18,7 @@ type FileBudget struct {
 	}
 }
 
-// NewFileBudget returns a budget of so many files.
+// NewFileBudget returns a budget for the given number of open files.
 func NewFileBudget(most int) *FileBudget {
 	f := &FileBudget{limit: int64(most)}
 	f.mu.open = map[*segment]*Log{}
@@ -28,7 +28,7 @@ func NewFileBudget(most int) *FileBudget {
 // Count is how many files are open.
 func (f *FileBudget) Count() int { return int(f.n.Load()) }
 
-// share is how many files one user may have open at once.
+// share is how many files one caller may have open at once.
 func (f *FileBudget) share() int {
 	const most = 32
 	if f == nil {
@@ -40,7 +40,7 @@ func (f *FileBudget) share() int {
 // AtLimit reports whether the budget is used up. Readers then close the cursors that they can do without.
 func (f *FileBudget) AtLimit() bool { return f.n.Load() >= f.limit }
 
-// opened counts the file of s, and closes others if they are too many.
+// opened counts the file of s, and closes others if the budget is exceeded.
 func (f *FileBudget) opened(s *segment, l *Log) {
 	if f == nil {
 		return
@@ -71,9 +71,9 @@ type victim struct {
 	l *Log
 }
 
-// evict closes n files, if so many can be closed.
+// evict closes up to n idle files.
 func (f *FileBudget) evict(n int) {
-	for range 2 { // the second time, those too that have been used since the last time
+	for range 2 { // the second round also takes recently used files
 		for _, v := range f.victims(n + n/2 + 1) {
 			if n > 0 && v.l.closeIdle(v.s) {
 				n--
@@ -85,8 +85,8 @@ func (f *FileBudget) evict(n int) {
 	}
 }
 
-// victims returns up to n segments that have not been used since victims last came by. Maps are walked in random order,
-// which is as good as any among those.
+// victims returns up to n segments that have not been used since it last visited them. Random map order is good enough
+// to choose among those.
 func (f *FileBudget) victims(n int) (vs []victim) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -106,7 +106,7 @@ func (l *Log) closeIdle(s *segment) bool {
 	if s.sealedSize.Load() >= 0 {
 		return s.closeIdle()
 	}
-	// The writer may be in the middle of something, and may itself be waiting for us.
+	// The writer may be busy, and may itself be waiting for this goroutine.
 	if !l.mu.TryLock() {
 		return false
 	}

@@ -24,7 +24,7 @@ type groupCommit struct {
 		sync.Mutex
 		current *round // its sync has begun and covers what was published before
 		next    *round // waits for running; its sync will cover everything published until then
-		closed  bool   // no leader begins any more
+		closed  bool   // no new round may start
 	}
 }
 
@@ -129,8 +129,8 @@ func (l *Log) gather() {
 	}
 }
 
-// sync makes everything below target durable. target was published before the call, so it lies in the segment that is
-// active now, or in sealed ones, which roll has synced.
+// sync makes everything below target durable. target was published before the call, so it is in the active segment or
+// in a sealed one, which roll has synced.
 func (l *Log) sync(target int64) error {
 	if err := l.Err(); err != nil {
 		return err
@@ -145,7 +145,7 @@ func (l *Log) sync(target int64) error {
 	defer s.release()
 	f := s.file.Load()
 	if f == nil {
-		return nil // it is closed when it is durable
+		return nil // a file is closed only once it is durable
 	}
 	if !sabotage.On(sabotage.NoSync) {
 		if err := l.syncFile(*f); err != nil {
@@ -183,8 +183,8 @@ func (l *Log) advance(end int64) {
 	}
 }
 
-// checkpoint moves the recovery point to end, never back: a background flush may come here after a roll that began
-// later.
+// checkpoint advances the recovery point to end. It never moves it back: a background flush may arrive after a roll
+// that began later.
 func (l *Log) checkpoint(end int64, sync bool) error {
 	l.recoveryPoint.Lock()
 	defer l.recoveryPoint.Unlock()
@@ -211,8 +211,8 @@ func storeMax(a *atomic.Int64, v int64) bool {
 	}
 }
 
-// Flush makes everything published so far durable and lets the checkpoints and index files follow, without a sync of
-// their own. It is the background's flush: cheap for recovery, not needed for durability.
+// Flush makes everything published so far durable, then updates the checkpoints and index files without syncing them.
+// It is meant for background flushes: it shortens recovery and is not needed for durability.
 func (l *Log) Flush(ctx context.Context) error {
 	snap := l.dueSnapshot()
 	if err := l.WaitDurable(ctx, snap.end); err != nil {
@@ -224,7 +224,7 @@ func (l *Log) Flush(ctx context.Context) error {
 	return l.saveHints(snap)
 }
 
-// dueSnapshot takes the log end, and the producer state there if it has not been written for a while.
+// dueSnapshot returns the log end, with the producer state there if a snapshot is due.
 func (l *Log) dueSnapshot() snapshot {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -236,7 +236,7 @@ func (l *Log) dueSnapshot() snapshot {
 	return snap
 }
 
-// saveHints writes what makes the next recovery short: index entries, and now and then the producer state. The log is
+// saveHints shortens the next recovery: it writes index entries, and the producer snapshot if there is one. The log is
 // durable up to the snapshot.
 func (l *Log) saveHints(snap snapshot) error {
 	l.mu.Lock()

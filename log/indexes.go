@@ -12,8 +12,8 @@ import (
 // errRefuted is the reason when the log contradicts an index.
 var errRefuted = errors.New("the log does not confirm the index")
 
-// loadIndexes returns the segment's indexes. Those of a sealed segment are read from their files when they are first
-// needed; files that are missing, broken or refuted by the log are rebuilt from it. The caller holds a reference.
+// loadIndexes returns the segment's indexes. A sealed segment loads them on first use, and rebuilds files that are
+// missing, corrupt or contradicted by the log. The caller holds a reference.
 func (l *Log) loadIndexes(s *segment, f vfs.File) (*indexes, error) {
 	if x := s.indexes.Load(); x != nil {
 		return x, nil
@@ -43,10 +43,10 @@ func (l *Log) loadIndexes(s *segment, f vfs.File) (*indexes, error) {
 	return x, nil
 }
 
-// replaceIndexes replaces indexes that the log has refuted.
+// replaceIndexes replaces indexes that the log contradicts.
 func (l *Log) replaceIndexes(s *segment, f vfs.File, refuted *indexes) (*indexes, error) {
 	if s.sealedSize.Load() < 0 {
-		// The writer adds to the active segment's indexes; it waits.
+		// Block the writer, which appends to the active segment's indexes.
 		l.mu.Lock()
 		defer l.mu.Unlock()
 	}
@@ -63,7 +63,7 @@ func (l *Log) replaceIndexes(s *segment, f vfs.File, refuted *indexes) (*indexes
 	return x, nil
 }
 
-// rebuildIndexes makes the indexes of a segment, whose mu is held, from its batches. Damaged stretches have no entries.
+// rebuildIndexes builds a segment's indexes from its batches. Damaged ranges get no entries. The segment's mu is held.
 func (l *Log) rebuildIndexes(s *segment, f vfs.File, reason error) (*indexes, error) {
 	t := l.newSegment(s.base)
 	t.indexes.Store(newIndexes(s.base))
@@ -84,11 +84,11 @@ func (l *Log) rebuildIndexes(s *segment, f vfs.File, reason error) (*indexes, er
 		t.sealTimeIndex()
 	}
 	if s.mu.disowned {
-		return x, nil // the files that were missed or did not fit were not its own
+		return x, nil // the missing or mismatched files no longer belong to this segment
 	}
 	if !l.closing.Load() && !l.o.ReadOnly {
 		if err := t.writeIndexes(l.o.FS, false); err != nil {
-			// Hints: without the files the next Open does this again.
+			// Indexes are hints: the next Open rebuilds missing files.
 			reason = errors.Join(reason, err)
 		}
 	}
@@ -127,8 +127,8 @@ func readTimes(fsys vfs.FS, s *segment) (*index.Times, error) {
 	return index.LoadTimes(s.base, b)
 }
 
-// confirm returns the position after the batch that an offset index entry names, if that batch is whole and ends at the
-// entry's offset.
+// confirm returns the position after the batch that an offset index entry points to, if that batch is valid and ends at
+// the entry's offset.
 func confirm(w *walker, e index.OffsetEntry) (end int64, err error) {
 	b, err := w.whole(int64(e.Pos))
 	if err != nil {
@@ -201,8 +201,8 @@ func indexedBatch(x *indexes, w *walker, i int, offset int64) (pos, due int64, o
 	return int64(e.Pos), h.BaseOffset(), true
 }
 
-// position returns where reading has to begin for offset: the start of a batch at or before the one that holds it, and
-// the offset that is due there (-1: not known). The caller holds a reference and has armed the goroutine.
+// position returns where to start reading for offset: a batch at or before the one that holds it, and that batch's
+// expected base offset (-1 if unknown). The caller holds a reference and has called vfs.Arm.
 func (l *Log) position(s *segment, w *walker, offset int64) (pos, due int64, err error) {
 	x, err := l.loadIndexes(s, w.f)
 	if err != nil {

@@ -4,7 +4,7 @@ package log
 
 import "fmt"
 
-// assertOffsets panics if what the package doc states of offsets is not so. Only in builds with the tag invariants.
+// assertOffsets panics if the offset invariants of the package doc are violated. It needs the build tag invariants.
 func (l *Log) assertOffsets(recoveryPoint int64) {
 	durable := l.durable.Load() // before the end, which only rises
 	if end := l.end.Load(); recoveryPoint > durable || durable > end {

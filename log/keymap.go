@@ -27,7 +27,7 @@ const (
 	keyLoad     = 0.85
 )
 
-// newKeyMap returns a map for up to so many keys that takes up to so many bytes.
+// newKeyMap returns a map with the given limits on keys and bytes.
 func newKeyMap(keys, bytes int64) *keyMap {
 	m := &keyMap{maxSlots: keySlotsMin, seeds: [2]maphash.Seed{maphash.MakeSeed(), maphash.MakeSeed()}}
 	for int64(m.maxSlots)*2*keySlotSize <= bytes {
@@ -64,8 +64,8 @@ func (m *keyMap) slot(h keyHash) *keySlot {
 // get returns the last offset of a key, -1 if it is not there.
 func (m *keyMap) get(h keyHash) int64 { return m.slot(h).next - 1 }
 
-// put enters a key's offset, which is above all that were entered before, and returns the one before it, -1 if there is
-// none. It reports whether there was room.
+// put records a key's offset, which must exceed all earlier ones. It returns the key's previous offset, or -1, and
+// whether there was room.
 func (m *keyMap) put(h keyHash, offset int64) (before int64, ok bool) {
 	s := m.slot(h)
 	if s.next == 0 {
@@ -94,7 +94,7 @@ func (m *keyMap) grow() {
 	}
 }
 
-// offsetSet is a set of offsets from one on, a bit each.
+// offsetSet is a bitmap of offsets, relative to a first one.
 type offsetSet struct {
 	from int64
 	bits []uint64

@@ -22,12 +22,11 @@ const (
 	DefaultSegmentAge   = 7 * 24 * time.Hour // segment.ms
 	snapshotEvery       = 64 << 20           // bytes of log between producer snapshots inside a segment
 
-	// MaxDecompressed is the greatest size to which the records of a compressed batch may be decompressed: larger ones
-	// cannot be read.
+	// MaxDecompressed limits the decompressed size of a batch's records. Larger batches cannot be read.
 	MaxDecompressed = 256 << 20
 )
 
-// Checkpoints is where a log keeps what must not be lost with its files. Implemented over package meta by the broker.
+// Checkpoints stores the state that must survive the loss of a log's files. The broker implements it with package meta.
 type Checkpoints interface {
 	// MarkDirty durably records that the log is about to be appended to, with this leader epoch from offset start on.
 	MarkDirty(epoch int32, start int64) error
@@ -40,14 +39,13 @@ type Checkpoints interface {
 	// SetTxnIndex records the transaction index of the segment with this base offset. Without sync it becomes durable
 	// with the next durable write.
 	SetTxnIndex(base int64, t TxnIndex, sync bool) error
-	// DropTxnIndexes forgets that of segments below base. It need not be durable.
+	// DropTxnIndexes drops the entries of segments below base. It need not be durable.
 	DropTxnIndexes(base int64) error
 }
 
-// Events reports what a log did that its owner should know. A nil func is skipped. They are called with locks held:
-// they must not call back.
+// Events holds optional callbacks for the log's owner. They run with locks held and must not call into the log.
 type Events struct {
-	// TailCut: recovery has taken bytes after the log's end out of the way.
+	// TailCut: recovery has removed bytes after the log end.
 	TailCut func(tp kafka.TopicPartition, c Cut)
 	// Damaged: recovery has found damage after the recovery point, and has kept what follows it.
 	Damaged func(d *kafka.CorruptError)
@@ -57,15 +55,15 @@ type Events struct {
 	IndexRebuilt func(tp kafka.TopicPartition, base int64, reason error)
 	// Rolled: a segment has been sealed.
 	Rolled func()
-	// Failed: a storage error has finished the log.
+	// Failed: a storage error has failed the log.
 	Failed func(tp kafka.TopicPartition, err error)
 }
 
 // Options describes one partition's log. Zero values of the numbers mean the defaults above.
 type Options struct {
 	FS             vfs.FS
-	Dir            string // the partition's directory; made at the first append
-	Quarantine     string // directory for bytes that recovery takes out of the way; made on demand
+	Dir            string // the partition's directory; created at the first append
+	Quarantine     string // directory for bytes that recovery removes; created on demand
 	TopicPartition kafka.TopicPartition
 	TopicID        string // 22 characters, for partition.metadata
 	Checkpoints    Checkpoints
@@ -75,15 +73,15 @@ type Options struct {
 	Cleaned       int64              // compacted up to here
 	TxnIndexes    map[int64]TxnIndex // of sealed segments that have markers, by base offset
 	Dirty         bool               // appended to since it was last closed cleanly: recover
-	RecoveryPoint int64              // durable up to here when it was last known
+	RecoveryPoint int64              // last known durable end
 	Epoch         int32              // leader epoch of new batches
-	Skips         []Range            // where damage is passed over
+	Skips         []Range            // ranges in which readers skip damage
 	ReadOnly      bool               // nothing is written; see Refresh
-	// TrustedEnd, if set, is the highest possible log end: recovery cuts the rest, whole or not. It comes from
+	// TrustedEnd, if set, is the highest possible log end: recovery cuts the rest, valid or not. It comes from
 	// Log.TrustedEnd of the log that failed in this process.
 	TrustedEnd *int64
-	// DurableEndKnown says that no sync has covered anything behind RecoveryPoint (see Log.DurableEndKnown). Bytes there
-	// that cannot be read end the log then. Otherwise they may be acknowledged records, and Open fails.
+	// DurableEndKnown means that no sync has covered anything after RecoveryPoint (see Log.DurableEndKnown). If set, the
+	// log ends at unreadable bytes there. Otherwise they may be acknowledged records, and Open fails.
 	DurableEndKnown bool
 	// CacheIntact says that the page cache has lost nothing since the log was marked dirty (see vfs.FS.CacheID). Only
 	// the last batch can be torn then.
@@ -94,8 +92,8 @@ type Options struct {
 
 	// Now is the wall clock in ms, for Settings.AppendTime.
 	Now func() int64
-	// MayBegin is asked before a batch begins a transaction, and its error is that of the append (KIP-890). It is called
-	// with locks held, and must not call back. nil: every transaction may begin.
+	// MayBegin is called before a batch begins a transaction, and its error fails the append (KIP-890). It runs with
+	// locks held and must not call into the log. nil allows every transaction.
 	MayBegin func(producerID int64, epoch int16) error
 	// Counts receives the log's counters; it may be nil.
 	Counts *Counts
@@ -107,7 +105,7 @@ type Options struct {
 	Advanced func()
 }
 
-// Settings are what may change while the log is open: see Configure.
+// Settings are the options that may change while the log is open: see Configure.
 type Settings struct {
 	SegmentBytes int64         // size at which a segment is full
 	SegmentAge   time.Duration // between the first record of a segment and the first of the next
@@ -137,7 +135,7 @@ func (s Settings) orDefaults() *Settings {
 	return &s
 }
 
-// Configure changes the settings; the zero values mean the defaults. Segments that are there stay as they are.
+// Configure changes the settings; zero values mean the defaults. Existing segments are not changed.
 func (l *Log) Configure(s Settings) { l.settings.Store(s.orDefaults()) }
 
 // Log is one partition. All methods are safe for concurrent use.
@@ -145,12 +143,12 @@ type Log struct {
 	o        Options
 	settings atomic.Pointer[Settings]
 
-	// end is the log end offset: the publication that readers trust. durable is the durable end.
+	// end is the log end offset; storing it publishes a batch to readers. durable is the durable end.
 	end, durable atomic.Int64
 	start        atomic.Int64
 	// firstUnstable is the first offset of the oldest open transaction; see LastStableOffset.
 	firstUnstable atomic.Int64
-	hasMarkers    atomic.Bool // there are markers, or were
+	hasMarkers    atomic.Bool // the log has or had markers
 	hasTopicID    atomic.Bool // read-only: partition.metadata has had a topic id
 	// segmentsWithAborts lists the segments that have abort markers, by the checkpoints. If one is missing and was not
 	// merged into another, its aborts are unknown. Set by Open.
@@ -166,11 +164,11 @@ type Log struct {
 	segmentsMu sync.Mutex
 	skips      atomic.Pointer[[]Range]
 	failure    atomic.Pointer[failure]
-	// syncFailed: also if it was not the first failure.
+	// syncFailed is set by any failed sync, even if the log had failed before.
 	syncFailed atomic.Bool
 	closing    atomic.Bool // closing or closed: no work starts, and readers write no index files
 
-	// recoveryPoint is the recovery point that Checkpoints have; taken after mu.
+	// recoveryPoint mirrors the value in Checkpoints; its lock is taken after mu.
 	recoveryPoint struct {
 		sync.Mutex
 		at int64
@@ -184,7 +182,7 @@ type Log struct {
 		producers producers
 		open      *btree.BTreeG[openTxn] // transactions; nil: none since the log was opened
 		opened    int64                  // log end offset when the log was opened
-		appended  int64                  // the last time that was given to records
+		appended  int64                  // the last log append time
 		recent    *producer              // of the last append, and most likely of the next
 		snapshot  int64                  // position in the active segment at which a producer snapshot was last taken
 		// offset of the newest snapshot that is not at a segment's base, -1 if none: replaced by the next
@@ -202,10 +200,10 @@ func (l *Log) StartOffset() int64 { return l.start.Load() }
 // EndOffset is the log end offset, which is also the high watermark: the offset of the next record.
 func (l *Log) EndOffset() int64 { return l.end.Load() }
 
-// DurableEnd is the offset up to which a power cut takes nothing.
+// DurableEnd is the offset up to which records survive a power cut.
 func (l *Log) DurableEnd() int64 { return l.durable.Load() }
 
-// Err is the storage error that has finished the log, matching kafka.ErrPartitionFailed, or nil.
+// Err returns the storage error that failed the log, matching kafka.ErrPartitionFailed, or nil.
 func (l *Log) Err() error {
 	if f := l.failure.Load(); f != nil {
 		return f.err
@@ -213,7 +211,7 @@ func (l *Log) Err() error {
 	return nil
 }
 
-// fail finishes the log. The first reason stays.
+// fail marks the log as failed. The first error is kept.
 func (l *Log) fail(err error) error {
 	err = fmt.Errorf("%s: %w: %w", l.o.TopicPartition, kafka.ErrPartitionFailed, err)
 	if l.failure.CompareAndSwap(nil, &failure{err}) && l.o.Events.Failed != nil {
@@ -260,7 +258,7 @@ func (l *Log) DurableEndKnown() bool {
 	return l.durable.Load() >= l.mu.opened
 }
 
-// Released reports whether the last reader of the last segment has gone too, after Abandon.
+// Released reports whether, after Abandon, all readers have released the last segment.
 func (l *Log) Released() bool {
 	s := l.segments.Load().active
 	return s == nil || s.refs.Load() == 0
@@ -296,7 +294,7 @@ func (l *Log) Close() (end int64, err error) {
 	return l.EndOffset(), err
 }
 
-// closeActive makes the active segment what a sealed one is, so that the next Open reads little.
+// closeActive leaves the active segment on disk like a sealed one, so that the next Open reads little.
 func (l *Log) closeActive(s *segment) error {
 	if err := l.seal(s); err != nil {
 		return err

@@ -10,10 +10,10 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// retainedBatches is how many batches of a producer are known, so that a repeated one is answered and not appended.
+// retainedBatches is how many batches are remembered for each producer, to detect duplicates.
 const retainedBatches = 5
 
-// producers is what a log knows of the producers that wrote to it, by producer id. Only the writer touches it.
+// producers is a log's producer state, by producer id. Only the writer accesses it.
 type producers map[int64]*producer
 
 type producer struct {
@@ -64,10 +64,10 @@ func newProducer(id int64, epoch int16) *producer {
 	return &producer{id: id, epoch: epoch, coordinator: -1, first: -1, at: -1, time: kafka.NoTimestamp}
 }
 
-// checkSequence applies Kafka's rules for an append by a client. A batch that is there already is returned.
+// checkSequence applies Kafka's rules for an append by a client. For a duplicate it returns the original batch.
 func (p *producer) checkSequence(b batch.Batch) (dup *batchMetadata, err error) {
 	if p == nil {
-		return nil, nil // without an id, unknown, or forgotten: any sequence is taken
+		return nil, nil // without an id, unknown, or expired: any sequence is accepted
 	}
 	id := p.id
 	epoch, first := b.ProducerEpoch(), b.BaseSequence()
@@ -128,8 +128,7 @@ func (ps producers) update(p *producer, b batch.Batch) (*producer, txnChange) {
 	return p, p.applyTxn(b)
 }
 
-// LastOffset is the offset of a producer's last record, as far as the log remembers; -1 if it knows nothing of the
-// producer.
+// LastOffset returns the offset of a producer's last known record, or -1 if the producer is unknown.
 func (l *Log) LastOffset(producerID int64) int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -149,7 +148,7 @@ func (l *Log) NextSequence(producerID int64, epoch int16) int32 {
 	return 0
 }
 
-// ProducerExpiry is the time after its last batch in which a producer may repeat it (producer.id.expiration.ms).
+// ProducerExpiry is how long a producer may retry its last batch (producer.id.expiration.ms).
 const ProducerExpiry = 24 * time.Hour
 
 // ExpireProducers drops the state of producers that have not appended for ProducerExpiry. now is the wall clock in ms.
@@ -173,7 +172,7 @@ func (l *Log) ExpireProducers(now int64, checkpoint func() error) error {
 	return nil
 }
 
-// expiredProducers returns the producers that have not appended for so long, and how far they are.
+// expiredProducers returns the producers that have been idle for ProducerExpiry, with their progress.
 func (l *Log) expiredProducers(now int64) map[*producer]int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -200,7 +199,7 @@ func (l *Log) producerExpired(p *producer, now int64) bool {
 	return time.Since(p.since) > ProducerExpiry
 }
 
-// sorted returns the producers by id, for a snapshot that is the same every time.
+// sorted returns the producers ordered by id, so that snapshots are deterministic.
 func (ps producers) sorted() []*producer {
 	all := make([]*producer, 0, len(ps))
 	for _, p := range ps {

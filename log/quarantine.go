@@ -17,13 +17,13 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// Cut describes bytes that recovery has taken from after the end of a log.
+// Cut describes bytes that recovery removed from after the log end.
 type Cut struct {
 	End        int64  // log end offset
 	File       string // segment file that held the bytes
 	Pos, Bytes int64  // their position and number, reserved space included
-	Quarantine string // file that holds them now; "" if a failing disk took no copy
-	BatchCount        // what is whole among them
+	Quarantine string // file that holds them now; "" if the copy failed
+	BatchCount        // the valid batches among them
 }
 
 // BatchCount counts batches whose checksums match, and their records.
@@ -32,8 +32,8 @@ type BatchCount struct {
 	end              int64 // position after the last of them
 }
 
-// cut ends the log at the end of s. A tail is taken to the quarantine, and the file is trimmed and synced before
-// anything can be appended, so that stale bytes never come back. later are the bases of segments after s.
+// cut ends the log at the end of s. It quarantines any tail, then truncates and syncs the file before the first append,
+// so that stale bytes never reappear. later holds the base offsets of the segments after s.
 func (l *Log) cut(s *segment, tail bool, later []int64) error {
 	f, end := *s.file.Load(), l.end.Load()
 	if tail {
@@ -81,7 +81,8 @@ func (l *Log) cutTail(s *segment, f vfs.File) (err error) {
 	return nil
 }
 
-// countWhole counts the whole batches of f from pos on, where offset due is expected; with an error, those before it.
+// countWhole counts the valid batches of f from pos on, where offset due is expected. On error it returns the count so
+// far.
 func countWhole(f vfs.File, pos, due int64) (n BatchCount, err error) {
 	defer vfs.Catch(vfs.Arm(), f, &err)
 	w := walker{f: f, limit: f.Size()}
@@ -112,7 +113,7 @@ func (l *Log) copyTail(f vfs.File, c Cut) (string, error) {
 		suffix = fmt.Sprintf(".%d-batches.tail", c.Batches)
 	}
 	name := l.quarantineName(c.End, suffix)
-	out, err := createEmpty(l.o.FS, name) // it is there if recovery was cut short before
+	out, err := createEmpty(l.o.FS, name) // left by an interrupted recovery
 	if err != nil {
 		return "", err
 	}
@@ -126,13 +127,13 @@ func (l *Log) copyTail(f vfs.File, c Cut) (string, error) {
 	return name, l.o.FS.SyncDir(l.o.Quarantine)
 }
 
-// quarantineName is unique for a recovery that is not repeated: the epoch rises with each.
+// quarantineName includes the epoch, which rises with each recovery, so only a repeated recovery reuses a name.
 func (l *Log) quarantineName(offset int64, suffix string) string {
 	rest := fmt.Sprintf("-%d.epoch-%d.%0*d%s", l.o.TopicPartition.Partition, l.o.Epoch, digits, offset, suffix)
 	return path.Join(l.o.Quarantine, vfs.FitName(l.o.TopicPartition.Topic, rest))
 }
 
-// makeQuarantine makes the directory, durably; one that is there may be what a stop has left before its name was.
+// makeQuarantine durably creates the directory. An existing one may not have been synced before a crash.
 func (l *Log) makeQuarantine() error {
 	if err := l.o.FS.Mkdir(l.o.Quarantine); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
@@ -142,8 +143,8 @@ func (l *Log) makeQuarantine() error {
 
 const copyChunk = 256 << 10
 
-// copyReadable copies src from pos on. Pages that cannot be read count as zeros. Zeros at the end are reserved space
-// and are left out, but for those before position keep: a batch may end in zeros.
+// copyReadable copies src from pos on. Unreadable pages count as zeros. Trailing zeros are reserved space and are
+// omitted, except before position keep: a batch may end in zeros.
 func copyReadable(dst, src vfs.File, pos, keep int64) error {
 	const page = 4 << 10
 	buf := make([]byte, copyChunk)
@@ -167,7 +168,7 @@ func copyReadable(dst, src vfs.File, pos, keep int64) error {
 	return nil
 }
 
-// moveAway takes a segment after the log's end out of the directory; one without bytes is deleted.
+// moveAway quarantines a segment after the log end, or deletes it if it is empty.
 func (l *Log) moveAway(base, end int64) error {
 	name := fileName(l.o.Dir, base, suffixLog)
 	f, err := l.o.FS.OpenRead(name)

@@ -99,7 +99,7 @@ func (l *Log) loadReadOnly(c contents) error {
 	old.each(func(s *segment) {
 		if !r.has(s) {
 			if s.sealedSize.Load() < 0 {
-				s.markSealed(s.at) // its readers go on after what is known of it
+				s.markSealed(s.at) // its readers continue after its known end
 			}
 			s.retire()
 		}
@@ -124,7 +124,7 @@ func (l *Log) readOnlySegments(old *segmentList, c contents) (*segmentList, erro
 			continue
 		}
 		unchecked := old.active == nil && l.o.LogStart != UnknownStart && next > l.o.RecoveryPoint
-		if last || s.indexes.Load() != nil || unchecked { // it is the last one, or was it, or recovery would read it
+		if last || s.indexes.Load() != nil || unchecked { // it is or was the last segment, or recovery would scan it
 			if err := l.follow(s, c.bases[i+1:]); err != nil {
 				return r, err
 			}
@@ -143,7 +143,7 @@ func (l *Log) readOnlySegments(old *segmentList, c contents) (*segmentList, erro
 	return r, nil
 }
 
-// readOnlySegment is the segment of the segment list with this base if its file is still the same, or a new one.
+// readOnlySegment returns the existing segment with this base offset if its file is still the same, or a new one.
 func (l *Log) readOnlySegment(old *segmentList, base, next int64, swapped bool) (*segment, error) {
 	s := l.newSegment(base)
 	s.swapped = swapped
@@ -161,8 +161,8 @@ func (l *Log) readOnlySegment(old *segmentList, base, next int64, swapped bool) 
 	return s, nil
 }
 
-// checkSameFile reports whether the file that has just been opened is that of s, and no other that has taken its name:
-// after a compaction, or of another topic. The error is fs.ErrNotExist.
+// checkSameFile returns fs.ErrNotExist if the file just opened is not the file of s. Compaction or another topic may
+// have reused the name.
 func (l *Log) checkSameFile(s *segment) error {
 	info, err := l.o.FS.Stat(s.name(suffixLog))
 	if err != nil {
@@ -178,7 +178,7 @@ func (l *Log) checkSameFile(s *segment) error {
 	return nil
 }
 
-// follow reads a segment on from where its reading has ended. later are the bases of the segments after it.
+// follow resumes the scan of a segment. later holds the base offsets of the segments after it.
 func (l *Log) follow(s *segment, later []int64) error {
 	s.acquire()
 	defer s.release()
@@ -199,7 +199,7 @@ func (l *Log) follow(s *segment, later []int64) error {
 	return err
 }
 
-// swaps finds files that compaction had made whole, and drops the segments that they stand for from c.
+// swaps finds complete .swap files and drops the segments that they replace from c.
 func (l *Log) swaps(c *contents, infos []vfs.Info) error {
 	for _, i := range infos {
 		base, suffix, ok := parseName(i.Name)
@@ -221,8 +221,8 @@ func (l *Log) swaps(c *contents, infos []vfs.Info) error {
 	return nil
 }
 
-// ReadProducers is Producers for a read-only log: it reads the newest producer snapshot and the batches after it, each
-// time. Batches that are damaged are passed over, as recovery does.
+// ReadProducers is Producers for a read-only log. Each call reads the newest producer snapshot and the batches after
+// it. Like recovery, it skips damaged batches.
 func (l *Log) ReadProducers() ([]ProducerState, error) {
 	end := l.end.Load()
 	ps, from, err := l.newestSnapshot(end)
@@ -252,15 +252,15 @@ func (l *Log) ReadProducers() ([]ProducerState, error) {
 	}
 }
 
-// updateFromMapped is update for a batch whose bytes may be taken away.
+// updateFromMapped is update for a mapped batch, whose bytes may fault.
 func updateFromMapped(ps producers, f vfs.File, b batch.Batch) (err error) {
 	defer vfs.Catch(vfs.Arm(), f, &err)
 	ps.update(ps[b.ProducerID()], b)
 	return nil
 }
 
-// newestSnapshot reads the newest producer snapshot at or below end that is whole and this log's, and returns the
-// offset that it is of; without one, no producers and the log start.
+// newestSnapshot returns this log's newest valid producer snapshot at or below end, and its offset. Without one it
+// returns no producers and the log start.
 func (l *Log) newestSnapshot(end int64) (producers, int64, error) {
 	infos, err := l.o.FS.List(l.o.Dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -285,7 +285,7 @@ func (l *Log) newestSnapshot(end int64) (producers, int64, error) {
 	return producers{}, l.start.Load(), nil
 }
 
-// ReadTopicID reads the topic id of a partition's directory; fs.ErrNotExist if it says none.
+// ReadTopicID reads the topic id of a partition's directory. It returns fs.ErrNotExist if there is none.
 func ReadTopicID(fsys vfs.FS, dir string) (topicID string, err error) {
 	b, err := readFile(fsys, path.Join(dir, fileMetadata))
 	if err != nil {

@@ -53,8 +53,8 @@ func RebuildCheckpoints(ctx context.Context, o Options, pointLost bool) (logStar
 	return logStart, max(point, o.RecoveryPoint), nil
 }
 
-// checkSegment returns a segment's end offset, and whether it is valid batches followed by nothing but zeros or, if
-// mayBeTorn, by no whole batch.
+// checkSegment returns a segment's end offset, and whether it holds only valid batches followed by zeros. With
+// mayBeTorn, any tail without a valid batch is allowed.
 func (l *Log) checkSegment(
 	ctx context.Context, name string, base int64, mayBeTorn bool,
 ) (end int64, valid bool, err error) {

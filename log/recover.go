@@ -18,11 +18,11 @@ import (
 // ErrStray is returned by Open for a directory with another topic id.
 var ErrStray = errors.New("directory belongs to another topic id")
 
-// Open opens a partition's log; a directory that is missing is a log without records. If the log was not closed in
-// order (Options.Dirty) it is recovered first.
+// Open opens a partition's log. A missing directory is an empty log. After an unclean shutdown (Options.Dirty) the log
+// is recovered first.
 //
 // Errors: ErrStray; *kafka.CorruptError if the log ends below its recovery point; one that also matches
-// kafka.ErrUnsupported if it has batches that readers would refuse (see scan.go); else those of the file system.
+// kafka.ErrUnsupported if it has batches that readers would refuse (see scan.go); file system errors.
 func Open(o Options) (*Log, error) {
 	if o.Counts == nil {
 		o.Counts = new(Counts)
@@ -42,7 +42,7 @@ func Open(o Options) (*Log, error) {
 	}
 	slices.Sort(l.segmentsWithAborts)
 	l.mu.lastSnapshot = -1
-	// What lies before the log start was durable when that was recorded.
+	// Everything before the log start was durable when the log start was recorded.
 	l.o.RecoveryPoint = max(o.RecoveryPoint, o.LogStart)
 	l.recoveryPoint.at = l.o.RecoveryPoint
 	l.cleaned.Store(o.Cleaned)
@@ -82,12 +82,12 @@ func (l *Log) pin(s *segment) {
 	l.opening = s
 }
 
-// contents is what lies in a partition's directory.
+// contents lists the files of a partition's directory.
 type contents struct {
-	bases     []int64 // of segments, rising
-	snapshots []int64 // rising
+	bases     []int64 // of segments, ascending
+	snapshots []int64 // ascending
 	orphans   bool    // there may be files that belong to no segment
-	swapped   []int64 // bases of segments whose files are still called .swap: of a read-only log
+	swapped   []int64 // read-only: bases of segments whose files are still called .swap
 	aborted   []int64 // bases of segments that have a transaction index
 }
 
@@ -103,7 +103,7 @@ func (l *Log) list() (c contents, err error) {
 	if err != nil {
 		return c, err
 	}
-	// A crash can leave the file missing, torn or zero before anything was acknowledged; another id is never a crash.
+	// A crash before the first acknowledgement can leave the file missing, torn or zeroed, but never with another id.
 	id, ok := parseMetadata(string(have))
 	if ok && id != l.o.TopicID {
 		return c, fmt.Errorf("%s: %w", l.o.Dir, ErrStray)
@@ -139,7 +139,7 @@ func (l *Log) list() (c contents, err error) {
 			return c, err
 		}
 	}
-	// Segments before the log start that are still there: their removal was cut short.
+	// Segments before the log start are left from an interrupted removal.
 	old := 0
 	for old+1 < len(c.bases) && c.bases[old+1] <= l.o.LogStart {
 		old++
@@ -178,7 +178,7 @@ func (l *Log) load(c contents) error {
 		if t, known := l.o.TxnIndexes[base]; known || !slices.Contains(c.aborted, base) {
 			s.txns.Store(&t)
 		} else {
-			l.hasMarkers.Store(true) // the metadata has lost it: rebuildTxnIndexes
+			l.hasMarkers.Store(true) // lost from the metadata: see rebuildTxnIndexes
 		}
 		s.markSealed(c.bases[i+1])
 		r = r.with(s)
@@ -268,8 +268,8 @@ func (l *Log) reportDamage(damage []*kafka.CorruptError) {
 	}
 }
 
-// handleLostEnd says that the log ends at offset in s, below its recovery point. If that has been given up (Skip), the
-// log goes on behind, in a new segment: no offset is given to two records.
+// handleLostEnd returns the error for a log that ends at offset in s, below its recovery point. If Skip covers the lost
+// offsets, the log continues after them in a new segment instead, so no offset is reused.
 func (l *Log) handleLostEnd(s *segment, offset, pos int64) error {
 	rp := l.o.RecoveryPoint
 	if l.o.ReadOnly || !l.Skipped(offset, rp) {
@@ -284,8 +284,8 @@ func (l *Log) handleLostEnd(s *segment, offset, pos int64) error {
 	return err
 }
 
-// scanStart takes what the index files know below the recovery point and returns where reading has to begin: after the
-// batch of the last entry that the log confirms, or at the segment's start.
+// scanStart loads the index entries below the recovery point and returns where the scan starts: after the batch of the
+// last entry that the log confirms, or at the segment's start.
 func (l *Log) scanStart(s *segment, f vfs.File, size int64) (pos, next int64, err error) {
 	s.indexes.Store(newIndexes(s.base))
 	x, err := readIndexes(l.o.FS, s)
@@ -301,8 +301,8 @@ func (l *Log) scanStart(s *segment, f vfs.File, size int64) (pos, next int64, er
 	return 0, s.base, nil
 }
 
-// confirmIndexes cuts x back to what lies below the recovery point and checks it against the log. Only if all of it
-// holds, the segment takes it over.
+// confirmIndexes truncates x to the recovery point and checks it against the log. The segment adopts x only if all
+// checks pass.
 func (l *Log) confirmIndexes(s *segment, x *indexes, f vfs.File, size int64) (pos, next int64, err error) {
 	n := x.offsets.Len()
 	for n > 0 && x.offsets.At(n-1).Offset >= l.o.RecoveryPoint {
@@ -369,7 +369,7 @@ func (l *Log) loadProducers(snapshots []int64) error {
 	for from < end {
 		r := l.segments.Load()
 		s := r.find(from)
-		if s == nil { // the first segments are lost: their readers will hear of it
+		if s == nil { // the first segments are lost: their readers get an error
 			s = r.after(from)
 			from = s.base
 		}
@@ -377,7 +377,7 @@ func (l *Log) loadProducers(snapshots []int64) error {
 			return err
 		}
 		if active := l.segments.Load().active; active != s && active.base == from {
-			// the snapshot of this place is lost, and what lies before may go at any time
+			// the snapshot at this offset is lost, and earlier data may be removed at any time
 			_ = l.writeSnapshot(snapshot{from, l.mu.producers.encode(markers{any: l.hasMarkers.Load()}, l.owner(from))}, true)
 		}
 	}
@@ -401,8 +401,8 @@ func (l *Log) rebuildTxnIndexes() error {
 	return nil
 }
 
-// replay notes the producers of the batches of one segment from offset on and returns the first offset after the
-// segment. What damage hides is not known.
+// replay applies one segment's batches from offset on to the producer state, and returns the first offset after the
+// segment. Damaged batches are skipped.
 func (l *Log) replay(s *segment, offset int64) (next int64, err error) {
 	next = s.end(l.end.Load())
 	s.acquire()

@@ -67,7 +67,7 @@ func (l *Log) completeSwap(infos []vfs.Info, base int64) error {
 		err = fmt.Errorf("%w: it ends at offset %d, where no segment begins", batch.ErrShort, end)
 	}
 	if isDamage(err) && l.sourcesAreThere(infos, base) {
-		// It was durable and whole before it got this name, so the disk has damaged it.
+		// It was complete and durable before the rename, so the disk has damaged it.
 		return l.quarantineFile(name, base, err)
 	}
 	bases := []int64{base}
@@ -79,14 +79,14 @@ func (l *Log) completeSwap(infos []vfs.Info, base int64) error {
 	return finishSwap(l.o.FS, l.o.Dir, bases)
 }
 
-// sourcesAreThere reports whether no source of a swap has been removed yet: they go in order, but for the first, which
-// is replaced at last.
+// sourcesAreThere reports whether all sources of a swap still exist. They are removed in order, except the first, which
+// is replaced last.
 func (l *Log) sourcesAreThere(infos []vfs.Info, base int64) bool {
 	end, err := l.wholeUpTo(fileName(l.o.Dir, base, suffixLog), base)
 	return err == nil && followed(infos, base, end)
 }
 
-// followed reports whether a segment begins where one from base on ends.
+// followed reports whether a segment begins at the end of the one that starts at base.
 func followed(infos []vfs.Info, base, end int64) bool {
 	return end > base && slices.ContainsFunc(infos, func(i vfs.Info) bool {
 		b, suffix, ok := parseName(i.Name)
@@ -94,8 +94,8 @@ func followed(infos []vfs.Info, base, end int64) bool {
 	})
 }
 
-// wholeUpTo reads a file of batches and returns the offset after its last; with an error that isDamage knows, after the
-// last one before the damage.
+// wholeUpTo returns the offset after the last batch of a file. With an error that matches isDamage, it is the offset
+// after the last batch before the damage.
 func (l *Log) wholeUpTo(name string, base int64) (end int64, err error) {
 	f, err := l.o.FS.OpenRead(name)
 	if err != nil {

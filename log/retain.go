@@ -10,25 +10,25 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// Retention says which segments are too old, or too many.
+// Retention holds the age and size limits for Retain.
 type Retention struct {
 	Now   int64         // wall clock in ms
-	Age   time.Duration // segments whose greatest timestamp is older go (retention.ms); negative: none does
-	Bytes int64         // the oldest segments go while the others hold so many bytes (retention.bytes); negative: none does
+	Age   time.Duration // segments whose greatest timestamp is older are removed (retention.ms); negative: no limit
+	Bytes int64         // old segments are removed while the rest hold this many bytes (retention.bytes); negative: no limit
 	// Doubt is how far Now may be ahead. Segments that have not expired at Now-Doubt are removed slowly: Most at a time,
 	// and never the active one.
 	Doubt time.Duration
 	Most  int
 }
 
-// Removed says what Retain has removed.
+// Removed is the result of Retain.
 type Removed struct {
 	Segments int
 	Bytes    int64
 	LogStart int64 // log start offset now
 	Held     int   // segments that stay because the clock is in doubt
-	// Next is the time in ms before which Retain would remove nothing for its age and roll nothing, unless records are
-	// appended that are older than now.
+	// Next is the earliest time in ms at which Retain would remove or roll a segment by age, unless records with past
+	// timestamps are appended.
 	Next int64
 }
 
@@ -44,7 +44,7 @@ func (l *Log) Retain(r Retention) (Removed, error) {
 	if err := l.usable(); err != nil {
 		return Removed{}, err
 	}
-	rerr := l.rollIdle(r) // if it fails, on a full disk say, sealed segments can still go
+	rerr := l.rollIdle(r) // if this fails, as on a full disk, sealed segments can still be removed
 	if l.segments.Load().active == nil {
 		return Removed{Next: l.nextDue(r)}, rerr
 	}
@@ -61,7 +61,7 @@ func (l *Log) Retain(r Retention) (Removed, error) {
 	return gone, l.wrapDiskFull(errors.Join(err, rerr))
 }
 
-// nextDue is when there is something to do again.
+// nextDue returns the time at which Retain next has work.
 func (l *Log) nextDue(r Retention) int64 {
 	next := int64(math.MaxInt64)
 	rw := l.segments.Load()
@@ -93,9 +93,9 @@ func after(t int64, d time.Duration) int64 {
 // Segments is how many segments the log has.
 func (l *Log) Segments() int { return l.segments.Load().len() }
 
-// TrimTo makes offset the log start offset, and removes the segments before it: Kafka's DeleteRecords. Records that are
-// not durable yet are made durable first, so that the log start never leads the log's end. An offset before the log
-// start changes nothing; one after the log end is kafka.ErrOffsetOutOfRange.
+// TrimTo sets the log start offset and removes the segments before it, like Kafka's DeleteRecords. It syncs first if
+// needed, so that the log start never exceeds the log end. An offset before the log start changes nothing; one after
+// the log end is kafka.ErrOffsetOutOfRange.
 func (l *Log) TrimTo(ctx context.Context, offset int64) error {
 	if offset <= l.start.Load() {
 		return nil
@@ -123,7 +123,7 @@ func (l *Log) usable() error {
 	return l.Err()
 }
 
-// expired returns how many of the sealed segments go, and how many more would if the clock were not in doubt.
+// expired returns how many sealed segments to remove, and how many more would be removed if the clock were trusted.
 func (l *Log) expired(sealed []*segment, r Retention) (n, held int) {
 	start := l.start.Load()
 	for n < len(sealed) && sealed[n].next <= start {
@@ -146,7 +146,7 @@ func (l *Log) expired(sealed []*segment, r Retention) (n, held int) {
 		s := sealed[i]
 		t, ok := l.greatestTime(s, r.Now)
 		if !ok {
-			continue // what cannot be read goes with the one after it
+			continue // an unreadable segment is removed with the next one
 		}
 		if r.Now-t <= r.Age.Milliseconds() {
 			break
@@ -169,7 +169,8 @@ func (l *Log) greatestTime(s *segment, now int64) (t int64, ok bool) {
 	return info.ModTime.UnixMilli(), err == nil
 }
 
-// recordedTime is what the segment's records say; ok is false if they say nothing, or some of them cannot be read.
+// recordedTime returns the greatest record timestamp of the segment. ok is false if there is none, or if some records
+// are unreadable.
 func (l *Log) recordedTime(s *segment) (t int64, ok bool) {
 	if !s.acquire() {
 		return 0, false
@@ -205,7 +206,7 @@ func (l *Log) rollIdle(r Retention) error {
 	return l.rollNow(s)
 }
 
-// began is the time from which the age of the active segment counts: that of its first record, if that is credible.
+// began returns the time from which the active segment's age counts: its first record's timestamp, if plausible.
 func (s *segment) began(now int64) int64 {
 	if !credible(s.firstTime, now) {
 		return s.seen
@@ -213,8 +214,8 @@ func (s *segment) began(now int64) int64 {
 	return s.firstTime
 }
 
-// lastTime is the greatest timestamp of the active segment; if that is not credible, the time of its last change, which
-// stores into a mapped file do not show at once.
+// lastTime returns the greatest timestamp of the active segment or, if that is implausible, its modification time. The
+// latter lags for writes to a mapped file.
 func (l *Log) lastTime(s *segment, now int64) int64 {
 	if t := s.maxTime.Timestamp; credible(t, now) {
 		return t
@@ -233,7 +234,7 @@ const (
 	modTimeLag = time.Minute
 )
 
-// credible reports whether t, in ms, can be the time of a record.
+// credible reports whether t, in ms, is a plausible record timestamp.
 func credible(t, now int64) bool { return t >= 0 && t-now <= farFuture.Milliseconds() }
 
 // rollNow begins a new segment though the active one has room.
@@ -247,9 +248,9 @@ func (l *Log) rollNow(s *segment) error {
 	return err
 }
 
-// allGone reports whether nothing that the active segment holds is to be kept.
+// allGone reports whether all records of the active segment are trimmed or expired.
 func (l *Log) allGone(s *segment, r Retention) bool {
-	if l.start.Load() == l.end.Load() && s.written.Load() >= reserveMin { // for less it would not be worth a new file
+	if l.start.Load() == l.end.Load() && s.written.Load() >= reserveMin { // less is not worth a new file
 		return true
 	}
 	if r.Age < 0 {

@@ -77,7 +77,7 @@ func (l *Log) seal(s *segment) error {
 	if err := l.writeSnapshot(snapshot{next, l.mu.producers.encode(l.markers(s), l.owner(next))}, true); err != nil {
 		return l.storageError(err)
 	}
-	_ = l.dropSnapshot(s) // it costs space and nothing else
+	_ = l.dropSnapshot(s) // a failure only costs space
 	s.sealedAt = end
 	return nil
 }
@@ -157,7 +157,7 @@ func (s *segment) writeIndexes(fsys vfs.FS, sync bool) error {
 	return nil
 }
 
-// writeTail makes a file of entries hold what encode gives, of which the first saved are in the file already.
+// writeTail brings an index file up to date with the entries from encode. saved is how many the file already has.
 func writeTail(fsys vfs.FS, name string, encode func(dst []byte, from int) []byte, saved, size int, sync bool) (err error) {
 	var f vfs.File
 	if saved > 0 {

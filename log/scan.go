@@ -22,11 +22,11 @@ type scanner struct {
 	l         *Log
 	s         *segment
 	w         walker
-	pos, next int64   // the position of the next batch, and the offset that is due there
+	pos, next int64   // position and expected offset of the next batch
 	later     []int64 // bases of the segments after s
 	following bool    // a read-only log looks for new batches
 
-	damage []*kafka.CorruptError // passed over after the recovery point
+	damage []*kafka.CorruptError // skipped after the recovery point
 	tail   bool                  // bytes that are not known to be zeros follow the last batch
 	sealed bool                  // the log goes on in the next segment
 }
@@ -49,7 +49,7 @@ func (l *Log) scan(s *segment, later []int64) (*scanner, error) {
 		return nil, err
 	}
 	if l.o.Dirty {
-		// After a failed sync the page cache shows bytes as clean that the disk does not have. The disk counts.
+		// After a failed sync, clean pages in the cache may differ from the disk. Read the disk.
 		if err := f.DropCache(pos); err != nil {
 			return nil, err
 		}
@@ -67,7 +67,7 @@ func (l *Log) scan(s *segment, later []int64) (*scanner, error) {
 	return sc, err
 }
 
-// scanBatches moves after the last valid batch, and enters all valid ones into the segment's indexes.
+// scanBatches advances past the last valid batch, and indexes all valid ones.
 func (sc *scanner) scanBatches() (err error) {
 	defer vfs.Catch(vfs.Arm(), sc.w.f, &err)
 	o := &sc.l.o
@@ -97,7 +97,7 @@ func (sc *scanner) scanBatches() (err error) {
 	return err
 }
 
-// passDurable moves after damage below the recovery point, and reports whether it could. Readers report that damage.
+// passDurable skips damage below the recovery point, and reports whether it could. Readers report that damage.
 func (sc *scanner) passDurable() (bool, error) {
 	rp := sc.l.o.RecoveryPoint
 	at, base, err := sc.w.resync(sc.pos, sc.next+1, rp)
@@ -114,7 +114,7 @@ func (sc *scanner) passDurable() (bool, error) {
 			}
 			return false, nil
 		}
-		for _, size := range batch.PossibleSizes(h) { // with a damaged length its end would pass for a tail
+		for _, size := range batch.PossibleSizes(h) { // with a damaged length its end would look like a torn tail
 			if size > sc.w.limit-sc.pos {
 				continue
 			}
@@ -129,9 +129,9 @@ func (sc *scanner) passDurable() (bool, error) {
 	return true, nil
 }
 
-// passMisplaced judges a whole batch that has the wrong offset or leader epoch. In a log that the engine was writing,
-// it is damage if it is the only one, or if the batches after it come back into place. Otherwise the file was written
-// that way.
+// passMisplaced classifies an intact batch with a wrong offset or leader epoch. In a log that the engine was writing,
+// it is damage if it is the only one, or if later batches are in sequence again. Otherwise the file was written that
+// way.
 func (sc *scanner) passMisplaced(b batch.Batch, reason error) error {
 	base, epoch := b.BaseOffset(), b.LeaderEpoch()
 	for at, next, n := sc.pos, sc.next, 1; sc.l.o.Dirty; n++ {
@@ -155,7 +155,7 @@ func (sc *scanner) passMisplaced(b batch.Batch, reason error) error {
 		epoch, sc.l.o.Epoch)
 }
 
-// passBroken moves behind bytes that are no batch, if they are damage, and reports whether they are.
+// passBroken skips invalid bytes if they count as damage, and reports whether they do.
 func (sc *scanner) passBroken(reason error) (bool, error) {
 	head, err := sc.w.bytes(sc.pos, max(min(batch.HeaderSize, sc.w.limit-sc.pos), 0))
 	if err != nil {
@@ -192,7 +192,7 @@ func (sc *scanner) passBroken(reason error) (bool, error) {
 	return true, nil
 }
 
-// keepDamage notes the bytes up to position at as damage, and goes on there with offset next.
+// keepDamage records the bytes up to position at as damage, and continues there with offset next.
 func (sc *scanner) keepDamage(at, next int64, reason error) {
 	sc.damage = append(sc.damage, sc.l.corrupt(sc.s, sc.next, next, sc.pos, reason))
 	x := *sc.s.indexes.Load() // a copy: a read-only log has readers already
@@ -201,7 +201,7 @@ func (sc *scanner) keepDamage(at, next int64, reason error) {
 	sc.pos, sc.next = at, next
 }
 
-// scanEnd judges what follows the last batch, in this segment and in the later ones.
+// scanEnd classifies what follows the last batch, in this segment and in later ones.
 func (sc *scanner) scanEnd() error {
 	tail, err := nonZero(sc.w.f, sc.pos, sc.w.limit)
 	sc.tail = tail || err != nil // bytes that cannot be read are cut like any others
@@ -230,8 +230,8 @@ func (sc *scanner) scanEnd() error {
 	return nil
 }
 
-// rolled reports whether a later segment holds records. A segment is synced before the next one is made, so nothing in
-// this one is torn then.
+// rolled reports whether a later segment holds records. If so, this one cannot be torn: a segment is synced before the
+// next is created.
 func (sc *scanner) rolled() (bool, error) {
 	for _, base := range sc.later {
 		if yes, err := sc.l.beginsWithBatch(base); yes || err != nil {
@@ -241,7 +241,7 @@ func (sc *scanner) rolled() (bool, error) {
 	return false, nil
 }
 
-// beginsWithBatch reports whether the segment with this base begins with a whole batch that its name allows.
+// beginsWithBatch reports whether the segment with this base begins with a valid batch that fits its file name.
 func (l *Log) beginsWithBatch(base int64) (yes bool, err error) {
 	f, err := l.o.FS.OpenRead(fileName(l.o.Dir, base, suffixLog))
 	if err != nil {

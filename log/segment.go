@@ -22,8 +22,8 @@ type segment struct {
 	// into the next segment: a reader that loads the log end first and then sees -1 knows that everything below that end
 	// lies in this file.
 	sealedSize atomic.Int64
-	// next is the base offset of the segment after a sealed one; set before sealedSize. The segment list may say
-	// otherwise of a segment that is not in it any more.
+	// next is the base offset of the segment after a sealed one; set before sealedSize. For a removed segment it may
+	// disagree with the segment list.
 	next int64
 	// written is the position after the last published batch; stored before the log end.
 	written atomic.Int64
@@ -32,8 +32,8 @@ type segment struct {
 	txns    atomic.Pointer[TxnIndex]      // checksum of aborted, once sealed; nil: unknown
 	checked checkedRange
 
-	// refs counts the log's own reference and one for every reader; the last release closes the file. It is closing while
-	// the file is closed though the log has its reference: see closeIdle.
+	// refs counts the log's own reference and one for each reader; the last release closes the file. It has the value
+	// closing while closeIdle closes a file that the log still references.
 	refs atomic.Int64
 	used atomic.Bool // since the file budget last looked
 	mu   struct {
@@ -51,10 +51,10 @@ type segment struct {
 	maxTime   index.TimeEntry
 	swapped   bool   // read-only: its file is still called .swap
 	id        uint64 // read-only: identifies the file, whose name may be reused
-	// read-only: the offset that is due at written
+	// read-only: the offset expected at written
 	at         int64
-	damaged    bool                                  // compaction has found it so; guarded by Log.compactMu
-	reported   bool                                  // compaction has said that it cannot read it; guarded by Log.compactMu
+	damaged    bool                                  // found by compaction; guarded by Log.compactMu
+	reported   bool                                  // compaction has reported it as unreadable; guarded by Log.compactMu
 	seen       int64                                 // when Retain first saw it active, in ms; 0: never
 	saved      struct{ offsets, times, aborted int } // entries in the index files
 	hasMarkers bool                                  // it has markers, or may have
@@ -88,7 +88,7 @@ func (s *segment) name(suffix string) string {
 	return fileName(s.dir, s.base, suffix)
 }
 
-// closing is what refs is while closeIdle works.
+// closing is the value of refs while closeIdle runs.
 const closing = math.MinInt64 / 2
 
 // acquire takes a reference, unless the segment is gone.
@@ -108,19 +108,19 @@ func (s *segment) acquire() bool {
 	}
 }
 
-// awaitClosed returns when closeIdle, which has begun, has ended.
+// awaitClosed waits for a running closeIdle.
 func (s *segment) awaitClosed() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 }
 
-// markSealed makes a segment one that is followed by another, whose base offset is next.
+// markSealed marks the segment as sealed. next is the base offset of the following segment.
 func (s *segment) markSealed(next int64) {
 	s.next = next
 	s.sealedSize.Store(s.written.Load())
 }
 
-// end is the offset after the segment's last, end being the log's.
+// end returns the segment's end offset, given the log's.
 func (s *segment) end(end int64) int64 {
 	if s.sealedSize.Load() >= 0 {
 		return s.next
@@ -128,7 +128,7 @@ func (s *segment) end(end int64) int64 {
 	return end
 }
 
-// disown says that the segment's files are about to be removed or replaced: nothing is written by their names any more.
+// disown stops all writes under the segment's file names, before those files are removed or replaced.
 func (s *segment) disown() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -155,7 +155,7 @@ func (s *segment) drop() {
 func (s *segment) release() {
 	if s.refs.Add(-1) == 0 {
 		if f := s.file.Load(); f != nil {
-			// Nothing unsynced is in a file that is released: Close and roll sync before, Abandon gives it up.
+			// No sync is needed here: Close and roll have synced, and Abandon discards unsynced data.
 			_ = (*f).Close()
 			s.l.o.Files.closed(s)
 		}
@@ -186,8 +186,8 @@ func (s *segment) closeIdle() bool {
 	return true
 }
 
-// open returns the segment's file, opening it if it is not: a sealed one for reading, the active one for writing too.
-// The caller holds a reference, or is the writer.
+// open returns the segment's file, opening it if needed: read-only if sealed, read-write if active. The caller holds a
+// reference, or is the writer.
 func (s *segment) open() (vfs.File, error) {
 	if f := s.file.Load(); f != nil {
 		if !s.used.Load() {
@@ -240,7 +240,7 @@ func (s *segment) setFile(f vfs.File) {
 	s.file.Store(&f)
 }
 
-// readFile reads a small file whole; nil and no error if it is missing.
+// readFile reads all of a small file. It returns nil and no error if the file is missing.
 func readFile(fsys vfs.FS, name string) ([]byte, error) {
 	f, err := fsys.OpenRead(name)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -258,7 +258,7 @@ func readFile(fsys vfs.FS, name string) ([]byte, error) {
 	return b, errors.Join(err, f.Close())
 }
 
-// createEmpty makes a file, or empties the one that is there.
+// createEmpty creates a file, or truncates an existing one.
 func createEmpty(fsys vfs.FS, name string) (vfs.File, error) {
 	f, err := fsys.Create(name, 0)
 	if !errors.Is(err, fs.ErrExist) {
@@ -273,7 +273,7 @@ func createEmpty(fsys vfs.FS, name string) (vfs.File, error) {
 	return f, nil
 }
 
-// writeFile replaces what name holds by b; with sync, durably. Its directory is not synced.
+// writeFile replaces the contents of name with b, durably if sync is set. It does not sync the directory.
 func writeFile(fsys vfs.FS, name string, b []byte, sync bool) (err error) {
 	f, err := createEmpty(fsys, name)
 	if err != nil {

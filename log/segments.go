@@ -8,7 +8,7 @@ type segmentList struct {
 	active *segment // nil before the first append
 }
 
-// segmentEntry is a segment under its base offset, so that one is looked for without making one.
+// segmentEntry keys a segment by its base offset, so that a lookup need not allocate a segment.
 type segmentEntry struct {
 	base int64
 	s    *segment
@@ -36,7 +36,7 @@ func (r *segmentList) without(gone []*segment) *segmentList {
 	return &segmentList{tree: t, active: r.active}
 }
 
-// swapped returns a segment list in which s stands for these sealed segments.
+// swapped returns a segment list in which s replaces these sealed segments.
 func (r *segmentList) swapped(old []*segment, s *segment) *segmentList {
 	next := r.without(old)
 	next.tree.ReplaceOrInsert(segmentEntry{s.base, s})

@@ -8,7 +8,7 @@ import (
 // Range is a range of offsets, To exclusive.
 type Range struct{ From, To int64 }
 
-// Skip lets readers pass over damage within r in silence. What is not damaged there is read as before.
+// Skip lets readers silently skip damage within r. Intact batches in r are still read.
 func (l *Log) Skip(r Range) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -16,7 +16,7 @@ func (l *Log) Skip(r Range) {
 	l.setSkips(rs)
 }
 
-// setSkips keeps ranges in order, those that touch as one.
+// setSkips stores the ranges in order, and merges those that touch.
 func (l *Log) setSkips(rs []Range) {
 	slices.SortFunc(rs, func(a, b Range) int { return cmp.Compare(a.From, b.From) })
 	var out []Range
@@ -30,7 +30,7 @@ func (l *Log) setSkips(rs []Range) {
 	l.skips.Store(&out)
 }
 
-// Skipped reports whether damage in [from, to) is passed over.
+// Skipped reports whether readers skip damage in [from, to).
 func (l *Log) Skipped(from, to int64) bool {
 	for _, r := range *l.skips.Load() {
 		if r.From <= from && to <= r.To {

@@ -31,11 +31,11 @@ import (
 //	       coordinator epoch i32 (-1: no marker), first offset of the open transaction i64 (-1: none)
 //	older: last sequence i32, last offset i64, offset delta i32, timestamp i64
 //
-// The aborted transactions are those whose markers lie in the segment that is active, as in its .txnindex: that has no
+// The aborted transactions are those with markers in the active segment. They repeat its .txnindex, which has no
 // checksum.
 //
-// The checksum covers everything after it. A snapshot that does not check, or is not the one that its place and name
-// say, is deleted: it only saves time. Kafka's own have no owner and are not used: they say nothing of aborted
+// The checksum covers everything after it. A snapshot only saves time, so it is deleted if it is invalid or its owner
+// does not match its directory and name. Kafka's own snapshots have no owner and are not used: they lack the aborted
 // transactions.
 const (
 	snapshotVersion = 1
@@ -61,15 +61,15 @@ func readBatchMetadata(b []byte) batchMetadata {
 	return batchMetadata{int32(be.Uint32(b)), int64(be.Uint64(b[4:])), int32(be.Uint32(b[12:])), int64(be.Uint64(b[16:]))}
 }
 
-// owner says whose state a snapshot holds, and up to where: a file that was copied, or that has changed places with
-// another, is not trusted. It stands after the older batches, under the checksum.
+// owner identifies a snapshot's partition and offset, so that a copied or renamed file is rejected. It is stored after
+// the older batches, under the checksum.
 func (l *Log) owner(offset int64) []byte {
 	b := append(make([]byte, 0, snapshotOwner), l.o.TopicID...)
 	b = binary.BigEndian.AppendUint32(b, uint32(l.o.TopicPartition.Partition))
 	return binary.BigEndian.AppendUint64(b, uint64(offset))
 }
 
-// encode returns the snapshot; markers are the log's, see markers.
+// encode returns the snapshot's bytes, including the log's markers.
 func (ps producers) encode(ms markers, owner []byte) []byte {
 	be := binary.BigEndian
 	all := ps.sorted()
@@ -170,8 +170,8 @@ type snapshot struct {
 	state []byte // encoded; nil: not taken
 }
 
-// writeSnapshot writes producer state. The log is durable up to there: a snapshot must not hold what a power cut could
-// take. Of snapshots at the bases of segments the newest few stay (dropSnapshot); of the others the newest does.
+// writeSnapshot writes producer state. The log must be durable up to its offset, so that it covers nothing that a power
+// cut could lose. The newest few snapshots at segment bases are kept (see dropSnapshot), and the newest of the others.
 func (l *Log) writeSnapshot(snap snapshot, sync bool) error {
 	end := snap.end
 	if err := writeFile(l.o.FS, fileName(l.o.Dir, end, suffixSnapshot), snap.state, sync); err != nil {
@@ -186,11 +186,11 @@ func (l *Log) writeSnapshot(snap snapshot, sync bool) error {
 	return nil
 }
 
-// keptSnapshots is how many snapshots at the bases of segments are kept: the newest is read, and the others if it is
-// damaged. All of them would take more space than the records where there are many producers.
+// keptSnapshots is how many snapshots at segment bases are kept. The older ones are fallbacks if the newest is damaged.
+// With many producers, keeping all would take more space than the records.
 const keptSnapshots = 3
 
-// dropSnapshot removes the snapshot that has become one too many, now that there is one after s.
+// dropSnapshot removes the snapshot that exceeds keptSnapshots, now that there is one after s.
 func (l *Log) dropSnapshot(s *segment) error {
 	old := l.segments.Load().before(s.base, keptSnapshots-1)
 	if old == nil {
@@ -201,9 +201,9 @@ func (l *Log) dropSnapshot(s *segment) error {
 
 func (l *Log) isBase(offset int64) bool { return l.segments.Load().at(offset) != nil }
 
-// loadSnapshot takes the newest readable snapshot at or below end. It deletes those above it, those that cannot be
-// read, and of the older ones those that are not at a segment's base, and those that are too many. offsets are those of
-// the snapshots that are there, rising. It returns the offset from which batches have to be replayed.
+// loadSnapshot loads the newest readable snapshot at or below end, and returns the offset from which to replay batches.
+// It deletes later and unreadable snapshots, and older ones that are not at a segment base or exceed keptSnapshots.
+// offsets lists the existing snapshots in ascending order.
 func (l *Log) loadSnapshot(offsets []int64, end int64) (from int64, err error) {
 	from = -1
 	kept := 0
@@ -212,7 +212,7 @@ func (l *Log) loadSnapshot(offsets []int64, end int64) (from int64, err error) {
 		name := fileName(l.o.Dir, at, suffixSnapshot)
 		if at <= end && from < 0 {
 			b, err := readFile(l.o.FS, name)
-			// A snapshot inside a segment may never have been synced, and the one at the segment's base stands in for it.
+			// A snapshot inside a segment may never have been synced; the one at the segment's base is its fallback.
 			if err != nil && (l.isBase(at) || vfs.IsTooManyOpen(err)) {
 				return 0, err
 			}

@@ -23,7 +23,7 @@ func (l *Log) OffsetForTime(t, limit int64) (found TimeOffset, ok bool, err erro
 	for {
 		r := l.segments.Load()
 		found, ok, err = l.offsetForTime(r, t, min(limit, l.end.Load()))
-		moved := errors.Is(err, errMoved) || errors.Is(err, kafka.ErrOffsetOutOfRange) // both: the segment list has changed
+		moved := errors.Is(err, errMoved) || errors.Is(err, kafka.ErrOffsetOutOfRange) // the segment list has changed
 		if !moved && !l.changedByWriter(err, r, nil) {
 			return found, ok, err
 		}
@@ -83,8 +83,8 @@ func (l *Log) timeInSegment(s *segment, t, limit int64) (found TimeOffset, ok bo
 	}
 }
 
-// greatest is the last entry of a sealed segment's time index: its greatest timestamp. An index without entries says 0
-// at the base: an entry of zeros only cannot be told from reserved space, and is never written.
+// greatest returns the last entry of a sealed segment's time index: its greatest timestamp. An empty index means
+// timestamp 0 at the base offset. That entry is all zeros, like reserved space, and is never written.
 func greatest(x *indexes) index.TimeEntry {
 	if last, ok := x.times.Last(); ok {
 		return last
@@ -92,9 +92,9 @@ func greatest(x *indexes) index.TimeEntry {
 	return index.TimeEntry{Timestamp: 0, Offset: x.times.Base()}
 }
 
-// beforeTime returns an offset before which no record of the segment has timestamp t or later. The newest time
-// index entry below t would say so, but one wrong entry would hide a record; starting from the one before costs
-// one more interval and survives any single wrong entry.
+// beforeTime returns an offset before which no record of the segment has timestamp t or later. It uses the second
+// newest time index entry below t. That costs one more interval than the newest, but no single wrong entry can hide a
+// record.
 func (l *Log) beforeTime(s *segment, f vfs.File, t int64) (offset int64, err error) {
 	x, err := l.loadIndexes(s, f)
 	if err != nil {

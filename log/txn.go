@@ -11,12 +11,12 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// txnChange is what a batch means for the transaction of its producer.
+// txnChange is the effect of a batch on its producer's transaction.
 type txnChange struct {
-	began  bool  // it is the first of one
-	marker bool  // it is a marker
-	ended  bool  // of one that was open
-	commit bool  // and not aborted
+	began  bool  // the batch begins a transaction
+	marker bool  // the batch is a marker
+	ended  bool  // the marker ends an open transaction
+	commit bool  // the marker is a commit
 	first  int64 // offset of the transaction
 }
 
@@ -49,7 +49,7 @@ func newOpenTxns() *btree.BTreeG[openTxn] {
 	return btree.NewG(8, func(a, b openTxn) bool { return a.first < b.first })
 }
 
-// addOpenTxn enters a transaction. mu is held.
+// addOpenTxn records an open transaction. mu is held.
 func (l *Log) addOpenTxn(p *producer) {
 	if l.mu.open == nil {
 		l.mu.open = newOpenTxns()
@@ -89,7 +89,7 @@ func (l *Log) trackTxn(s *segment, p *producer, b batch.Batch, t txnChange) {
 	})
 }
 
-// noneOpen is the first offset of the open transactions if there is none.
+// noneOpen is the value of firstOpen when no transaction is open.
 const noneOpen = math.MaxInt64
 
 // firstOpen is the first offset of the oldest open transaction. mu is held.
@@ -110,8 +110,7 @@ func firstOf(open *btree.BTreeG[openTxn]) int64 {
 // LastStableOffset is the offset up to which every transaction is decided: that of the oldest open one, or the log end
 // offset. It never goes back.
 func (l *Log) LastStableOffset() int64 {
-	// In this order: a transaction that begins is counted before its first batch is published, one that ends after its
-	// marker is.
+	// The order matters: a transaction is added before its first batch is published, and removed after its marker is.
 	end := l.end.Load()
 	return min(end, l.firstUnstable.Load())
 }
@@ -126,10 +125,11 @@ type TxnEnd struct {
 	batch.Marker
 }
 
-// AppendMarker ends a transaction: it appends the marker, also if the producer has written nothing here, for what may
-// still come. It is Appended.Duplicate if that was done before: Last is not before the marker then. Errors:
-// kafka.ErrFenced if the producer, or the coordinator, has gone on to a later epoch; ErrConcurrentTxns if it has an
-// earlier transaction open, whose marker has to come first; those of Append.
+// AppendMarker ends a transaction by appending its marker. It does so even if the producer has written nothing here, to
+// fence late batches. A repeated call sets Appended.Duplicate, with Last at or after the marker.
+//
+// Errors: kafka.ErrFenced if the producer or the coordinator has a later epoch; ErrConcurrentTxns if an earlier
+// transaction of the producer still needs its marker; those of Append.
 func (l *Log) AppendMarker(e TxnEnd) (Appended, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -199,7 +199,7 @@ type ProducerState struct {
 	TxnStart         int64 // first offset of its open transaction, -1: none is open
 }
 
-// Producers returns what is known of producers, by id. A read-only log does not follow them: see ReadProducers.
+// Producers returns the producer states, by id. A read-only log does not track them: see ReadProducers.
 func (l *Log) Producers() []ProducerState {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -218,13 +218,13 @@ func (ps producers) states() []ProducerState {
 	return all
 }
 
-// markers is what a producer snapshot says of the segment that is active at its offset.
+// markers is the transaction state that a producer snapshot stores for the segment that is active at its offset.
 type markers struct {
 	any     bool           // the log has markers
 	aborted *index.Aborted // nil: none
 }
 
-// markers is what a snapshot in s, or at its end, says. mu is held.
+// markers returns the transaction state for a snapshot in s or at its end. mu is held.
 func (l *Log) markers(s *segment) markers { return markers{l.hasMarkers.Load(), s.aborted.Load()} }
 
 func (m markers) appendTo(b []byte) []byte {

@@ -34,8 +34,8 @@ func (l *Log) sealTxns(s *segment) error {
 	return nil
 }
 
-// Aborted appends the aborted transactions that have records from offset from up to upTo, which is not above the last
-// stable offset, and returns dst.
+// Aborted appends the aborted transactions with records in [from, upTo) to dst and returns it. upTo must not exceed the
+// last stable offset.
 func (l *Log) Aborted(dst []index.AbortedTxn, from, upTo int64) ([]index.AbortedTxn, error) {
 	if !l.hasMarkers.Load() {
 		return dst, nil
@@ -51,7 +51,7 @@ func (l *Log) Aborted(dst []index.AbortedTxn, from, upTo int64) ([]index.Aborted
 	}
 }
 
-// abortedIn is Aborted by a segment list; errMoved: one of its segments has been taken away meanwhile.
+// abortedIn is Aborted for one segment list. It returns errMoved if one of the segments was removed meanwhile.
 func (l *Log) abortedIn(r *segmentList, dst []index.AbortedTxn, from, upTo int64) ([]index.AbortedTxn, error) {
 	s := r.find(from)
 	if s == nil {
@@ -80,8 +80,8 @@ func (l *Log) abortedIn(r *segmentList, dst []index.AbortedTxn, from, upTo int64
 	return dst, nil
 }
 
-// abortedOfMissing returns the transaction index of a segment that is not there though it follows s. It is nil if s has
-// taken its place.
+// abortedOfMissing returns the transaction index of a missing segment after s, or nil if that segment was merged into
+// s.
 func (l *Log) abortedOfMissing(s *segment, base int64) (*index.Aborted, error) {
 	if !s.acquire() {
 		return nil, nil
@@ -198,12 +198,11 @@ func (l *Log) saveAborted(s *segment, x *index.Aborted) error {
 	if err := l.o.Checkpoints.SetTxnIndex(s.base, sumOf(x), false); err != nil {
 		return err
 	}
-	_ = writeFile(l.o.FS, s.name(suffixTxnIndex), x.AppendTo(nil, 0), false) // without the file it is made again
+	_ = writeFile(l.o.FS, s.name(suffixTxnIndex), x.AppendTo(nil, 0), false) // a missing file is rebuilt
 	return nil
 }
 
-// producersBefore returns the producer state before the first batch of a segment, not later than s, from which the
-// state before s can be found.
+// producersBefore returns the producer state at the start of s or of an earlier segment, from which to replay up to s.
 func (l *Log) producersBefore(s *segment) (producers, *segment, error) {
 	r := l.segments.Load()
 	at := s
@@ -225,7 +224,7 @@ func (l *Log) producersBefore(s *segment) (producers, *segment, error) {
 	}
 }
 
-// eachBatch calls fn with the whole batches of a segment.
+// eachBatch calls fn with the valid batches of a segment.
 func (l *Log) eachBatch(s *segment, fn func(b batch.Batch)) error {
 	if !s.acquire() {
 		return nil

@@ -11,10 +11,9 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// Verify reads every batch and every record from the log start to the log end, and the index files and producer
-// snapshots beside them, and reports what is damaged, ranges of Skip included. Damage of a file that is only a hint has
-// no offsets: From and To are equal. The log is used as before meanwhile. An error means that it did not come to the
-// end.
+// Verify reads every batch and record from the log start to the log end, the index files and the producer snapshots. It
+// reports all damage, even in ranges given to Skip. For a file that is only a hint, From equals To. The log stays
+// usable meanwhile. An error means that Verify did not finish.
 func (l *Log) Verify(ctx context.Context, report func(*kafka.CorruptError)) error {
 	v := &verifier{l: l, ctx: ctx, report: report, due: l.start.Load(), to: l.end.Load()}
 	for {
@@ -127,7 +126,8 @@ func (v *verifier) segment(s *segment) error {
 	return nil
 }
 
-// batches reads a segment from its start, and reports whether it is whole. Damage before the log start is not reported.
+// batches reads a segment from its start, and reports whether it is intact. Damage before the log start is not
+// reported.
 func (v *verifier) batches(s *segment, f vfs.File, end int64) (whole bool, err error) {
 	w := walker{f: f, limit: s.written.Load()}
 	due := s.base
@@ -177,7 +177,7 @@ func (w *walker) guardedResync(pos, least, most int64) (at, base int64, err erro
 	return w.resync(pos, least, most)
 }
 
-// indexes checks the files of a segment that is whole, not what is loaded.
+// indexes checks the index files of an intact segment, not the indexes in memory.
 func (v *verifier) indexes(s *segment, f vfs.File) {
 	v.l.segmentsMu.Lock()
 	defer v.l.segmentsMu.Unlock()
@@ -186,7 +186,7 @@ func (v *verifier) indexes(s *segment, f vfs.File) {
 	}
 	for _, suffix := range []string{suffixIndex, suffixTimeIndex} {
 		if _, err := v.l.o.FS.Stat(s.name(suffix)); errors.Is(err, fs.ErrNotExist) {
-			return // it is made when it is needed
+			return // it is built on demand
 		}
 	}
 	offsets, oerr := readOffsets(v.l.o.FS, s)

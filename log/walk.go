@@ -88,8 +88,8 @@ func (w *walker) wholeAt(pos, due int64, maxEpoch int32) (batch.Batch, error) {
 	return b, checkPlace(b, due, maxEpoch)
 }
 
-// checkPlace checks the two fields that the checksum does not cover: the base offset is due (-1: any), and the leader
-// epoch is one that the engine has had. It is the one rule of recovery, readers, compaction and Verify.
+// checkPlace checks the two fields outside the checksum: the base offset must equal due (-1: any), and the leader epoch
+// must be one that the engine has had. Recovery, readers, compaction and Verify share this rule.
 func checkPlace(b batch.Batch, due int64, maxEpoch int32) error {
 	if base := b.BaseOffset(); due >= 0 && base != due {
 		return fmt.Errorf("%w: offset %d where %d is due", batch.ErrHeader, base, due)
@@ -100,7 +100,7 @@ func checkPlace(b batch.Batch, due int64, maxEpoch int32) error {
 	return nil
 }
 
-// isDamage tells bytes that are not a whole batch from a file that cannot be read.
+// isDamage distinguishes an invalid batch from an I/O error.
 func isDamage(err error) bool {
 	for _, e := range []error{batch.ErrShort, batch.ErrMagic, batch.ErrLength, batch.ErrHeader, batch.ErrCRC} {
 		if errors.Is(err, e) {
@@ -110,9 +110,9 @@ func isDamage(err error) bool {
 	return false
 }
 
-// walk calls fn with every whole batch from pos on, where offset due is expected (-1: any), until limit is reached or
-// fn returns false. Damage is passed over: missed reports that there was some. An offset that does not follow the last
-// one is damage too: it is outside the checksum. fn's batch is valid during the call.
+// walk calls fn with every valid batch from pos on, where offset due is expected (-1: any), until limit is reached or
+// fn returns false. It skips damage and then sets missed. A base offset out of sequence is damage too, since no
+// checksum covers it. fn must not keep the batch.
 func walk(f vfs.File, pos, due, limit int64, fn func(b batch.Batch, pos int64) bool) (missed bool, err error) {
 	defer vfs.Catch(vfs.Arm(), f, &err)
 	w := walker{f: f, limit: limit}
@@ -165,11 +165,11 @@ func walkTxns(f vfs.File, pos, due, limit int64, fn func(b batch.Batch)) error {
 	return readErr
 }
 
-// resync finds the first whole batch after the bad one at pos whose base offset is from least to most. It returns
-// limit and -1 if there is none.
+// resync finds the first valid batch after the bad one at pos with a base offset in [least, most]. It returns limit and
+// -1 if there is none.
 //
-// A record's value may itself be a batch. So where the bad batch has its header, a find inside it counts only if the
-// checksum shows that the bad batch ends there: then it is the length that is damaged.
+// A record's value may itself be a batch. So if the bad batch has a header, a match inside it counts only if the
+// checksum shows that the bad batch ends there, which means that its length is damaged.
 func (w *walker) resync(pos, least, most int64) (at, base int64, err error) {
 	w.copied = true
 	if at, base, ok := w.endByChecksum(pos, least-1); ok && base <= most {
@@ -233,7 +233,7 @@ func (w *walker) offsetTooHigh(pos, least int64) bool {
 	return err == nil && least < next.BaseOffset() && next.BaseOffset() <= last
 }
 
-// nextWhole finds the first whole batch from pos on whose base offset is from least to most; limit and -1 if none.
+// nextWhole finds the first valid batch from pos on with a base offset in [least, most]; limit and -1 if none.
 func (w *walker) nextWhole(pos, least, most int64) (at, base int64, err error) {
 	const step = 4 << 10
 	for at = pos; at+batch.HeaderSize <= w.limit; at++ {
@@ -241,7 +241,7 @@ func (w *walker) nextWhole(pos, least, most int64) (at, base int64, err error) {
 		if err != nil {
 			return 0, 0, err
 		}
-		// A look that makes no errors: there may be a gigabyte to look at.
+		// A quick test that allocates no errors: there may be a gigabyte to search.
 		i := batch.IndexHeader(p)
 		if i < 0 {
 			at += int64(len(p) - batch.HeaderSize)
