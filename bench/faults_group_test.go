@@ -8,7 +8,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// commits are faults of commits: the second one of a partition goes wrong.
+// commits are faults in the second offset commit of a partition.
 func commits() []fault {
 	second := func(name string, wrong func(c stream.Consumer, o stream.Offsets, tp stream.TopicPartition) error) fault {
 		return fault{name: name, commit: func(c stream.Consumer, o stream.Offsets) error {
@@ -30,12 +30,12 @@ func commits() []fault {
 	}
 }
 
-// positions are faults of what a group has committed by itself.
+// positions are faults in a group's automatically committed offsets.
 func positions() []fault {
 	return []fault{{name: "the group has committed less", groups: lessOne}}
 }
 
-// lessOne takes one from every committed offset.
+// lessOne subtracts one from every committed offset.
 func lessOne(infos []stream.GroupInfo) {
 	for _, info := range infos {
 		for tp, at := range info.Offsets {
@@ -45,7 +45,7 @@ func lessOne(infos []stream.GroupInfo) {
 	}
 }
 
-// listener hands over what funcs leave of it; nil: all.
+// listener filters what it passes on through its funcs; a nil func passes everything.
 type listener struct {
 	stream.RebalanceListener
 	assigned, revoked func(l stream.RebalanceListener, tps []stream.TopicPartition)

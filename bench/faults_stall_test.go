@@ -36,7 +36,7 @@ func wantGivenUp(t *testing.T, err error, want string) {
 	}
 }
 
-// A group that does not come to the end of a partition is given up after a while, and says how far it is.
+// A group that never reaches the end of a partition times out and reports its progress.
 func TestGroupThatStopsIsGivenUp(t *testing.T) {
 	early := deliveries()[slices.IndexFunc(deliveries(), func(f fault) bool { return f.name == "an end too early" })]
 	inVirtualTime(t, early, 2, func(t *testing.T, _ *env, s *session) {
@@ -53,7 +53,7 @@ func TestGroupThatStopsIsGivenUp(t *testing.T) {
 	})
 }
 
-// A reader whose record does not come is given up.
+// A reader whose record never arrives times out.
 func TestRecordThatDoesNotArriveIsGivenUp(t *testing.T) {
 	lost := fault{deliver: func(rs []stream.Record) []stream.Record {
 		return slices.DeleteFunc(rs, func(r stream.Record) bool { return r.Offset == 99 })
@@ -76,7 +76,7 @@ func TestRecordThatDoesNotArriveIsGivenUp(t *testing.T) {
 	})
 }
 
-// again polls once more where a fault has left nothing of a poll: that is none that has waited.
+// again repeats a poll that a fault has emptied, since that poll has not waited.
 type again struct{ poller }
 
 func (a *again) PollInto(ctx context.Context, dst []stream.Record) (n int, err error) {
@@ -86,7 +86,7 @@ func (a *again) PollInto(ctx context.Context, dst []stream.Record) (n int, err e
 	return n, err
 }
 
-// A group that does not settle is given up, when it begins and later.
+// A group that never becomes stable times out, both at the start and later.
 func TestGroupThatDoesNotSettleIsGivenUp(t *testing.T) {
 	testkit.LongOnly(t, "polls for seconds of CPU time")
 	deaf := fault{listen: func(l stream.RebalanceListener) stream.RebalanceListener {

@@ -12,25 +12,24 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A fault is something wrong with an engine: in what its consumers deliver or commit, in what its producers do with a
-// record, or in what it says of groups.
+// A fault is a bug injected into an engine: in delivery, commits, producing, or group descriptions.
 type fault struct {
 	name    string
-	deliver func(rs []stream.Record) []stream.Record // changes what a poll has got
+	deliver func(rs []stream.Record) []stream.Record // changes a poll's result
 	produce func(p *faultyProducer, r *stream.Record) (receipt stream.Receipt, err error)
 	more    bool                      // a producer that is closed, or a transaction that is committed, writes one more record
-	inTxn   bool                      // of what is produced, only what is in a transaction
-	end     func(tx stream.Txn) error // takes the place of Commit
+	inTxn   bool                      // affects only records produced in a transaction
+	end     func(tx stream.Txn) error // replaces Commit
 	commit  func(c stream.Consumer, o stream.Offsets) error
 	listen  func(l stream.RebalanceListener) stream.RebalanceListener
-	has     func(tps []stream.TopicPartition) []stream.TopicPartition // changes what a consumer says that it has
-	groups  func(infos []stream.GroupInfo)                            // changes what the engine says of groups
+	has     func(tps []stream.TopicPartition) []stream.TopicPartition // changes a consumer's reported assignment
+	groups  func(infos []stream.GroupInfo)                            // changes group descriptions
 }
 
-// victim is the offset of the record that something happens to.
+// victim is the offset of the record that a fault affects.
 const victim = 3
 
-// at finds the record of an offset, or the first one after it if that is a marker's.
+// at finds the record at an offset, or the next one if a marker is there.
 func at(rs []stream.Record, offset int64) int {
 	i := slices.IndexFunc(rs, func(r stream.Record) bool { return r.Offset >= offset })
 	if i == 0 && rs[0].Offset != offset {
@@ -155,7 +154,7 @@ func sends() []fault {
 type faultyClient struct {
 	stream.Client
 	fault  fault
-	first  int // so many consumers have it, and those after them do not; 0: all have it
+	first  int // only this many consumers get the fault; 0: all
 	opened atomic.Int64
 }
 
@@ -257,7 +256,7 @@ type faultyProducer struct {
 	last          atomic.Int64 // offset of the latest receipt
 }
 
-// write is what a producer without a fault does; no disk has to be waited for.
+// write produces without a fault, and does not wait for the disk.
 func (p *faultyProducer) write(r *stream.Record) (stream.Receipt, error) {
 	written := *r
 	written.Acks = stream.AcksWritten
@@ -299,7 +298,7 @@ func (p *faultyProducer) ProduceAll(ctx context.Context, rs []stream.Record, out
 	return out, nil
 }
 
-// A record that is lost, doubled, exchanged or changed in any way is noticed when everything is read back.
+// Reading everything back detects any lost, duplicated, swapped or modified record.
 func TestFaultIsNoticed(t *testing.T) {
 	const n = 1000
 	g := newGenerator(100)
@@ -330,8 +329,8 @@ func TestFaultIsNoticed(t *testing.T) {
 	}
 }
 
-// faultsOf are faults that a workload has to notice: wherever it reads records, whatever it is told of those it sends,
-// and what it is there for.
+// faultsOf returns the faults that a workload must detect: in its reads, in its receipts, and in the feature that it
+// measures.
 func faultsOf(w *workload) (all []fault) {
 	kind, _, _ := strings.Cut(w.name, "/")
 	if kind == "REBALANCE" {
@@ -389,7 +388,7 @@ func TestFaultIsNoResult(t *testing.T) {
 	}
 }
 
-// What a timed pass over records has delivered is compared too, and not only what the pass after it has.
+// The records of the timed pass are verified too, not only those of the pass after it.
 func TestFaultInTimedPassIsNoResult(t *testing.T) {
 	testkit.LongOnly(t, "runs dozens of workloads on disk")
 	for name, readers := range map[string]int{"P8": 1, "P8/g1": 1, "P8/g4": 4} {
@@ -398,7 +397,7 @@ func TestFaultInTimedPassIsNoResult(t *testing.T) {
 			case f.name == "another value" || f.name == "another key" || f.name == "a header" || f.name == "another topic":
 				continue // only the pass after it looks at all bytes
 			case f.name == "an end too early" && name != "P8":
-				continue // a group is given up when it has waited for too long: TestGroupThatStopsIsGivenUp
+				continue // a stalled group times out: TestGroupThatStopsIsGivenUp
 			}
 			t.Run(name+"/"+f.name, func(t *testing.T) {
 				t.Parallel()

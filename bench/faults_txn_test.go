@@ -8,7 +8,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// endings are faults of commits of transactions.
+// endings are faults in transaction commits.
 func endings() []fault {
 	second := func(name string, wrong func(tx stream.Txn) error) fault {
 		calls := 0
@@ -28,7 +28,7 @@ func endings() []fault {
 	}
 }
 
-// inTxns are faults of which only transactions have any.
+// inTxns are faults that only affect transactions.
 func inTxns(faults []fault) []fault {
 	for i := range faults {
 		faults[i].name += ", in a transaction"
@@ -77,8 +77,7 @@ func (tx *faultyTxn) Commit(ctx context.Context) error {
 	return tx.Txn.Commit(ctx)
 }
 
-// Offsets that markers have may be left out, where there are markers; but none comes twice, and receipts say which they
-// are.
+// Verification allows offset gaps for markers, but no duplicates, and checks the offsets against the receipts.
 func TestCheckerOfTransactions(t *testing.T) {
 	g := newGenerator(100)
 	for _, c := range []struct {

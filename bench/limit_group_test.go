@@ -9,7 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// What pebble writes in COMMIT's place is as long as what the engine writes for a committed offset.
+// COMMIT's pebble baseline writes as many bytes for a committed offset as the engine does.
 func TestCommitsAreOfOneSize(t *testing.T) {
 	dir := t.TempDir()
 	e := &env{dir: dir, factor: 1, open: openEngine}
@@ -62,7 +62,7 @@ func TestCommitsAreOfOneSize(t *testing.T) {
 	}
 }
 
-// The blocks that REBALANCE's limit has written are compared.
+// The blocks that REBALANCE's baseline writes are verified.
 func TestFaultyBlockIsNoticed(t *testing.T) {
 	g := newGenerator(syncedBlock)
 	var file []byte

@@ -11,7 +11,7 @@ import (
 	"github.com/runnelmq/runnel/internal/batch"
 )
 
-// limitOf returns the log that the limit of P1 makes of n records.
+// limitOf returns the log that P1's baseline (its limit) writes for n records.
 func limitOf(t *testing.T, g *generator, n int) []byte {
 	t.Helper()
 	s, err := newSpace(filepath.Join(t.TempDir(), "limit"), limitLogSize(n, keySize+g.size, 1))
@@ -29,8 +29,7 @@ func limitOf(t *testing.T, g *generator, n int) []byte {
 	return log
 }
 
-// The limits do all the work of the format: what they write is what the engine's own checks accept, in batches of 16
-// KiB.
+// The baselines do all the encoding work: they write 16 KiB batches that pass the engine's own checks.
 func TestLimitWritesBatches(t *testing.T) {
 	for _, size := range []int{100, 1 << 10} {
 		log := limitOf(t, newGenerator(size), 1000)
@@ -51,7 +50,7 @@ func TestLimitWritesBatches(t *testing.T) {
 	}
 }
 
-// The limits are verified as strictly as Runnel is.
+// The baselines are verified as strictly as Runnel is.
 func TestFaultyLimitIsNoticed(t *testing.T) {
 	g := newGenerator(100)
 	log := limitOf(t, g, 1000)
@@ -85,7 +84,7 @@ func TestFaultyLimitIsNoticed(t *testing.T) {
 	}
 }
 
-// A log that is full says so, and writes nothing after its room.
+// A full log returns an error and writes nothing beyond its capacity.
 func TestLimitFull(t *testing.T) {
 	s, err := newSpace(filepath.Join(t.TempDir(), "limit"), 4<<10)
 	if err != nil {
@@ -106,7 +105,7 @@ func TestLimitFull(t *testing.T) {
 	}
 }
 
-// Figures of different programs are of the same records: text that compresses to about half.
+// All programs are measured with the same records: text that compresses to about half.
 func TestRecords(t *testing.T) {
 	for _, size := range []int{100, 1 << 10} {
 		a, b := newGenerator(size), newGenerator(size)

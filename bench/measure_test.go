@@ -8,6 +8,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
+// median and spread are correct for odd and even counts, and do not reorder their input.
 func TestMedianAndSpread(t *testing.T) {
 	for _, c := range []struct {
 		values         []float64
@@ -31,6 +32,7 @@ func TestMedianAndSpread(t *testing.T) {
 	}
 }
 
+// percentile picks the right sample, including at 0 and 1.
 func TestPercentile(t *testing.T) {
 	values := make([]time.Duration, 100)
 	for i := range values {
@@ -43,7 +45,7 @@ func TestPercentile(t *testing.T) {
 	}
 }
 
-// Each record counts once, whatever the rounds were; a figure of no round is left out.
+// Each record counts once, however the rounds divide them. A figure that no round measured is omitted.
 func TestSummarize(t *testing.T) {
 	f := summarize("x", []sample{
 		{seconds: 2, allocs: 1, p50: 10, p99: 40},

@@ -42,11 +42,11 @@ func wantEmpty(t *testing.T, dir string) {
 	}
 }
 
-// singleTimes are the workloads that take the times of single calls or records.
+// singleTimes are the workloads that measure the latency of single calls or records.
 var singleTimes = regexp.MustCompile("^(P[459]|REBALANCE|COMMIT|TXN)")
 
-// Every workload runs on the real engine, is verified, and tells in one line of JSON what a reader needs to compare it;
-// nothing is left on the disk, not even until the next one.
+// Every workload runs on the real engine, is verified, and prints one JSON line with all that a comparison needs. It
+// removes its files before the next one starts.
 func TestEveryWorkload(t *testing.T) {
 	testkit.LongOnly(t, "workloads of groups give up after 10 s of real time")
 	dir := t.TempDir()
@@ -106,7 +106,7 @@ func TestEveryWorkload(t *testing.T) {
 	}
 }
 
-// The table names what was chosen, and no other, and says what durability was measured.
+// The table lists only the selected workloads, with the durability that was measured.
 func TestChosenWorkloads(t *testing.T) {
 	status, out, _ := bench(t, t.TempDir(), openEngine, "-n", tiny, "-rounds", "1", "-run", "^P(4|5/16)$")
 	if status != exitOK {
@@ -122,7 +122,7 @@ func TestChosenWorkloads(t *testing.T) {
 	}
 }
 
-// A command line that makes no sense measures nothing, and says why.
+// An invalid command line measures nothing and prints the reason.
 func TestFlagErrors(t *testing.T) {
 	for _, c := range []struct {
 		args []string
@@ -150,6 +150,7 @@ func TestFlagErrors(t *testing.T) {
 	}
 }
 
+// -cpuprofile and -memprofile each write a profile.
 func TestProfiles(t *testing.T) {
 	dir := t.TempDir()
 	names := []string{filepath.Join(dir, "cpu"), filepath.Join(dir, "mem")}
@@ -184,7 +185,7 @@ func TestInterrupted(t *testing.T) {
 	wantEmpty(t, dir)
 }
 
-// A side that has not verified as many records as were written is no result.
+// A side that verified fewer or more records than were written gives no result.
 func TestUnverifiedIsNoResult(t *testing.T) {
 	for _, read := range []int{0, 9, 11} {
 		fake := &job{

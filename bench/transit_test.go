@@ -16,8 +16,7 @@ type linkRecord struct {
 	sent       time.Time
 }
 
-// testLink is a link whose reader has every record in hand so long after it was sent. change may do something to what
-// was sent.
+// testLink is a link that delivers every record after a fixed delay. change may modify what was sent.
 func testLink(delay time.Duration, change func(p linkRecord) []linkRecord) link {
 	ch := make(chan linkRecord, 1000)
 	next := int64(0)
@@ -46,7 +45,8 @@ func testLink(delay time.Duration, change func(p linkRecord) []linkRecord) link 
 
 func unchanged(p linkRecord) []linkRecord { return []linkRecord{p} }
 
-// Times are those from when each record is due to its arrival, the warm ones apart; records are sent at the pace.
+// Latency runs from a record's scheduled time to its arrival, and excludes the warm-up. Records are sent at the set
+// rate.
 func TestTransit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const n, delay = 10 * 50, 7 * time.Millisecond
@@ -69,8 +69,8 @@ func TestTransit(t *testing.T) {
 	})
 }
 
-// A sender that was kept for a while sends what has become due meanwhile, whose times have begun: the pace is that of
-// the records, and not of what was managed.
+// A stalled sender catches up on the records that came due, and their latency includes the stall (no coordinated
+// omission).
 func TestTransitCatchesUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := newTransit(newGenerator(100), 0, 1, 1, 10*50)
@@ -92,7 +92,7 @@ func TestTransitCatchesUp(t *testing.T) {
 	})
 }
 
-// A record that is lost, doubled, changed or made up on its way is noticed, whatever the link, and ends the run.
+// On any link, a lost, duplicated, modified or invented record is detected and ends the run.
 func TestFaultyLinkIsNoticed(t *testing.T) {
 	const n = 200
 	var key [keySize]byte

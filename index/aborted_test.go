@@ -11,8 +11,8 @@ import (
 	"testing"
 )
 
-// history makes a partition's transactions at random, as a log and its coordinator would, cut into segments: what each
-// segment's index holds, and every transaction.
+// history is a random transaction history of a partition with several segments. It holds each segment's index and all
+// transactions.
 type history struct {
 	bases    []int64 // of the segments
 	segments []*Aborted
@@ -54,7 +54,7 @@ func randomHistory(rng *rand.Rand) *history {
 	return h
 }
 
-// collect asks the segments from that of offset from on, as a reader does.
+// collect queries the segments from the one that holds offset from, as a reader does.
 func (h *history) collect(from, upTo int64) (found []AbortedTxn) {
 	at := 0
 	for at+1 < len(h.bases) && h.bases[at+1] <= from {
@@ -69,8 +69,8 @@ func (h *history) collect(from, upTo int64) (found []AbortedTxn) {
 	return found
 }
 
-// A reader is told of every aborted transaction that has records in what it reads, also of those whose marker lies
-// in a later segment, and of none that has not (B2).
+// A reader gets exactly the aborted transactions with records in its range, including those whose marker is in a later
+// segment (B2).
 func TestCollectFindsWhatIsAborted(t *testing.T) {
 	eachSeed(t, func(t *testing.T, rng *rand.Rand) {
 		h := randomHistory(rng)
@@ -134,6 +134,7 @@ func checkAborted(t *testing.T, x *Aborted, base int64) {
 	}
 }
 
+// Appending and loading both reject aborted transactions with impossible offsets or producer ids.
 func TestAbortedTakesOnlyWhatCanBe(t *testing.T) {
 	const base = 100
 	first := AbortedTxn{ProducerID: 7, FirstOffset: 90, LastOffset: 150, LastStableOffset: 151}
@@ -178,7 +179,7 @@ func TestAbortedTakesOnlyWhatCanBe(t *testing.T) {
 	}
 }
 
-// TestAbortedFile pins the form of the file, which is Kafka's, by hand.
+// TestAbortedFile pins Kafka's file format with literal bytes.
 func TestAbortedFile(t *testing.T) {
 	const (
 		one   = "0000 0000000000000007 0000000000000028 0000000000000029 000000000000002a"
@@ -221,6 +222,7 @@ func TestAbortedFile(t *testing.T) {
 	}
 }
 
+// Collect does not allocate if dst has room.
 func TestCollectDoesNotAllocate(t *testing.T) {
 	x := NewAborted(0)
 	for i := range int64(1000) {

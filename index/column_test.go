@@ -6,9 +6,8 @@ import (
 	"testing"
 )
 
-// TestReadersSeeAPrefix has one writer and several readers at work. Entry i is a function of i, so that a reader can
-// tell an entry that was published from a slot that was not. Run it with -race: the column's order of stores and loads
-// is what keeps it quiet.
+// Concurrent readers see only published entries. Entry i is a function of i, so a reader can recognize an unpublished
+// slot. Run it with -race, which checks the column's order of stores and loads.
 func TestReadersSeeAPrefix(t *testing.T) {
 	const entries = 100_000
 	offsets, times := NewOffsets(7), NewTimes(7)
@@ -112,6 +111,7 @@ func TestReadersMeetGrowth(t *testing.T) {
 	readers.Wait()
 }
 
+// lastTrue finds every boundary, stays in range, and needs one probe for the newest entry.
 func TestLastTrue(t *testing.T) {
 	for n := range 70 {
 		for want := -1; want < n; want++ {

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// What loads has entries that increase, and its file form is the file without the zeros at its end.
+// An index that loads has increasing entries, and encodes to the same file without trailing zeros.
 
 func FuzzLoadOffsets(f *testing.F) {
 	x := NewOffsets(0)
@@ -36,7 +36,7 @@ func FuzzLoadOffsets(f *testing.F) {
 				t.Fatalf("LookupPos of entry %d gives %d, %v", i, j, ok)
 			}
 		}
-		again := NewOffsets(base) // each entry is one that Append takes
+		again := NewOffsets(base) // Append accepts each entry
 		for i := range x.Len() {
 			if !again.Append(x.At(i).Offset, x.At(i).Pos) {
 				t.Fatalf("entry %d, %v, is one that Append refuses", i, x.At(i))

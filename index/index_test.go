@@ -35,7 +35,7 @@ func eachSeed(t *testing.T, f func(t *testing.T, rng *rand.Rand)) {
 	}
 }
 
-// An offset index that a log fills answers as a linear scan of the log does (A14).
+// Offset index lookups match a linear scan of the log (A14).
 func TestOffsetsAnswerAsAScan(t *testing.T) {
 	eachSeed(t, func(t *testing.T, rng *rand.Rand) {
 		base := []int64{0, 1, 1 << 40, math.MaxInt64 - math.MaxInt32}[rng.IntN(4)]
@@ -63,7 +63,7 @@ func TestOffsetsAnswerAsAScan(t *testing.T) {
 		}
 		checkOffsets(t, x, want)
 
-		// What was saved comes back, with and without reserved space (A13, A14).
+		// A saved index loads unchanged, with and without reserved space (A13, A14).
 		data := x.AppendTo([]byte("kept"), 0)
 		if len(data) != 4+OffsetEntrySize*len(want) || string(data[:4]) != "kept" {
 			t.Fatalf("file form has %d bytes of %d entries", len(data), len(want))
@@ -134,8 +134,8 @@ func wantLookup[K int32 | int64](
 	}
 }
 
-// A time index keeps only what is later than all before it, and answers as a linear scan does, with timestamps
-// of clients that go backwards, are equal, or lie in the far future (A13).
+// A time index keeps only new maximum timestamps, and its lookups match a linear scan. Timestamps may go backwards,
+// repeat, or be far in the future (A13).
 func TestTimesAnswerAsAScan(t *testing.T) {
 	eachSeed(t, func(t *testing.T, rng *rand.Rand) {
 		base := []int64{0, 1, 1 << 40, math.MaxInt64 - math.MaxInt32}[rng.IntN(4)]
@@ -228,6 +228,7 @@ func checkTimes(t *testing.T, x *Times, want []TimeEntry) {
 	}
 }
 
+// Both indexes accept only entries that increase and whose relative offset fits an int32.
 func TestAppendKeepsOnlyWhatRises(t *testing.T) {
 	const base = 100
 	for _, c := range []struct {
@@ -293,6 +294,7 @@ func TestAppendKeepsOnlyWhatRises(t *testing.T) {
 	}
 }
 
+// The encoding of both indexes matches the golden files.
 func TestGolden(t *testing.T) {
 	const base = 1000
 	offsets, times := NewOffsets(base), NewTimes(base)
@@ -324,12 +326,13 @@ func TestGolden(t *testing.T) {
 	}
 }
 
+// Loading accepts trailing zeros, and rejects truncated, negative or unordered entries with the reason.
 func TestLoadRefuses(t *testing.T) {
 	const base = 1000
 	for _, c := range []struct {
 		name string
 		hex  string // entries of an offset index, or after "t" of a time index
-		text string // of the error; none: it is taken
+		text string // of the error; empty: the file loads
 		n    int
 	}{
 		{"nothing", "", "", 0},
@@ -396,7 +399,7 @@ func TestLoadRefuses(t *testing.T) {
 	}
 }
 
-// TestLoadKeepsNothing: the caller's bytes may change, and an index that was loaded can be appended to.
+// A loaded index does not alias the caller's bytes, and can be appended to.
 func TestLoadKeepsNothing(t *testing.T) {
 	x, y := NewOffsets(0), NewTimes(0)
 	x.Append(5, 6)
@@ -413,6 +416,7 @@ func TestLoadKeepsNothing(t *testing.T) {
 	checkTimes(t, y, []TimeEntry{{7, 8}, {70, 80}})
 }
 
+// Full counts whole entries, and keeps one slot of a time index in reserve.
 func TestFull(t *testing.T) {
 	x, y := NewOffsets(0), NewTimes(0)
 	for i := range 5 {
@@ -431,6 +435,7 @@ func TestFull(t *testing.T) {
 	}
 }
 
+// TruncateTo only shrinks an index, and clamps counts that are out of range.
 func TestTruncateTo(t *testing.T) {
 	x, y := NewOffsets(0), NewTimes(0)
 	for i := int64(1); i <= 3; i++ {
@@ -449,6 +454,7 @@ func TestTruncateTo(t *testing.T) {
 	}
 }
 
+// A batch confirms only entries with its last offset and, in a time index, its greatest timestamp.
 func TestConfirms(t *testing.T) {
 	var b batch.Builder
 	b.Reset(nil)
@@ -470,6 +476,7 @@ func TestConfirms(t *testing.T) {
 	}
 }
 
+// Lookups, and encoding into a large enough buffer, do not allocate.
 func TestReadingDoesNotAllocate(t *testing.T) {
 	x, y := NewOffsets(0), NewTimes(0)
 	for i := range int64(1000) {

@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// Any text as partition.metadata is a whole topic id or none, and what the log writes itself reads back. (F16)
+// Any partition.metadata parses to a complete topic id or to none, even with a line feed in the id. The log's own file
+// round-trips. (F16)
 func FuzzPartitionMetadata(f *testing.F) {
 	whole := metadataText("c7DQfDq17DMu4pIeFVZuHQ")
 	f.Add(whole)

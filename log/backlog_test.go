@@ -9,9 +9,8 @@ import (
 	"github.com/runnelmq/runnel/internal/testkit"
 )
 
-// How many records lie between two offsets, and how old the first is, says a count of those that a reader would get, of
-// committed ones or of all: markers, holes of compaction, and for the one also records of aborted transactions, do not
-// count. (B2)
+// Backlog's count and first timestamp match the records that a reader gets between two offsets. Markers and compaction
+// holes do not count, nor do aborted records when reading committed. (B2)
 func TestBehindOfTransactionsAsAModel(t *testing.T) {
 	n := max(*txnHistories/4, 20)
 	s := testkit.Seed(t)
@@ -44,7 +43,7 @@ func (h *txnRun) behind() error {
 			if _, _, err := h.compact(false); err != nil {
 				return err
 			}
-			// How far that came need not be durable, and then holes count as records until the next pass.
+			// The cleaner point need not be durable. If it is lost, holes count as records until the next pass.
 			if err := h.marks.write(true, func(*checkpoints) error { return nil }); err != nil {
 				return err
 			}

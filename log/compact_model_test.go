@@ -17,15 +17,14 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// A cleanRun is a log that is compacted, with what it has to hold. Offsets begin at 0, so a record's place in recs is
-// its offset.
+// A cleanRun is a log under compaction and its model. Offsets begin at 0, so a record's index in recs is its offset.
 type cleanRun struct {
 	r       *rand.Rand
 	e       *env
 	l       *Log
 	step    string
 	segment int64
-	keys    int // so many different ones
+	keys    int // number of distinct ones
 	now     int64
 	retain  time.Duration // of tombstones
 	mapSize int64
@@ -45,10 +44,10 @@ type cleanRecord struct {
 	header     string // value of its one header, "" if it has none
 	batch      int    // in sent
 	gone       bool
-	maybe      bool // it has a successor that the last pass may have known
+	maybe      bool // the last pass may have seen a later record with its key
 }
 
-// packers have one encoder of each codec: they are expensive to make.
+// packers holds one compressor for each codec: they are expensive to create.
 var packers = func() (cs []*batch.Compressor) {
 	for c := batch.None; c <= batch.Zstd; c++ {
 		cs = append(cs, batch.NewCompressor(c, 0))
@@ -119,7 +118,7 @@ func (c *cleanRun) append(n int) error {
 	stamp := batch.NoProducer()
 	if r.IntN(3) > 0 {
 		stamp.ProducerID = int64(1 + r.IntN(3))
-		if id := stamp.ProducerID; r.IntN(15) == 0 && c.last[id] != nil { // of the epoch before nothing is known any more
+		if id := stamp.ProducerID; r.IntN(15) == 0 && c.last[id] != nil { // the log forgets the previous epoch
 			c.epoch[id]++
 			c.next[id], c.last[id] = 0, nil
 		}
@@ -176,7 +175,7 @@ func (c *cleanRun) trim() error {
 	return c.check()
 }
 
-// compact makes one pass while cursors are on their way, and takes from the model what it has to take.
+// compact runs one pass with cursors open, and removes from the model what the pass must remove.
 func (c *cleanRun) compact() error {
 	c.step = "compact"
 	c.now += c.r.Int64N(2000)
@@ -211,8 +210,8 @@ func (c *cleanRun) compact() error {
 	return errors.Join(c.checkDirt(!done.More), c.check())
 }
 
-// predict is the rule of compaction: of each key below to the last record stays, and if that is a tombstone, until the
-// time that its batch has been given.
+// predict models compaction: below offset to, the last record of each key stays. A tombstone stays until its batch's
+// delete horizon.
 func (c *cleanRun) predict(to int64) {
 	last := map[string]int64{}
 	for o, rec := range c.recs[:to] {
@@ -229,7 +228,7 @@ func (c *cleanRun) predict(to int64) {
 			rec.gone = true
 		case rec.value != nil:
 		default:
-			// What a pass sets counts from the next one on.
+			// A horizon takes effect from the next pass on.
 			if at, dated := c.horizon[b]; dated && at <= c.now {
 				rec.gone = true
 			}
@@ -244,7 +243,7 @@ func (c *cleanRun) predict(to int64) {
 	}
 }
 
-// guess finds what may be gone because the batch at which the map was full, at offset to, was looked at in part.
+// guess finds the records that may be gone because the key map filled up partway through the batch at offset to.
 func (c *cleanRun) guess(to int64) {
 	keys := map[string]bool{}
 	for _, rec := range c.recs[to:] {
@@ -300,7 +299,7 @@ func (c *cleanRun) reopen() error {
 		c.e.cp.cleaned = 0 // the store need not have kept it
 	}
 	if _, err := c.e.fs.Stat(fileName(c.e.options().Dir, int64(len(c.recs)), suffixSnapshot)); err != nil {
-		// Of producers only what lies at the log start and after it is sure to be known.
+		// Producer state is guaranteed only for batches from the log start on.
 		for id, bs := range c.last {
 			c.last[id] = slices.DeleteFunc(slices.Clone(bs), func(b batch.Batch) bool { return b.LastOffset() < start })
 		}
@@ -325,7 +324,7 @@ func (c *cleanRun) finish() error {
 	return nil
 }
 
-// check reads the whole log and holds it against the model.
+// check reads the whole log and compares it with the model.
 func (c *cleanRun) check() error {
 	start, end := c.l.StartOffset(), int64(len(c.recs))
 	if c.l.EndOffset() != end {
@@ -358,7 +357,7 @@ func (c *cleanRun) check() error {
 	return errors.Join(c.checkProducers(), c.checkTimes())
 }
 
-// checkBatch holds what a batch says of itself against the ones that were appended.
+// checkBatch compares a batch's header with the batches that were appended.
 func (c *cleanRun) checkBatch(b batch.Batch) error {
 	if err := batch.Check(b); err != nil {
 		return fmt.Errorf("A4: batch at %d: %w", b.BaseOffset(), err)
@@ -390,7 +389,7 @@ func (c *cleanRun) checkBatch(b batch.Batch) error {
 	return nil
 }
 
-// between compares the records of b from *at on with those that have to be there up to offset to.
+// between compares the records of b from *at on with those expected up to offset to.
 func (c *cleanRun) between(b batch.Batch, at *int64, to int64) func(yield func(error) bool) {
 	return func(yield func(error) bool) {
 		var buf []byte
@@ -440,7 +439,7 @@ func (c *cleanRun) absent(at *int64, to int64) error {
 	return nil
 }
 
-// same reports a record that is not what was appended at its offset.
+// same checks that a record equals the one appended at its offset.
 func (c *cleanRun) same(r *batch.Record) error {
 	want := c.recs[r.Offset]
 	h, _ := r.Header("h")
@@ -468,7 +467,7 @@ func (c *cleanRun) checkProducers() error {
 	return nil
 }
 
-// checkTimes looks for times.
+// checkTimes checks lookups by time.
 func (c *cleanRun) checkTimes() error {
 	for range 4 {
 		at := c.r.Int64N(c.now + 1500)
@@ -491,7 +490,7 @@ func (c *cleanRun) checkTimes() error {
 	return nil
 }
 
-// checkDirt holds what Dirty says against the batch at which the next pass begins.
+// checkDirt compares the result of Uncompacted with the batch at which the next pass begins.
 func (c *cleanRun) checkDirt(clean bool) error {
 	d := c.l.Uncompacted(c.now, 0)
 	if (d.Dirty == 0) != (d.Oldest < 0) || clean && d.Dirty > 0 {
@@ -508,7 +507,7 @@ func (c *cleanRun) checkDirt(clean bool) error {
 	return nil
 }
 
-// scan returns the offsets that are there, from an offset on.
+// scan returns the offsets of the remaining records, from an offset on.
 func (c *cleanRun) scan(from int64) (map[int64]bool, error) {
 	recs := map[int64]bool{}
 	cur := c.l.NewCursor(from)

@@ -19,9 +19,10 @@ import (
 
 var cleanLogs = testkit.SizeFlag("cleanlogs", 100, 10_000, "random logs that TestCompactAsAModel compacts")
 
-// Random logs are compacted, opened again and read as a map of their keys says. Nothing goes but what has a successor,
-// has no key, or is a tombstone whose time is over; all else is at its offset as it was written, and a producer's last
-// batches are known again. (A12, C1, C3, A13)
+// Random logs match a model through compaction and reopening. Only superseded records, records without a key and
+// expired tombstones are removed; the rest keep their offsets and contents. Retries are still detected, even after a
+// kill without a snapshot and with the log start inside a segment. A lookup by time respects a limit inside a batch.
+// (A12, C1, C3, A13)
 func TestCompactAsAModel(t *testing.T) {
 	n := *cleanLogs
 	s := testkit.Seed(t)
@@ -34,7 +35,8 @@ func TestCompactAsAModel(t *testing.T) {
 	}
 }
 
-// A key map that is too small for a log takes several passes, which lead to what one would. (A12)
+// With a key map that is too small, several passes give the result of one full pass. After a pass that ends inside a
+// segment, max.compaction.lag.ms counts from the first uncompacted batch. (A12)
 func TestCompactWithASmallMap(t *testing.T) {
 	n := testkit.Size(2, 4)
 	s := testkit.Seed(t)
@@ -48,7 +50,7 @@ func TestCompactWithASmallMap(t *testing.T) {
 	}
 }
 
-// narrow fills the map again and again.
+// narrow runs passes that each fill the key map.
 func (c *cleanRun) narrow() error {
 	defer c.close()
 	c.mapSize = 0
@@ -92,8 +94,7 @@ func (c *cleanRun) narrow() error {
 	return c.finish()
 }
 
-// Segments that are trimmed away at any moment of a pass end neither the pass nor the log, and are no damage. (A10,
-// A12)
+// Trimming at any point of a pass fails neither the pass nor the log, and is not reported as damage. (A10, A12)
 func TestCompactBesideTrim(t *testing.T) {
 	n := 60
 	s := testkit.Seed(t)
@@ -163,7 +164,7 @@ func (c *cleanRun) beside(moment int) error {
 	return err
 }
 
-// cleanEnv is a log of which each record has a segment of its own.
+// cleanEnv returns an env whose log has one segment for each record.
 func cleanEnv(t *testing.T) *env {
 	e := memEnv(t)
 	each(e)
@@ -184,7 +185,7 @@ func put(t *testing.T, l *Log, recs ...string) {
 	}
 }
 
-// left is what the log holds, in the form of put.
+// left returns the log's records in the format of put.
 func left(t *testing.T, l *Log) (recs []string) {
 	t.Helper()
 	got, err := readAll(l, l.StartOffset())
@@ -234,7 +235,7 @@ func (e *env) flip(base int64) {
 	}
 }
 
-// A tombstone stays for its time from the first pass that met it on, and takes no older value back when it goes. (A12)
+// A tombstone stays for DeleteRetention after the first pass that saw it. Its removal revives no older value. (A12)
 func TestCompactTombstones(t *testing.T) {
 	e := cleanEnv(t)
 	l := e.open()
@@ -288,7 +289,7 @@ func TestCompactLeavesDamageAlone(t *testing.T) {
 	}
 }
 
-// While a segment cannot be compacted, the tombstones after it stay: it may hold an older value of theirs. (A12)
+// While a segment cannot be compacted, later tombstones stay: it may hold older values of their keys. (A12)
 func TestCompactKeepsTombstonesBehindDamage(t *testing.T) {
 	e := memEnv(t)
 	size := int64(len(plain(record{key: []byte("a"), value: []byte("1"), ts: 1})))
@@ -315,7 +316,7 @@ func TestCompactKeepsTombstonesBehindDamage(t *testing.T) {
 	t.Fatalf("A12: of %d records none is the tombstone of a, and a=1 is there", len(recs))
 }
 
-// min.compaction.lag.ms: nothing from the first segment on that has a younger record is touched.
+// Compaction stops at the first segment with a record younger than min.compaction.lag.ms.
 func TestCompactMinLag(t *testing.T) {
 	e := cleanEnv(t)
 	l := e.open()
@@ -337,8 +338,8 @@ func TestCompactMinLag(t *testing.T) {
 	wantLeft(t, l, "a=4", "a=5")
 }
 
-// A pass that is told to end, at whatever moment, leaves what was there, or a part of it compacted, and no file of its
-// own.
+// A pass that is cancelled, or whose log is closed, at any point leaves the log unchanged or partly compacted. It
+// leaves no temporary file and returns no internal error.
 func TestCompactIsEnded(t *testing.T) {
 	stop := errors.New("stop")
 	for _, how := range []string{"pace", "ready", "context", "abandon"} {
@@ -369,7 +370,7 @@ func TestCompactIsEnded(t *testing.T) {
 			_, err := l.Compact(ctx, c)
 			cancel()
 			if err == nil {
-				break // at is behind the last moment
+				break // at is after the last step
 			}
 			if want := map[string]error{
 				"pace": stop, "ready": stop, "context": context.Canceled, "abandon": kafka.ErrClosed,
@@ -391,7 +392,7 @@ func TestCompactIsEnded(t *testing.T) {
 	}
 }
 
-// Segments that have become small are made into one; one that nothing is taken from stays as it is.
+// Small segments are merged. A segment that loses no record is not rewritten.
 func TestCompactMakesFewSegments(t *testing.T) {
 	e := memEnv(t)
 	e.opts = func(o *Options) { o.SegmentBytes = 200 }
@@ -406,7 +407,7 @@ func TestCompactMakesFewSegments(t *testing.T) {
 	if bases[1] < 4 {
 		t.Fatalf("A12: small segments were left: %v", bases)
 	}
-	full := bases[:3] // nothing goes from them any more, and no two fit one segment
+	full := bases[:3] // they lose no more records, and no two fit one segment
 	before := e.fileIDs(full)
 	put(t, l, "y=1", "y=2", "y=3")
 	if done := mustCompact(t, l, 1); done.Segments == 0 {
@@ -418,7 +419,7 @@ func TestCompactMakesFewSegments(t *testing.T) {
 	}
 }
 
-// fileIDs tells the files of segments from all others: one that is written anew has another ID.
+// fileIDs returns the identities of the segment files. A rewritten file gets a new one.
 func (e *env) fileIDs(bases []int64) (ids []uint64) {
 	e.t.Helper()
 	for _, base := range bases {
@@ -431,7 +432,7 @@ func (e *env) fileIDs(bases []int64) (ids []uint64) {
 	return ids
 }
 
-// A pass does not take the space that is kept free. (F2)
+// A pass does not use the disk space that must stay free. (F2)
 func TestCompactLeavesSpaceFree(t *testing.T) {
 	e := cleanEnv(t)
 	l := e.open()
@@ -447,8 +448,7 @@ func TestCompactLeavesSpaceFree(t *testing.T) {
 	e.whole(l)
 }
 
-// A segment that cannot be opened is reported, and does not keep the others from being compacted, in whichever pass;
-// when it can, it is compacted too. (A12)
+// A segment that cannot be opened is reported, and no pass stops at it. It is compacted once it can be opened. (A12)
 func TestCompactPassesOverWhatCannotBeOpened(t *testing.T) {
 	e, fsys := pickyEnv(t)
 	each(e)
@@ -484,8 +484,8 @@ func TestCompactPassesOverWhatCannotBeOpened(t *testing.T) {
 	wantLeft(t, l, "b=2", "a=3", "c=2", "x=1", "x=2")
 }
 
-// A key that was deleted stays so when a segment with an older value of it, that was damaged while the tombstone had
-// its time, is whole again. (A12)
+// A deleted key stays deleted when a damaged segment with an older value becomes readable after the tombstone has
+// expired. (A12)
 func TestDeletedKeyStaysDeletedWhenDamageHeals(t *testing.T) {
 	e := cleanEnv(t)
 	l := e.open()
@@ -529,7 +529,7 @@ func TestDeletedKeyStaysDeletedWhenDamageHeals(t *testing.T) {
 	}
 }
 
-// A pass that may use any amount of memory ends, and does what one with little does. (A12)
+// A pass with unlimited memory terminates, with the same result as one with little memory. (A12)
 func TestCompactWithAMapOfAnySize(t *testing.T) {
 	for _, size := range []int64{0, 1 << 20, 1 << 40, 1 << 60, 1 << 61, 1 << 62, math.MaxInt64} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
@@ -547,8 +547,8 @@ func TestCompactWithAMapOfAnySize(t *testing.T) {
 	}
 }
 
-// A swap that fails half way ends its log: readers of what it replaces, lookups, Verify and later passes say so, and
-// the reopened log has all of it. (F4)
+// A swap that fails halfway fails the log. Readers of the replaced segments, lookups, Verify and later passes return
+// the error, and the reopened log is complete. (F4)
 func TestSwapFailsHalfWay(t *testing.T) {
 	for at := 1; at <= 3; at++ { // the syncs of the directory in a swap
 		t.Run(fmt.Sprint(at), func(t *testing.T) {

@@ -31,10 +31,10 @@ const (
 	compactMap      = 256 << 20 // one pass
 )
 
-// BenchmarkCompact compacts a log without a limit to its rate, and beside that, in the same rounds, does the least that
-// this takes: it reads the bytes of the sources once and writes as many as compaction has left, with one sync.
-// Compaction reads them twice. Sources are in the page cache, or (cold) are not, for both. What is left is read and
-// compared. Reported are the medians: bytes of sources and results a second of both, and their ratio in percent.
+// BenchmarkCompact compares unthrottled compaction with a baseline in the same rounds. The baseline reads the source
+// bytes once (compaction reads them twice) and writes as many bytes as compaction leaves, with one sync. Both start
+// with the sources in the page cache, or without (cold). The result is read back and verified. It reports medians: the
+// source and output bytes a second of each, and their ratio in percent.
 func BenchmarkCompact(b *testing.B) {
 	for _, c := range []struct {
 		name    string
@@ -55,7 +55,7 @@ func BenchmarkCompact(b *testing.B) {
 				l.close()
 			}
 			t, f := median(took), median(least)
-			b.ReportMetric(0, "ns/op") // it would hold what is prepared and compared, too
+			b.ReportMetric(0, "ns/op") // it would include setup and verification
 			b.ReportMetric(float64(moved)/t.Seconds()/1e6, "MB/s")
 			b.ReportMetric(float64(moved)/f.Seconds()/1e6, "floor-MB/s")
 			b.ReportMetric(100*f.Seconds()/t.Seconds(), "%floor")
@@ -69,7 +69,7 @@ func median[T cmp.Ordered](all []T) T {
 	return s[len(s)/2]
 }
 
-// A compactLoad is a log with much to compact. The number of a record is its offset, and its value follows from that.
+// A compactLoad is a log with many superseded records. A record's value is derived from its offset.
 type compactLoad struct {
 	b       *testing.B
 	e       *env
@@ -119,7 +119,7 @@ func newCompactLoad(b *testing.B, perKey float64, seed uint64) *compactLoad {
 	return c
 }
 
-// chill takes a file out of the page cache, if that is wanted.
+// chill evicts a file from the page cache in a cold run.
 func (c *compactLoad) chill(name string) {
 	if !c.cold {
 		return
@@ -155,7 +155,7 @@ func (c *compactLoad) compact() (time.Duration, int64) {
 	return t, done.Read + done.Written
 }
 
-// floor reads as many bytes as the sources had from a file that is cached, and writes what compaction has left.
+// floor is the baseline: it reads as many bytes as the sources had, and writes as many as compaction left.
 func (c *compactLoad) floor() time.Duration {
 	dir := path.Dir(c.l.o.Dir)
 	source := filepath.Join(dir, "source")
@@ -205,7 +205,7 @@ func (c *compactLoad) floor() time.Duration {
 	return t
 }
 
-// verify reads what is left: of each key the last record, and whatever was not compacted, as it was written.
+// verify checks that the last record of each key and all uncompacted records are unchanged.
 func (c *compactLoad) verify() {
 	cur := c.l.NewCursor(0)
 	defer cur.Close()

@@ -12,10 +12,9 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// Logs with interleaved transactions, many of them over several segments, are compacted, and stopped at every operation
-// of the disk and of the metadata. Of each key the last committed record stays, whatever was aborted or is undecided
-// after it; what was aborted goes; markers and open transactions stay; committed records are read as before. (A12, B2,
-// D1)
+// Compaction keeps the last committed record of each key, even before aborted or open ones. It removes aborted records,
+// keeps markers and open transactions, and acts only on durable markers. Committed records read as before. The logs
+// have interleaved transactions that span segments, and crash at every disk and metadata operation. (A12, B2, D1)
 func TestCompactTransactionsAsAModel(t *testing.T) {
 	n := max(*txnHistories/25, 8)
 	s := testkit.Seed(t)
@@ -69,8 +68,7 @@ func (h *txnRun) compactions() error {
 	return nil
 }
 
-// compact makes a pass, and if watch is set images of every moment of it: what the end of the process would leave, or a
-// loss of power.
+// compact runs a pass. If watch is set, it takes a process crash or power cut image at every step.
 func (h *txnRun) compact(watch bool) (images []*txnImage, done Compacted, err error) {
 	h.step = "compact"
 	take := func() {
@@ -96,7 +94,7 @@ func (h *txnRun) compact(watch bool) (images []*txnImage, done Compacted, err er
 	return images, done, err
 }
 
-// afterwards opens an image beside the log that goes on.
+// afterwards opens an image while the original log keeps running.
 func (h *txnRun) afterwards(i *txnImage, to int64) error {
 	c := *h
 	e := *h.e
@@ -120,7 +118,7 @@ func (h *txnRun) afterwards(i *txnImage, to int64) error {
 	return c.checkCompacted(to, false)
 }
 
-// checkCompacted reads a log of which records below to may have gone. Of what had to go, nothing is left if all is set.
+// checkCompacted reads a log in which records below to may be removed. If all is set, every removable one must be.
 func (h *txnRun) checkCompacted(to int64, all bool) error {
 	k := h.m.known()
 	if err := h.checkState(k); err != nil {
@@ -185,7 +183,7 @@ func (h *txnRun) lastCommitted(k *txnKnown, to int64) map[string]int64 {
 	return last
 }
 
-// contents are the records of a log, whatever has become of them, and its markers.
+// contents returns a log's markers and records, committed or not.
 func (h *txnRun) contents(from int64) (map[int64]record, map[int64]TxnEnd, error) {
 	have, markers := map[int64]record{}, map[int64]TxnEnd{}
 	c := h.l.NewCursor(from)

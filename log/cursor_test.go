@@ -7,7 +7,7 @@ import (
 	"github.com/runnelmq/runnel/internal/batch"
 )
 
-// tracked is a cursor that reads on while the log is compacted.
+// tracked is a cursor that keeps reading while the log is compacted.
 type tracked struct {
 	c    *Cursor
 	from int64
@@ -36,7 +36,7 @@ func (c *cleanRun) track() {
 	c.tracked = append(c.tracked, t)
 }
 
-// read reads n batches on.
+// read reads the next n batches.
 func (t *tracked) read(c *cleanRun, n int) error {
 	for range n {
 		if t.at < c.l.StartOffset() {
@@ -83,7 +83,7 @@ func (t *tracked) read(c *cleanRun, n int) error {
 	return nil
 }
 
-// end reads to the log's end: everything that is there now was seen.
+// end reads to the log end and checks that the cursor saw every remaining record.
 func (t *tracked) end(c *cleanRun) error {
 	defer t.c.Close()
 	if err := t.read(c, len(c.sent)+1); err != nil {

@@ -8,8 +8,8 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// The file of the active segment may be closed because too many are open, but not before it is synced: without a file
-// WaitDurable takes all records for durable, and a power cut must not take one of them. (A1)
+// The file budget syncs the active segment before closing its file, because WaitDurable treats a closed file as
+// durable. A power cut then loses no record. (A1)
 func TestActiveFileIsSyncedBeforeItIsClosed(t *testing.T) {
 	e, sim := simEnv(t)
 	e.opts = func(o *Options) { o.Files = NewFileBudget(1) }
@@ -31,8 +31,7 @@ func TestActiveFileIsSyncedBeforeItIsClosed(t *testing.T) {
 	wantRecords(t, l, want)
 }
 
-// The file of a segment that is removed, or replaced, stays open for the reader that stands in it, however many files
-// others need. (B1)
+// The file of a removed or replaced segment stays open for its last reader, even when the file budget is exceeded. (B1)
 func TestReaderKeepsTheFileOfARemovedSegment(t *testing.T) {
 	for how, remove := range map[string]func(t *testing.T, l *Log){
 		"trimmed": func(t *testing.T, l *Log) {
@@ -79,8 +78,8 @@ func TestReaderKeepsTheFileOfARemovedSegment(t *testing.T) {
 	}
 }
 
-// Compaction of a log with many more segments than the budget has files stays within the budget, calls nothing damaged,
-// and comes to its end. (F11)
+// Compacting many more segments than the file budget allows stays within the budget, reports no damage, and finishes.
+// (F11)
 func TestCompactManySegmentsWithFewFiles(t *testing.T) {
 	const segments, budget = 400, 16
 	e, sim := simEnv(t)

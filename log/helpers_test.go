@@ -21,7 +21,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 var testTP = kafka.TopicPartition{Topic: "t", Partition: 0}
 
-// checkpoints is what the broker keeps in package meta: here in memory.
+// checkpoints implements Checkpoints in memory.
 type checkpoints struct {
 	dirty         bool
 	recoveryPoint int64
@@ -70,7 +70,7 @@ func (c *checkpoints) DropTxnIndexes(base int64) error {
 	return nil
 }
 
-// env is a place for one log that is opened and closed again and again.
+// env is the environment of one log across reopenings.
 type env struct {
 	t     testing.TB
 	fs    vfs.FS
@@ -235,10 +235,10 @@ func wait(t testing.TB, l *Log) {
 	}
 }
 
-// note enters a batch that is in the log.
+// note records a batch that is in the log.
 func note(ps producers, b batch.Batch) { ps.update(ps[b.ProducerID()], b) }
 
-// pickyFS refuses what refuse says: opening a file for reading, and syncing a directory.
+// pickyFS fails read-only opens and directory syncs as its refuse callback decides.
 type pickyFS struct {
 	vfs.FS
 	refuse func(op, name string) error
@@ -265,7 +265,7 @@ func pickyEnv(t *testing.T) (*env, *pickyFS) {
 	return e, p
 }
 
-// ends runs fn, which must end by itself; what does not is ended with the log.
+// ends runs fn, which must return by itself. If it hangs, the log is shut down to stop it.
 func ends(t *testing.T, l *Log, what string, fn func()) {
 	t.Helper()
 	done := make(chan struct{})
@@ -282,7 +282,7 @@ func ends(t *testing.T, l *Log, what string, fn func()) {
 	}
 }
 
-// readOnly opens the log beside its writer.
+// readOnly opens the log read-only; its writer may still be open.
 func (e *env) readOnly(change ...func(*Options)) *Log {
 	e.t.Helper()
 	o := e.options()

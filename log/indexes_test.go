@@ -9,7 +9,7 @@ import (
 	"github.com/runnelmq/runnel/internal/testkit"
 )
 
-// randomTimes makes timestamps as clients send them: mostly rising, some backwards, some equal, some from the far
+// randomTime draws timestamps as clients send them: mostly rising, some backwards, some equal, some from the far
 // future.
 func randomTime(rng *rand.Rand, last int64) int64 {
 	switch rng.IntN(10) {
@@ -24,7 +24,7 @@ func randomTime(rng *rand.Rand, last int64) int64 {
 	}
 }
 
-// history is a log of several segments with all that its readers may ask.
+// history writes a log of several segments with random timestamps, and returns its records.
 func history(t testing.TB, e *env, rng *rand.Rand, n int) []record {
 	e.opts = func(o *Options) { o.SegmentBytes = 8 << 10; o.IndexInterval = 200; o.SegmentAge = 1 << 62 }
 	l := e.open()
@@ -62,7 +62,7 @@ func TestOffsetForTimeIsALinearScan(t *testing.T) {
 	}
 }
 
-// Also where all timestamps are 0, which no index entry can say. (A13)
+// A lookup by time finds records with timestamp 0, which no index entry can express. (A13)
 func TestOffsetForTimeZero(t *testing.T) {
 	e := memEnv(t)
 	l := e.open()
@@ -114,7 +114,7 @@ func checkTimes(t testing.TB, l *Log, all []record, rng *rand.Rand, n int) {
 	}
 }
 
-// Whatever happens to an index file, the answers are the same. (A14)
+// Lookups return the same results however an index file is damaged. (A14)
 func TestIndexesAreHints(t *testing.T) {
 	rng := testkit.Rand(t)
 	rounds := testkit.Size(10, 60)
@@ -202,7 +202,7 @@ func (e *env) has(name string) bool {
 	return err == nil
 }
 
-// A14, after a crash: the indexes of the segment that is recovered are as little trusted.
+// Recovery after a crash does not trust the index files of the recovered segment either. (A14)
 func TestIndexesAreHintsInRecovery(t *testing.T) {
 	rng := testkit.Rand(t)
 	for range 60 {
@@ -234,8 +234,8 @@ func TestIndexesAreHintsInRecovery(t *testing.T) {
 	}
 }
 
-// The producers of a log are the same whether they come from snapshots or from the records (C3), and repeated batches
-// are answered as they were the first time (C1), gaps and old epochs refused (C2).
+// Producer state is the same whether it comes from snapshots or from the records (C3). Retries get their original
+// result (C1), and sequence gaps and old epochs are refused (C2).
 func TestProducerState(t *testing.T) {
 	rng := testkit.Rand(t)
 	for range 30 {

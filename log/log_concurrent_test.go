@@ -14,8 +14,8 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// Readers that spin on the log's end while batches are appended, segments rolled and waited for see whole batches in
-// order, and nothing after the end. (A4)
+// Readers that spin on the log end during appends, rolls and syncs see complete batches in order, and nothing after the
+// end. (A4)
 func TestReadersFollowTheEnd(t *testing.T) {
 	onAll(t, func(t *testing.T, e *env) {
 		e.opts = func(o *Options) { o.SegmentBytes = 32 << 10; o.IndexInterval = 500 }
@@ -158,8 +158,8 @@ func TestGroupCommit(t *testing.T) {
 	})
 }
 
-// A sync that fails finishes the log: no acknowledgement, no second try, no roll after it, and the durable end stays.
-// (F4)
+// A failed sync fails the log: no acknowledgement, retry or roll follows, and the durable end stays. The reopened log
+// does not trust the page cache, so a later power cut loses no acknowledged record. (A2, F4)
 func TestFailedSync(t *testing.T) {
 	for _, forever := range []bool{false, true} {
 		t.Run(fmt.Sprint("forever=", forever), func(t *testing.T) {
@@ -203,7 +203,7 @@ func TestFailedSync(t *testing.T) {
 			if failed != 1 {
 				t.Fatalf("%d events", failed)
 			}
-			// The page cache shows what the disk does not have: recovery must not build on it.
+			// The page cache has bytes that the disk lacks: recovery must not rely on them.
 			sim.Inject(nil)
 			e.epoch++
 			l = e.open()
@@ -220,8 +220,7 @@ func TestFailedSync(t *testing.T) {
 	}
 }
 
-// An append that finds the disk full has no effect, and the first one after space has come back succeeds by itself.
-// (F2)
+// An append to a full disk has no effect, and the first one after space is freed succeeds. (F2)
 func TestDiskFull(t *testing.T) {
 	e, sim := simEnv(t)
 	e.opts = func(o *Options) { o.SegmentBytes = 1 << 20 }
@@ -276,8 +275,8 @@ func TestBatchLargerThanASegment(t *testing.T) {
 	})
 }
 
-// Sealing a segment does not sync beside a leader. The kernel tells one of two such syncs of an error; the other would
-// make durable what is not. (F4)
+// Sealing a segment never syncs concurrently with a group commit. The kernel reports an error to only one of two such
+// syncs, and the other would declare lost records durable. (F4)
 func TestSealWaitsForTheSyncThatRuns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mem := vfs.NewMemory()

@@ -89,8 +89,8 @@ func (e *env) reopenFailed(old *Log) (*Log, error) {
 	return Open(e.options())
 }
 
-// An append that is under way when a sync fails has ended before the log is opened again, so that it cannot write after
-// the end of the next one, and come up in the one after that. (A6)
+// An append in progress when a sync fails finishes before the log is reopened. Otherwise it could write past the
+// reopened log's end and reappear at the next Open. (A6)
 func TestAppendUnderWayWhenASyncFails(t *testing.T) {
 	e, h := hooked(t)
 	l := e.open()
@@ -148,8 +148,8 @@ func TestAppendUnderWayWhenASyncFails(t *testing.T) {
 	third.Abandon()
 }
 
-// What this process knows to be durable and the checkpoints do not is below the recovery point of a log that failed:
-// damage there is reported. (A8)
+// When a failed log is reopened, damage between the stored recovery point and the durable end is reported, not silently
+// cut. (A8)
 func TestDamageBelowTheDurableEndOfAFailedLog(t *testing.T) {
 	e, h := hooked(t)
 	l := e.open()
@@ -189,7 +189,7 @@ func TestDamageBelowTheDurableEndOfAFailedLog(t *testing.T) {
 	}
 }
 
-// A failed sync takes nothing from what the sync before it has covered, even if that is not acknowledged yet. (A2)
+// A failed sync loses nothing that the previous sync covered, even if that is not acknowledged yet. (A2)
 func TestTrustedEndIncludesEverySync(t *testing.T) {
 	e, h := hooked(t)
 	l := e.open()
@@ -222,7 +222,7 @@ func TestWaitDurableBeyondTheEnd(t *testing.T) {
 	}
 }
 
-// moody is a store that fails while it is down.
+// moody is a metadata store that can be made to fail.
 type moody struct {
 	*checkpoints
 	down *bool
@@ -235,8 +235,7 @@ func (m *moody) SetRecoveryPoint(offset int64, sync bool) error {
 	return m.checkpoints.SetRecoveryPoint(offset, sync)
 }
 
-// A segment does not roll while the metadata store is down, and is sealed once however often that is tried; it rolls
-// when the store works. (F4)
+// A segment does not roll until a failing metadata store works again, and repeated attempts seal it only once. (F4)
 func TestRollWithoutCheckpoints(t *testing.T) {
 	e, h := hooked(t)
 	down := true
@@ -266,7 +265,7 @@ func TestRollWithoutCheckpoints(t *testing.T) {
 	e.close(l)
 }
 
-// The reopened log does not believe what a failed sync has left, also if something else failed first. (A2)
+// The reopened log does not trust the pages of a failed sync, even if another error failed the log first. (A2)
 func TestTrustedEndIfSomethingElseFailedFirst(t *testing.T) {
 	e, h := hooked(t)
 	l := e.open()
@@ -287,8 +286,8 @@ func TestTrustedEndIfSomethingElseFailedFirst(t *testing.T) {
 	l.Abandon()
 }
 
-// A log that fails while retention is at work is settled when that has ended: the reopened log begins where the log
-// does, and all its files are there. (A11)
+// Quiesce on a failed log waits for running retention, so the reopened log has the right start offset and all its
+// files. (A11)
 func TestQuiesceWaitsForRetain(t *testing.T) {
 	e := memEnv(t)
 	slow := slowStart{e.cp, make(chan struct{}), make(chan struct{})}

@@ -13,7 +13,7 @@ func onAll(t *testing.T, fn func(t *testing.T, e *env)) {
 	t.Run("memory", func(t *testing.T) { fn(t, memEnv(t)) })
 }
 
-// What was appended is there at its offset, after a clean shutdown and after a crash of the process. (A1, A5)
+// Appended records keep their offsets after a clean shutdown and after a process crash. (A1, A5)
 func TestAppendReadReopen(t *testing.T) {
 	onAll(t, func(t *testing.T, e *env) {
 		var want []record

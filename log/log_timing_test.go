@@ -27,8 +27,8 @@ func timingLog(tb testing.TB) (*env, *Log) {
 	return e, l
 }
 
-// BenchmarkAppend appends 16 KiB batches: sealed: header and checksum rebuilt for each, as a producer does; encoded:
-// the records too.
+// BenchmarkAppend appends 16 KiB batches. "sealed" rebuilds the header and checksum of each, as a producer does;
+// "encoded" also encodes the records.
 func BenchmarkAppend(bench *testing.B) {
 	for _, c := range []struct {
 		name   string
@@ -68,8 +68,8 @@ func BenchmarkAppendOne(bench *testing.B) {
 
 const scanBatches = 16 << 10 // 256 MiB
 
-// BenchmarkScan reads a log of 16 KiB batches with a cursor and decodes every record; BenchmarkDecode is its limit: the
-// same bytes decoded in place on the heap.
+// BenchmarkScan reads a log of 16 KiB batches with a cursor and decodes every record. BenchmarkDecode is its baseline:
+// it decodes the same bytes in place on the heap.
 func BenchmarkScan(bench *testing.B) {
 	_, l := timingLog(bench)
 	var b batch.Builder

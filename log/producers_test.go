@@ -14,7 +14,7 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// producerModel is what KAFKA's rules say of three producers.
+// producerModel applies Kafka's sequence rules to three producers.
 type producerModel struct{ byID map[int64]*modelProducer }
 
 type modelProducer struct {
@@ -156,14 +156,13 @@ func decodeAgain(t *testing.T, b []byte) {
 	}
 }
 
-// A producer that goes on at the moment at which it would be forgotten stays known: its retry is answered, and not
-// written twice. (C1)
+// A producer that appends just as it expires stays known, so its retry is not written twice. (C1)
 func TestExpireProducersBesideAppends(t *testing.T) {
 	const id = 1
 	for _, tc := range []struct {
 		name   string
 		last   bool // the producer's batch is the log's last one when it is looked for
-		during bool // it goes on while Forget works, else right after it
+		during bool // it appends during ExpireProducers, or right after
 	}{
 		{"it appends while Forget works", false, true},
 		{"it was the last one to append, and appends again", true, false},
@@ -189,7 +188,7 @@ func TestExpireProducersBesideAppends(t *testing.T) {
 				if !tc.last {
 					others()
 				}
-				forgotten(t, l) // from now on its time counts
+				forgotten(t, l) // its idle time starts now
 				time.Sleep(ProducerExpiry + time.Second)
 				if err := l.ExpireProducers(time.Now().UnixMilli(), settle); err != nil {
 					t.Fatal(err)
@@ -220,8 +219,7 @@ func forgotten(t *testing.T, l *Log) (ids []int64) {
 	return ids
 }
 
-// A producer with an open transaction is known until that has been ended, however long it takes; of the others, also of
-// those that have left a marker and nothing else, nothing is known a day after. (D1, C1)
+// A producer with an open transaction never expires. Others expire after a day, even those with only a marker. (D1, C1)
 func TestExpireProducersWithoutTransaction(t *testing.T) {
 	const open, ended, marked, plain, recent = 1, 2, 3, 4, 5
 	for what, reopen := range map[string]func(e *env, l *Log) *Log{
@@ -257,7 +255,7 @@ func TestExpireProducersWithoutTransaction(t *testing.T) {
 				know(open, recent)
 				time.Sleep(100 * ProducerExpiry)
 				mustAppend(t, l, makeBatch([]record{r}, batch.NoProducer()))
-				know(open) // the last one had been kept, since it might go on at once
+				know(open) // the last one was kept, since it might append again at once
 				if ts := l.OpenTxns(); len(ts) != 1 || ts[0].ProducerID != open || l.LastStableOffset() != 0 {
 					t.Fatalf("open are %+v", ts)
 				}

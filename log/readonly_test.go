@@ -10,8 +10,8 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// A read-only log finds the producers that its writer knows, from the newest snapshot that is whole and the batches
-// after it, and passes over a batch that is damaged.
+// A read-only log derives the writer's producer state from the newest valid snapshot and the batches after it, and
+// skips damaged batches.
 func TestReadProducers(t *testing.T) {
 	e := memEnv(t)
 	e.opts = func(o *Options) { o.SegmentBytes = 1000 }
@@ -56,8 +56,8 @@ func TestReadProducers(t *testing.T) {
 	look("a batch is damaged")
 }
 
-// Verify of a read-only log and cannot look again reports the damage that it has found, and does not say that it has
-// read everything. (F7)
+// If a read-only log cannot refresh, Verify still reports the damage found so far, and does not claim to have finished.
+// (F7)
 func TestVerifyThatCannotLookAgain(t *testing.T) {
 	e := cleanEnv(t)
 	l := e.open()
@@ -76,8 +76,8 @@ func TestVerifyThatCannotLookAgain(t *testing.T) {
 	}
 }
 
-// The offset for a time, of a read-only log, is the writer's, also when that has compacted or deleted what was to be
-// looked at. (A13)
+// A lookup by time in a read-only log agrees with the writer, even after the writer has compacted or deleted the
+// segments. (A13)
 func TestOffsetForTimeBesideAWriter(t *testing.T) {
 	for how, change := range map[string]func(t *testing.T, l *Log){
 		"deletes":  func(t *testing.T, l *Log) { _ = l.TrimTo(t.Context(), 4) },

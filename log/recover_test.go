@@ -52,7 +52,7 @@ func (e *env) list(suffix string) (names []string) {
 
 const first = "00000000000000000000"
 
-// Whatever a crash leaves after the last whole batch, the log ends there and goes on from there. (A3, A4)
+// Whatever a crash leaves after the last valid batch, the log ends at that batch and accepts appends. (A3, A4)
 func TestTornTails(t *testing.T) {
 	tails := map[string]func(whole, last []byte) []byte{
 		"nothing":           func(whole, last []byte) []byte { return append(whole, last...) },
@@ -108,7 +108,7 @@ func TestTornTails(t *testing.T) {
 					}
 					l.Abandon()
 				}
-				// A batch of the size of the lost one makes no stale bytes come back. (A6)
+				// A batch as large as the lost one does not revive the stale bytes after it. (A6)
 				e.epoch++
 				l = e.open()
 				for i := len(want); i < 24; i++ {
@@ -125,7 +125,7 @@ func TestTornTails(t *testing.T) {
 	}
 }
 
-// A batch that is written after an unclean open says so. (A5)
+// A batch written after an unclean shutdown has the new leader epoch. (A5)
 func TestEpochRises(t *testing.T) {
 	e := memEnv(t)
 	l := e.open()
@@ -150,8 +150,8 @@ func TestEpochRises(t *testing.T) {
 	}
 }
 
-// Damage below the recovery point, in any field of any batch, is reported to its readers only, with its place. Its
-// bytes stay, and the batches around it are read. (A8)
+// Damage below the recovery point is reported, with its location, only to the batch's readers. That holds for every
+// field, including the base offset, which has no checksum. The bytes stay, and the other batches are readable. (A8)
 func TestDamageBelowTheRecoveryPoint(t *testing.T) {
 	rng := testkit.Rand(t)
 	const n = 300
@@ -286,7 +286,7 @@ func TestLogShorterThanRecoveryPoint(t *testing.T) {
 	})
 }
 
-// A sealed segment that has lost its end, or all of itself, is a hole that readers are told of.
+// Readers get an error for the lost offsets of a truncated or missing sealed segment.
 func TestSealedSegmentShortened(t *testing.T) {
 	e := memEnv(t)
 	e.opts = func(o *Options) { o.SegmentBytes = 4 << 10 }
@@ -325,7 +325,7 @@ func TestStrayDirectory(t *testing.T) {
 	}
 }
 
-// A disk that fails while the torn tail is put away leaves it where it is, and recovery can be repeated.
+// If the disk fails while a torn tail is quarantined, the tail stays in place and recovery can be repeated.
 func TestRecoveryMeetsAFullDisk(t *testing.T) {
 	sim := vfs.NewSim(1)
 	if err := sim.Mkdir("/d"); err != nil {
@@ -358,7 +358,7 @@ func TestRecoveryMeetsAFullDisk(t *testing.T) {
 	}
 }
 
-// A partition of the longest name recovers too: what it puts away has a name that every file system takes.
+// A partition with the longest topic name recovers from a torn tail: the quarantine file's name fits every file system.
 func TestQuarantineOfALongName(t *testing.T) {
 	e := diskEnv(t)
 	e.opts = func(o *Options) {
@@ -382,7 +382,8 @@ func TestQuarantineOfALongName(t *testing.T) {
 	}
 }
 
-// Metadata that is older than the segments, as in a directory put together from copies: everything is read anew.
+// If the metadata is older than the segments, as in a directory assembled from copies, recovery rescans them all.
+// Lookups by time cover the segments that it seals. (A13)
 func TestRecoveryOverSeveralSegments(t *testing.T) {
 	rng := testkit.Rand(t)
 	for range 10 {
@@ -407,7 +408,7 @@ func TestRecoveryOverSeveralSegments(t *testing.T) {
 	}
 }
 
-// A first segment that is gone is a loss that its readers are told of (A8); what is behind it is read.
+// Readers of a missing first segment get an error, and the later segments stay readable. (A8)
 func TestFirstSegmentMissing(t *testing.T) {
 	e := memEnv(t)
 	e.opts = func(o *Options) { o.SegmentBytes = 4 << 10 }

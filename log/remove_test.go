@@ -13,7 +13,7 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// names returns what lies in the partition's directory.
+// names lists the partition's directory.
 func (e *env) names() (all []string) {
 	e.t.Helper()
 	infos, err := e.fs.List(path.Join(e.dir, "topics", "t-0"))
@@ -26,7 +26,7 @@ func (e *env) names() (all []string) {
 	return all
 }
 
-// put makes a file in the partition's directory.
+// put creates a file in the partition's directory.
 func (e *env) put(name, text string) {
 	e.t.Helper()
 	if err := writeFile(e.fs, path.Join(e.dir, "topics", "t-0", name), []byte(text), false); err != nil {
@@ -85,8 +85,7 @@ func TestCleanedWithoutItsSources(t *testing.T) {
 	}
 }
 
-// What compaction was writing when it was stopped is removed, also if retention has taken the segment that it began
-// with.
+// The output of an interrupted compaction is removed, even if retention has removed its first source segment.
 func TestCleanedWhoseSourceHasExpired(t *testing.T) {
 	e, logs := severalSegments(t)
 	e.put(logs[0]+".cleaned", "half")
@@ -125,7 +124,7 @@ func TestRetentionLeavesForeignFiles(t *testing.T) {
 	}
 }
 
-// Two partitions of a topic with the longest name do not put their files under one name.
+// Quarantine file names do not collide between two partitions of a topic with the longest name.
 func TestQuarantineOfPartitionsOfALongName(t *testing.T) {
 	names := map[string]bool{}
 	for n := range int32(12) {
@@ -139,8 +138,8 @@ func TestQuarantineOfPartitionsOfALongName(t *testing.T) {
 	}
 }
 
-// Remove removes the topic's log files, lists the rest, and can be repeated after any stop. With another topic id, or
-// none, it removes nothing.
+// Remove removes the topic's log files, lists the rest, and can be repeated after any interruption. With another topic
+// id, or none, it removes nothing.
 func TestRemove(t *testing.T) {
 	e, logs := severalSegments(t)
 	dir, own := path.Join(e.dir, "topics", "t-0"), e.options().TopicID
@@ -160,7 +159,7 @@ func TestRemove(t *testing.T) {
 	}
 	e.put(fileMetadata, metadata)
 
-	// One file cannot be removed: the others go, and what says whose it is stays.
+	// One file cannot be removed: the others are, and partition.metadata stays.
 	disk := errors.New("operation not permitted")
 	left, err := Remove(refuses{e.fs, logs[1], disk}, dir, own)
 	if !errors.Is(err, disk) {

@@ -22,12 +22,12 @@ const (
 	noTime  = -1 << 40                 // for aged: without a timestamp
 )
 
-// each is the log of retention tests: every batch has a segment of its own, of about its size.
+// each configures the log so that every batch gets its own segment, of about its size.
 func each(e *env) {
 	e.opts = func(o *Options) { o.SegmentBytes = 1; o.SegmentAge = 1000 * time.Hour }
 }
 
-// aged appends records whose timestamps are so many hours before testNow.
+// aged appends records with timestamps the given hours before testNow.
 func aged(t testing.TB, l *Log, hours ...int64) {
 	t.Helper()
 	for _, h := range hours {
@@ -39,7 +39,7 @@ func aged(t testing.TB, l *Log, hours ...int64) {
 	}
 }
 
-// touch sets the time of the last change of every segment.
+// touch sets the modification time of every segment.
 func (e *env) touch(ms int64) {
 	e.t.Helper()
 	for _, name := range e.list(".log") {
@@ -58,7 +58,7 @@ func (e *env) bases() (bases []int64) {
 	return bases
 }
 
-// whole says that the directory holds the segments and nothing of others.
+// whole checks that the directory holds the files of these segments and of no others.
 func (e *env) whole(l *Log) {
 	e.t.Helper()
 	infos, err := e.fs.List(e.options().Dir)
@@ -91,8 +91,9 @@ func mustRetain(t testing.TB, l *Log, r Retention) Removed {
 	return gone
 }
 
-// What Retain removes: the oldest segments, by age, by size and by the log start, each stopping at the first that
-// stays.
+// Retain removes the oldest segments by age, size and log start; each rule stops at the first segment that stays.
+// Records without a timestamp do not count as from 1970. With the clock in doubt, the active segment is not rolled and
+// removed in one call. (A11, F8)
 func TestRetain(t *testing.T) {
 	one := int64(len(plain(record{key: []byte("k"), value: make([]byte, 100)})))
 	with := func(fn func(r *Retention)) Retention {
@@ -215,7 +216,7 @@ func TestRetainRollsByAge(t *testing.T) {
 	if got := e.bases(); !slices.Equal(got, []int64{0, 3}) {
 		t.Fatalf("segments %v, want 0 and 3: an empty one stays as it is", got)
 	}
-	// One whose first record is of the future is of age so long after it was first looked at.
+	// If its first record is in the future, its age counts from when Retain first saw it.
 	aged(t, l, -9000)
 	mustRetain(t, l, r)
 	r.Now += hour
@@ -235,8 +236,8 @@ func TestRetainRollsByAge(t *testing.T) {
 	}
 }
 
-// The log start moves to any offset up to the end and never back, is kept before files go, and hides what is below it.
-// (A11)
+// The log start moves to any offset up to the end and never back. It is stored before files are removed, and hides the
+// records below it. (A11)
 func TestTrimTo(t *testing.T) {
 	onAll(t, func(t *testing.T, e *env) {
 		e.opts = func(o *Options) { o.SegmentBytes = 1000 }
@@ -311,7 +312,7 @@ func TestTrimTo(t *testing.T) {
 	})
 }
 
-// A trimmed offset that is not durable is made so first, and a caller that does not wait for that changes nothing.
+// TrimTo syncs up to its offset first, and changes nothing if the caller stops waiting for that.
 func TestTrimToWaitsForTheDisk(t *testing.T) {
 	e := memEnv(t)
 	l := e.open()
@@ -327,7 +328,7 @@ func TestTrimToWaitsForTheDisk(t *testing.T) {
 	}
 }
 
-// retainModel is what the doc of Retain says, over a list of segments.
+// retainModel implements Retain's documented rules on a list of segments.
 type retainModel struct {
 	segs  []retainSegment // the last one is the active one
 	start int64
@@ -417,8 +418,8 @@ func (m *retainModel) retain(r Retention) (held int) {
 	return held
 }
 
-// Random logs are retained and trimmed as a list of segments is. The start never goes back, what is left is what was
-// appended, whatever way the log is opened again, and a second run at the same moment removes nothing. (A11)
+// Retention and trimming of random logs match a model. The log start never goes back, the remaining records survive
+// every kind of reopening, and a second run at the same time removes nothing. (A11)
 func TestRetainAsAModel(t *testing.T) {
 	n := testkit.Size(100, 400)
 	s := testkit.Seed(t)
@@ -578,8 +579,8 @@ func TestRetainKeepsADamagedSegment(t *testing.T) {
 	}
 }
 
-// On a full disk, on which the active segment cannot be rolled though it is due, retention removes what is sealed; with
-// space again it removes the rest. (F2)
+// On a full disk, retention removes sealed segments even though a due roll fails. It removes the rest once there is
+// space. (F2)
 func TestRetainOnAFullDisk(t *testing.T) {
 	e, sim := simEnv(t)
 	each(e)

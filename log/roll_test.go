@@ -54,7 +54,7 @@ func TestRollByAge(t *testing.T) {
 	for _, ms := range []int64{1000, 61_000, 61_001, 500, 1 << 60, 2000, 61_002} {
 		mustAppend(t, l, plain(record{[]byte("k"), []byte("v"), ms}))
 	}
-	// 61 001 is more than a minute behind 1 000, the far future behind 61 001.
+	// 61 001 is more than a minute after 1 000, and so is the far future after 61 001.
 	if got := len(e.list(".log")); got != 3 {
 		t.Fatalf("%d segments", got)
 	}

@@ -39,7 +39,7 @@ func withSegments(t testing.TB, segments map[int64][]byte) *env {
 	return e
 }
 
-// afterKill opens the log as after the end of a process. It returns the damage that recovery reports.
+// afterKill opens the log as after a process crash. It returns the damage that recovery reports.
 func (e *env) afterKill(readOnly bool) (l *Log, damage []Range) {
 	e.t.Helper()
 	e.cp.dirty = true
@@ -80,7 +80,7 @@ func unreadable(t testing.TB, l *Log) (damage []Range) {
 // power.
 func TestFlippedBitBehindTheRecoveryPoint(t *testing.T) {
 	want := []Range{{1, 2}}
-	outer := plain(record{value: placed(5000, 0), ts: 1}) // the value must not pass for the next batch
+	outer := plain(record{value: placed(5000, 0), ts: 1}) // the value must not be mistaken for the next batch
 	outer.SetOffset(1, 0)
 	for bit := range 8 * len(outer) {
 		bad := bytes.Clone(outer)
@@ -150,7 +150,7 @@ func TestBatchInsideARecordIsNotFound(t *testing.T) {
 	}
 }
 
-// A damaged byte in an abort marker does not let the producer's next commit take the aborted records along.
+// A damaged byte in an abort marker does not let the producer's next commit include the aborted records.
 func TestFlippedBitInAMarker(t *testing.T) {
 	txn := func(offset int64, epoch int16, commit bool) []byte {
 		data := makeBatch([]record{val(0, 5)},
@@ -214,7 +214,7 @@ func TestUnsupportedFilesAreRefused(t *testing.T) {
 	}
 }
 
-// Segments that were copied in are kept around their damage, and read the same at every Open.
+// Segments that were copied in keep the batches around their damage, and read the same at every Open.
 func TestCopiedSegmentsAreAdopted(t *testing.T) {
 	e := withSegments(t, map[int64][]byte{
 		0: slices.Concat(placed(0, 0), batch.Filler(nil, 1, 5, 0), make([]byte, 100)),
@@ -231,8 +231,8 @@ func TestCopiedSegmentsAreAdopted(t *testing.T) {
 	}
 }
 
-// A failed log comes back although nothing after its durable end can be read, nor its hints, and the quarantine takes
-// no file. A new process does not know the durable end, and cuts no batch that it cannot read. (F4)
+// A failed log reopens even if its hints and everything after its durable end are unreadable, and the quarantine is
+// unwritable. A new process does not know the durable end, so it cuts no unreadable batch. (F4)
 func TestRecoveryNeedsNothingBehindTheDurableEnd(t *testing.T) {
 	for _, failing := range []vfs.OpKind{vfs.OpSync, vfs.OpWrite} {
 		sim := vfs.NewSim(1)

@@ -12,8 +12,7 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// txnState is producers, some of which have transactions open or have ended some, and what a snapshot says of a segment
-// that has n aborted ones.
+// txnState returns producers with open and finished transactions, and the markers of a segment with n aborted ones.
 func txnState(n int64) (producers, markers) {
 	ps, at := producers{}, int64(0)
 	note := func(b batch.Batch) {
@@ -42,7 +41,7 @@ func txnState(n int64) (producers, markers) {
 
 var testOwner = bytes.Repeat([]byte("o"), snapshotOwner)
 
-// known is what a snapshot tells.
+// known is the state that a snapshot preserves.
 func known(ps producers, ms markers) (all []string) {
 	for _, p := range ps.sorted() {
 		all = append(all, fmt.Sprint(p.id, p.epoch, p.n, p.coordinator, p.first))
@@ -53,8 +52,8 @@ func known(ps producers, ms markers) (all []string) {
 	return append(all, fmt.Sprint(ms.any, ms.appendTo(nil)))
 }
 
-// Open transactions, coordinators and aborted transactions come back from a snapshot as they were; of one that has been
-// cut or changed nothing is trusted. (C3)
+// Open transactions, coordinator epochs and aborted transactions round-trip through a snapshot. A truncated or modified
+// snapshot is rejected. (C3)
 func TestSnapshotOfTransactions(t *testing.T) {
 	for _, n := range []int64{0, 1, 40} {
 		ps, ms := txnState(n)
@@ -81,14 +80,13 @@ func TestSnapshotOfTransactions(t *testing.T) {
 	}
 }
 
-// resealed has a checksum that is right.
+// resealed returns the snapshot with a valid checksum.
 func resealed(b []byte) []byte {
 	binary.BigEndian.PutUint32(b[2:], crc32.Checksum(b[6:], castagnoli))
 	return b
 }
 
-// What stands after the producers of a snapshot is whole, or nothing of it is trusted, also if the checksum is right.
-// (C3)
+// A snapshot with a malformed trailer is rejected, even if its checksum is valid. (C3)
 func TestSnapshotWithATrailerThatDoesNotFit(t *testing.T) {
 	ps, ms := txnState(3)
 	whole := ps.encode(ms, testOwner)
@@ -112,7 +110,7 @@ func TestSnapshotWithATrailerThatDoesNotFit(t *testing.T) {
 	}
 }
 
-// A snapshot that was written before the log knew of transactions is read. In place of one of Kafka's own, the log is.
+// A snapshot in the format without transactions is loaded. One written by Kafka is ignored, and the log is replayed.
 // (C3)
 func TestSnapshotOfEarlierVersions(t *testing.T) {
 	e := memEnv(t)

@@ -42,7 +42,7 @@ type committed struct {
 	record
 }
 
-// readCommitted reads as such a reader does, from an offset up to limit, which is not above the last stable offset.
+// readCommitted reads the committed records from an offset up to limit, which must not exceed the last stable offset.
 func readCommitted(l *Log, from, limit int64) (recs []committed, err error) {
 	c := l.NewCursor(from)
 	defer c.Close()
@@ -50,7 +50,7 @@ func readCommitted(l *Log, from, limit int64) (recs []committed, err error) {
 	return slices.DeleteFunc(recs, func(r committed) bool { return r.offset < from || r.offset >= limit }), err
 }
 
-// readBy reads on, whole batches.
+// readBy continues reading, a whole batch at a time.
 func readBy(c *Cursor, d *AbortFilter, limit int64) (recs []committed, err error) {
 	for {
 		from := c.Offset()
@@ -83,7 +83,7 @@ func committedIn(c *Cursor, b batch.Batch, from int64, recs []committed) (_ []co
 	return recs, it.Err()
 }
 
-// values are the values of what a reader of committed records gets from the log start on.
+// values returns the values of the committed records from the log start on.
 func values(t testing.TB, l *Log) (vs []string) {
 	t.Helper()
 	recs, err := readCommitted(l, l.StartOffset(), l.LastStableOffset())
@@ -103,12 +103,12 @@ func wantValues(t testing.TB, l *Log, want ...string) {
 	}
 }
 
-// txnMarks are Checkpoints as a store keeps them that is synced now and then: of what was not, any stop leaves a
-// prefix.
+// txnMarks implements Checkpoints as a store that is synced now and then. A crash keeps a prefix of the unsynced
+// writes.
 type txnMarks struct {
 	durable checkpoints
 	pending []checkpoints
-	written func() // something has been
+	written func() // called after a write
 }
 
 func (m *txnMarks) now() checkpoints {
@@ -136,7 +136,7 @@ func (m *txnMarks) write(sync bool, change func(c *checkpoints) error) error {
 	return nil
 }
 
-// left is what a stop leaves.
+// left returns the state that survives a crash.
 func (m *txnMarks) left(r *rand.Rand) *txnMarks {
 	at := &txnMarks{durable: m.durable}
 	if n := r.IntN(len(m.pending) + 1); n > 0 {

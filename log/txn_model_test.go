@@ -30,8 +30,7 @@ type txnWritten struct {
 	recs        []record // by offset
 }
 
-// txnModel is all that a log has taken, from offset 0 on. What there is to know of transactions it finds by going
-// through it.
+// txnModel lists everything appended to a log, from offset 0 on. It derives transaction state by scanning that list.
 type txnModel struct{ all []txnWritten }
 
 func (m *txnModel) end() int64 {
@@ -41,7 +40,7 @@ func (m *txnModel) end() int64 {
 	return m.all[len(m.all)-1].last + 1
 }
 
-// cut takes away what a loss of power took, and reports whether the end is one of a batch.
+// cut drops what a power cut lost, and reports whether the new end is a batch boundary.
 func (m *txnModel) cut(end int64) bool {
 	for len(m.all) > 0 && m.all[len(m.all)-1].base >= end {
 		m.all = m.all[:len(m.all)-1]
@@ -49,7 +48,7 @@ func (m *txnModel) cut(end int64) bool {
 	return m.end() == end
 }
 
-// txnKnown is what follows from what was appended.
+// txnKnown is the state derived from the model.
 type txnKnown struct {
 	producers map[int64]ProducerState
 	open      []OpenTxn          // by first offset
@@ -174,7 +173,7 @@ func markerOf(w *txnWritten) batch.Marker {
 	return batch.Marker{Commit: w.commit, CoordinatorEpoch: w.coordinator}
 }
 
-// check holds the log against the model.
+// check compares the log with the model.
 func (h *txnRun) check() error {
 	k := h.m.known()
 	if err := h.checkState(k); err != nil {
@@ -202,7 +201,7 @@ func (h *txnRun) check() error {
 	return nil
 }
 
-// checkState holds what the log says without being read against the model.
+// checkState compares the log's reported state with the model, without reading records.
 func (h *txnRun) checkState(k *txnKnown) error {
 	stable := h.l.LastStableOffset()
 	if want := k.firstOpen(h.m.end()); stable != want || stable < h.stable {
@@ -215,7 +214,7 @@ func (h *txnRun) checkState(k *txnKnown) error {
 	return h.checkProducers(k)
 }
 
-// readOn lets the reader go on.
+// readOn advances the reader.
 func (h *txnRun) readOn(k *txnKnown) error {
 	r := &h.reader
 	if start := h.l.StartOffset(); r.c.Offset() < start || h.r.IntN(20) == 0 {
@@ -273,10 +272,9 @@ func (h *txnRun) checkProducers(k *txnKnown) error {
 var txnHistories = testkit.SizeFlag("txnhistories", 100, 10_000,
 	"random histories of transactions that TestTransactionsAsAModel plays")
 
-// Up to eight producers with transactions and others without interleave batches, commits and aborts, while the log
-// rolls, is flushed, trimmed, closed, killed, cut off from power and opened again. At every moment the last stable
-// offset, the aborted and the open transactions, the producers, and what a reader of committed records gets, are what a
-// list of all that was appended says. (B2, C3, A2)
+// The last stable offset, aborted and open transactions, producer state and committed reads match a model at every
+// step. Up to eight transactional producers and some plain ones interleave batches, commits and aborts, through rolls,
+// flushes, trims, clean shutdowns, kills and power cuts. (B2, C3, A2)
 func TestTransactionsAsAModel(t *testing.T) {
 	n := *txnHistories
 	s := testkit.Seed(t)
@@ -299,7 +297,7 @@ type txnRun struct {
 	m       txnModel
 	step    string
 	clients []txnClient
-	stable  int64 // the last stable offset when it was last looked at, since the log was opened
+	stable  int64 // the last stable offset at the previous check since Open
 	now     int64
 	keep    bool // nothing is trimmed
 	reader  txnReader
@@ -392,7 +390,7 @@ func (h *txnRun) write() error {
 	}
 }
 
-// txnKeys also has those of markers, which are no keys of records.
+// txnKeys includes the keys of markers, which must not count as record keys.
 var txnKeys = []string{"0", "1", "2", "3", "4", "5", "6", "\x00\x00\x00\x00", "\x00\x00\x00\x01"}
 
 // firstOf is the first offset of a producer's open transaction, -1 if there is none.
@@ -494,7 +492,7 @@ func (h *txnRun) opened(l *Log) {
 	h.reader = txnReader{c: l.NewCursor(l.StartOffset())}
 }
 
-// abandon ends the process.
+// abandon simulates a process crash.
 func (h *txnRun) abandon() {
 	h.reader.c.Close()
 	h.l.Abandon()
@@ -567,7 +565,7 @@ func (h *txnRun) openImage(i *txnImage) error {
 	return nil
 }
 
-// cutWithin loses power at some operation of the disk, within whatever is being done.
+// cutWithin cuts the power at some disk operation in the middle of a step.
 func (h *txnRun) cutWithin() error {
 	var left *txnImage
 	skip := h.r.IntN(30)

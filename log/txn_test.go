@@ -14,7 +14,7 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// refused says that an append was, and left nothing behind.
+// refused checks that an append fails with want and leaves the log unchanged.
 func refused(t testing.TB, l *Log, want error, try func() (Appended, error)) {
 	t.Helper()
 	end, stable, known := l.EndOffset(), l.LastStableOffset(), fmt.Sprint(l.Producers(), l.OpenTxns())
@@ -27,8 +27,7 @@ func refused(t testing.TB, l *Log, want error, try func() (Appended, error)) {
 	}
 }
 
-// acrossRestarts runs fn with a log that is as set up, and again when it has been closed and opened, and when it has
-// been killed and opened.
+// acrossRestarts runs fn on the log as set up, after a clean restart, and after a kill.
 func acrossRestarts(t *testing.T, setup, fn func(t *testing.T, l *Log)) {
 	for what, stop := range map[string]func(e *env, l *Log) *Log{
 		"at once": func(_ *env, l *Log) *Log { return l },
@@ -47,7 +46,7 @@ func acrossRestarts(t *testing.T, setup, fn func(t *testing.T, l *Log)) {
 	}
 }
 
-// A batch that is not part of the transaction that its producer has open is refused. (D1)
+// While a producer has an open transaction, its batches outside that transaction are refused. (D1)
 func TestBatchBesideAnOpenTransaction(t *testing.T) {
 	acrossRestarts(t, func(t *testing.T, l *Log) {
 		mustAppend(t, l, txnBatch(1, 0, 0, kv("k", "in")))
@@ -65,8 +64,7 @@ func TestBatchBesideAnOpenTransaction(t *testing.T) {
 	})
 }
 
-// What a producer sent within a transaction that has ended, and comes late, is refused; so is the last batch of it sent
-// again. (D4, C2)
+// A late batch of a finished transaction is refused, and so is a retry of its last batch. (D4, C2)
 func TestLateBatchOfAnEndedTransaction(t *testing.T) {
 	for _, commit := range []bool{true, false} {
 		acrossRestarts(t, func(t *testing.T, l *Log) {
@@ -87,8 +85,8 @@ func TestLateBatchOfAnEndedTransaction(t *testing.T) {
 	}
 }
 
-// A transaction that is ended a second time stays as it is, also while the next one of the producer is open; the second
-// answer is not before the marker. (D3)
+// Ending a transaction twice has no effect, even while the producer's next one is open. The second call returns an
+// offset at or after the marker. (D3)
 func TestMarkTwice(t *testing.T) {
 	acrossRestarts(t, func(t *testing.T, l *Log) {
 		mustAppend(t, l, txnBatch(1, 0, 0, kv("k", "a")))
@@ -112,7 +110,7 @@ func TestMarkTwice(t *testing.T) {
 	})
 }
 
-// Neither a coordinator nor a producer that has been replaced ends a transaction. (D4)
+// A fenced coordinator or producer cannot end a transaction. (D4)
 func TestMarkOfAnOldEpoch(t *testing.T) {
 	acrossRestarts(t, func(t *testing.T, l *Log) {
 		mustAppend(t, l, txnBatch(1, 5, 0, kv("k", "a")))
@@ -156,8 +154,8 @@ func TestSequenceOfANewEpoch(t *testing.T) {
 	}
 }
 
-// A batch of the producer's next epoch has to wait for the marker of the transaction that is open: it would become part
-// of it, and the marker would be taken for one that came twice. (D4)
+// A batch of the producer's next epoch must wait for the open transaction's marker. Otherwise it would join that
+// transaction, and the marker would look like a duplicate. (D4)
 func TestNextEpochBeforeTheMarker(t *testing.T) {
 	acrossRestarts(t, func(t *testing.T, l *Log) {
 		mustAppend(t, l, txnBatch(1, 0, 0, kv("k", "aborted")))
@@ -174,7 +172,7 @@ func TestNextEpochBeforeTheMarker(t *testing.T) {
 	})
 }
 
-// A marker is appended also where the producer has written nothing: it ends nothing, and what comes late is refused.
+// A marker is appended even where the producer has written nothing. It ends no transaction, but fences late batches.
 // (D3, D4)
 func TestMarkOfAnUnknownProducer(t *testing.T) {
 	for _, bump := range []int16{0, 1} {
@@ -207,7 +205,7 @@ func TestMarkOfAnUnknownProducer(t *testing.T) {
 	}
 }
 
-// What is known of producers after the log has been opened again is what was known before. (C3)
+// Producer state survives reopening the log. (C3)
 func TestProducersAfterReopen(t *testing.T) {
 	var before string
 	acrossRestarts(t, func(t *testing.T, l *Log) {
@@ -224,8 +222,8 @@ func TestProducersAfterReopen(t *testing.T) {
 	})
 }
 
-// On a disk that appends have filled, transactions can be ended, so that readers go on; below a quarter of what is left
-// free, no more. (F2)
+// Markers can be appended to a disk that is full for records, to unblock readers, until only a quarter of MinFree is
+// left. (F2)
 func TestMarkOnAFullDisk(t *testing.T) {
 	e, sim := simEnv(t)
 	e.opts = func(o *Options) { o.SegmentBytes, o.MinFree = 4<<10, 1<<20 }
@@ -237,7 +235,7 @@ func TestMarkOnAFullDisk(t *testing.T) {
 	}
 	sim.SetFree(900 << 10)
 	var err error
-	for i := 0; err == nil && i < 1000; i++ { // what is reserved is there
+	for i := 0; err == nil && i < 1000; i++ { // reserved space is still usable
 		_, err = l.Append(plain(kv("fill", "x")))
 	}
 	if !errors.Is(err, kafka.ErrDiskFull) {
@@ -270,8 +268,8 @@ func TestMarkOnAFullDisk(t *testing.T) {
 	}
 }
 
-// A segment that is taken away between the moment that a batch of it is read and the question whether that is of an
-// aborted transaction, which only it could tell: the record is not taken for a committed one. (B2)
+// An aborted batch is not mistaken for a committed one if the only segment that records the abort is removed between
+// the read and the check. (B2)
 func TestAbortedBesideTrim(t *testing.T) {
 	for _, known := range []bool{false, true} {
 		e := memEnv(t)
@@ -311,8 +309,8 @@ func TestAbortedBesideTrim(t *testing.T) {
 	}
 }
 
-// What a segment tells of transactions is known for good if the end of the log has been lost, and given up, so that the
-// log goes on in the next one. (B2, A8)
+// A segment's transaction state is kept durably when its lost end is skipped and the log continues in a new segment.
+// (B2, A8)
 func TestAbortedBeforeWhatIsGivenUp(t *testing.T) {
 	for _, stop := range []func(e *env, l *Log){(*env).close, func(_ *env, l *Log) { l.Abandon() }} {
 		e := memEnv(t)
@@ -335,8 +333,7 @@ func TestAbortedBeforeWhatIsGivenUp(t *testing.T) {
 	}
 }
 
-// A snapshot that is lost costs time and nothing else, also if the segments that tell the same are deleted then. (C3,
-// C1)
+// A lost snapshot only costs time, even if the segments that it was rebuilt from are deleted afterwards. (C3, C1)
 func TestProducersOutliveALostSnapshot(t *testing.T) {
 	e := memEnv(t)
 	e.opts = func(o *Options) { o.SegmentBytes = 1000 }
@@ -366,8 +363,8 @@ func TestProducersOutliveALostSnapshot(t *testing.T) {
 	l.Abandon()
 }
 
-// What compaction takes away because a marker says so is not taken before that marker is durable: a loss of power would
-// bring back the question, and not the records. (A12, A2)
+// Compaction acts on a marker only once it is durable. Otherwise a power cut would reopen the transaction after records
+// were removed. (A12, A2)
 func TestCompactWaitsForMarkers(t *testing.T) {
 	e, sim := simEnv(t)
 	e.opts = func(o *Options) { o.SegmentBytes = 1000 }
@@ -398,8 +395,8 @@ func TestCompactWaitsForMarkers(t *testing.T) {
 	}
 }
 
-// A transaction over many segments, of which compaction has rewritten some when it is aborted, and some when it was:
-// nothing of it is left in the end, and nothing of it is ever seen. (A12, B2)
+// An aborted transaction over many segments is never visible and is removed in the end, whether its segments are
+// compacted before or after the abort. (A12, B2)
 func TestCompactTransactionOverManySegments(t *testing.T) {
 	e := memEnv(t)
 	e.opts = func(o *Options) { o.SegmentBytes = 1000 }
@@ -477,8 +474,7 @@ func TestCompactTransactionOverManySegments(t *testing.T) {
 	}
 }
 
-// A tombstone of a transaction that was aborted deletes nothing; one of a transaction that is committed does, when its
-// time is over. (A12)
+// An aborted tombstone deletes nothing. A committed one deletes its key, and then expires. (A12)
 func TestCompactTombstonesOfTransactions(t *testing.T) {
 	e := memEnv(t)
 	e.opts = func(o *Options) { o.SegmentBytes = 1000 }
@@ -491,7 +487,7 @@ func TestCompactTombstonesOfTransactions(t *testing.T) {
 	mustAppend(t, l, txnBatch(2, 0, 0, gone("b")))
 	mustMark(t, l, ending(1, 0, false))
 	mustMark(t, l, ending(2, 0, true))
-	mustAppend(t, l, txnBatch(1, 1, 0, kv("c", "c0"))) // the batches above need not be repeated any more
+	mustAppend(t, l, txnBatch(1, 1, 0, kv("c", "c0"))) // the batches above can no longer be retried
 	mustAppend(t, l, txnBatch(2, 1, 0, kv("c", "c1")))
 	mustMark(t, l, ending(1, 1, true))
 	mustMark(t, l, ending(2, 1, true))
@@ -521,8 +517,8 @@ func TestCompactTombstonesOfTransactions(t *testing.T) {
 	}
 }
 
-// A pass whose map is full in the middle of a segment leaves aborted records behind, and what tells of them goes over
-// to the segment that stands for several. (A12, B2, D1)
+// A pass whose key map fills in the middle of a segment leaves aborted records, and the merged segment inherits their
+// transaction index entries. (A12, B2, D1)
 func TestCompactKeepsWhatTellsOfAbortedRecords(t *testing.T) {
 	e := memEnv(t)
 	e.opts = func(o *Options) { o.SegmentBytes = 1000 }
@@ -580,8 +576,8 @@ func TestCompactKeepsWhatTellsOfAbortedRecords(t *testing.T) {
 	l.Abandon()
 }
 
-// A reader of committed records that asks what was aborted in a segment, while that is taken away, gets the answer of
-// what is left.
+// If a segment is removed while a reader looks up its aborted transactions, the reader gets the result for the
+// remaining log and no file error. (B2)
 func TestAbortedWhileItsIndexIsTakenAway(t *testing.T) {
 	e := diskEnv(t)
 	e.opts = func(o *Options) { o.SegmentBytes = 512 }

@@ -18,8 +18,8 @@ import (
 
 const manyTxns = 10_000
 
-// manyAborted is a log in which so many transactions are open at once, each of another producer, and are aborted then,
-// the first first; every tenth is committed.
+// manyAborted builds a log with many concurrent transactions, one for each producer. They end in order: every tenth
+// commits and the others abort.
 func manyAborted(t *testing.T) (*env, *Log) {
 	e := memEnv(t)
 	l := e.open()
@@ -81,8 +81,8 @@ func TestManyAbortedTransactionsAreReadOnce(t *testing.T) {
 	}
 }
 
-// A range before most markers needs the entries of the transactions that begin in it, and no others; the segments after
-// the first that says so are not looked at. (B2)
+// A lookup for a range before most markers returns only the transactions that begin in it, and stops at the first
+// segment that shows there are no more. (B2)
 func TestAbortedStopsWhereNoMoreCanCome(t *testing.T) {
 	e, l := manyAborted(t)
 	e.close(l)
@@ -123,9 +123,8 @@ func (c *countTxnIndexes) OpenRead(name string) (vfs.File, error) {
 	return c.FS.OpenRead(name)
 }
 
-// Whatever happens to transaction indexes and producer snapshots while the log is closed, and to what its metadata had
-// not made durable, the answers are the same. An index that is not what it was is rebuilt, once, and said to be. (A14,
-// C3)
+// Results do not change when transaction indexes and producer snapshots of a closed log are damaged, or unsynced
+// metadata is lost. A changed index is rebuilt once, and that is reported. (A14, C3)
 func TestTxnIndexesAreHints(t *testing.T) {
 	n := testkit.Size(20, 400)
 	s := testkit.Seed(t)
@@ -138,7 +137,7 @@ func TestTxnIndexesAreHints(t *testing.T) {
 	}
 }
 
-// hints damages a log again and again.
+// hints repeatedly damages a log's hint files.
 func (h *txnRun) hints() error {
 	h.keep = true
 	if err := h.open(); err != nil {
@@ -175,7 +174,7 @@ func (h *txnRun) hints() error {
 	return nil
 }
 
-// restart stops the log, in order or not.
+// restart shuts the log down, cleanly or not.
 func (h *txnRun) restart() error {
 	if h.r.IntN(2) == 0 {
 		h.abandon()
@@ -191,8 +190,7 @@ func (h *txnRun) restart() error {
 	return h.marks.write(true, func(c *checkpoints) error { c.dirty, c.recoveryPoint = false, end; return nil })
 }
 
-// damage does something to files, and returns the bases of the sealed segments whose transaction index is not what it
-// was.
+// damage corrupts files, and returns the bases of the sealed segments whose transaction index changed.
 func (h *txnRun) damage() (what string, hit map[int64]bool, err error) {
 	e, hit := h.e, map[int64]bool{}
 	indexes := e.list(suffixTxnIndex)
@@ -232,7 +230,7 @@ func (h *txnRun) damage() (what string, hit map[int64]bool, err error) {
 	return what, hit, nil
 }
 
-// sameAnswers opens the log and asks for everything; of the segments in hit, and of no others, an index is rebuilt.
+// sameAnswers opens the log and runs all lookups. Exactly the segments in hit must have an index rebuilt.
 func (h *txnRun) sameAnswers(hit map[int64]bool) error {
 	built := map[int64]int{}
 	o := h.e.options()
@@ -278,8 +276,7 @@ func (h *txnRun) sameAnswers(hit map[int64]bool) error {
 	return nil
 }
 
-// Metadata that has lost what it knew of transaction indexes, because it was damaged itself, does not make aborted
-// records committed. (B2, F7)
+// Aborted records stay aborted when damaged metadata has lost the checksums of the transaction indexes. (B2, F7)
 func TestAbortedThoughTheMetadataForgets(t *testing.T) {
 	for _, snapshots := range []bool{true, false} {
 		e := memEnv(t)

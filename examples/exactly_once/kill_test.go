@@ -19,7 +19,7 @@ import (
 	"github.com/runnelmq/runnel/internal/testkit"
 )
 
-// With childEnv set, the test binary is the program, and so are those that it runs.
+// With childEnv set, the test binary and its child processes act as the program.
 const childEnv = "RUNNEL_EXACTLY_ONCE_CHILD"
 
 func TestMain(m *testing.M) {
@@ -94,7 +94,7 @@ func TestInterrupt(t *testing.T) {
 	}
 }
 
-// A run that cannot be what was asked for says so, and does nothing.
+// A run with invalid arguments reports the error and does nothing.
 func TestFlagErrors(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "bank")
 	for _, args := range [][]string{{"-accounts", "1"}, {"-transfers", "-1"}, {"-kills", "-1"}, {"something"}, {"-nosuch"}} {

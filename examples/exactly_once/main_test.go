@@ -42,7 +42,7 @@ func with(t *testing.T, dir string, do func(eng *stream.Engine)) {
 	}
 }
 
-// forge adds a record that no transaction has.
+// forge appends a record outside any transaction.
 func forge(t *testing.T, dir string, r stream.Record) {
 	t.Helper()
 	with(t, dir, func(eng *stream.Engine) {
@@ -67,8 +67,8 @@ func wantAuditFails(t *testing.T, dir string) {
 	})
 }
 
-// A run makes its transfers and decides on all; the next one adds to that; one of none changes nothing. Some are
-// refused, so balances matter.
+// A run creates and decides all its transfers, the next run adds to them, and a run of zero transfers changes nothing.
+// Some transfers are refused, so balances matter.
 func TestRuns(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "bank")
 	total := 0
@@ -95,7 +95,7 @@ func TestRuns(t *testing.T) {
 	}
 }
 
-// A bank that is there keeps its accounts.
+// An existing bank keeps its accounts.
 func TestAccountsStay(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "bank")
 	serve(t, dir, 10)
@@ -125,7 +125,7 @@ func (c *flakyClient) Process(
 	})
 }
 
-// Transfers of a transaction that was aborted come again, and what it has made of the balances is forgotten (D1, D5).
+// The transfers of an aborted transaction are redelivered, and its balance changes are discarded (D1, D5).
 func TestAbortedTransactionsChangeNothing(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "bank")
 	with(t, dir, func(eng *stream.Engine) {
@@ -173,7 +173,7 @@ func TestOpenTransactionIsNotSeen(t *testing.T) {
 	})
 }
 
-// What is in the books and should not be is found by an audit of the directory.
+// An audit of the directory finds forged records.
 func TestForgedRecordsAreFound(t *testing.T) {
 	tmp := t.TempDir()
 	for name, r := range map[string]stream.Record{
@@ -206,7 +206,7 @@ func TestForgedRecordsAreFound(t *testing.T) {
 	})
 }
 
-// Whatever is lost, doubled, exchanged or changed is found, in every part of the books.
+// The audit finds lost, duplicated, swapped or modified records in every part of the books.
 func TestWrongBooksAreFound(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "bank")
 	serve(t, dir, 60)
@@ -259,7 +259,7 @@ func TestWrongBooksAreFound(t *testing.T) {
 	}
 }
 
-// change makes something else of the first such outcome.
+// change modifies the first matching outcome.
 func (b *books) change(from, to string) {
 	i := slices.IndexFunc(b.outcomes, func(r stream.Record) bool { return string(r.Value) == from })
 	b.outcomes[i].Value = []byte(to)
@@ -288,6 +288,7 @@ func TestAllowed(t *testing.T) {
 	}
 }
 
+// Amounts print with two decimals, thousands separators and their sign.
 func TestCents(t *testing.T) {
 	for c, want := range map[cents]string{0: "0.00", 7: "0.07", 100: "1.00", 123456789: "1,234,567.89", -105: "-1.05"} {
 		if got := c.String(); got != want {

@@ -36,6 +36,7 @@ func child(args ...string) *exec.Cmd {
 	return cmd
 }
 
+// Every line is stored and counted exactly once, however often the program is killed or interrupted.
 func TestKilledRunsLoseNothingAndCountNothingTwice(t *testing.T) {
 	rnd := testkit.Rand(t)
 	rounds, lines := testkit.Size(1, 6), testkit.Size(20_000, 200_000)
@@ -44,7 +45,7 @@ func TestKilledRunsLoseNothingAndCountNothingTwice(t *testing.T) {
 	for round := range rounds {
 		text := randomLines(rnd, lines)
 		dir, f := filepath.Join(tmp, fmt.Sprint("data", round)), write(t, filepath.Join(tmp, "f"), text)
-		// The limit grows, so that the run gets to its end whatever the machine.
+		// The limit grows, so that the run finishes on any machine.
 		for limit := 50 * time.Millisecond; ; limit += 20 * time.Millisecond {
 			signal := os.Kill
 			if rnd.IntN(5) == 0 && runtime.GOOS != "windows" {
@@ -94,6 +95,7 @@ func runUntil(t *testing.T, d time.Duration, signal os.Signal, args ...string) (
 	}
 }
 
+// An interrupted run prints its count and exits cleanly, and the next run counts the remaining stored lines.
 func TestInterruptEndsInOrder(t *testing.T) {
 	testkit.LongOnly(t, "produces for a second of real time")
 	if runtime.GOOS == "windows" {

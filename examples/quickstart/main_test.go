@@ -116,6 +116,7 @@ func randomLines(rnd *rand.Rand, n int) string {
 	return b.String()
 }
 
+// Lines of any content and allowed length are stored and counted once, even if the run is repeated.
 func TestLinesOfFilesAreCounted(t *testing.T) {
 	tmp := t.TempDir()
 	for _, tc := range []struct {
@@ -154,17 +155,19 @@ func TestLinesOfFilesAreCounted(t *testing.T) {
 	}
 }
 
+// Lines from standard input add to those of earlier runs.
 func TestStandardInputIsAddedToEarlierRuns(t *testing.T) {
 	tmp := t.TempDir()
 	dir := filepath.Join(tmp, "data")
 	wantCount(t, 3, dir, "a\n\nb")
 	wantCount(t, 5, dir, "a\n\n")
 	wantContents(t, dir, "stdin", "a\n\nb\na\n\n")
-	// The lines of files are counted for themselves.
+	// Lines from files are counted separately.
 	wantCount(t, 1, dir, "", write(t, filepath.Join(tmp, "f"), "x\n"))
 	wantCount(t, 5, dir, "")
 }
 
+// A later run picks up appended lines and additional files.
 func TestLinesAddedAtTheEndAreCounted(t *testing.T) {
 	tmp := t.TempDir()
 	dir, a, b := filepath.Join(tmp, "data"), filepath.Join(tmp, "a"), filepath.Join(tmp, "b")
@@ -173,6 +176,7 @@ func TestLinesAddedAtTheEndAreCounted(t *testing.T) {
 	wantCount(t, 4, dir, "", a, write(t, b, "d\n"))
 }
 
+// Input that differs from the stored lines fails with errChanged and leaves the count unchanged.
 func TestChangedInputIsRefused(t *testing.T) {
 	tmp := t.TempDir()
 	dir := filepath.Join(tmp, "data")
@@ -200,6 +204,7 @@ func TestChangedInputIsRefused(t *testing.T) {
 	wantCount(t, 5, dir, "", write(t, f, "a\nb\nc\nd\ne\n"))
 }
 
+// The error for an overlong line names its file and line number.
 func TestLineThatNoRecordCanHoldIsNamed(t *testing.T) {
 	tmp := t.TempDir()
 	dir := filepath.Join(tmp, "data")
@@ -213,6 +218,7 @@ func TestLineThatNoRecordCanHoldIsNamed(t *testing.T) {
 	wantCount(t, 5, dir, "", a, write(t, b, "3\n"+strings.Repeat("x", maxLine)+"\n5\n"))
 }
 
+// A directory or a missing file as input gives an error that names it.
 func TestInputThatCannotBeReadAgainIsRefused(t *testing.T) {
 	tmp := t.TempDir()
 	for _, name := range []string{tmp, filepath.Join(tmp, "missing")} {
@@ -222,7 +228,7 @@ func TestInputThatCannotBeReadAgainIsRefused(t *testing.T) {
 	}
 }
 
-// After a power cut each partition has a beginning of its lines: how many differs.
+// A run resumes after a power cut has left each partition a different prefix of its lines.
 func TestPartitionsThatStoppedAtDifferentLinesGoOn(t *testing.T) {
 	rnd := testkit.Rand(t)
 	tmp := t.TempDir()
@@ -239,7 +245,7 @@ func TestPartitionsThatStoppedAtDifferentLinesGoOn(t *testing.T) {
 	}
 }
 
-// storeUntil stores a file's lines up to a number that is each partition's own.
+// storeUntil stores a file's lines up to a separate limit for each partition.
 func storeUntil(t *testing.T, dir, file string, stops [partitions]int64) {
 	t.Helper()
 	eng, err := stream.Open(dir, nil)
@@ -274,6 +280,7 @@ func storeUntil(t *testing.T, dir, file string, stops [partitions]int64) {
 	}
 }
 
+// A run whose context is already cancelled stores nothing.
 func TestRunThatIsInterruptedAtOnceStoresNothing(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()

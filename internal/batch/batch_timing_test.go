@@ -48,7 +48,7 @@ func BenchmarkSizeOf(bench *testing.B) {
 	_ = n
 }
 
-// BenchmarkSealOne is what a batch of one record costs beside its record: Reset and Seal.
+// BenchmarkSealOne measures the overhead of a batch with one record: Reset and Seal.
 func BenchmarkSealOne(bench *testing.B) {
 	var b Builder
 	b.Reset(make([]byte, 0, 1<<10))
@@ -127,7 +127,7 @@ func BenchmarkValidate(bench *testing.B) {
 	}
 }
 
-// BenchmarkCompress and BenchmarkPlain count plain bytes.
+// BenchmarkCompress and BenchmarkPlain count uncompressed bytes.
 func BenchmarkCompress(bench *testing.B) {
 	b := timingBatch(nil)
 	for _, codec := range codecs[1:] {

@@ -8,7 +8,7 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// TestBuilderSizes: Len, SizeOf and SizeBound tell the truth, whichever way Append takes.
+// Len, SizeOf and SizeBound are correct on every path of Append.
 func TestBuilderSizes(t *testing.T) {
 	for seed := range uint64(200) {
 		rng := rand.New(rand.NewPCG(seed, 3))
@@ -34,8 +34,8 @@ func TestBuilderSizes(t *testing.T) {
 	}
 }
 
-// TestBuilderRoomDoesNotMatter builds the same records into buffers of every size, so that each way of writing a record
-// meets each amount of room, and compares with a buffer that never runs out.
+// A batch's bytes do not depend on the buffer's capacity. Every encoding path is tried with every buffer size, and
+// compared with an ample buffer.
 func TestBuilderRoomDoesNotMatter(t *testing.T) {
 	recs := []rec{
 		{1000, []byte("k"), bytes.Repeat([]byte("v"), 100), nil}, {900, nil, bytes.Repeat([]byte("w"), 64), nil},
@@ -58,6 +58,7 @@ func TestBuilderRoomDoesNotMatter(t *testing.T) {
 	}
 }
 
+// The batch is built in the buffer given to Reset.
 func TestBuilderUsesTheBuffer(t *testing.T) {
 	buf := make([]byte, 0, 256)
 	var b Builder
@@ -68,7 +69,7 @@ func TestBuilderUsesTheBuffer(t *testing.T) {
 	}
 }
 
-// TestBuilderSealsAgain: with another stamp, and after more records.
+// A builder can be sealed again, with another stamp or after more records.
 func TestBuilderSealsAgain(t *testing.T) {
 	one, two := rec{5, []byte("a"), []byte("b"), nil}, rec{9, nil, []byte("c"), nil}
 	retried := Stamp{
@@ -93,6 +94,7 @@ func TestBuilderSealsAgain(t *testing.T) {
 	}
 }
 
+// Keys, values and headers round-trip at the size boundaries of varints, and at 17 MiB.
 func TestBuilderLargeRecords(t *testing.T) {
 	for _, n := range []int{0, 1, 63, 64, 8<<10 - 1, 8 << 10, 1<<20 - 1, 1 << 20, 17 << 20} {
 		value := make([]byte, n)
@@ -111,6 +113,7 @@ func TestBuilderLargeRecords(t *testing.T) {
 	}
 }
 
+// Building, reading and validating an uncompressed batch do not allocate.
 func TestNothingAllocates(t *testing.T) {
 	headers := []kafka.Header{{Key: "trace", Value: []byte("0123456789")}, {Key: "kind"}}
 	key, value, wide := []byte("key"), make([]byte, 100), make([]byte, 10<<10)

@@ -25,6 +25,7 @@ func sample() []byte {
 		rec{1000, []byte("k"), []byte("v"), nil}, rec{995, nil, []byte("w"), nil})
 }
 
+// Peek returns a batch's size from its prefix, and rejects short input, a wrong magic byte and invalid lengths.
 func TestPeek(t *testing.T) {
 	for _, c := range []struct {
 		name   string
@@ -60,8 +61,8 @@ func TestPeek(t *testing.T) {
 	}
 }
 
-// TestCheckAndValidate has a failing case for each thing that they look at. A change is made first and the length and
-// checksum are then fixed, unless raw is set.
+// Check and Validate reject a violation of each of their rules. Each case modifies a batch and then fixes its length
+// and checksum, unless raw is set.
 func TestCheckAndValidate(t *testing.T) {
 	with := func(at int, bytes ...byte) func([]byte) []byte {
 		return func(b []byte) []byte { copy(b[at:], bytes); return b }
@@ -98,7 +99,7 @@ func TestCheckAndValidate(t *testing.T) {
 		{"last offset overflows", false, put64(posBaseOffset, math.MaxInt64), ErrHeader, ErrHeader, "overflow"},
 		{"negative count", false, put32(posCount, -1), ErrHeader, ErrHeader, "-1 records"},
 
-		// What Check lets pass and Validate does not.
+		// Cases that pass Check and fail Validate.
 		{"codec gzip", false, put16(posAttributes, 1), nil, ErrCodec, "gzip"},
 		{"codec zstd", false, put16(posAttributes, 4), nil, ErrCodec, "zstd"},
 		{"codec unknown", false, put16(posAttributes, 7), nil, ErrCodec, "Codec(7)"},
@@ -180,6 +181,7 @@ func TestCheckAndValidate(t *testing.T) {
 	}
 }
 
+// Validate rejects a null header key, but accepts an empty key and a null value.
 func TestValidateHeaderKeyIsNotNull(t *testing.T) {
 	b := build(NoProducer(), rec{ts: 5})
 	// A record without key and value, and with one header.
@@ -213,6 +215,7 @@ func TestCheckFindsEveryBitFlip(t *testing.T) {
 	}
 }
 
+// A batch truncated at any byte fails with ErrShort.
 func TestCheckFindsEveryCut(t *testing.T) {
 	b := sample()
 	for n := range b {
@@ -222,7 +225,7 @@ func TestCheckFindsEveryCut(t *testing.T) {
 	}
 }
 
-// TestCheckTakesWhatACompactionLeaves: gaps, and a batch without records that keeps its offsets.
+// Check accepts compacted batches: with offset gaps, or with offsets but no records.
 func TestCheckTakesWhatACompactionLeaves(t *testing.T) {
 	b := sample()[:HeaderSize]
 	put32(posCount, 0)(b)

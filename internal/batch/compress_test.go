@@ -35,8 +35,8 @@ func eachSeed(t *testing.T, f func(t *testing.T, rng *rand.Rand)) {
 	}
 }
 
-// What is compressed comes back, whatever codec and level it was: the records byte for byte, and every field of the
-// header but codec, length and checksum. Compressors and buffers are used again and again, as a log does.
+// Compression round-trips for every codec and level: the records byte for byte, and every header field but codec,
+// length and checksum. Compressors and buffers are reused, as in a log.
 func TestCompressedComesBack(t *testing.T) {
 	levels := map[Codec][]int{
 		None: {0}, Gzip: {-5, 0, 1, 6, 9, 99}, Snappy: {0}, LZ4: {-5, 0, 1, 2, 9, 10, 17},
@@ -79,7 +79,7 @@ func TestCompressedComesBack(t *testing.T) {
 	})
 }
 
-// Levels are Kafka's: 0 is its default, one outside of the range is the nearest in it, and a higher one packs better.
+// Levels follow Kafka: 0 is its default, levels out of range are clamped, and a higher one compresses better.
 func TestLevels(t *testing.T) {
 	b := randomBatch(rand.New(rand.NewPCG(3, 3)))
 	for _, c := range []struct {
@@ -101,6 +101,7 @@ func TestLevels(t *testing.T) {
 	}
 }
 
+// Compress returns ErrCodec for an already compressed batch and for an unknown codec.
 func TestCompressRefuses(t *testing.T) {
 	b := packed(t, NewCompressor(Gzip, 0), sample())
 	if _, err := NewCompressor(Zstd, 0).Compress(nil, b); !errors.Is(err, ErrCodec) ||
@@ -137,7 +138,7 @@ func withRecords(b Batch, c Codec, records []byte) Batch {
 	return reseal(out)
 }
 
-// Other clients' ways to write what Kafka's client reads too.
+// Other clients' encodings are accepted if Kafka's client accepts them.
 func TestReadsWhatOtherClientsWrite(t *testing.T) {
 	b := randomBatch(rand.New(rand.NewPCG(3, 3)))
 	records := []byte(b[HeaderSize:])
@@ -219,7 +220,7 @@ func writeAll(w interface {
 	return errors.Join(err, w.Close())
 }
 
-// What a client sends compressed is checked as what it sends plain.
+// Compressed batches are validated as strictly as uncompressed ones.
 func TestValidateLooksIntoCompressedBatches(t *testing.T) {
 	gap := sample()
 	copy(gap[61+3:], []byte{2}) // the first record's offset delta is 1, the second's too
@@ -281,7 +282,7 @@ func TestPlainUsesTheBuffer(t *testing.T) {
 	}
 }
 
-// Frames are those that Java writes: block sizes, flags, and no more checksums than it has.
+// Frames match those of the Java client in block sizes, flags and checksums.
 func TestFramesAreThoseOfJava(t *testing.T) {
 	var buf []byte
 	for c, shape := range map[Codec]func([]byte) string{LZ4: lz4Shape, Snappy: xerialShape} {
@@ -297,7 +298,7 @@ func TestFramesAreThoseOfJava(t *testing.T) {
 	}
 }
 
-// lz4Shape tells a frame's header, the number of its blocks and what follows the last one.
+// lz4Shape describes a frame's header, its number of blocks and its trailer.
 func lz4Shape(p []byte) string {
 	const header = 7
 	blocks, at := 0, header
@@ -308,7 +309,7 @@ func lz4Shape(p []byte) string {
 	return fmt.Sprintf("%x, %d blocks, %x\n", p[:header], blocks, p[at:])
 }
 
-// xerialShape tells the header and how much is in each block.
+// xerialShape describes the header and the size of each block.
 func xerialShape(p []byte) string {
 	s := fmt.Sprintf("%x", p[:xerialSize])
 	for p = p[xerialSize:]; len(p) > 0; {

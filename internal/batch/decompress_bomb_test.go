@@ -12,14 +12,14 @@ import (
 	"github.com/pierrec/lz4/v4"
 )
 
-// bomb is what decompresses to far more than it takes.
+// bomb is a small input that decompresses to a huge output.
 type bomb struct {
 	name    string
 	codec   Codec
 	records []byte
 }
 
-// bombs are of 10 GiB where the codec packs that into a few MiB.
+// bombs expand to 10 GiB, for codecs that can fit that into a few MiB.
 func bombs(t testing.TB) []bomb {
 	const (
 		total = 10 << 30
@@ -40,11 +40,11 @@ func bombs(t testing.TB) []bomb {
 	block = append(binary.LittleEndian.AppendUint32(nil, uint32(n)), block[:n]...)
 	frame := "\x04\x22\x4d\x18\x60\x70\x73" // independent blocks of 4 MiB
 
-	// A window of 128 KiB, and blocks of that many zeros, the fewest bytes that say so.
+	// A window of 128 KiB, and blocks of that many zeros in their shortest encoding.
 	blocks := total / (128 << 10)
 	zstdZeros := "\x28\xb5\x2f\xfd\x00\x38"
 	zeroBlock := []byte{0x02, 0x00, 0x10, 0x00}
-	small := build(NoProducer(), rec{0, nil, make([]byte, 120<<10), nil}) // a frame that says its size
+	small := build(NoProducer(), rec{0, nil, make([]byte, 120<<10), nil}) // a frame that declares its size
 	packedZstd := packed(t, NewCompressor(Zstd, 0), small)[HeaderSize:]
 
 	xerialBomb := []byte(xerialMagic + "\x00\x00\x00\x01\x00\x00\x00\x01")
@@ -99,10 +99,10 @@ func TestBombs(t *testing.T) {
 			case !real && err != nil && !errors.Is(err, ErrTooLarge) && !errors.Is(err, ErrCodec):
 				t.Errorf("got %v", err)
 			}
-			// Memory grows in steps, so that all of it together is more than there is at any time.
+			// The buffer grows in steps, so the total allocated exceeds the peak.
 			bound, most := uint64(own+3*limit), HeaderSize+limit+zstdBlock
 			if !real {
-				bound, most = own, limit/2 // what it says beyond the limit is not believed
+				bound, most = own, limit/2 // a declared size above the limit is not trusted
 			}
 			if allocated > bound || cap(buf) > most {
 				t.Errorf("%d KiB are allocated, of which %d KiB stay; %v", allocated>>10, cap(buf)>>10, err)

@@ -36,8 +36,7 @@ func TestPlainLimit(t *testing.T) {
 	}
 }
 
-// Compressed bytes that are cut, or have a changed bit, give an error that can be told or records that parse;
-// never a panic, and never an error of another kind (F16).
+// Truncated or bit-flipped compressed data gives a known error or records that parse, and never a panic (F16).
 func TestDamagedCompression(t *testing.T) {
 	recs := []rec{{1000, []byte("key"), bytes.Repeat([]byte("value "), 30), nil}, {1001, nil, []byte("another"), nil}}
 	b := build(NoProducer(), recs...)
@@ -96,7 +95,7 @@ func TestDamagedCompression(t *testing.T) {
 	}
 }
 
-// An lz4 block that copies from before its frame does not get at what the decoder has met in another batch (F9).
+// An lz4 block that copies from before its frame cannot read data left in the decoder by another batch (F9).
 func TestBatchesDoNotSeeEachOther(t *testing.T) {
 	frame := func(block string) (packed Batch, err error) {
 		for sum := range 256 { // the header's checksum, of dependent blocks of 64 KiB

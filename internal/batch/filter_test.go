@@ -8,10 +8,10 @@ import (
 	"testing"
 )
 
-// What Filter leaves is what decoding, dropping records and reading the header's description by hand leave: for
-// all codecs, with gaps from before, log append time, and every combination of horizons (A12).
+// Filter matches a model that decodes, drops records and derives the header: for all codecs, existing gaps, log append
+// time, and every combination of delete horizons (A12).
 func TestFilterAgainstAModel(t *testing.T) {
-	var f Filter // its memory is used again and again, whatever the codec
+	var f Filter // its memory is reused across codecs
 	eachSeed(t, func(t *testing.T, rng *rand.Rand) {
 		b := randomBatch(rng)
 		b.setAttributes([]int16{0, AttrTransactional, AttrLogAppendTime, AttrTransactional | AttrControl}[rng.IntN(4)])
@@ -110,6 +110,7 @@ func checkFiltered(t *testing.T, b, out Batch, want []got, horizon int64) {
 	}
 }
 
+// Filter reports malformed records and bad compressed data, and stays usable afterwards.
 func TestFilterErrors(t *testing.T) {
 	keepAll := func(*Record) bool { return true }
 	var f Filter
@@ -127,7 +128,7 @@ func TestFilterErrors(t *testing.T) {
 	}
 }
 
-// A filter that has met a batch of some size needs no more memory for another, unless its encoder does.
+// A filter allocates nothing for a second batch of the same size, unless its encoder does.
 func TestFilterDoesNotAllocate(t *testing.T) {
 	b := timingBatch(nil)
 	var f Filter
@@ -139,12 +140,12 @@ func TestFilterDoesNotAllocate(t *testing.T) {
 		}
 	}
 	run()
-	if allocs := testing.AllocsPerRun(20, run); allocs > 2 { // the function that it is given, and what that keeps
+	if allocs := testing.AllocsPerRun(20, run); allocs > 2 { // the callback and its captured variables
 		t.Errorf("%v allocations", allocs)
 	}
 }
 
-// A filler takes exactly the offsets that it is made for, and nothing else is in it (A12).
+// A filler covers exactly the requested offsets and is otherwise empty (A12).
 func TestFiller(t *testing.T) {
 	room := make([]byte, 0, HeaderSize)
 	for _, c := range []struct{ from, to int64 }{
@@ -169,7 +170,7 @@ func TestFiller(t *testing.T) {
 	}
 }
 
-// Markers come back as they were sealed; what is not a marker is an error that can be told.
+// Markers round-trip, and anything else gives a recognizable error.
 func TestMarkers(t *testing.T) {
 	room := make([]byte, 0, 200)
 	for _, m := range []Marker{{true, 0}, {false, 1}, {true, math.MaxInt32}, {false, -1}} {

@@ -14,7 +14,7 @@ func addVectors(f *testing.F) {
 	}
 }
 
-// FuzzCheck checks the bytes as they come, and with a right length and checksum, which chance does not find.
+// FuzzCheck checks the raw input, and again with a valid length and checksum, which the fuzzer would not find.
 func FuzzCheck(f *testing.F) {
 	addVectors(f)
 	f.Fuzz(func(t *testing.T, p []byte) {
@@ -101,8 +101,8 @@ func FuzzValidate(f *testing.F) {
 	})
 }
 
-// Whatever stands where compressed records should, Decompress gives records that can be read, within the limit, or
-// an error of its kinds, in memory that the limit bounds. The first byte chooses codec and limit (F9, F16).
+// For any compressed input, Decompress returns readable records within the limit or a known error, and the limit bounds
+// its memory. The first byte selects the codec and limit (F9, F16).
 func FuzzPlain(f *testing.F) {
 	for _, v := range vectors() {
 		for _, c := range codecs[1:] {
@@ -189,7 +189,7 @@ func FuzzIter(f *testing.F) {
 	})
 }
 
-// FuzzBuildAndRead makes records of the bytes: a byte says which fields a record has, further ones how long they are.
+// FuzzBuildAndRead derives records from the input: one byte selects a record's fields, and the next ones their lengths.
 func FuzzBuildAndRead(f *testing.F) {
 	f.Add([]byte{0}, int64(0))
 	f.Add([]byte{0x07, 3, 'a', 'b', 'c', 2, 'd', 'e', 1, 'h', 0x1f, 0, 0, 0, 9}, int64(1_700_000_000_000))
@@ -242,7 +242,7 @@ func FuzzBuildAndRead(f *testing.F) {
 			return
 		}
 		sealed := b.Seal(Stamp{ProducerID: 3, BaseSequence: 1, BaseOffset: 77})
-		// Only times that overflow the distance to the first one are refused.
+		// Only timestamps whose delta overflows are refused.
 		if err := validate(sealed); err != nil && ts > -1<<60 && ts < 1<<60 {
 			t.Fatal(err)
 		}

@@ -60,6 +60,7 @@ func vectors() []vector {
 	}
 }
 
+// Built batches match the golden files, pass Validate and read back.
 func TestGolden(t *testing.T) {
 	for _, v := range vectors() {
 		t.Run(v.name, func(t *testing.T) {
@@ -86,7 +87,7 @@ func TestGolden(t *testing.T) {
 	}
 }
 
-// TestKnownBytes pins one batch by hand, beside the golden files that this package wrote itself.
+// TestKnownBytes pins one batch with literal bytes, independently of the golden files that this package wrote.
 func TestKnownBytes(t *testing.T) {
 	b := build(Stamp{ProducerID: 5, ProducerEpoch: 6, BaseSequence: 7, BaseOffset: 8, LeaderEpoch: 9},
 		rec{1000, []byte("k"), []byte("vv"), []kafka.Header{{Key: "h"}}}, rec{998, nil, nil, nil})
@@ -111,6 +112,7 @@ func TestKnownBytes(t *testing.T) {
 	}
 }
 
+// The header accessors return the values that were sealed or set.
 func TestFields(t *testing.T) {
 	s := Stamp{
 		ProducerID: 1 << 40, ProducerEpoch: 12, BaseSequence: math.MaxInt32 - 1, Attributes: AttrTransactional,
@@ -164,6 +166,7 @@ func TestFields(t *testing.T) {
 	}
 }
 
+// Codecs print with Kafka's names, and unknown ones with their number.
 func TestCodecNames(t *testing.T) {
 	got := fmt.Sprint(None, Gzip, Snappy, LZ4, Zstd, Codec(5))
 	if want := "none gzip snappy lz4 zstd Codec(5)"; got != want {

@@ -10,7 +10,7 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// rec is a record as it was meant.
+// rec is a record to be written.
 type rec struct {
 	ts         int64
 	key, value []byte
@@ -51,7 +51,7 @@ func nextWide(it *Iter, r *Record) bool {
 	return it.nextSlow(r)
 }
 
-// reseal makes whole what a test changed: the length field and the checksum.
+// reseal fixes the length and checksum of a modified batch.
 func reseal(b []byte) []byte {
 	binary.BigEndian.PutUint32(b[posLength:], uint32(len(b)-lengthEnd))
 	binary.BigEndian.PutUint32(b[posCRC:], crc32.Checksum(b[posAttributes:], crc32.MakeTable(crc32.Castagnoli)))

@@ -9,7 +9,7 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// wantBothPathsAgree fails unless the fast path and the general one read the same from b: the first may only be faster.
+// wantBothPathsAgree fails unless the fast path and the general one read the same from b.
 func wantBothPathsAgree(t testing.TB, b Batch) (all []got, err error) {
 	t.Helper()
 	fast, fastErr := read(b, (*Iter).Next)
@@ -28,6 +28,7 @@ func wantBothPathsAgree(t testing.TB, b Batch) (all []got, err error) {
 	return fast, fastErr
 }
 
+// The fast path and the general one agree on random batches, intact or with one byte changed.
 func TestIterBothPathsAgree(t *testing.T) {
 	for seed := range uint64(500) {
 		rng := rand.New(rand.NewPCG(seed, 2))
@@ -69,6 +70,7 @@ func TestIterEveryByteOfARecord(t *testing.T) {
 	}
 }
 
+// Null and empty stay distinct in keys, values and header values.
 func TestIterNullAndEmpty(t *testing.T) {
 	b := build(NoProducer(), rec{
 		key: []byte{}, value: nil, headers: []kafka.Header{{Key: "n"}, {Key: "e", Value: []byte{}}},
@@ -89,6 +91,7 @@ func TestIterNullAndEmpty(t *testing.T) {
 	}
 }
 
+// Headers keep their order and duplicates, Header returns the last match, and only values alias the batch.
 func TestRecordHeaders(t *testing.T) {
 	headers := []kafka.Header{
 		{Key: "a", Value: []byte("1")}, {Key: "b", Value: nil}, {Key: "a", Value: []byte("2")}, {Key: "", Value: []byte("3")},
@@ -127,7 +130,7 @@ func TestRecordHeaders(t *testing.T) {
 	}
 }
 
-// TestRecordFieldsEndWithTheirCapacity: an append to a field must not write into the batch.
+// Appending to a record's field does not write into the batch.
 func TestRecordFieldsEndWithTheirCapacity(t *testing.T) {
 	b := build(NoProducer(), rec{
 		key: []byte("key"), value: []byte("value"), headers: []kafka.Header{{Key: "h", Value: []byte("v")}},
@@ -150,6 +153,7 @@ func TestRecordFieldsEndWithTheirCapacity(t *testing.T) {
 	}
 }
 
+// With log append time, every record has the batch's maximum timestamp.
 func TestIterLogAppendTime(t *testing.T) {
 	b := build(Stamp{ProducerID: -1, Attributes: AttrLogAppendTime}, rec{ts: 5}, rec{ts: 9}, rec{ts: 7})
 	all, err := wantBothPathsAgree(t, b)
@@ -163,7 +167,7 @@ func TestIterLogAppendTime(t *testing.T) {
 	}
 }
 
-// TestIterDeleteHorizon: compaction stores the horizon as base timestamp, and deltas relative to it.
+// Timestamps stay correct when compaction stores the delete horizon as the base timestamp, with deltas relative to it.
 func TestIterDeleteHorizon(t *testing.T) {
 	b := build(Stamp{ProducerID: -1, Attributes: AttrDeleteHorizon}, rec{ts: 5000}, rec{ts: 1000}, rec{ts: 1001})
 	put64(posMaxTimestamp, 1001)(b)
@@ -196,6 +200,7 @@ func TestIterGaps(t *testing.T) {
 	}
 }
 
+// Next and Skip keep failing on a truncated header, a compressed batch or a negative count.
 func TestIterRefuses(t *testing.T) {
 	good := build(NoProducer(), rec{value: []byte("v")})
 	for _, c := range []struct {
@@ -222,6 +227,7 @@ func TestIterRefuses(t *testing.T) {
 	}
 }
 
+// After a malformed record the iterator keeps its error and leaves the caller's record unchanged.
 func TestIterErrorStays(t *testing.T) {
 	b := build(NoProducer(), rec{value: []byte("a")}, rec{value: []byte("b")}, rec{value: []byte("c")})
 	b[HeaderSize+8] = 1 // the second one's length
@@ -237,6 +243,7 @@ func TestIterErrorStays(t *testing.T) {
 	}
 }
 
+// Skip advances by exactly one record, and stops at the end without an error.
 func TestIterSkip(t *testing.T) {
 	var recs []rec
 	for i := range 300 {
@@ -262,7 +269,7 @@ func TestIterSkip(t *testing.T) {
 	}
 }
 
-// TestIterOverlongVarints: Kafka reads them, so they are read.
+// Overlong varints are accepted, as in Kafka.
 func TestIterOverlongVarints(t *testing.T) {
 	b := build(NoProducer(), rec{ts: 1})
 	record := []byte{0, 0, 0x80, 0x00, 0x80, 0x80, 0x00, 0x81, 0x00, 0x82, 0x80, 0x80, 0x80, 0x00, 'v', 0x80, 0x00}
@@ -274,9 +281,8 @@ func TestIterOverlongVarints(t *testing.T) {
 	}
 }
 
-// TestIterBothPathsAgreeOnOddVarints strings together a few bytes that make wide, overlong and negative varints: a
-// fast path that takes a varint for shorter than it is finds records in them that are not there. Each stands in front
-// of a good record, so that the fast path has the room that it asks for.
+// The fast path agrees with the general one on wide, overlong and negative varints; misjudging a length would invent
+// records. A valid record follows each case, so that there are enough bytes for the fast path.
 func TestIterBothPathsAgreeOnOddVarints(t *testing.T) {
 	alphabet := []byte{0, 0, 0, 1, 1, 2, 2, 4, 0x80, 0x80, 0x81, 0x82, 0x84}
 	good := build(NoProducer(), rec{}, rec{value: make([]byte, 20)})
@@ -305,6 +311,7 @@ func TestIterBothPathsAgreeOnOddVarints(t *testing.T) {
 	}
 }
 
+// Varints match encoding/binary around every power of two, and truncated or overflowing ones are rejected.
 func TestVarints(t *testing.T) {
 	check := func(v int64) {
 		t.Helper()
@@ -334,7 +341,7 @@ func TestVarints(t *testing.T) {
 			check(-(1 << shift) + d)
 		}
 	}
-	// Ten bytes of which the last has more than the one bit that is left.
+	// The tenth byte has room for only one bit.
 	if _, i := uvarint([]byte{0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x02}, 0, 64); i != -1 {
 		t.Error("65 bits are taken")
 	}

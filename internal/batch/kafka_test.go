@@ -33,7 +33,7 @@ func javaVector(t testing.TB, name string) (b Batch, text string) {
 	return b, string(says)
 }
 
-// describe says what a reader finds in b, in the words of Vectors.java.
+// describe renders the contents of b in the format of Vectors.java.
 func describe(t testing.TB, b Batch) string {
 	t.Helper()
 	var s strings.Builder
@@ -107,8 +107,7 @@ func TestReadsWhatJavaWrites(t *testing.T) {
 	}
 }
 
-// Filter makes of a batch what Kafka's log cleaner makes of it. Batches that are not compressed are equal byte for
-// byte, the others in what a reader finds (A12).
+// Filter matches Kafka's log cleaner: byte for byte on uncompressed batches, and in content on compressed ones (A12).
 func TestFiltersAsJavaDoes(t *testing.T) {
 	const horizon = 1_700_086_400_000
 	var f Filter
@@ -147,7 +146,7 @@ func TestFiltersAsJavaDoes(t *testing.T) {
 	check("abort", "abort-horizon", all, horizon)
 }
 
-// Markers are Kafka's, byte for byte, and are read; other control records are not taken for one.
+// Markers match Kafka's byte for byte and can be parsed. Other control records are not mistaken for markers.
 func TestMarkersAreKafkas(t *testing.T) {
 	for _, c := range []struct {
 		name string
@@ -181,7 +180,7 @@ func TestMarkersAreKafkas(t *testing.T) {
 	}
 }
 
-// TestWriteForJava writes what the Java client is to read, if -java says where.
+// TestWriteForJava writes batches for the Java client to read, to the path given by -java.
 func TestWriteForJava(t *testing.T) {
 	if *forJava == "" {
 		t.Skip("no -java")

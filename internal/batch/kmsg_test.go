@@ -66,6 +66,7 @@ func kmsgBuild(s Stamp, recs []rec) Batch {
 	return Batch(reseal(k.AppendTo(nil)))
 }
 
+// kmsg decodes the test vectors to the records that were written.
 func TestKmsgReadsTheSame(t *testing.T) {
 	for _, v := range vectors() {
 		t.Run(v.name, func(t *testing.T) {
@@ -118,7 +119,7 @@ func compareWithKmsg(t *testing.T, s Stamp, recs []rec) {
 	wantRecords(t, theirs, recs)
 }
 
-// randomRec makes records whose lengths and times lie around the places where a varint grows.
+// randomRec returns a record with lengths and a timestamp near the size boundaries of varints.
 func randomRec(rng *rand.Rand) rec {
 	field := func() []byte {
 		switch rng.IntN(10) {

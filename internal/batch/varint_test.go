@@ -6,8 +6,7 @@ import (
 	"testing"
 )
 
-// Any bytes as a varint are what package encoding/binary reads, as long as that fits, or none; and what is written
-// reads back (F16).
+// Varint decoding agrees with encoding/binary on values that fit and rejects the rest. Encoding round-trips (F16).
 func FuzzVarint(f *testing.F) {
 	f.Add([]byte{}, int64(0))
 	f.Add([]byte{0x80}, int64(-1))
@@ -19,7 +18,7 @@ func FuzzVarint(f *testing.F) {
 		want, n := binary.Uvarint(p)
 		for _, width := range []uint{32, 64} {
 			got, next := uvarint(p, 0, width)
-			// Longer than a shortest form can be, or with bits above the width: none.
+			// Too many bytes, or bits above the width: rejected.
 			fits := n > 0 && n <= int(width+6)/7 && (width == 64 || want <= math.MaxUint32)
 			if fits && (got != want || next != n) || !fits && next != -1 {
 				t.Fatalf("%x, %d bits: %d, next %d; want %d, next %d", p, width, got, next, want, n)

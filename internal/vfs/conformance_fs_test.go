@@ -15,7 +15,7 @@ import (
 	"github.com/runnelmq/runnel/internal/testkit"
 )
 
-// A file has the time of its last change, or the one that was set.
+// A file's modification time is that of its last change, or the one that was set.
 func testModTime(t *testing.T, v FS, dir string) {
 	a, b := path.Join(dir, "a"), path.Join(dir, "b")
 	modTime := func(name string) time.Time { return testkit.Must(v.Stat(name))(t).ModTime }
@@ -149,7 +149,7 @@ func testFree(t *testing.T, v FS, dir string) {
 	testkit.Must(p.Stat(pd))(t)
 }
 
-// Memory and Sim take the time of a change from package time, to the nanosecond, and images of a Sim keep it (F8).
+// Memory and Sim take modification times from package time, to the nanosecond, and images of a Sim keep them (F8).
 func TestModTimeIsThatOfPackageTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := NewSim(1)

@@ -15,7 +15,7 @@ import (
 	"github.com/runnelmq/runnel/internal/testkit"
 )
 
-// What every file system must do alike.
+// All file systems pass the same conformance tests.
 func TestConformance(t *testing.T) {
 	t.Run("disk", func(t *testing.T) { testFS(t, NewDisk(), filepath.ToSlash(t.TempDir())) })
 	t.Run("disk unmapped", func(t *testing.T) {
@@ -292,7 +292,7 @@ func testReserveTruncate(t *testing.T, v FS, dir string) {
 	if err := f.Truncate(-1); err == nil {
 		t.Fatal("a negative size was accepted")
 	}
-	// Beyond the limit the file works on.
+	// The file still works beyond the limit.
 	testkit.Check(t, f.Reserve(3<<20))
 	testkit.Must(f.WriteAt(x, 1<<20-50_000))(t)
 	testkit.Must(f.WriteAt(x, 2<<20))(t)
@@ -359,7 +359,7 @@ func testModel(t *testing.T, v FS, dir string) {
 	}
 }
 
-// testLateMapping appends to a re-opened file for so long that Disk maps it.
+// testLateMapping appends to a reopened file until Disk maps it.
 func testLateMapping(t *testing.T, v FS, dir string) {
 	name := path.Join(dir, "f")
 	put(t, v, name, "head")

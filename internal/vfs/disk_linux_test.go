@@ -53,6 +53,7 @@ func mapped(t *testing.T, d *disk, limit int64) *diskFile {
 	return f
 }
 
+// A fault in the mapping of a truncated file becomes an error with that file's name and the position.
 func TestDiskFaultBecomesAnError(t *testing.T) {
 	d := testDisk(t)
 	d.ahead.off.Store(true)
@@ -105,6 +106,7 @@ func wantFault(t *testing.T, err error, name string, off int64) {
 	}
 }
 
+// Catch propagates panics that are not faults in its file, and restores the setting that Arm changed.
 func TestCatchLetsOtherPanicsGo(t *testing.T) {
 	f := testkit.Must(NewMemory().Create("f", 0))(t)
 	panicking := func(do func()) (r any, err error) {
@@ -128,6 +130,7 @@ func TestCatchLetsOtherPanicsGo(t *testing.T) {
 	Catch(false, f, new(error))
 }
 
+// Mapped access and pread/pwrite see each other's writes, and windows are read-only.
 func TestDiskMappedAndPositionedAgree(t *testing.T) {
 	d := testDisk(t)
 	f := mapped(t, d, 1<<20)
@@ -162,6 +165,7 @@ func TestDiskMappedAndPositionedAgree(t *testing.T) {
 	}()
 }
 
+// A reservation that fails on a full disk leaves the file's size unchanged.
 func TestDiskFullLeavesTheOldSize(t *testing.T) {
 	t.Run("tmpfs", func(t *testing.T) { testDiskFull(t, mount(t, "tmpfs", "size=8m")) })
 	t.Run("ext4", func(t *testing.T) { testDiskFull(t, mountExt4(t)) }) // it keeps what it could allocate
@@ -212,6 +216,7 @@ func testDiskFull(t *testing.T, dir string) {
 	}
 }
 
+// Without fallocate, files are not mapped and still pass the conformance tests.
 func TestDiskWithoutFallocate(t *testing.T) {
 	dir := mount(t, "ramfs", "")
 	d := testDisk(t)
@@ -224,6 +229,7 @@ func TestDiskWithoutFallocate(t *testing.T) {
 	testFS(t, d, dir)
 }
 
+// The fault-ahead helper ignores small files, adapts its window to the writer, and stays within reserved space.
 func TestDiskFaultAhead(t *testing.T) {
 	testkit.LongOnly(t, "needs a kernel with MADV_POPULATE_WRITE")
 	synctest.Test(t, func(t *testing.T) {
@@ -306,7 +312,7 @@ func TestDiskFaultAhead(t *testing.T) {
 	})
 }
 
-// Stores, syncs, windows and the helper at once, and a Close in the end.
+// Writes, syncs, windows and the fault-ahead helper can run concurrently, followed by Close.
 func TestDiskConcurrentUse(t *testing.T) {
 	d := testDisk(t)
 	for range 10 {
@@ -314,7 +320,7 @@ func TestDiskConcurrentUse(t *testing.T) {
 	}
 }
 
-// What is taken out of the writer's mapping before a sync is in the file, on the disk, and may be stored to again.
+// Pages dropped from the writer's mapping before a sync reach the file and the disk, and can be written again.
 func TestLetGoKeepsWhatWasStored(t *testing.T) {
 	d := NewDisk()
 	defer d.Close()
@@ -377,7 +383,7 @@ func TestDiskMaxOpen(t *testing.T) {
 	}
 }
 
-// A size that is refused changes nothing: the fault-ahead helper goes on where it was.
+// A refused size changes nothing: the fault-ahead helper continues where it was.
 func TestDiskRefusedTruncateKeepsFaultAhead(t *testing.T) {
 	d := testDisk(t)
 	f := mapped(t, d, 1<<20)

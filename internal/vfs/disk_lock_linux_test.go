@@ -15,6 +15,7 @@ import (
 	"github.com/runnelmq/runnel/internal/testkit"
 )
 
+// Another process's lock is reported with its PID, and is released when that process is killed.
 func TestDiskLockAcrossProcesses(t *testing.T) {
 	name := filepath.Join(t.TempDir(), "LOCK")
 	child := exec.Command(os.Args[0])
@@ -78,7 +79,7 @@ func TestDiskLockedWritesNothing(t *testing.T) {
 	want(false)
 }
 
-// A program that keeps a shared lock is in the way, and Lock says so instead of waiting for it (F6).
+// Lock fails instead of waiting when another program keeps a shared lock (F6).
 func TestDiskLockRefusedByASharedLock(t *testing.T) {
 	d := testDisk(t)
 	name := filepath.Join(t.TempDir(), "LOCK")
@@ -96,7 +97,7 @@ func TestDiskLockRefusedByASharedLock(t *testing.T) {
 	testkit.Check(t, testkit.Must(d.Lock(name))(t).Close())
 }
 
-// A process that is being started has the lock file too until it runs its program. That must not keep the lock (F6).
+// A forked child shares the lock file until it calls exec. That must not keep the lock held (F6).
 func TestDiskLockIsGivenBackAtOnce(t *testing.T) {
 	d := testDisk(t)
 	name := filepath.Join(t.TempDir(), "LOCK")
@@ -110,7 +111,7 @@ func TestDiskLockIsGivenBackAtOnce(t *testing.T) {
 	testkit.Check(t, testkit.Must(d.Lock(name))(t).Close())
 }
 
-// A lock on a file that the name no longer leads to would exclude no other opener.
+// The lock must be on the file that currently has the name: a lock on an unlinked file excludes no other process.
 func TestDiskLockOfARemovedFile(t *testing.T) {
 	name := filepath.Join(t.TempDir(), "LOCK")
 	f := testkit.Must(os.Create(name))(t)

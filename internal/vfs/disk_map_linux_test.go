@@ -12,7 +12,7 @@ import (
 	"github.com/runnelmq/runnel/internal/testkit"
 )
 
-// A file system that is mapped, and then turns out to be one that cannot reserve.
+// A mapped file keeps working when its file system turns out not to support reservations.
 func TestDiskDropsTheWriterMapping(t *testing.T) {
 	d := testDisk(t)
 	f := mapped(t, d, 1<<20)
@@ -25,6 +25,7 @@ func TestDiskDropsTheWriterMapping(t *testing.T) {
 	}
 }
 
+// Files beyond the mapping budget work unmapped, and Close returns a file's mappings to the budget.
 func TestDiskMapBudget(t *testing.T) {
 	d := testDisk(t)
 	if d.maxMaps < 1 || d.maxMaps > mapsPerProcess {
@@ -69,7 +70,7 @@ func TestDiskMapBudget(t *testing.T) {
 	maps(3)
 }
 
-// Where the kernel refuses a mapping, everything goes on by pread and pwrite, and nothing is counted (F12).
+// If the kernel refuses a mapping, the file falls back to pread and pwrite, and no mapping is counted (F12).
 func TestDiskMapRefused(t *testing.T) {
 	d := testDisk(t)
 	f := newDiskFile(t, d, 1<<60)
@@ -83,8 +84,8 @@ func TestDiskMapRefused(t *testing.T) {
 	}
 }
 
-// The budget is a quarter of the kernel's limit, looked up when the file system is made. The limit of the machine
-// is left alone: one thread is given another file to read (F12).
+// The mapping budget is a quarter of the kernel's limit, read when the file system is created. The test leaves the
+// machine's limit alone and shows one thread a different file (F12).
 func TestDiskMapBudgetFollowsTheKernel(t *testing.T) {
 	testkit.LongOnly(t, "mounts file systems")
 	if os.Getuid() != 0 {
@@ -129,6 +130,7 @@ func TestDiskMapBudgetFollowsTheKernel(t *testing.T) {
 	}
 }
 
+// A reopened sparse file is mapped only after enough writes, and with its blocks allocated.
 func TestDiskMapsAReopenedFileThatIsWritten(t *testing.T) {
 	d := testDisk(t)
 	f := mapped(t, d, 1<<20)

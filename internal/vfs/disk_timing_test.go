@@ -10,10 +10,9 @@ import (
 
 const segmentSize = 64 << 20
 
-// BenchmarkDiskWriteAt appends to segments of 64 MiB. "fresh" ones are reserved in doubling steps, as the log does;
-// what a new page costs the kernel is in it, and differs by a factor of ten between machines and moments. The pages of
-// "cached" ones are in memory already, so that WriteAt and its faults are all there is: "ahead" has the helper,
-// "inline" has not.
+// BenchmarkDiskWriteAt appends to segments of 64 MiB. "fresh" reserves them in doubling steps, as the log does. It
+// includes the kernel's cost for new pages, which varies tenfold between machines and runs. "cached" has the pages in
+// memory already and measures only WriteAt and its faults: "ahead" with the fault-ahead helper, "inline" without.
 func BenchmarkDiskWriteAt(b *testing.B) {
 	for _, size := range []int{128, 16 << 10, 1 << 20} {
 		for _, how := range []string{"fresh/mapped", "fresh/pwrite", "cached/ahead", "cached/inline"} {

@@ -111,7 +111,7 @@ func TestDiskDirectoryDeletedUnderOpenFiles(t *testing.T) {
 	testkit.Check(t, l.Close())
 }
 
-// checkPiece compares n bytes at off, which tell their place, under the guard that the engine reads with.
+// checkPiece verifies n bytes at off, whose values encode their position, under the engine's fault guard.
 func checkPiece(f File, off int64, n int, buf *[]byte) (err error) {
 	defer Catch(Arm(), f, &err)
 	w, err := f.Window(off, n, buf)

@@ -8,8 +8,7 @@ import (
 	"go.uber.org/goleak"
 )
 
-// lockChild names the lock that this binary is to take, and hold until its standard input ends, instead of running
-// tests.
+// With lockChild set, the test binary runs no tests and holds the named lock until its standard input ends.
 const lockChild = "RUNNEL_VFS_LOCK_CHILD"
 
 func TestMain(m *testing.M) {

@@ -44,7 +44,7 @@ func inaccessible(t *testing.T, ranges []addresses) []bool {
 	return found
 }
 
-// faults reports whether touching b[0] does, and where.
+// faults reports whether accessing b[0] faults, and at which address.
 func faults(b []byte, write bool) (addr uintptr) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
@@ -62,7 +62,7 @@ func faults(b []byte, write bool) (addr uintptr) {
 
 func addrOf(b []byte) uintptr { return uintptr(unsafe.Pointer(unsafe.SliceData(b))) }
 
-// After Close a window, and the writer's mapping, cannot be touched, whatever has been mapped since (B1).
+// After Close, accessing a window or the writer's mapping faults, whatever has been mapped since (B1).
 func TestLateTouchFaults(t *testing.T) {
 	d := testDisk(t)
 	f := mapped(t, d, 1<<20)
@@ -102,7 +102,7 @@ func TestLateTouchFaults(t *testing.T) {
 	}
 }
 
-// The ranges that are kept do not add up to the kernel's limit, and they are the last ones (F12).
+// Only the most recently released ranges stay reserved, so they never reach the kernel's limit (F12).
 func TestFewRangesAreKept(t *testing.T) {
 	d := testDisk(t)
 	f := mapped(t, d, 1<<20)
@@ -117,8 +117,8 @@ func TestFewRangesAreKept(t *testing.T) {
 	}
 	n := 0
 	for i, there := range inaccessible(t, released) {
-		// The kernel does not give away addresses that are in use: a range that a later one overlaps had been let go. Some
-		// of its addresses may be kept, in that later one.
+		// The kernel never reuses mapped addresses, so a range that a later one overlaps was unmapped. Some of its
+		// addresses may be reserved again as part of the later one.
 		is := there && !slices.ContainsFunc(released[i+1:], released[i].overlaps)
 		if is {
 			n++

@@ -10,10 +10,12 @@ import (
 	"github.com/runnelmq/runnel/internal/testkit"
 )
 
-// One writer appends and publishes its end, readers check everything below it. The race detector watches: it sees
-// the chunks, and does not see mapped memory.
+// Concurrent readers see everything below the end that a writer has published. The race detector covers the chunks, but
+// not mapped memory.
 func TestMemoryConcurrentUse(t *testing.T) { appendAndRead(t, NewMemory(), "/f") }
-func TestSimConcurrentUse(t *testing.T)    { appendAndRead(t, NewSim(1), "/f") }
+
+// Sim is safe for concurrent writes, reads and syncs.
+func TestSimConcurrentUse(t *testing.T) { appendAndRead(t, NewSim(1), "/f") }
 
 func appendAndRead(t *testing.T, v FS, name string) {
 	f := testkit.Must(v.Create(name, 4<<20))(t)
@@ -98,6 +100,7 @@ func TestMemoryWindowSurvivesTruncate(t *testing.T) {
 	}
 }
 
+// Chunks cover all offsets without gaps, and stay bounded in size in a large sparse file.
 func TestMemoryChunks(t *testing.T) {
 	next, index := int64(0), 0
 	for off := range int64(300_000) {

@@ -15,6 +15,7 @@ import (
 	"github.com/runnelmq/runnel/internal/testkit"
 )
 
+// The pebble adaptor provides the file operations that pebble needs, on both Memory and Sim.
 func TestPebbleAdaptor(t *testing.T) {
 	for name, v := range map[string]FS{"memory": NewMemory(), "sim": NewSim(1)} {
 		t.Run(name, func(t *testing.T) { testPebbleAdaptor(t, v) })
@@ -108,8 +109,7 @@ func copyInto(t *testing.T, to FS, toDir string, from FS, fromDir string) {
 	}
 }
 
-// What a read-only view shows of a pebble store is enough to open it in memory, with all keys, and to go on there;
-// what is written there stays there (F5).
+// A pebble store can be opened in memory from a read-only view, with all its keys. Later writes stay in memory (F5).
 func TestPebbleOpensInMemoryWhatWasCopied(t *testing.T) {
 	disk := NewDisk()
 	t.Cleanup(func() { testkit.Check(t, disk.Close()) })

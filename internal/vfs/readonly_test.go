@@ -13,7 +13,7 @@ import (
 	"github.com/runnelmq/runnel/internal/testkit"
 )
 
-// The view refuses everything that would change something, and shows everything else (F5).
+// The read-only view refuses all writes and allows all reads (F5).
 func testReadOnlyView(t *testing.T, v FS, dir string) {
 	f, g, sub := path.Join(dir, "f"), path.Join(dir, "g"), path.Join(dir, "sub")
 	put(t, v, f, "content")
@@ -95,7 +95,7 @@ func testReadOnlyView(t *testing.T, v FS, dir string) {
 	testkit.Check(t, l.Close())
 }
 
-// A method that FS or pebble's FS gains must be sorted into those that change something and those that do not.
+// Every new method of FS or pebble's FS must be classified as mutating or not.
 func TestReadOnlyKnowsEveryMethod(t *testing.T) {
 	for _, c := range []struct {
 		of    reflect.Type

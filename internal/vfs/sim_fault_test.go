@@ -11,7 +11,7 @@ import (
 
 var errInjected = errors.New("injected")
 
-// A failed sync is the last word about its pages, although the next one says nil.
+// The pages of a failed sync do not become durable, even though the next sync returns nil.
 func TestSimFailedSyncLosesWhatItShouldHaveWritten(t *testing.T) {
 	s := NewSim(1)
 	f := testkit.Must(s.Create("f", 0))(t)
@@ -41,7 +41,7 @@ func TestSimFailedSyncLosesWhatItShouldHaveWritten(t *testing.T) {
 	want("cached", get(t, s, "f"), "bbaa")
 	want("cut", get(t, s.Cut(Cut{Keep: 1}), "f"), "aaaa")
 	want("crash and cut", get(t, s.Crash().Cut(Cut{Keep: 1}), "f"), "aaaa")
-	// What is written anew is durable again, and only that.
+	// Only rewritten data becomes durable again.
 	testkit.Must(f.WriteAt([]byte("c"), 512))(t)
 	testkit.Check(t, f.Sync())
 	want("rewritten", get(t, s.Cut(Cut{Keep: 0}), "f"), "acaa")
@@ -49,6 +49,7 @@ func TestSimFailedSyncLosesWhatItShouldHaveWritten(t *testing.T) {
 	want("dropped", get(t, s, "f"), "acaa")
 }
 
+// An injected error can fail each kind of operation, and changes nothing unless it is a torn write.
 func TestSimInjection(t *testing.T) {
 	s := NewSim(1)
 	var fail func(Op) error
@@ -90,6 +91,7 @@ func TestSimInjection(t *testing.T) {
 	}
 }
 
+// A full Sim refuses growth but allows writes to reserved space, and frees a removed file at its last Close.
 func TestSimFullDisk(t *testing.T) {
 	s := NewSim(1)
 	f := testkit.Must(s.Create("f", 0))(t)

@@ -67,7 +67,7 @@ func TestSimPebbleLosesNoSyncedKey(t *testing.T) {
 	}
 }
 
-// Every operation of a history is a place to lose power.
+// Cut the power at every operation.
 func TestSimPebbleAfterEveryOperation(t *testing.T) {
 	s := NewSim(5)
 	var images []*Sim

@@ -34,6 +34,7 @@ func render(t testing.TB, s FS) string {
 	return b.String()
 }
 
+// After a power cut, each sector holds its synced contents or a later version.
 func TestSimKeepsWhatIsSynced(t *testing.T) {
 	for seed := range testkit.Size[uint64](60, 300) {
 		s := NewSim(seed)
@@ -63,8 +64,8 @@ func TestSimKeepsWhatIsSynced(t *testing.T) {
 	}
 }
 
-// checkCut checks that the size is that of a version, and that every sector is that of a version: write-back may have
-// taken one in the middle.
+// checkCut checks that the size and each sector match some version of the file. Write-back may have saved an
+// intermediate one.
 func checkCut(t *testing.T, seed uint64, got []byte, versions [][]byte) {
 	t.Helper()
 	if !slices.ContainsFunc(versions, func(v []byte) bool { return len(v) == len(got) }) {
@@ -82,6 +83,7 @@ func checkCut(t *testing.T, seed uint64, got []byte, versions [][]byte) {
 	}
 }
 
+// Power cuts vary which unsynced sectors, file sizes and prefixes of directory operations survive.
 func TestSimCutDrawsSectorsSizesAndPrefixes(t *testing.T) {
 	s := NewSim(1)
 	f := testkit.Must(s.Create("f", 0))(t)
@@ -129,6 +131,7 @@ func TestSimCutDrawsSectorsSizesAndPrefixes(t *testing.T) {
 	}
 }
 
+// A power cut can undo a truncation until it is synced; afterwards the old bytes never return.
 func TestSimTruncateIsPendingToo(t *testing.T) {
 	s := NewSim(1)
 	f := testkit.Must(s.Create("f", 0))(t)
@@ -173,6 +176,7 @@ func TestSimCutEndsAtTheSize(t *testing.T) {
 	}
 }
 
+// With write-back on, some unsynced changes become durable.
 func TestSimWritesBackByItself(t *testing.T) {
 	s := NewSim(1)
 	s.SetWriteBack(1)
@@ -186,6 +190,7 @@ func TestSimWritesBackByItself(t *testing.T) {
 	}
 }
 
+// After a power cut, a directory reflects a prefix of its operations that includes all synced ones.
 func TestSimDirectoriesKeepAPrefix(t *testing.T) {
 	for seed := range uint64(400) {
 		r := rand.New(rand.NewPCG(seed, 2))
@@ -245,6 +250,7 @@ func names(t testing.TB, s *Sim, dir string) (all string) {
 	return all
 }
 
+// A rename between directories becomes durable in both at once.
 func TestSimRenameBetweenDirectoriesIsOneStep(t *testing.T) {
 	s := NewSim(1)
 	testkit.Check(t, s.Mkdir("a"))
@@ -255,13 +261,14 @@ func TestSimRenameBetweenDirectoriesIsOneStep(t *testing.T) {
 	put(t, s, "b/before", "")
 	testkit.Check(t, s.Rename("a/f", "b/f"))
 	put(t, s, "b/after", "")
-	testkit.Check(t, s.SyncDir("a")) // drags b along as far as the rename
+	testkit.Check(t, s.SyncDir("a")) // also makes b durable up to the rename
 	c := s.Cut(Cut{Keep: 0})
 	if a, b := names(t, c, "a"), names(t, c, "b"); a != "" || b != "beforef" {
 		t.Fatalf("a %q, b %q", a, b)
 	}
 }
 
+// Durably removed directories leak no pending operations or space.
 func TestSimForgetsRemovedDirectories(t *testing.T) {
 	s := NewSim(1)
 	for range 3 {
@@ -311,6 +318,7 @@ func run(t testing.TB, seed uint64) (seen string) {
 	return strings.Join(s.Trace(), "\n") + cuts.String() + render(t, s)
 }
 
+// The same seed gives the same run, and another seed a different one.
 func TestSimRepeatsFromItsSeed(t *testing.T) {
 	for seed := range uint64(20) {
 		first := run(t, seed)
@@ -323,6 +331,7 @@ func TestSimRepeatsFromItsSeed(t *testing.T) {
 	}
 }
 
+// A process crash releases locks and keeps unsynced data, which a later power cut can still lose.
 func TestSimCrashKeepsEverythingAndItsPendings(t *testing.T) {
 	s := NewSim(1)
 	l := testkit.Must(s.Lock("LOCK"))(t)
@@ -352,6 +361,7 @@ func TestSimCrashKeepsEverythingAndItsPendings(t *testing.T) {
 	}
 }
 
+// Changes to a Sim or to one of its images do not affect the others.
 func TestSimImagesAreIndependent(t *testing.T) {
 	s := NewSim(1)
 	f := testkit.Must(s.Create("f", 0))(t)
@@ -386,6 +396,7 @@ func TestSimImagesAreIndependent(t *testing.T) {
 	}
 }
 
+// The trace and the OnOp callback see every mutating operation in order, and the callback may take images.
 func TestSimTraceAndHook(t *testing.T) {
 	s := NewSim(1)
 	s.SetTrace(true)
@@ -417,6 +428,7 @@ func TestSimTraceAndHook(t *testing.T) {
 	}
 }
 
+// A dumped Sim loads with the same contents and the same outcomes of power cuts, and garbage is rejected.
 func TestSimDumpAndLoad(t *testing.T) {
 	s := NewSim(9)
 	s.SetFree(1 << 20)

@@ -18,7 +18,7 @@ var delayStep = testkit.SizeFlag("delaystep", 256, 32,
 	"one in so many of the delays of the highest level of TestFiresAtEveryDelay (3) "+
 		"and of TestFiresAtEveryDelayAlone (2) is tried; 1: all of them")
 
-// A trackedTimer is a timer, and what became of it.
+// A trackedTimer is a timer that records its firings.
 type trackedTimer struct {
 	timer   *Timer
 	delay   time.Duration
@@ -54,7 +54,7 @@ func checkFired(t *testing.T, begin time.Time, shots []*trackedTimer) {
 	}
 }
 
-// span is how many ticks the ring of a level reaches.
+// span is how many ticks a level covers.
 func span(level int) int64 {
 	n := int64(slots)
 	for range level {
@@ -63,8 +63,8 @@ func span(level int) int64 {
 	return n
 }
 
-// phases are times since tick 0: tick 0, ticks just before, at and after the beginning of a bucket of the level and of
-// the one above, and any time, also within a tick.
+// phases returns start times: tick 0, the ticks around a bucket boundary of this level and the next, and random times,
+// also within a tick.
 func phases(r *rand.Rand, level int) []time.Duration {
 	width := span(level) / slots
 	p := []time.Duration{0}
@@ -78,8 +78,8 @@ func phases(r *rand.Rand, level int) []time.Duration {
 	return slices.Compact(p)
 }
 
-// delays are those from nothing to twice what the level reaches, in random order: all, or of each step of them any one.
-// With the race detector the steps of levels 2 and 3 are longer.
+// delays returns delays from zero to twice the level's span, shuffled: all of them, or a random one for each step. With
+// the race detector the steps of levels 2 and 3 are longer.
 func delays(r *rand.Rand, level int, step int64) []time.Duration {
 	if raceEnabled && level > 1 {
 		step *= 16
@@ -109,8 +109,8 @@ func fireTogether(t *testing.T, phases []time.Duration, delays func() []time.Dur
 	})
 }
 
-// fireAlone arms delays at one phase, each in a wheel of its own, where nothing else makes the clock wake: a wheel that
-// is new, or one that has all levels since tick 0 and has been idle.
+// fireAlone arms each delay at one phase in its own wheel, so that no other timer wakes the clock. The wheel is either
+// new, or idle with all its levels since tick 0.
 func fireAlone(t *testing.T, now time.Duration, delays []time.Duration, idle bool) {
 	t.Helper()
 	for some := range slices.Chunk(delays, 1000) { // for the memory of the wheels
@@ -140,7 +140,7 @@ func fireAlone(t *testing.T, now time.Duration, delays []time.Duration, idle boo
 	}
 }
 
-// Every delay from nothing to twice what a level reaches fires once, at its tick.
+// Every delay from zero to twice a level's span fires once, at its tick.
 func TestFiresAtEveryDelay(t *testing.T) {
 	r := testkit.Rand(t)
 	for level, step := range []int64{1, 1, 1, int64(*delayStep)} {
@@ -150,7 +150,7 @@ func TestFiresAtEveryDelay(t *testing.T) {
 	}
 }
 
-// The same without any other timer.
+// Every delay fires once, at its tick, when no other timer wakes the clock.
 func TestFiresAtEveryDelayAlone(t *testing.T) {
 	r := testkit.Rand(t)
 	for level, step := range []int64{1, 1, int64(*delayStep)} {
@@ -164,8 +164,8 @@ func TestFiresAtEveryDelayAlone(t *testing.T) {
 	}
 }
 
-// The borders of all levels up to the one that reaches 15 days, counted from the wheel's tick 0 and from the moment of
-// arming, in a crowd and alone.
+// Timers fire on time at the boundaries of all levels up to the one that spans 15 days, alone and among others.
+// Boundaries count both from tick 0 and from the time of arming.
 func TestFiresAtEveryBorder(t *testing.T) {
 	r := testkit.Rand(t)
 	for level := range 7 {
@@ -180,8 +180,8 @@ func TestFiresAtEveryBorder(t *testing.T) {
 	}
 }
 
-// borders are the delays that end at a border of a level, one tick earlier or later, when counted from tick 0, or from
-// the moment of arming, which is one of these.
+// borders returns the delays that end within one tick of a level boundary, counted from tick 0 or from one of the given
+// arming times.
 func borders(armed []time.Duration) []time.Duration {
 	var all []time.Duration
 	for level := range 7 {

@@ -35,7 +35,7 @@ func model(t *testing.T, w *Wheel, r *rand.Rand) {
 	for i := range timers {
 		timers[i] = NewTimer(func() { fired <- firing{i, time.Since(begin)} })
 	}
-	// span is a duration of any magnitude: as many below a tick as around a level's border or an hour.
+	// span returns a random duration. All magnitudes are equally likely: below a tick, near a level boundary, or an hour.
 	span := func() time.Duration {
 		d := time.Duration(r.Int64N(1 << (12 + r.IntN(31))))
 		if r.IntN(3) == 0 {
@@ -90,7 +90,7 @@ func model(t *testing.T, w *Wheel, r *rand.Rand) {
 		case 3, 4, 5:
 			time.Sleep(span())
 			checkInvariants(t, w)
-			if r.IntN(2) == 0 { // the clock may have yet to turn
+			if r.IntN(2) == 0 { // the clock may not have advanced yet
 				w.Schedule(other, span())
 				checkInvariants(t, w)
 				w.Cancel(other)
@@ -140,7 +140,7 @@ func checkInvariants(t *testing.T, w *Wheel) {
 	}
 }
 
-// checkNoTimer checks that the wheel holds none.
+// checkNoTimer checks that the wheel is empty.
 func checkNoTimer(t *testing.T, w *Wheel) {
 	t.Helper()
 	checkInvariants(t, w)

@@ -24,7 +24,7 @@ type stress struct {
 	w     *Wheel
 	begin time.Time
 	live  []atomic.Pointer[stressTimer]             // the timers that may be pending
-	last  [stormThreads]atomic.Pointer[stressTimer] // of each goroutine the one that it armed last
+	last  [stormThreads]atomic.Pointer[stressTimer] // the last timer that each goroutine armed
 	left  atomic.Int64                              // timers that have neither fired nor been cancelled
 	over  chan struct{}                             // closed when none is left
 
@@ -81,7 +81,7 @@ func (s *stress) end(d *stressTimer) {
 func (s *stress) run(r *rand.Rand, self, n int, longest time.Duration) {
 	for i := range n {
 		slot := &s.live[r.IntN(len(s.live))]
-		s.cancel(slot.Swap(nil)) // before the next is armed: no more are pending than may be
+		s.cancel(slot.Swap(nil)) // before arming the next, to bound the pending timers
 		var delay time.Duration
 		switch r.IntN(8) {
 		case 0: // of any magnitude
@@ -108,16 +108,16 @@ func (s *stress) run(r *rand.Rand, self, n int, longest time.Duration) {
 	}
 }
 
-// Millions of timers are armed and cancelled from many goroutines, in real time: each fires once and not early, or is
-// cancelled by one Cancel that reports true, never both. In the end the wheel holds none.
+// Each timer either fires once and not early, or is cancelled by exactly one successful Cancel. Many goroutines arm and
+// cancel millions of timers in real time, and the wheel ends up empty.
 func TestManyTimers(t *testing.T) {
 	n := *manyTimers
 	if !testkit.Long() || raceEnabled {
 		n = min(n, 200_000)
 	}
 	n -= n % stormThreads
-	// A timer stays for as long as it takes to arm as many as may be pending, a tenth of the whole, then another takes
-	// its place. So most of the longer ones are cancelled.
+	// At most a tenth of all timers are pending: each is replaced after that many more are armed. So most long ones are
+	// cancelled.
 	longest := max(100*time.Millisecond, time.Duration(n)*400*time.Nanosecond)
 
 	r := testkit.Rand(t)

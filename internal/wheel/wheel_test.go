@@ -34,6 +34,7 @@ func firing(w *Wheel, d time.Duration) (*Timer, <-chan time.Time) {
 	return t, c
 }
 
+// A timer fires at the first tick at or after its deadline, or at once if its delay is not positive.
 func TestFiresAtFirstTickThatIsNotEarly(t *testing.T) {
 	for _, tc := range []struct{ start, d, want time.Duration }{
 		{0, 1, time.Millisecond},
@@ -60,7 +61,7 @@ func TestFiresAtFirstTickThatIsNotEarly(t *testing.T) {
 	}
 }
 
-// A day, a hundred years and the longest duration there is: all levels are made, and nothing overflows.
+// Delays of a day, a hundred years and the maximum duration create all levels, and nothing overflows.
 func TestLongDurations(t *testing.T) {
 	for _, d := range []time.Duration{24 * time.Hour, 100 * 365 * 24 * time.Hour} {
 		bubble(t, func(t *testing.T, w *Wheel) {
@@ -89,7 +90,7 @@ func TestLongDurations(t *testing.T) {
 	})
 }
 
-// The example of the package comment.
+// The wheel behaves as in the example of the package comment.
 func TestTimerTravelsDownTheLevels(t *testing.T) {
 	bubble(t, func(t *testing.T, w *Wheel) {
 		where := func(want string) {
@@ -129,7 +130,7 @@ func TestTimerTravelsDownTheLevels(t *testing.T) {
 	})
 }
 
-// The clock of an idle wheel does not turn, yet a timer goes as low as if it did.
+// An idle wheel's clock does not advance, yet a new timer is placed in as low a level as if it did.
 func TestIdleTimeCostsNoLevels(t *testing.T) {
 	bubble(t, func(t *testing.T, w *Wheel) {
 		for range 3 {
@@ -143,6 +144,7 @@ func TestIdleTimeCostsNoLevels(t *testing.T) {
 	})
 }
 
+// Scheduling a pending timer replaces its deadline, and it fires only once.
 func TestScheduleAgainReplaces(t *testing.T) {
 	bubble(t, func(t *testing.T, w *Wheel) {
 		begin := time.Now()
@@ -160,6 +162,7 @@ func TestScheduleAgainReplaces(t *testing.T) {
 	})
 }
 
+// A callback can reschedule its own timer without drift.
 func TestScheduleFromItsOwnFunction(t *testing.T) {
 	bubble(t, func(t *testing.T, w *Wheel) {
 		begin := time.Now()
@@ -184,6 +187,7 @@ func TestScheduleFromItsOwnFunction(t *testing.T) {
 	})
 }
 
+// Cancel reports true only for a pending timer, which then does not fire and can be scheduled again.
 func TestCancel(t *testing.T) {
 	bubble(t, func(t *testing.T, w *Wheel) {
 		if w.Cancel(NewTimer(func() {})) {
@@ -209,7 +213,7 @@ func TestCancel(t *testing.T) {
 	})
 }
 
-// A blocked function, or a thousand of them, delays none of the others, not even by a tick.
+// Blocked callbacks, even a thousand, do not delay the others by a single tick.
 func TestBlockedFunctionDelaysNoOther(t *testing.T) {
 	bubble(t, func(t *testing.T, w *Wheel) {
 		release := make(chan struct{})
@@ -228,6 +232,7 @@ func TestBlockedFunctionDelaysNoOther(t *testing.T) {
 	})
 }
 
+// A panic or Goexit in a callback does not stop other timers, and panics reach OnPanic if it is set.
 func TestPanicIsContained(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		got := make(chan any, 10)
@@ -260,7 +265,7 @@ func TestPanicIsContained(t *testing.T) {
 	})
 }
 
-// Close waits for functions that run, and no timer fires after it (F1).
+// Close waits for running callbacks, and no timer fires after it (F1).
 func TestCloseWithPendingTimers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := New(Options{})
@@ -300,7 +305,7 @@ func TestCloseWithPendingTimers(t *testing.T) {
 	})
 }
 
-// A function that runs while Close waits for it can make no other run.
+// A callback that Close is waiting for cannot make another timer fire.
 func TestScheduleWhileClosing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := New(Options{})
@@ -316,10 +321,10 @@ func TestScheduleWhileClosing(t *testing.T) {
 	})
 }
 
-// A timer that is armed when a bucket has begun, and the clock has yet to turn, must not meet that bucket in the ring.
+// A timer armed after a bucket is due, but before the clock has advanced, must not share that bucket's slot.
 func TestScheduleWhileClockIsLate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWheel(Options{}) // its clock turns when the test says so
+		w := newWheel(Options{}) // the test advances its clock
 		begin := time.Now()
 		firing := func(d time.Duration) <-chan time.Duration {
 			c := make(chan time.Duration, 1)
@@ -378,7 +383,7 @@ func TestIdleWheelIsNotArmed(t *testing.T) {
 	})
 }
 
-// More timers than move down at a time, so that others come and go while a bucket is half moved.
+// Timers can be armed and cancelled while a bucket too large for one step is moving down a level.
 func TestManyTimersInOneBucket(t *testing.T) {
 	bubble(t, func(t *testing.T, w *Wheel) {
 		const n = 20 * moveBatch
@@ -398,7 +403,7 @@ func TestManyTimersInOneBucket(t *testing.T) {
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// Of a firing and a Cancel that reports true there is exactly one, however close they come.
+// When Cancel races with the firing, exactly one of them wins.
 func TestEitherFiresOrIsCancelled(t *testing.T) {
 	w := New(Options{})
 	n := testkit.Size(1_000, 5_000)
@@ -449,7 +454,7 @@ func TestEitherFiresOrIsCancelled(t *testing.T) {
 	t.Logf("%d fired, %d cancelled", fired.Load(), cancelled.Load())
 }
 
-// Close at any moment, in the middle of everything else (F1).
+// Close is safe concurrently with all other operations (F1).
 func TestCloseRacesWithAllCalls(t *testing.T) {
 	for round := range 100 {
 		w := New(Options{})
@@ -483,12 +488,13 @@ func TestCloseRacesWithAllCalls(t *testing.T) {
 	}
 }
 
+// Schedule and Cancel do not allocate once the timer's level exists.
 func TestScheduleAndCancelDoNotAllocate(t *testing.T) {
 	w := New(Options{})
 	defer w.Close()
 	timer := NewTimer(func() {})
 	for _, d := range []time.Duration{time.Millisecond, 30 * time.Millisecond, time.Minute, 24 * time.Hour} {
-		w.Schedule(timer, d) // makes the level
+		w.Schedule(timer, d) // creates the level
 		if n := testing.AllocsPerRun(1000, func() {
 			w.Schedule(timer, d)
 			w.Cancel(timer)

@@ -30,7 +30,7 @@ func spread(i int) time.Duration {
 // shuffled is an order in which neighbours in a bucket are not neighbours in memory.
 func shuffled(live int) []int { return rand.New(rand.NewPCG(1, 2)).Perm(live) }
 
-// mustBePending ends a benchmark in which a timer that has to be pending is not.
+// mustBePending fails the benchmark if a timer is not pending.
 func mustBePending(b *testing.B, pending bool) {
 	if !pending {
 		b.Fatal("a timer is not pending")
