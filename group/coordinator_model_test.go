@@ -54,6 +54,9 @@ func TestHistories(t *testing.T) {
 		})
 	}
 	t.Log(counts)
+	if *histories < 500 {
+		return // a few histories need not reach every case
+	}
 	for what, least := range map[string]int{
 		"generation": 3, "restart": 1, "accepted": 10, "accepted of the generation before": 0, "refused": 10,
 	} {
@@ -363,7 +366,7 @@ func TestPartitionsHaveOneOwner(t *testing.T) {
 		})
 	}
 	t.Logf("%d commits, %d accepted", ops, accepted)
-	if min(accepted, ops-accepted) < *histories*2 && !t.Failed() {
+	if *histories > 1 && min(accepted, ops-accepted) < *histories*2 && !t.Failed() {
 		t.Error("too few to prove anything")
 	}
 }

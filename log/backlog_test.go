@@ -11,7 +11,7 @@ import (
 
 // Backlog's count and first timestamp match the records that a reader gets between two offsets. Markers and compaction
 // holes do not count, nor do aborted records when reading committed. (B2)
-func TestBehindOfTransactionsAsAModel(t *testing.T) {
+func TestBacklogOfTransactionsAsAModel(t *testing.T) {
 	n := max(*txnHistories/4, 20)
 	s := testkit.Seed(t)
 	r := rand.New(rand.NewPCG(s, 0))

@@ -16,6 +16,7 @@ import (
 // keeps markers and open transactions, and acts only on durable markers. Committed records read as before. The logs
 // have interleaved transactions that span segments, and crash at every disk and metadata operation. (A12, B2, D1)
 func TestCompactTransactionsAsAModel(t *testing.T) {
+	testkit.Slow(t)
 	n := max(*txnHistories/25, 8)
 	s := testkit.Seed(t)
 	r := rand.New(rand.NewPCG(s, 0))

@@ -87,18 +87,18 @@ func (sc *scanner) scanBatches() (err error) {
 		case !isDamage(bad):
 			err = bad
 		case sc.next < o.RecoveryPoint:
-			more, err = sc.passDurable()
+			more, err = sc.skipDurable()
 		case whole && b.BaseOffset() >= sc.next: // a lost page leaves zeros, which can only lower the offset
-			err = sc.passMisplaced(b, bad)
+			err = sc.skipMisplaced(b, bad)
 		default:
-			more, err = sc.passBroken(bad)
+			more, err = sc.skipBroken(bad)
 		}
 	}
 	return err
 }
 
-// passDurable skips damage below the recovery point, and reports whether it could. Readers report that damage.
-func (sc *scanner) passDurable() (bool, error) {
+// skipDurable skips damage below the recovery point, and reports whether it could. Readers report that damage.
+func (sc *scanner) skipDurable() (bool, error) {
 	rp := sc.l.o.RecoveryPoint
 	at, base, err := sc.w.resync(sc.pos, sc.next+1, rp)
 	if err != nil {
@@ -110,7 +110,7 @@ func (sc *scanner) passDurable() (bool, error) {
 		h, n, err := sc.w.header(sc.pos)
 		if err != nil || bad != nil && h.BaseOffset() != sc.next || sc.next+int64(h.LastOffsetDelta())+1 != rp {
 			if sc.l.o.CacheIntact { // it may reach across the recovery point
-				return sc.passBroken(errors.Join(bad, errMissing))
+				return sc.skipBroken(errors.Join(bad, errMissing))
 			}
 			return false, nil
 		}
@@ -129,10 +129,10 @@ func (sc *scanner) passDurable() (bool, error) {
 	return true, nil
 }
 
-// passMisplaced classifies an intact batch with a wrong offset or leader epoch. In a log that the engine was writing,
+// skipMisplaced classifies an intact batch with a wrong offset or leader epoch. In a log that the engine was writing,
 // it is damage if it is the only one, or if later batches are in sequence again. Otherwise the file was written that
 // way.
-func (sc *scanner) passMisplaced(b batch.Batch, reason error) error {
+func (sc *scanner) skipMisplaced(b batch.Batch, reason error) error {
 	base, epoch := b.BaseOffset(), b.LeaderEpoch()
 	for at, next, n := sc.pos, sc.next, 1; sc.l.o.Dirty; n++ {
 		at, next = at+int64(len(b)), next+int64(b.LastOffsetDelta())+1
@@ -155,8 +155,8 @@ func (sc *scanner) passMisplaced(b batch.Batch, reason error) error {
 		epoch, sc.l.o.Epoch)
 }
 
-// passBroken skips invalid bytes if they count as damage, and reports whether they do.
-func (sc *scanner) passBroken(reason error) (bool, error) {
+// skipBroken skips invalid bytes if they count as damage, and reports whether they do.
+func (sc *scanner) skipBroken(reason error) (bool, error) {
 	head, err := sc.w.bytes(sc.pos, max(min(batch.HeaderSize, sc.w.limit-sc.pos), 0))
 	if err != nil {
 		return false, err

@@ -78,7 +78,7 @@ func unreadable(t testing.TB, l *Log) (damage []Range) {
 
 // With an intact page cache, any flipped bit of a batch costs that batch and no other, also after the next loss of
 // power.
-func TestFlippedBitBehindTheRecoveryPoint(t *testing.T) {
+func TestFlippedBitAfterTheRecoveryPoint(t *testing.T) {
 	want := []Range{{1, 2}}
 	outer := plain(record{value: placed(5000, 0), ts: 1}) // the value must not be mistaken for the next batch
 	outer.SetOffset(1, 0)
@@ -233,7 +233,7 @@ func TestCopiedSegmentsAreAdopted(t *testing.T) {
 
 // A failed log reopens even if its hints and everything after its durable end are unreadable, and the quarantine is
 // unwritable. A new process does not know the durable end, so it cuts no unreadable batch. (F4)
-func TestRecoveryNeedsNothingBehindTheDurableEnd(t *testing.T) {
+func TestRecoveryNeedsNothingAfterTheDurableEnd(t *testing.T) {
 	for _, failing := range []vfs.OpKind{vfs.OpSync, vfs.OpWrite} {
 		sim := vfs.NewSim(1)
 		e := newEnv(t, sim, "/")

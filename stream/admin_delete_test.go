@@ -153,6 +153,7 @@ func TestDeleteRecordsIsDurable(t *testing.T) {
 // Records are deleted continuously while producers and consumers (copying and borrowing) run. No reader sees a wrong
 // byte, an error, or a gap other than a deletion (B1, A11).
 func TestDeleteRecordsUnderLiveReadersAndWriters(t *testing.T) {
+	testkit.Slow(t)
 	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
 		createWithSmallSegments(t, eng, "a", 1)

@@ -245,6 +245,7 @@ func TestCompactedEvents(t *testing.T) {
 
 // During compaction and writes, a live reader sees every last value and never sees a key revert to an older one.
 func TestReadersWhileTheTopicIsCompacted(t *testing.T) {
+	testkit.Slow(t)
 	onFileSystems(t, func(t *testing.T, g *testDir) {
 		seen := &cleanerEvents{}
 		total := testkit.Size(600, 3000)

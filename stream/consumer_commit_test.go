@@ -230,7 +230,7 @@ func TestSeekAndCommitGoesBack(t *testing.T) {
 }
 
 // The reset policy handles a position past the log end at the next poll. Neither Poll nor Close fails.
-func TestSeekBehindTheEndDoesNotBreakAutomaticCommits(t *testing.T) {
+func TestSeekAfterTheEndDoesNotBreakAutomaticCommits(t *testing.T) {
 	for _, then := range []string{"poll", "close"} {
 		t.Run(then, func(t *testing.T) {
 			eng := streamtest.New(t)

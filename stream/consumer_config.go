@@ -34,14 +34,14 @@ const (
 )
 
 // Isolation selects which records a consumer sees (isolation.level).
-type Isolation = kafka.Isolation
+type Isolation int8
 
 const (
 	// ReadUncommitted shows every published record.
-	ReadUncommitted = kafka.ReadUncommitted
+	ReadUncommitted Isolation = iota
 	// ReadCommitted hides records of aborted transactions and stops at the first open transaction (the last stable
 	// offset). A read-only engine rejects it with ErrUnsupported.
-	ReadCommitted = kafka.ReadCommitted
+	ReadCommitted
 )
 
 // Visibility selects when a consumer sees a record.

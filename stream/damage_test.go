@@ -198,6 +198,7 @@ func without(end, from, to int) []string {
 // For any damage to records, readers get one CorruptError with the partition, offsets, file and position, and all other
 // records. Appends and the other partition are unaffected. SkipCorrupt clears the error durably (F7, A8).
 func TestDamagedRecords(t *testing.T) {
+	testkit.Slow(t)
 	forms := map[string]struct {
 		from, to int64 // offsets
 		damage   func(w *damagedDir, a stream.TopicPartition)

@@ -228,6 +228,7 @@ func flipBit(t *testing.T, name string, at func(size int64) int64) {
 // Metadata damage is reported without a partition or offsets: by Open, or by Verify if it happens while the engine runs
 // (F7).
 func TestVerifyReportsDamagedMetadata(t *testing.T) {
+	testkit.Slow(t)
 	for _, running := range []bool{false, true} {
 		told := 0
 		for try := range 6 {
@@ -283,6 +284,7 @@ func TestVerifyReportsDamagedMetadata(t *testing.T) {
 // Removing the directory of a running engine causes errors, not a crash. Producers, consumers, the cleaner, Verify and
 // Close return. The next engine starts empty or reports what is missing (F1, F7).
 func TestDirectoryRemovedUnderTheEngine(t *testing.T) {
+	testkit.Slow(t)
 	if runtime.GOOS == "windows" {
 		t.Skip("files that are open cannot be removed")
 	}

@@ -284,7 +284,7 @@ func (e *Engine) Verify(ctx context.Context, report func(*CorruptError)) error {
 func (e *Engine) callRecovering(fn func()) {
 	defer func() {
 		if v := recover(); v != nil {
-			e.o.Logger.Error("interceptor panicked", "panic", v)
+			e.o.Logger.Error("interceptor or commit callback panicked", "panic", v)
 		}
 	}()
 	fn()

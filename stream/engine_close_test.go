@@ -286,6 +286,7 @@ func TestEngineCloseWaitsForAConsumersClose(t *testing.T) {
 
 // Close races with every call, a hundred times. Nothing panics, hangs or leaks, and the only error is ErrClosed (F1).
 func TestCloseRacesWithAllCalls(t *testing.T) {
+	testkit.Slow(t)
 	rounds := testkit.Size(4, 100)
 	for range rounds {
 		eng := testkit.Must(stream.OpenMemory(nil))(t)

@@ -83,7 +83,7 @@ func ExampleProducer() {
 	// Send without waiting. The callback gets the result.
 	p.Produce(ctx, &stream.Record{Topic: "orders", Key: []byte("ann"), Value: []byte("tea")},
 		func(r stream.Receipt, err error) {
-			fmt.Println("promise:", r.Offset, err)
+			fmt.Println("callback:", r.Offset, err)
 		})
 	if err := p.Flush(ctx); err != nil {
 		log.Fatal(err)
@@ -100,7 +100,7 @@ func ExampleProducer() {
 	}, nil)
 	fmt.Println("all:", len(results), results[1].Receipt.Offset, err)
 	// Output:
-	// promise: 0 <nil>
+	// callback: 0 <nil>
 	// sync: 1 synced <nil>
 	// all: 2 3 <nil>
 }
@@ -225,7 +225,7 @@ func ExampleProducer_resume() {
 		if err != nil {
 			log.Fatal(err)
 		}
-		fmt.Println("going on behind line", last)
+		fmt.Println("resuming after line", last)
 		for i := int(last); i < lines; i++ {
 			if _, err := p.ProduceSync(ctx, &stream.Record{
 				Topic: "orders", Value: []byte(source[i]), Sequence: int64(i + 1),
@@ -242,9 +242,9 @@ func ExampleProducer_resume() {
 	end, err := eng.Admin().EndOffsets(ctx, stream.TopicPartition{Topic: "orders"})
 	fmt.Println("records:", end[stream.TopicPartition{Topic: "orders"}].Offset, err)
 	// Output:
-	// going on behind line 0
+	// resuming after line 0
 	// duplicate: true <nil>
-	// going on behind line 2
+	// resuming after line 2
 	// duplicate: true <nil>
 	// records: 4 <nil>
 }

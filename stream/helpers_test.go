@@ -42,12 +42,15 @@ type testDir struct {
 	eng  *stream.Engine
 }
 
-// onFileSystems runs fn on the heap, on a simulated disk and on a real one.
+// onFileSystems runs fn on the heap, on a simulated disk and, with -long, on a real one.
 func onFileSystems(t *testing.T, fn func(t *testing.T, g *testDir)) {
 	t.Helper()
 	t.Run("memory", func(t *testing.T) { (&testDir{t: t, fs: vfs.NewMemory(), dir: "/data"}).stand(fn) })
 	t.Run("simulation", func(t *testing.T) { onSim(t, fn) })
-	t.Run("disk", func(t *testing.T) { (&testDir{t: t, fs: vfs.NewDisk(), disk: true, dir: t.TempDir()}).stand(fn) })
+	t.Run("disk", func(t *testing.T) {
+		testkit.Slow(t)
+		(&testDir{t: t, fs: vfs.NewDisk(), disk: true, dir: t.TempDir()}).stand(fn)
+	})
 }
 
 // onSim runs fn on a simulated disk, for tests that make it fail or wait.

@@ -109,6 +109,7 @@ func (r *runningProcess) stop(t testing.TB) {
 // retriable errors. Otherwise it aborts the iteration and returns the error, and the next Process resumes at the
 // committed offsets (E5).
 func TestProcessThroughTrouble(t *testing.T) {
+	testkit.Slow(t)
 	boom := errors.New("boom")
 	type turn struct {
 		t      *testing.T
@@ -413,6 +414,7 @@ var processHistories = flag.Int("processhistories", 40,
 // Read-committed consumers must see each input forwarded exactly once and in order, and the group must commit all input
 // (E5).
 func TestProcessesShareAGroup(t *testing.T) {
+	testkit.Slow(t)
 	histories := *processHistories
 	if !testkit.Long() {
 		histories = (histories + 9) / 10

@@ -221,7 +221,7 @@ func fillDisk(sim *vfs.Sim) (space func()) {
 }
 
 // While the in-flight window is full, records accumulate in one batch (F14).
-func TestRecordsGatherBehindTheWindow(t *testing.T) {
+func TestRecordsGatherAfterTheWindow(t *testing.T) {
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		p := newProducer(t, eng, stream.ProducerConfig{MaxInFlight: 1, BufferMemory: 20 << 14, MaxBlock: -1})
 		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
@@ -315,7 +315,7 @@ func TestBatchOfOneRecordIsFull(t *testing.T) {
 }
 
 // A cancelled record fails immediately, even while the in-flight window is full (F1).
-func TestCancelledBehindTheWindow(t *testing.T) {
+func TestCancelledAfterTheWindow(t *testing.T) {
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		p := newProducer(t, eng, stream.ProducerConfig{MaxInFlight: 1})
 		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)

@@ -144,6 +144,7 @@ func TestTimestampsComeBackInMilliseconds(t *testing.T) {
 
 // A record of the maximum size is accepted. One byte more is refused and uses no offset or sequence (F9).
 func TestGreatestRecordPassesAndOneByteMoreDoesNot(t *testing.T) {
+	testkit.Slow(t)
 	const usual = 1<<20 + 12
 	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()

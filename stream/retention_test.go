@@ -684,6 +684,7 @@ func TestProducersLiveThroughRetention(t *testing.T) {
 // The log start moves only if it can be made durable. Retention removes nothing while the store fails, and catches up
 // when it recovers (A11).
 func TestRetentionWhileTheStoreFails(t *testing.T) {
+	testkit.Slow(t)
 	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		a := tp("a", 0)
 		g.topic("a", stream.TopicConfig{Retention: time.Hour})

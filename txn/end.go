@@ -94,6 +94,7 @@ func (t *txn) end(ctx context.Context, commit, bump bool) error {
 		offsets = t.mu.offsets
 		t.mu.Unlock()
 	}
+	// The commit point: the decision and the offsets become durable in one synced batch.
 	if err := t.write(next, offsets, !sabotage.On(sabotage.DecisionNoSync)); err != nil {
 		return err
 	}

@@ -118,6 +118,7 @@ func randomLines(rnd *rand.Rand, n int) string {
 
 // Lines of any content and allowed length are stored and counted once, even if the run is repeated.
 func TestLinesOfFilesAreCounted(t *testing.T) {
+	testkit.Slow(t)
 	tmp := t.TempDir()
 	for _, tc := range []struct {
 		name  string

@@ -80,6 +80,7 @@ func images(sim *vfs.Sim, fn func(step func())) (all []image) {
 
 // Open completes a directory whose creation a crash interrupted, and an acknowledged topic survives (A10).
 func TestCutAtEveryOperationOfTheFirstRun(t *testing.T) {
+	testkit.Slow(t)
 	sim := vfs.NewSim(1)
 	tp := kafka.TopicPartition{Topic: "a"}
 	all := images(sim, func(step func()) {

@@ -366,6 +366,7 @@ func TestDeletionOfUnknownOutcome(t *testing.T) {
 // A deletion that an older version has left under the topic's name is converted and finished, with a stop after any
 // storage operation. A new topic moves into a mount point of the old one meanwhile.
 func TestCutAtEveryOperationOfAnOldDeletion(t *testing.T) {
+	testkit.Slow(t)
 	for _, stop := range []func(*dirTest){(*dirTest).close, (*dirTest).crash} {
 		withTopicA(t, func(x *dirTest) {
 			x.old.State = meta.Deleting

@@ -16,7 +16,7 @@ import (
 
 // A committed offset past the log end is clamped and reported when the log opens. It must not become valid because the
 // log grows past it before the offset is fetched (E3).
-func TestCommittedOffsetBehindTheEnd(t *testing.T) {
+func TestCommittedOffsetAfterTheEnd(t *testing.T) {
 	sim := vfs.NewSim(5)
 	b := open(t, sim)
 	tp := kafka.TopicPartition{Topic: "a"}

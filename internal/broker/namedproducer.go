@@ -176,6 +176,7 @@ type NamedProducerState struct {
 	next int64 // first offset that last does not account for
 }
 
+// namedStates holds the states of the named producers in one partition.
 type namedStates struct {
 	sync.Mutex
 	byName map[string]*NamedProducerState

@@ -39,10 +39,10 @@ type childWorker func(ctx context.Context, r *rand.Rand, count int) error
 func (c *childProducers) runWorkers(ctx context.Context, r *rand.Rand, count int, others ...childWorker) error {
 	workers := append([]childWorker{
 		func(ctx context.Context, r *rand.Rand, n int) error {
-			return c.single(ctx, r, n, "written", stream.AcksWritten)
+			return c.sendSingly(ctx, r, n, "written", stream.AcksWritten)
 		},
 		func(ctx context.Context, r *rand.Rand, n int) error {
-			return c.single(ctx, r, n, "synced", stream.AcksSynced)
+			return c.sendSingly(ctx, r, n, "synced", stream.AcksSynced)
 		},
 		c.all,
 		c.async,
@@ -63,8 +63,8 @@ func (c *childProducers) runWorkers(ctx context.Context, r *rand.Rand, count int
 	return errors.Join(errs...)
 }
 
-// record returns a worker's next record, for a random partition.
-func (c *childProducers) record(r *rand.Rand, worker string, acks stream.Acks) *stream.Record {
+// nextRecord returns a worker's next record, for a random partition.
+func (c *childProducers) nextRecord(r *rand.Rand, worker string, acks stream.Acks) *stream.Record {
 	i := int32(r.IntN(len(c.tps)))
 	c.numbers[worker][i]++
 	return c.recordFor(recordID{worker, c.round, c.numbers[worker][i], i}, acks)
@@ -96,8 +96,8 @@ func (c *childProducers) acked(r *stream.Record, rc stream.Receipt) error {
 	return nil
 }
 
-// produce runs work with a producer.
-func (c *childProducers) produce(ctx context.Context, name string, work func(p stream.Producer) error) error {
+// withProducer runs work with a producer.
+func (c *childProducers) withProducer(ctx context.Context, name string, work func(p stream.Producer) error) error {
 	p, err := c.eng.NewProducer(ctx, stream.ProducerConfig{Name: name, Partitioner: stream.ManualPartitioner()})
 	if err != nil {
 		return fmt.Errorf("C1: producer %q: %w", name, err)
@@ -108,11 +108,11 @@ func (c *childProducers) produce(ctx context.Context, name string, work func(p s
 	return errors.Join(work(p), p.Close(ctx))
 }
 
-// single sends one record at a time.
-func (c *childProducers) single(ctx context.Context, r *rand.Rand, count int, worker string, acks stream.Acks) error {
-	return c.produce(ctx, "", func(p stream.Producer) error {
+// sendSingly sends one record at a time.
+func (c *childProducers) sendSingly(ctx context.Context, r *rand.Rand, count int, worker string, acks stream.Acks) error {
+	return c.withProducer(ctx, "", func(p stream.Producer) error {
 		for range count {
-			rec := c.record(r, worker, acks)
+			rec := c.nextRecord(r, worker, acks)
 			rc, err := p.ProduceSync(ctx, rec)
 			if err != nil {
 				return fmt.Errorf("A1/A2: %s: %w", worker, err)
@@ -127,12 +127,12 @@ func (c *childProducers) single(ctx context.Context, r *rand.Rand, count int, wo
 
 // all sends records with ProduceAll.
 func (c *childProducers) all(ctx context.Context, r *rand.Rand, count int) error {
-	return c.produce(ctx, "", func(p stream.Producer) error {
+	return c.withProducer(ctx, "", func(p stream.Producer) error {
 		var out []stream.Result
 		for sent := 0; sent < count; {
 			var rs []stream.Record
 			for range between(r, 1, 20) {
-				rs = append(rs, *c.record(r, "all", mostlyWritten(r)))
+				rs = append(rs, *c.nextRecord(r, "all", mostlyWritten(r)))
 			}
 			var err error
 			if out, err = p.ProduceAll(ctx, rs, out); err != nil {
@@ -151,11 +151,11 @@ func (c *childProducers) all(ctx context.Context, r *rand.Rand, count int) error
 
 // async sends without waiting and reports from the callbacks.
 func (c *childProducers) async(ctx context.Context, r *rand.Rand, count int) error {
-	return c.produce(ctx, "", func(p stream.Producer) error {
+	return c.withProducer(ctx, "", func(p stream.Producer) error {
 		var mu sync.Mutex
 		var bad error
 		for i := range count {
-			rec := c.record(r, "async", mostlyWritten(r))
+			rec := c.nextRecord(r, "async", mostlyWritten(r))
 			p.Produce(ctx, rec, func(rc stream.Receipt, err error) {
 				if err == nil {
 					err = c.acked(rec, rc)
@@ -180,7 +180,7 @@ func (c *childProducers) async(ctx context.Context, r *rand.Rand, count int) err
 
 // named resends its last record in each partition, expecting a duplicate, and continues from there. (C1)
 func (c *childProducers) named(ctx context.Context, r *rand.Rand, count int, name string, acks stream.Acks) error {
-	return c.produce(ctx, name, func(p stream.Producer) error {
+	return c.withProducer(ctx, name, func(p stream.Producer) error {
 		send := func(i int32, sequence int64) (*stream.Record, stream.Receipt, error) {
 			rec := c.recordFor(recordID{name, 0, sequence, i}, acks)
 			rec.Sequence = sequence

@@ -108,8 +108,8 @@ func (h *engineHistory) received(tp stream.TopicPartition, offset int64, acks st
 	return err
 }
 
-// draw returns a random record for a partition. There are few keys, so they repeat.
-func (h *engineHistory) draw(tp stream.TopicPartition, largest int) sentRecord {
+// nextRecord returns a random record for a partition. There are few keys, so they repeat.
+func (h *engineHistory) nextRecord(tp stream.TopicPartition, largest int) sentRecord {
 	s := sentRecord{}
 	if chance(h.r, 0.85) {
 		s.Value = fill(h.r, h.r.IntN(largest))
@@ -143,7 +143,7 @@ func (h *engineHistory) produce(ctx context.Context, tp stream.TopicPartition) e
 	if err != nil {
 		return err
 	}
-	s, acks := h.draw(tp, 3000), h.orNone(h.drawAcks())
+	s, acks := h.nextRecord(tp, 3000), h.orNone(h.drawAcks())
 	offset := h.sending([]stream.TopicPartition{tp}, []sentRecord{s})[0]
 	rc, err := p.ProduceSync(ctx, s.record(tp, acks))
 	if err != nil {
@@ -157,7 +157,7 @@ func (h *engineHistory) several(
 ) (at []stream.TopicPartition, ss []sentRecord, rs []stream.Record, acks []stream.Acks, offsets []int64) {
 	for range between(h.r, 1, 30) {
 		tp, a := tps[h.r.IntN(len(tps))], h.drawAcks()
-		s := h.draw(tp, 400)
+		s := h.nextRecord(tp, 400)
 		if chance(h.r, 0.7) {
 			a = stream.AcksWritten
 		}
@@ -253,7 +253,7 @@ func (h *engineHistory) produceNamed(ctx context.Context, tp stream.TopicPartiti
 			}
 			continue
 		}
-		s := h.draw(tp, 500)
+		s := h.nextRecord(tp, 500)
 		s.Name = name
 		last += int64(between(h.r, 1, []int{1, 3}[h.r.IntN(2)]))
 		s.Sequence = last

@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -26,6 +27,7 @@ func firstSegment(dir string, tp stream.TopicPartition) string {
 // between the check of a batch and its copy. Errors are typed, the other partition continues, and the next Open
 // succeeds and reports the damage. (B1, A8)
 func TestTruncatedSegment(t *testing.T) {
+	testkit.Slow(t)
 	for _, reopened := range []bool{false, true} {
 		for _, half := range []bool{false, true} {
 			t.Run(fmt.Sprintf("reopened=%t,half=%t", reopened, half), func(t *testing.T) {

@@ -147,7 +147,7 @@ func (w *logModel) successors() *successors {
 	}
 	s := &successors{to: to, next: make([]int64, to)}
 	last := map[string]int64{}
-	w.records(0, to, func(r *batch.Record) {
+	w.eachRecord(0, to, func(r *batch.Record) {
 		if r.Key == nil {
 			s.next[r.Offset] = r.Offset
 			return
@@ -165,8 +165,8 @@ func (w *logModel) successors() *successors {
 	return s
 }
 
-// records calls fn for the records of the batches that start in [from, to).
-func (w *logModel) records(from, to int64, fn func(r *batch.Record)) {
+// eachRecord calls fn for the records of the batches that start in [from, to).
+func (w *logModel) eachRecord(from, to int64, fn func(r *batch.Record)) {
 	for _, b := range w.Sent {
 		if b.BaseOffset() < from || b.BaseOffset() >= to {
 			continue
@@ -251,11 +251,11 @@ func (c *cleanScan) checkBatch(b batch.Batch, i int) (n int, err error) {
 		!slices.ContainsFunc(w.Passes, func(p logPass) bool { return p.Horizon == at }) {
 		return 0, fmt.Errorf("A12: %s has the horizon %d, which no pass gave", describe(b), at)
 	}
-	return n, c.records(b, w.Sent[i:i+n])
+	return n, c.compareRecords(b, w.Sent[i:i+n])
 }
 
-// records compares the records of b with those of the sent batches that it covers.
-func (c *cleanScan) records(b batch.Batch, sent []batch.Batch) error {
+// compareRecords compares the records of b with those of the sent batches that it covers.
+func (c *cleanScan) compareRecords(b batch.Batch, sent []batch.Batch) error {
 	it := b.Iter()
 	var have batch.Record
 	more := it.Next(&have)

@@ -153,8 +153,8 @@ type producer struct {
 	last  []batch.Batch // of this epoch, the newest last
 }
 
-// producer derives the state of a producer id; nil if there are no batches of it.
-func (w *logModel) producer(id int64) *producer {
+// producerState derives the state of a producer id; nil if there are no batches of it.
+func (w *logModel) producerState(id int64) *producer {
 	var p *producer
 	for _, b := range w.Sent {
 		if b.ProducerID() != id {
@@ -177,7 +177,7 @@ func (w *logModel) next(r *rand.Rand, sizes ...int) batch.Batch {
 	stamp := batch.NoProducer()
 	if i := r.IntN(len(producerIDs) + 1); i < len(producerIDs) {
 		stamp.ProducerID = producerIDs[i]
-		p := w.producer(stamp.ProducerID)
+		p := w.producerState(stamp.ProducerID)
 		switch {
 		case p == nil:
 			stamp.ProducerEpoch = int16(r.IntN(2))
@@ -219,7 +219,7 @@ func asSent(b batch.Batch) batch.Batch {
 func (w *logModel) checkProducers(l *log.Log, ids []int64) error {
 	end := l.EndOffset()
 	for _, id := range ids {
-		p := w.producer(id)
+		p := w.producerState(id)
 		if p == nil || p.last[len(p.last)-1].LastOffset() < w.Start {
 			continue // the log may have dropped its state
 		}

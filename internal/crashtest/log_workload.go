@@ -274,7 +274,7 @@ func (h *logHistory) batch() batch.Batch {
 
 // retry sends one of the last batches of a producer again.
 func (h *logHistory) retry() error {
-	p := h.want.producer(producerIDs[h.r.IntN(len(producerIDs))])
+	p := h.want.producerState(producerIDs[h.r.IntN(len(producerIDs))])
 	if p == nil {
 		return nil
 	}

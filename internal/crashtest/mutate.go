@@ -47,16 +47,16 @@ func (m mutation) String() string {
 	return fmt.Sprintf("%s %d+%d in %s", m.Op, m.Off, m.Len, m.Name)
 }
 
-// names returns the one or two affected paths.
-func (m mutation) names() []string {
+// paths returns the one or two affected paths.
+func (m mutation) paths() []string {
 	if m.Other == "" {
 		return []string{m.Name}
 	}
 	return []string{m.Name, m.Other}
 }
 
-// apply does the damage, durably.
-func (m mutation) apply(d *vfs.Sim) error {
+// applyTo does the damage, durably.
+func (m mutation) applyTo(d *vfs.Sim) error {
 	switch m.Op {
 	case opDelete:
 		return removeTree(d, m.Name)

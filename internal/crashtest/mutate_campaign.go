@@ -47,7 +47,7 @@ func (c MutationCampaign) Run(ctx context.Context) (MutationStats, error) {
 		r := random(seed, 21)
 		for i := 0; i < mutationsPerGolden && s.Mutations < c.Mutations; i++ {
 			g := goldens[r.IntN(len(goldens))]
-			im := &mutationImage{Golden: g, Mutation: drawMutation(r, g.tree, g.draw(r)), Seed: r.Uint64(), disk: g.disk}
+			im := &mutationImage{Golden: g, Mutation: drawMutation(r, g.tree, g.drawTarget(r)), Seed: r.Uint64(), disk: g.disk}
 			if err := c.try(ctx, &s, im); err != nil {
 				return s, failureAt(fmt.Sprintf("mutation %d", i), seed, err)
 			}
@@ -108,9 +108,9 @@ func allocated() uint64 {
 	return s[0].Value.Uint64()
 }
 
-// draw picks the file to damage. Unless it picks a segment, it picks a kind first, so that kinds with few files are
-// covered too.
-func (g *golden) draw(r *rand.Rand) treeFile {
+// drawTarget picks the file to damage. Unless it picks a segment, it picks a kind first, so that kinds with few files
+// are covered too.
+func (g *golden) drawTarget(r *rand.Rand) treeFile {
 	kinds := map[string][]treeFile{}
 	for _, f := range g.tree {
 		if k := kindOf(f.Name, f.Dir); k != kindRoot {

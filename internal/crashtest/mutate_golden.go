@@ -171,32 +171,32 @@ func (g *goldenMaker) act(ctx context.Context, e *engineClient) error {
 		return err
 	}
 	for range 8 {
-		for _, tp := range g.plain() {
-			if err := g.write(ctx, e, tp); err != nil {
+		for _, tp := range g.plainPartitions() {
+			if err := g.sendRecords(ctx, e, tp); err != nil {
 				return err
 			}
 		}
 	}
-	for _, tp := range g.plain() {
+	for _, tp := range g.plainPartitions() {
 		if err := g.commit(ctx, e, tp); err != nil {
 			return err
 		}
 	}
-	for _, tp := range g.plain() { // after the last commit, which synced the log
-		if err := g.write(ctx, e, tp); err != nil {
+	for _, tp := range g.plainPartitions() { // after the last commit, which synced the log
+		if err := g.sendRecords(ctx, e, tp); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// plain returns the partitions without transactions.
-func (g *goldenMaker) plain() []stream.TopicPartition {
+// plainPartitions returns the partitions without transactions.
+func (g *goldenMaker) plainPartitions() []stream.TopicPartition {
 	return slices.DeleteFunc(g.want.partitions(), func(tp stream.TopicPartition) bool { return tp == ledgerTP })
 }
 
-// write sends a few records to a partition, through a named producer or in one batch.
-func (g *goldenMaker) write(ctx context.Context, e *engineClient, tp stream.TopicPartition) error {
+// sendRecords sends a few records to a partition, through a named producer or in one batch.
+func (g *goldenMaker) sendRecords(ctx context.Context, e *engineClient, tp stream.TopicPartition) error {
 	name, n := "", between(g.r, 1, 5)
 	if chance(g.r, 0.4) {
 		names := producerNames

@@ -145,7 +145,7 @@ func makeLogs(r *rand.Rand) ([]*hintImage, error) {
 // check damages the log, then opens and queries it twice.
 func (im *hintImage) check() error {
 	disk := im.disk.Crash()
-	if err := im.Mutation.apply(disk); err != nil {
+	if err := im.Mutation.applyTo(disk); err != nil {
 		return fmt.Errorf("the damage cannot be done: %w", err)
 	}
 	r := random(im.Seed, 51)

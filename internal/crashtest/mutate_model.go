@@ -28,7 +28,7 @@ func (t *mutationTrial) view(tp stream.TopicPartition) *partView {
 	if harmless[t.kind] || ofMeta(t.kind) {
 		return v
 	}
-	for _, name := range t.Mutation.names() {
+	for _, name := range t.Mutation.paths() {
 		v.hit = v.hit || touches(name, dirOf(tp))
 	}
 	if !v.hit {
@@ -154,7 +154,7 @@ func (v *partView) holed() bool {
 	if m.Op != opSwap && m.Op != opCopy {
 		return false
 	}
-	return slices.ContainsFunc(m.names(), func(name string) bool {
+	return slices.ContainsFunc(m.paths(), func(name string) bool {
 		return touches(name, dirOf(stream.TopicPartition{Topic: keyedTopic})) || touches(name, dirOf(ledgerTP))
 	})
 }
@@ -206,7 +206,7 @@ func (v *partView) askRecords(ctx context.Context, eng *stream.Engine, a *partAn
 				return fmt.Errorf("A5: offset %d is due and %d came", at, o)
 			}
 			at = rs[i].Offset
-			if err := v.matches(&rs[i], a); err != nil {
+			if err := v.checkRecord(&rs[i], a); err != nil {
 				return fmt.Errorf("A3/A4: offset %d: %w", at, err)
 			}
 			at++
@@ -245,9 +245,9 @@ func (v *partView) harmed(b goldenBatch) bool {
 	return false
 }
 
-// matches compares a record with the one that was sent. Swapped files yield another partition's records, because a
+// checkRecord compares a record with the one that was sent. Swapped files yield another partition's records, because a
 // batch does not name its partition.
-func (v *partView) matches(r *stream.Record, a *partAnswer) error {
+func (v *partView) checkRecord(r *stream.Record, a *partAnswer) error {
 	err := fmt.Errorf("there were %d records", v.end())
 	if r.Offset < v.end() {
 		err = v.want.Sent[r.Offset].matches(r)

@@ -70,8 +70,8 @@ func (v *partView) shows(name string, a *partAnswer) bool {
 	return slices.ContainsFunc(v.want.Sent[a.Start:a.End], func(s sentRecord) bool { return s.Name == name })
 }
 
-// append appends a record and reads it back.
-func (v *partView) append(ctx context.Context, eng *stream.Engine, a partAnswer) (err error) {
+// checkAppend appends a record and reads it back.
+func (v *partView) checkAppend(ctx context.Context, eng *stream.Engine, a partAnswer) (err error) {
 	p, err := eng.NewProducer(ctx, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()})
 	if err != nil {
 		return fmt.Errorf("F7: producer: %w", err)

@@ -64,13 +64,13 @@ type tailCut struct {
 // check damages the directory and compares what the engine returns with the original contents.
 func (im *mutationImage) check(ctx context.Context) (t *mutationTrial, err error) {
 	err = catchPanic(func() error {
-		t, err = im.try(ctx, (*mutationTrial).inspect)
+		t, err = im.runTrial(ctx, (*mutationTrial).inspect)
 		return err
 	})
 	if err != nil && t != nil && t.mayForget() {
 		lost := err
 		err = catchPanic(func() error {
-			t, err = im.try(ctx, (*mutationTrial).inspectPrefix)
+			t, err = im.runTrial(ctx, (*mutationTrial).inspectPrefix)
 			return err
 		})
 		if err == nil {
@@ -81,12 +81,12 @@ func (im *mutationImage) check(ctx context.Context) (t *mutationTrial, err error
 	return t, err
 }
 
-func (im *mutationImage) try(
+func (im *mutationImage) runTrial(
 	ctx context.Context, look func(*mutationTrial, context.Context) error,
 ) (*mutationTrial, error) {
 	t := &mutationTrial{mutationImage: im, disk: im.disk.Crash(), out: outSame, kind: im.Golden.kind(im.Mutation.Name)}
 	t.ev.strays, t.ev.clamped = map[string]string{}, map[stream.TopicPartition]int64{}
-	if err := im.Mutation.apply(t.disk); err != nil {
+	if err := im.Mutation.applyTo(t.disk); err != nil {
 		return t, fmt.Errorf("the damage cannot be done: %w", err)
 	}
 	var err error
@@ -202,7 +202,7 @@ func (t *mutationTrial) visit(ctx context.Context, before *answers) (_ *answers,
 		if was := before.parts[tp]; is.String() != was.String() {
 			return nil, fmt.Errorf("F7: %v gave %v, and now %v", tp, was, is)
 		}
-		if err := t.view(tp).append(ctx, eng, is); err != nil {
+		if err := t.view(tp).checkAppend(ctx, eng, is); err != nil {
 			return nil, fmt.Errorf("%w, in %v", err, tp)
 		}
 	}
@@ -272,7 +272,7 @@ func (t *mutationTrial) checkBytes() error {
 // endsAgain reports whether the engine may have appended markers to a directory's logs. Transactions can appear open in
 // damaged segments of the ledger, including segments that were swapped into the directory.
 func (t *mutationTrial) endsAgain(dir string) bool {
-	return t.view(ledgerTP).hit && slices.ContainsFunc(t.Mutation.names(), func(name string) bool {
+	return t.view(ledgerTP).hit && slices.ContainsFunc(t.Mutation.paths(), func(name string) bool {
 		return touches(name, dir)
 	})
 }

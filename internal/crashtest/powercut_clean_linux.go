@@ -126,7 +126,7 @@ func (c *cutChild) openClean(ctx context.Context) error {
 //	done clean trimmed OFFSET               they are deleted
 //	done clean passed WHAT                  the cleaner completed a pass
 func (c *cutChild) clean(ctx context.Context, r *rand.Rand, count int) error {
-	return c.produce(ctx, "", func(p stream.Producer) error {
+	return c.withProducer(ctx, "", func(p stream.Producer) error {
 		for range 2 * count {
 			i := r.IntN(len(cutCleaned))
 			c.cleaned[i]++

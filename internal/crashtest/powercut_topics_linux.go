@@ -79,7 +79,7 @@ func (c *cutChild) churn(ctx context.Context, r *rand.Rand, count int) error {
 			return fmt.Errorf("A10: create: %w", err)
 		}
 		c.line("done made %s", name)
-		err = c.produce(ctx, "", func(p stream.Producer) error {
+		err = c.withProducer(ctx, "", func(p stream.Producer) error {
 			_, err := p.ProduceSync(ctx, &stream.Record{Topic: name, Value: []byte(mark), Acks: stream.AcksSynced})
 			return err
 		})

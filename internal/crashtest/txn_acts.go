@@ -31,7 +31,7 @@ func (x *txnRun) acts() []txnAct {
 		{"commit with offsets", func(ctx context.Context) error { return x.consume(ctx, first, true) }},
 		{"abort with offsets", func(ctx context.Context) error { return x.consume(ctx, second, false) }},
 		{"process", x.process},
-		{"outside of transactions", x.plain},
+		{"outside of transactions", x.sendPlain},
 		{"offsets outside of transactions", x.commit},
 		{"close and open", func(ctx context.Context) error { return x.reopen(ctx) }},
 		{"kill and open", func(ctx context.Context) error {
@@ -114,14 +114,14 @@ func (x *txnRun) begin(ctx context.Context, id string) (*openTxn, error) {
 		return nil, fmt.Errorf("D1: begin: %w", err)
 	}
 	t := &openTxn{tx: tx}
-	x.update(func(w *txnModel) { t.n = w.begin(txnPast{}) })
+	x.update(func(w *txnModel) { t.n = w.addTxn(txnPast{}) })
 	x.live[id] = t
 	x.stats.Txns++
 	return t, nil
 }
 
-// record returns the next random record of a transaction.
-func (x *txnRun) record(n int, tp stream.TopicPartition) (rec *stream.Record, offset int64) {
+// nextRecord returns the next random record of a transaction.
+func (x *txnRun) nextRecord(n int, tp stream.TopicPartition) (rec *stream.Record, offset int64) {
 	x.update(func(w *txnModel) {
 		value := append(fmt.Appendf(nil, "%d/%d/", n, w.Txns[n].Records), fill(x.r, x.r.IntN(400))...)
 		key := []byte{byte('a' + x.r.IntN(4))}
@@ -131,8 +131,8 @@ func (x *txnRun) record(n int, tp stream.TopicPartition) (rec *stream.Record, of
 	return rec, offset
 }
 
-// send sends a few records to each of the partitions, in one of the three ways.
-func (x *txnRun) send(ctx context.Context, n int, tx stream.Sender, tps []stream.TopicPartition) error {
+// sendRecords sends a few records to each of the partitions, in one of the three ways.
+func (x *txnRun) sendRecords(ctx context.Context, n int, tx stream.Sender, tps []stream.TopicPartition) error {
 	return x.sendAs(ctx, n, tx, tps, sendHow(x.r.IntN(3)))
 }
 
@@ -149,7 +149,7 @@ func (x *txnRun) sendAs(ctx context.Context, n int, tx stream.Sender, tps []stre
 	var offsets []int64
 	for range between(x.r, 1, 2) {
 		for _, tp := range tps {
-			rec, offset := x.record(n, tp)
+			rec, offset := x.nextRecord(n, tp)
 			switch how {
 			case sendOne:
 				rc, err := tx.ProduceSync(ctx, rec)
@@ -204,7 +204,7 @@ func (x *txnRun) transact(ctx context.Context, id string, tps []stream.TopicPart
 	if err != nil {
 		return err
 	}
-	if err := x.send(ctx, t.n, t.tx, tps); err != nil {
+	if err := x.sendRecords(ctx, t.n, t.tx, tps); err != nil {
 		return err
 	}
 	return x.finish(ctx, id, commit)
@@ -216,7 +216,7 @@ func (x *txnRun) leaveOpen(ctx context.Context, id string) error {
 	if err != nil {
 		return err
 	}
-	if err := x.send(ctx, t.n, t.tx, x.some(2)); err != nil {
+	if err := x.sendRecords(ctx, t.n, t.tx, x.some(2)); err != nil {
 		return err
 	}
 	return x.ids[id].Flush(ctx)
@@ -233,7 +233,7 @@ func (x *txnRun) together(ctx context.Context) error {
 				}
 			}
 			t := x.live[id]
-			if err := errors.Join(x.send(ctx, t.n, t.tx, x.some(2)), x.ids[id].Flush(ctx)); err != nil {
+			if err := errors.Join(x.sendRecords(ctx, t.n, t.tx, x.some(2)), x.ids[id].Flush(ctx)); err != nil {
 				return err
 			}
 		}
@@ -285,25 +285,25 @@ func (x *txnRun) abortByAdmin(ctx context.Context, id string) error {
 	return nil
 }
 
-// plain sends a record outside of transactions.
-func (x *txnRun) plain(ctx context.Context) (err error) {
+// sendPlain sends a record outside of transactions.
+func (x *txnRun) sendPlain(ctx context.Context) (err error) {
 	p, err := x.eng.NewProducer(ctx, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()})
 	if err != nil {
 		return fmt.Errorf("A1: producer: %w", err)
 	}
 	defer func() { err = errors.Join(err, p.Close(ctx)) }()
 	for _, tp := range x.some(2) {
-		if err := x.single(ctx, p, tp); err != nil {
+		if err := x.sendOne(ctx, p, tp); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (x *txnRun) single(ctx context.Context, p stream.Producer, tp stream.TopicPartition) error {
+func (x *txnRun) sendOne(ctx context.Context, p stream.Producer, tp stream.TopicPartition) error {
 	var n int
-	x.update(func(w *txnModel) { n = w.begin(txnPast{Plain: true, State: txnCommitting}) })
-	rec, offset := x.record(n, tp)
+	x.update(func(w *txnModel) { n = w.addTxn(txnPast{Plain: true, State: txnCommitting}) })
+	rec, offset := x.nextRecord(n, tp)
 	rc, err := p.ProduceSync(ctx, rec)
 	if err != nil || rc.Offset != offset {
 		return fmt.Errorf("A5: the record for %v at %d got %+v, error %v", tp, offset, rc, err)

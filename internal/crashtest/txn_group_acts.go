@@ -17,14 +17,14 @@ func (x *txnRun) leaveOffsets(ctx context.Context, id string) error {
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(x.send(ctx, t.n, t.tx, x.some(1)), x.ids[id].Flush(ctx)); err != nil {
+	if err := errors.Join(x.sendRecords(ctx, t.n, t.tx, x.some(1)), x.ids[id].Flush(ctx)); err != nil {
 		return err
 	}
-	return x.offsets(ctx, t)
+	return x.sendOffsets(ctx, t)
 }
 
-// offsets reads the group's next records, if any, and adds its positions to a transaction.
-func (x *txnRun) offsets(ctx context.Context, t *openTxn) (err error) {
+// sendOffsets reads the group's next records, if any, and adds its positions to a transaction.
+func (x *txnRun) sendOffsets(ctx context.Context, t *openTxn) (err error) {
 	c, err := x.eng.NewConsumer(ctx, stream.ConsumerConfig{
 		Group: txnGroup, ManualCommit: true, Reset: stream.ResetEarliest, Isolation: stream.ReadCommitted, MaxWait: -1,
 	})
@@ -126,11 +126,11 @@ func (x *txnRun) consume(ctx context.Context, id string, commit bool) error {
 		return err
 	}
 	if chance(x.r, 0.7) {
-		if err := x.send(ctx, t.n, t.tx, x.some(2)); err != nil {
+		if err := x.sendRecords(ctx, t.n, t.tx, x.some(2)); err != nil {
 			return err
 		}
 	}
-	if err := x.offsets(ctx, t); err != nil {
+	if err := x.sendOffsets(ctx, t); err != nil {
 		return err
 	}
 	return x.finish(ctx, id, commit)
@@ -150,7 +150,7 @@ func (x *txnRun) commit(ctx context.Context) (err error) {
 			moves[tp] = x.r.Int64N(w.Parts[tp].End + 1)
 			o[tp] = stream.OffsetMetadata{Offset: moves[tp], LeaderEpoch: -1}
 		}
-		n = w.begin(txnPast{Plain: true, Group: txnGroup, Moves: maps.Clone(moves)})
+		n = w.addTxn(txnPast{Plain: true, Group: txnGroup, Moves: maps.Clone(moves)})
 		w.ending(n, txnCommitting)
 	})
 	if err := errors.Join(c.Assign(txnParts...), c.CommitOffsets(ctx, o)); err != nil {
@@ -176,7 +176,7 @@ func (x *txnRun) process(ctx context.Context) error {
 		return fmt.Errorf("A1: producer: %w", err)
 	}
 	for range 5 {
-		if err := x.single(ctx, p, txnParts[2]); err != nil {
+		if err := x.sendOne(ctx, p, txnParts[2]); err != nil {
 			return errors.Join(err, p.Close(ctx))
 		}
 	}
@@ -208,7 +208,7 @@ func (x *txnRun) process(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		x.update(func(w *txnModel) { last = w.begin(txnPast{Group: txnLoop, Moves: to}) })
+		x.update(func(w *txnModel) { last = w.addTxn(txnPast{Group: txnLoop, Moves: to}) })
 		x.stats.Txns++
 		if err := x.sendAs(ctx, last, tx, txnParts[:2], sendHow(x.r.IntN(2))); err != nil {
 			// an abort drops records that are still buffered

@@ -72,8 +72,8 @@ func (w *txnModel) clone() txnModel {
 	return c
 }
 
-// begin adds a transaction.
-func (w *txnModel) begin(t txnPast) int {
+// addTxn adds a transaction.
+func (w *txnModel) addTxn(t txnPast) int {
 	t.Marks = map[stream.TopicPartition]int64{}
 	w.Txns = append(w.Txns, t)
 	return len(w.Txns) - 1

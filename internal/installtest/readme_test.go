@@ -19,6 +19,7 @@ const (
 
 // The README's program compiles as it stands, ends by itself, and prints what the README says in each run.
 func TestReadmeProgram(t *testing.T) {
+	testkit.LongOnly(t, "links a program")
 	r, dir := readReadme(t), t.TempDir()
 	source, binary := filepath.Join(dir, "main.go"), filepath.Join(dir, "hello.exe")
 	writeFile(t, source, r.program)

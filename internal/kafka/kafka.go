@@ -28,44 +28,6 @@ type Header struct {
 	Value []byte
 }
 
-// Acks says how durable a record is when it is acknowledged.
-type Acks int8
-
-const (
-	// AcksDefault takes the producer's level; for a producer it is AcksSynced.
-	AcksDefault Acks = iota
-	// AcksNone promises nothing (acks=0).
-	AcksNone
-	// AcksWritten survives a crash or kill -9 of the process, not a power cut (acks=1).
-	AcksWritten
-	// AcksSynced survives a power cut: an fdatasync has covered the record (acks=all).
-	AcksSynced
-)
-
-func (a Acks) String() string {
-	switch a {
-	case AcksDefault:
-		return "default"
-	case AcksNone:
-		return "none"
-	case AcksWritten:
-		return "written"
-	case AcksSynced:
-		return "synced"
-	}
-	return fmt.Sprintf("Acks(%d)", int8(a))
-}
-
-// Isolation says which records a reader sees (isolation.level).
-type Isolation int8
-
-const (
-	// ReadUncommitted shows every published record.
-	ReadUncommitted Isolation = iota
-	// ReadCommitted stops at the last stable offset and skips aborted records.
-	ReadCommitted
-)
-
 // Offset sentinels, as in Kafka's ListOffsets.
 const (
 	NoOffset    int64 = -1

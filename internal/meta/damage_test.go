@@ -66,6 +66,7 @@ func offsetStore(t *testing.T, groups int) *vfs.Sim {
 
 // Damage in any byte of a table is found. A flipped bit loses nothing; a flipped byte loses only what is listed.
 func TestDamageInEveryByteOfATable(t *testing.T) {
+	testkit.Slow(t)
 	_, data := newestTable(t, offsetStore(t, 170))
 	want := readTable(bytes.Clone(data), allKeys)
 	if len(want.points) != 170 || len(want.deletions) != 1 || len(want.damage) != 0 {

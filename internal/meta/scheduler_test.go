@@ -64,6 +64,7 @@ func TestFailingReadsWhileOpening(t *testing.T) {
 // A store that is restarted many times, cleanly or not, is still compacted. Otherwise its tables pile up until Close
 // hangs (F1).
 func TestManyRestarts(t *testing.T) {
+	testkit.Slow(t)
 	for _, orderly := range []bool{true, false} {
 		sim := vfs.NewSim(15)
 		most := 0

@@ -15,6 +15,8 @@ package testkit
 
 import (
 	"flag"
+	"runtime/debug"
+	"slices"
 	"strconv"
 	"testing"
 )
@@ -34,6 +36,15 @@ func LongOnly(t testing.TB, reason string) {
 	t.Helper()
 	if !Long() {
 		t.Skipf("runs only with -long: %s", reason)
+	}
+}
+
+// Slow skips a test that only takes too long for the short form. It runs with -long, and with the race detector.
+func Slow(t testing.TB) {
+	t.Helper()
+	info, ok := debug.ReadBuildInfo()
+	if !ok || !slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"}) {
+		LongOnly(t, "slow")
 	}
 }
 
