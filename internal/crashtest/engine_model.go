@@ -141,6 +141,7 @@ func (w *engineModel) String() string {
 	return b.String()
 }
 
+//lint:ignore U1000 staticcheck does not see the call through the constraint driverModel
 func (w *engineModel) merge(after *engineModel) engineModel {
 	c := after.clone()
 	for name, old := range w.Topics {

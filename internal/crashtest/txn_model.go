@@ -257,6 +257,7 @@ func (w *txnModel) offsets(group string, visible []bool) map[stream.TopicPartiti
 	return m
 }
 
+//lint:ignore U1000 staticcheck does not see the call through the constraint driverModel
 func (w *txnModel) merge(after *txnModel) txnModel {
 	c := after.clone()
 	c.IDs = maps.Clone(w.IDs)
