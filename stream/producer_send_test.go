@@ -36,12 +36,13 @@ func TestDeliveryTimeoutBehindAFullDisk(t *testing.T) {
 				Retries: -1, DeliveryTimeout: 10 * time.Second, BatchSize: 200, Linger: linger,
 			})
 			a := newAnswers(t)
+			value := make([]byte, 100) // one to a batch: a record that joins an older batch gets its deadline
 			for i := range 20 {
-				p.Produce(t.Context(), &stream.Record{Topic: "a", Value: make([]byte, 50)}, a.promise(i))
+				p.Produce(t.Context(), &stream.Record{Topic: "a", Value: value}, a.promise(i))
 			}
 			time.Sleep(3 * time.Second)
 			for i := range 5 {
-				p.Produce(t.Context(), &stream.Record{Topic: "a", Value: make([]byte, 50)}, a.promise(20+i))
+				p.Produce(t.Context(), &stream.Record{Topic: "a", Value: value}, a.promise(20+i))
 			}
 			for i, got := range a.some(25) {
 				wantErr(t, got.err, stream.ErrTimeout)
