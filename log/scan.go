@@ -105,28 +105,42 @@ func (sc *scanner) skipDurable() (bool, error) {
 		return false, err
 	}
 	if base < 0 {
-		// The damage may be the last batch below the recovery point, if its header still says so.
-		_, bad := sc.w.whole(sc.pos)
-		h, n, err := sc.w.header(sc.pos)
-		if err != nil || bad != nil && h.BaseOffset() != sc.next || sc.next+int64(h.LastOffsetDelta())+1 != rp {
-			if sc.l.o.CacheIntact { // it may reach across the recovery point
-				return sc.skipBroken(errors.Join(bad, errMissing))
-			}
-			return false, nil
+		n, err := sc.lastDurableSize()
+		if err == nil && n == 0 && sc.l.o.CacheIntact { // the damage may reach across the recovery point
+			return sc.skipBroken(errMissing)
 		}
-		for _, size := range batch.PossibleSizes(h) { // with a damaged length its end would look like a torn tail
-			if size > sc.w.limit-sc.pos {
-				continue
-			}
-			if p, err := sc.w.bytes(sc.pos, size); err == nil && batch.ChecksumMatches(p) {
-				n = size
-				break
-			}
+		if n == 0 {
+			return false, err
 		}
 		at, base = sc.pos+n, rp
 	}
 	sc.pos, sc.next = at, base
 	return true, nil
+}
+
+// lastDurableSize returns the size of the damaged batch if its header shows it to be the last one below the recovery
+// point, and otherwise 0. The checksum is asked first: with a damaged length, the batch's end would pass for a tail.
+func (sc *scanner) lastDurableSize() (int64, error) {
+	left := sc.w.limit - sc.pos
+	if left < batch.HeaderSize {
+		return 0, nil
+	}
+	h, err := sc.w.bytes(sc.pos, batch.HeaderSize)
+	if err != nil || sc.next+int64(batch.Batch(h).LastOffsetDelta())+1 != sc.l.o.RecoveryPoint {
+		return 0, err
+	}
+	for _, size := range batch.PossibleSizes(h) {
+		if size > left {
+			continue
+		}
+		if p, err := sc.w.bytes(sc.pos, size); err == nil && batch.ChecksumMatches(p) {
+			return size, nil
+		}
+	}
+	if h, size, err := sc.w.header(sc.pos); err == nil && h.BaseOffset() == sc.next {
+		return size, nil
+	}
+	return 0, nil
 }
 
 // skipMisplaced classifies an intact batch with a wrong offset or leader epoch. In a log that the engine was writing,

@@ -103,14 +103,20 @@ func TestFlippedBitAfterTheRecoveryPoint(t *testing.T) {
 	}
 }
 
-// A flipped bit that shortens the last durable batch does not get the rest of that batch cut.
-func TestShortenedLastBatchStays(t *testing.T) {
-	last := placed(1, 0)
-	last[11] &= last[11] - 1
-	e := withSegments(t, map[int64][]byte{0: slices.Concat(placed(0, 0), last)})
-	e.cp.recoveryPoint = 2
-	e.open().Abandon()
-	testkit.Eq(t, "cuts", e.cuts, nil)
+// A flipped bit in the length of the last durable batch cuts nothing, and the log opens again after it was trimmed.
+func TestLengthOfTheLastDurableBatch(t *testing.T) {
+	for bit := range 32 {
+		last := placed(1, 0)
+		last[8+bit/8] ^= 1 << (bit % 8)
+		e := withSegments(t, map[int64][]byte{0: slices.Concat(placed(0, 0), last, make([]byte, 4096))})
+		e.cp.dirty, e.cp.recoveryPoint = true, 2
+		for range 2 {
+			l := e.open()
+			testkit.Eq(t, "damage", unreadable(t, l), []Range{{1, 2}})
+			e.close(l)
+		}
+		testkit.Eq(t, "cuts", e.cuts, nil)
+	}
 }
 
 // Damage in two neighbours, also in their offsets or epochs, costs those two batches.

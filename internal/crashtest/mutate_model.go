@@ -359,6 +359,9 @@ func (v *partView) askCommitted(ctx context.Context, eng *stream.Engine, a *part
 	want := v.want.Commit
 	if want > a.End {
 		want = a.End
+		if to, ok := v.t.ev.clamped[v.tp]; ok && v.t.endsAgain(dirOf(v.tp)) {
+			want = min(want, to) // abort markers are appended after offsets are clamped
+		}
 		if to, ok := v.t.ev.clamped[v.tp]; !ok || to != want {
 			return fmt.Errorf("E3: committed was %d, the log ends at %d, and no event tells", v.want.Commit, a.End)
 		}
