@@ -29,7 +29,7 @@ func (u abortedSet) has(b batch.Batch) bool {
 	}
 	ts := u[b.ProducerID()]
 	i, _ := slices.BinarySearchFunc(ts, b.BaseOffset(), func(t index.AbortedTxn, offset int64) int {
-		if t.LastOffset < offset {
+		if t.LastOffset <= offset { // equal: the batch after a lost marker
 			return -1
 		}
 		return 1

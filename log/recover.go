@@ -423,7 +423,11 @@ func (l *Log) replay(s *segment, offset int64) (next int64, err error) {
 		if b.LastOffset() < offset {
 			return
 		}
-		if p, t := l.mu.producers.update(l.mu.producers[b.ProducerID()], b); t != (txnChange{}) {
+		p := l.mu.producers[b.ProducerID()]
+		if t := p.abortIfMarkerLost(b); t.ended {
+			l.trackTxn(in, p, b, t)
+		}
+		if p, t := l.mu.producers.update(p, b); t != (txnChange{}) {
 			l.trackTxn(in, p, b, t)
 		}
 	})

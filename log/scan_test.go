@@ -158,18 +158,10 @@ func TestBatchInsideARecordIsNotFound(t *testing.T) {
 
 // A damaged byte in an abort marker does not let the producer's next commit include the aborted records.
 func TestFlippedBitInAMarker(t *testing.T) {
-	txn := func(offset int64, epoch int16, commit bool) []byte {
-		data := makeBatch([]record{val(0, 5)},
-			batch.Stamp{ProducerID: 7, ProducerEpoch: epoch, Attributes: batch.AttrTransactional})
-		marker := batch.Marker{Commit: commit}.Seal(nil, 7, epoch+1, 1)
-		data.SetOffset(offset, 0)
-		marker.SetOffset(offset+1, 0)
-		return slices.Concat(data, marker)
-	}
 	for bit := range 8 * batch.MarkerSize {
-		aborted := txn(0, 0, false)
+		aborted := placedTxn(0, 0, false)
 		aborted[len(aborted)-1-bit/8] ^= 3 << (bit % 8)
-		l, _ := withSegments(t, map[int64][]byte{0: slices.Concat(aborted, txn(2, 1, true))}).afterKill(false)
+		l, _ := withSegments(t, map[int64][]byte{0: slices.Concat(aborted, placedTxn(2, 1, true))}).afterKill(false)
 		got, err := l.Aborted(nil, 0, 4)
 		l.Abandon()
 		if err != nil || len(got) != 1 || got[0].LastOffset != 1 || l.LastStableOffset() != 4 {
@@ -306,4 +298,38 @@ func FuzzScan(f *testing.F) {
 			t.Errorf("the log ends at %d, then at %d", l.EndOffset(), again.EndOffset())
 		}
 	})
+}
+
+// placedTxn returns a transaction of one record at an offset, and its marker.
+func placedTxn(offset int64, epoch int16, commit bool) []byte {
+	data := makeBatch([]record{val(0, 5)},
+		batch.Stamp{ProducerID: 7, ProducerEpoch: epoch, Attributes: batch.AttrTransactional})
+	marker := batch.Marker{Commit: commit}.Seal(nil, 7, epoch+1, 1)
+	data.SetOffset(offset, 0)
+	marker.SetOffset(offset+1, 0)
+	return slices.Concat(data, marker)
+}
+
+// If damage ruins a marker, the producer's next commit does not commit that transaction too, and keeps its own records.
+func TestRuinedMarker(t *testing.T) {
+	size := len(placedTxn(0, 0, false))
+	for want, ruined := range map[string]int{"[2 4]": 10, "[4]": batch.MarkerSize} { // with the next record, or without
+		segment := slices.Concat(placedTxn(0, 0, false), placedTxn(2, 1, true), placedTxn(4, 2, true))
+		copy(segment[size-20:], bytes.Repeat([]byte{0xff}, ruined))
+		e := withSegments(t, map[int64][]byte{0: segment, 6: placed(6, 0)})
+		for range 2 { // the second time, the transaction index is rebuilt
+			l, _ := e.afterKill(false)
+			var committed []int64
+			var filter AbortFilter
+			for offset := int64(0); offset < 6; offset += 2 {
+				c := l.NewCursor(offset)
+				if b, err := c.Next(6); err == nil && !testkit.Must(filter.Aborted(c, b, 6))(t) {
+					committed = append(committed, offset)
+				}
+				c.Close()
+			}
+			testkit.Eq(t, "committed offsets", fmt.Sprint(committed), want)
+			e.close(l)
+		}
+	}
 }

@@ -39,6 +39,28 @@ func (p *producer) applyTxn(b batch.Batch) txnChange {
 	return t
 }
 
+// stableAfter is the highest possible last stable offset once b has ended a transaction. If b is not a marker, it
+// begins the next one.
+func stableAfter(b batch.Batch) int64 {
+	if b.Control() {
+		return b.BaseOffset() + 1
+	}
+	return b.BaseOffset()
+}
+
+// abortIfMarkerLost ends the open transaction if b, a batch that is being replayed, belongs to a later one. Damage has
+// taken its marker then, and the next marker must not commit it. It counts as aborted at b's base offset. p may be nil.
+func (p *producer) abortIfMarkerLost(b batch.Batch) (t txnChange) {
+	if p == nil || p.first < 0 {
+		return t
+	}
+	// A transaction's own marker raises the epoch by at most one.
+	if ahead := int(b.ProducerEpoch()) - int(p.epoch); ahead > 1 || ahead == 1 && !b.Control() {
+		t, p.first = txnChange{marker: true, ended: true, first: p.first}, -1
+	}
+	return t
+}
+
 // openTxn is an open transaction.
 type openTxn struct {
 	first int64
@@ -84,8 +106,8 @@ func (l *Log) trackTxn(s *segment, p *producer, b batch.Batch, t txnChange) {
 		s.aborted.Store(x)
 	}
 	x.Append(index.AbortedTxn{
-		ProducerID: p.id, FirstOffset: t.first, LastOffset: b.LastOffset(),
-		LastStableOffset: min(l.firstOpen(), b.LastOffset()+1),
+		ProducerID: p.id, FirstOffset: t.first, LastOffset: b.BaseOffset(),
+		LastStableOffset: min(l.firstOpen(), stableAfter(b)),
 	})
 }
 

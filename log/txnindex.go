@@ -164,20 +164,26 @@ func (l *Log) rebuildAborted(s *segment, reason error) (*index.Aborted, error) {
 		}
 	}
 	x := index.NewAborted(s.base)
+	track := func(p *producer, b batch.Batch, t txnChange) {
+		switch {
+		case t.began:
+			open.ReplaceOrInsert(openTxn{t.first, p})
+		case t.ended:
+			open.Delete(openTxn{first: t.first})
+			if at == s && !t.commit {
+				x.Append(index.AbortedTxn{
+					ProducerID: p.id, FirstOffset: t.first, LastOffset: b.BaseOffset(),
+					LastStableOffset: min(firstOf(open), stableAfter(b)),
+				})
+			}
+		}
+	}
 	for ; at != nil && at.base <= s.base; at = l.segments.Load().after(at.base) {
 		if err := l.eachBatch(at, func(b batch.Batch) {
-			switch p, t := ps.update(ps[b.ProducerID()], b); {
-			case t.began:
-				open.ReplaceOrInsert(openTxn{t.first, p})
-			case t.ended:
-				open.Delete(openTxn{first: t.first})
-				if at == s && !t.commit {
-					x.Append(index.AbortedTxn{
-						ProducerID: p.id, FirstOffset: t.first, LastOffset: b.LastOffset(),
-						LastStableOffset: min(firstOf(open), b.LastOffset()+1),
-					})
-				}
-			}
+			p := ps[b.ProducerID()]
+			track(p, b, p.abortIfMarkerLost(b))
+			p, t := ps.update(p, b)
+			track(p, b, t)
 		}); err != nil {
 			return nil, err
 		}

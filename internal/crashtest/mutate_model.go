@@ -100,7 +100,8 @@ func (v *partView) ask(ctx context.Context, eng *stream.Engine) (a partAnswer, e
 			return a, fmt.Errorf("A8: an error without a place: %w", err)
 		}
 		a.Failed, a.Committed = errorKind(err), -2
-		if v.hit && !v.loose && !v.short() {
+		dirMissing := where != nil && where.File == dirOf(v.tp)
+		if v.hit && !v.loose && !v.short() && !dirMissing {
 			return a, fmt.Errorf("A8: the log does not end below its recovery point %d: %w", v.part.RecoveryPoint, err)
 		}
 		return a, v.damaged("end offset", err)
