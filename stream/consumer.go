@@ -36,6 +36,7 @@ type consumer struct {
 	listenerGoroutine    atomic.Int64 // the goroutine inside the listener; 0: none
 	interceptorGoroutine atomic.Int64 // the holder of polling while inside an interceptor; 0: none
 	changing             atomic.Int32 // replaceSubscription calls that wait for or hold polling
+	queuedPolls          atomic.Int32 // polls that wait for polling
 	commitQueue          commitQueue
 	resetUncommitted     atomic.Bool // ResetLatest set a position that is not committed yet
 

@@ -24,8 +24,9 @@ const (
 type Reset int8
 
 const (
-	// ResetLatest starts at the log end. A partition created after the consumer, or another member of its group,
-	// subscribed to the topic is read from its first record.
+	// ResetLatest starts at the log end as it was when the consumer got the partition: in NewConsumer, Subscribe or
+	// Assign, or in a poll if the member has a Listener or must wait for other members. A partition created after the
+	// consumer, or another member of its group, subscribed to the topic is read from its first record.
 	ResetLatest Reset = iota
 	// ResetEarliest starts at the log start.
 	ResetEarliest
@@ -90,7 +91,8 @@ type ConsumerConfig struct {
 	// Members need no heartbeats.
 	SessionTimeout time.Duration
 	// MaxWait is how long a poll waits for a record (fetch.max.wait.ms). The default is 500 ms. If it is negative, Poll
-	// and PollInto do not wait, and Records and Batches use the default.
+	// and PollInto do not wait, and Records, Batches and Process use the default. After one MaxWait without records
+	// these three sleep until something happens.
 	MaxWait time.Duration
 	// MinBytes is how many bytes of log a poll waits for, up to MaxWait (fetch.min.bytes). The default is one record.
 	MinBytes int

@@ -180,6 +180,7 @@ func (c *consumer) rejoin(ctx context.Context) error {
 // next poll retries.
 func (c *consumer) revoke(ctx context.Context, tps []TopicPartition, attempt int) (ended bool, err error) {
 	if len(tps) > 0 {
+		c.initLatestPositions()
 		if err := c.commitBeforeRevoke(ctx); err != nil {
 			if ctx.Err() != nil {
 				return false, ctx.Err()

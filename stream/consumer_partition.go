@@ -29,6 +29,7 @@ type partitionConsumer struct {
 	fromStart    bool  // created after the subscription: start at the first record
 	paused       bool
 	unsubscribed bool // the topic left the subscription, but the group has not rebalanced yet
+	assignedEnd  assignedEnd
 	pausedAt     time.Time
 	failure      error // why polls skip the partition until Seek or Resume
 	seeks        int   // counts position changes that invalidate fetched records
@@ -116,7 +117,7 @@ func (c *consumer) initPosition(pc *partitionConsumer) error {
 	}
 	if c.c.Group != "" {
 		if id := c.e.b.PendingOffsetTxn(c.c.Group, pc.p); id != "" {
-			return fmt.Errorf("%s: %w: %s", pc.tp, kafka.ErrUnstableOffset, id)
+			return fmt.Errorf("%s: %w: %s", pc.tp, kafka.ErrUnstableOffset, kafka.Printable(id))
 		}
 		o, ok, err := c.e.b.CommittedOffset(c.c.Group, pc.p)
 		if err != nil {
@@ -134,6 +135,9 @@ func (c *consumer) initPosition(pc *partitionConsumer) error {
 			pc.moveTo(start, -1)
 		}
 		return err
+	}
+	if pc.assignedEnd.handle != nil {
+		return c.startAtAssignedEnd(pc)
 	}
 	return c.resetPosition(pc, kafka.ErrNoOffset)
 }

@@ -12,6 +12,11 @@ import (
 )
 
 func (c *consumer) Poll(ctx context.Context, max int) ([]Record, error) {
+	return c.pollSlice(ctx, max, false)
+}
+
+// pollSlice implements Poll. With inLoop it waits as pollInLoop does.
+func (c *consumer) pollSlice(ctx context.Context, max int, inLoop bool) ([]Record, error) {
 	if max < 1 {
 		max = defaultMaxRecords
 	}
@@ -23,7 +28,7 @@ func (c *consumer) Poll(ctx context.Context, max int) ([]Record, error) {
 	if len(c.scratch) < max {
 		c.scratch = make([]Record, max)
 	}
-	n, err := c.pollInto(ctx, c.scratch[:max])
+	n, err := c.pollInto(ctx, c.scratch[:max], inLoop)
 	if c.c.Borrow {
 		return c.scratch[:n:n], err
 	}
@@ -37,7 +42,7 @@ func (c *consumer) PollInto(ctx context.Context, dst []Record) (int, error) {
 		return 0, err
 	}
 	defer c.endPoll()
-	return c.pollInto(ctx, dst)
+	return c.pollInto(ctx, dst, false)
 }
 
 // beginPoll acquires c.polling. That is a channel, not a mutex, because it is held while waiting.
@@ -55,6 +60,9 @@ func (c *consumer) beginPoll(ctx context.Context) error {
 		return nil
 	default:
 	}
+	c.queuedPolls.Add(1)
+	defer c.queuedPolls.Add(-1)
+	c.waiter.Wake() // the running poll may be in sleepWhileIdle
 	select {
 	case c.polling <- struct{}{}:
 		return nil
@@ -75,9 +83,13 @@ func (c *consumer) endPoll() {
 }
 
 // pollInto polls, runs the interceptors and advances the positions past the returned records.
-func (c *consumer) pollInto(ctx context.Context, dst []Record) (int, error) {
+func (c *consumer) pollInto(ctx context.Context, dst []Record, inLoop bool) (n int, err error) {
 	for {
-		n, err := c.poll(ctx, dst, c.c.MaxWait)
+		if inLoop {
+			n, err = c.pollInLoop(ctx, dst)
+		} else {
+			n, err = c.poll(ctx, dst, c.c.MaxWait)
+		}
 		if n == 0 || err != nil {
 			return 0, err
 		}
@@ -108,7 +120,7 @@ func (c *consumer) advancePositions(rs []Record) (n int) {
 	return n
 }
 
-// loopWait returns how long each poll of Records and Batches waits.
+// loopWait returns how long each poll of Records, Batches and Process waits.
 func (c *consumer) loopWait() time.Duration {
 	if c.c.MaxWait < 0 { // the loop would spin
 		return defaultMaxWait
@@ -267,10 +279,7 @@ func (c *consumer) waitForRecords(ctx context.Context, dst []Record, wait time.D
 				err = ctx.Err()
 			}
 		}
-		for i, pc := range watched {
-			pc.p.Unwatch(c.waiter)
-			watched[i] = nil
-		}
+		c.unwatchPartitions(watched)
 		if n > 0 || err != nil {
 			return n, err
 		}
@@ -299,6 +308,14 @@ func (c *consumer) watchPartitions() []*partitionConsumer {
 		}
 	}
 	return c.watching
+}
+
+// unwatchPartitions undoes watchPartitions.
+func (c *consumer) unwatchPartitions(watched []*partitionConsumer) {
+	for _, pc := range watched {
+		pc.p.Unwatch(c.waiter)
+	}
+	clear(watched)
 }
 
 // recordsPerFetch is how many records Records fetches at a time.
@@ -341,7 +358,7 @@ func (c *consumer) fetch(ctx context.Context, dst []Record) (runs []fetchedRun, 
 		return nil, nil, err
 	}
 	defer c.endPoll()
-	n, err := c.poll(ctx, dst, c.loopWait())
+	n, err := c.pollInLoop(ctx, dst)
 	return slices.Clone(c.runs), c.interceptCopy(dst[:n]), err
 }
 
@@ -423,7 +440,7 @@ func (c *consumer) fetchBatch(
 		return nil, nil, err
 	}
 	defer c.endPoll()
-	n, err := c.poll(ctx, dst, c.loopWait())
+	n, err := c.pollInLoop(ctx, dst)
 	if n == 0 || err != nil {
 		return nil, nil, err
 	}

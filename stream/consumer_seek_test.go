@@ -131,16 +131,16 @@ func TestResetPolicyAppliesWhereTheLogHasNoSuchOffset(t *testing.T) {
 						Reset: tc.reset, Group: "g", ManualCommit: true, Visibility: visibility,
 					})
 					testkit.Check(t, c.CommitOffsets(t.Context(), nil))
-					testkit.Check(t, c.Assign(tp("a", 0)))
-					if tc.seek != none {
-						testkit.Check(t, c.Seek(tp("a", 0), tc.seek))
-						testkit.Eq(t, "Seek takes any offset", testkit.Must(c.Position(tp("a", 0)))(t), tc.seek)
-					}
 					if visibility == stream.Durable {
 						p := newProducer(t, eng, stream.ProducerConfig{}) // syncs the log without using an offset
 						testkit.Must(p.ProduceAll(t.Context(), nil, nil))(t)
 						other := newConsumer(t, eng, stream.ConsumerConfig{Group: "h"})
 						testkit.Check(t, other.CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {Offset: 5}}))
+					}
+					testkit.Check(t, c.Assign(tp("a", 0)))
+					if tc.seek != none {
+						testkit.Check(t, c.Seek(tp("a", 0), tc.seek))
+						testkit.Eq(t, "Seek takes any offset", testkit.Must(c.Position(tp("a", 0)))(t), tc.seek)
 					}
 					rs, err := c.Poll(t.Context(), 1)
 					if tc.err != nil {

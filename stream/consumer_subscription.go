@@ -259,6 +259,7 @@ func (c *consumer) setAssignment(ps []*broker.Partition) {
 		pc := old[tp]
 		if pc == nil || pc.p != p {
 			pc = newPartitionConsumer(p)
+			c.markAssignedEnd(pc)
 		}
 		c.mu.byTP[tp] = pc
 		c.mu.partitions = append(c.mu.partitions, pc)

@@ -432,7 +432,7 @@ func TestPollWhileTheMetadataStoreIsDown(t *testing.T) {
 		ctx := t.Context()
 		create(t, eng, "a", 2)
 		p := newProducer(t, eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()})
-		c := newConsumer(t, eng, stream.ConsumerConfig{MaxWait: time.Second})
+		c := newConsumer(t, eng, stream.ConsumerConfig{MaxWait: time.Second, Reset: stream.ResetNone}) // opens no log
 		testkit.Check(t, c.Assign(tp("a", 0), tp("a", 1)))
 		testkit.Check(t, c.Seek(tp("a", 0), 0))
 		testkit.Check(t, c.Seek(tp("a", 1), 0))

@@ -94,7 +94,7 @@ func (x *process) closeContext(ctx context.Context) (context.Context, func()) {
 
 // runOnce polls and processes the records in one transaction. An error ends the loop.
 func (x *process) runOnce(ctx context.Context) error {
-	rs, err := x.c.Poll(ctx, x.max)
+	rs, err := x.c.pollSlice(ctx, x.max, true)
 	if err != nil {
 		return x.handlePollError(ctx, err)
 	}

@@ -1,0 +1,34 @@
+package kafka
+
+import (
+	"strconv"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+)
+
+// Printable returns a name as errors, logs and metrics show it. A name that is not UTF-8 or has control characters
+// becomes a quoted Go string. So does a name that looks like such a string, which keeps different names apart. All
+// other names stay as they are.
+func Printable(name string) string {
+	if needsQuotes(name) {
+		return strconv.Quote(name)
+	}
+	return name
+}
+
+func needsQuotes(name string) bool {
+	if !utf8.ValidString(name) || strings.ContainsFunc(name, isControl) {
+		return true
+	}
+	if !strings.HasPrefix(name, `"`) {
+		return false
+	}
+	inner, err := strconv.Unquote(name)
+	return err == nil && needsQuotes(inner)
+}
+
+// isControl reports whether r can command a terminal, break a line or reorder the text around it.
+func isControl(r rune) bool {
+	return unicode.IsControl(r) || r > unicode.MaxLatin1 && unicode.In(r, unicode.Bidi_Control, unicode.Zl, unicode.Zp)
+}

@@ -1,0 +1,51 @@
+package stream_test
+
+import (
+	"testing"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/streamtest"
+)
+
+// ResetLatest delivers the records that arrive between the assignment and the first poll, as far as they still exist.
+// A committed offset takes precedence.
+func TestResetLatestCountsFromTheAssignment(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		a := tp("a", 0)
+		create(t, eng, "a", 1)
+		fill(t, eng, a, 0, 2)
+		subscriber := newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}})
+		overtaken := newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}})
+		member := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}})
+		assigned := newConsumer(t, eng, stream.ConsumerConfig{})
+		testkit.Check(t, assigned.Assign(a))
+		resumed := newConsumer(t, eng, stream.ConsumerConfig{Group: "h"})
+		testkit.Check(t, resumed.Assign(a))
+		testkit.Check(t, eng.Admin().SetOffsets(t.Context(), "h", stream.Offsets{a: {Offset: 1}}))
+		fill(t, eng, a, 2, 5)
+
+		testkit.Eq(t, "subscriber", poll(t, subscriber, 0), numbers(2, 5))
+		testkit.Eq(t, "member", poll(t, member, 0), numbers(2, 5))
+		testkit.Eq(t, "its commit", committed(t, member, a), 2)
+		testkit.Eq(t, "assigned", poll(t, assigned, 0), numbers(2, 5))
+		testkit.Eq(t, "resumed", poll(t, resumed, 0), numbers(1, 5))
+		testkit.Check(t, eng.Admin().DeleteRecords(t.Context(), map[stream.TopicPartition]int64{a: 3}))
+		testkit.Eq(t, "overtaken", poll(t, overtaken, 0), numbers(3, 5))
+	})
+}
+
+// A rebalance before the first read skips no record that arrived after the first assignment.
+func TestResetLatestSurvivesARebalance(t *testing.T) {
+	for _, a := range []stream.Assignor{stream.RangeAssignor(), stream.CooperativeStickyAssignor()} {
+		streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+			create(t, eng, "a", 2)
+			c := stream.ConsumerConfig{Reset: fromTheEnd, Assignors: []stream.Assignor{a}}
+			first, second := newMember(t, eng, c), newMember(t, eng, c)
+			fill(t, eng, tp("a", 0), 0, 1)
+			fill(t, eng, tp("a", 1), 1, 2)
+			pollUntilStable(t, eng, first, second)
+			testkit.Eq(t, a.Name(), sortedValues(first.read(), second.read()), numbers(0, 2))
+		})
+	}
+}
