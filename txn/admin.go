@@ -168,7 +168,8 @@ func (c *Coordinator) Abort(ctx context.Context, p Producer) (known bool, err er
 	}
 	return true, c.withTxn(ctx, t.name, false, func(t *txn) error {
 		if t.state() != Ongoing || p != t.current() {
-			return fmt.Errorf("%w: %s is already committed or aborted", kafka.ErrInvalidTxnState, t.name)
+			return fmt.Errorf("%w: %s is already committed or aborted",
+				kafka.ErrInvalidTxnState, kafka.Printable(t.name))
 		}
 		return t.end(ctx, false, true)
 	})

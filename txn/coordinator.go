@@ -207,7 +207,9 @@ func (c *Coordinator) find(id string, create bool) (*txn, error) {
 // mappingError wraps err for a producer that does not match its transactional id.
 func mappingError(err error) error { return fmt.Errorf("%w: %w", kafka.ErrProducerIDMapping, err) }
 
-func unknownID(id string) error { return fmt.Errorf("%w: %s", kafka.ErrUnknownTxnID, id) }
+func unknownID(id string) error {
+	return fmt.Errorf("%w: %s", kafka.ErrUnknownTxnID, kafka.Printable(id))
+}
 
 // withTxn calls fn with an id's txn. Calls for the same id run one at a time.
 func (c *Coordinator) withTxn(ctx context.Context, id string, create bool, fn func(t *txn) error) error {

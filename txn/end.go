@@ -44,7 +44,8 @@ func (c *Coordinator) End(ctx context.Context, r EndRequest) (next Producer, err
 					return err
 				}
 				next = t.current()
-				return fmt.Errorf("%w: %s has already ended with the opposite outcome", kafka.ErrInvalidTxnState, r.ID)
+				return fmt.Errorf("%w: %s has already ended with the opposite outcome",
+					kafka.ErrInvalidTxnState, kafka.Printable(r.ID))
 			}
 			if next = t.current(); t.state().prepared() {
 				t.writeMarkers()
@@ -56,7 +57,7 @@ func (c *Coordinator) End(ctx context.Context, r EndRequest) (next Producer, err
 		}
 		if t.state() != Ongoing {
 			if r.Commit || r.KeepEpoch {
-				return fmt.Errorf("%w: %s is %s", kafka.ErrInvalidTxnState, r.ID, t.state())
+				return fmt.Errorf("%w: %s is %s", kafka.ErrInvalidTxnState, kafka.Printable(r.ID), t.state())
 			}
 			t.begin() // an empty transaction still bumps the epoch
 		}
@@ -129,7 +130,9 @@ func (t *txn) prepareCommit(ctx context.Context) error {
 // withTimeout is like context.WithTimeout, but uses the timing wheel.
 func (t *txn) withTimeout(ctx context.Context, d time.Duration) (context.Context, func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	late := wheel.NewTimer(func() { cancel(fmt.Errorf("%w: transactional id %s", kafka.ErrTimeout, t.name)) })
+	late := wheel.NewTimer(func() {
+		cancel(fmt.Errorf("%w: transactional id %s", kafka.ErrTimeout, kafka.Printable(t.name)))
+	})
 	t.c.o.Wheel.Schedule(late, d)
 	return ctx, func() {
 		t.c.o.Wheel.Cancel(late)

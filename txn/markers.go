@@ -146,7 +146,7 @@ func (t *txn) requireMarkers(ctx context.Context, p meta.PartitionID) error {
 		}
 	}
 	if slices.ContainsFunc(t.markers, waits) {
-		return fmt.Errorf("%w: %s", kafka.ErrConcurrentTxns, t.name)
+		return fmt.Errorf("%w: %s", kafka.ErrConcurrentTxns, kafka.Printable(t.name))
 	}
 	return nil
 }

@@ -151,7 +151,8 @@ func (t *txn) stopTimers() {
 }
 
 func (t *txn) fenced(p Producer) error {
-	err := fmt.Errorf("%w: transactional id %s has %v now, the caller %v", kafka.ErrFenced, t.name, t.current(), p)
+	err := fmt.Errorf("%w: transactional id %s has %v now, the caller %v",
+		kafka.ErrFenced, kafka.Printable(t.name), t.current(), p)
 	if p.ID != t.current().ID {
 		err = mappingError(err)
 	}

@@ -67,7 +67,7 @@ func ParseConfig(m map[string]string) (Config, error) {
 			n, err := strconv.ParseInt(v, 10, 64)
 			if err != nil || n < least || n > most {
 				errs = append(errs, fmt.Errorf("%w: %s=%s is not a number from %d to %d",
-					kafka.ErrInvalidConfig, name, v, least, most))
+					kafka.ErrInvalidConfig, name, kafka.Printable(v), least, most))
 			}
 			return n
 		}
@@ -104,14 +104,15 @@ func ParseConfig(m map[string]string) (Config, error) {
 		case "min.cleanable.dirty.ratio":
 			r, err := strconv.ParseFloat(v, 64)
 			if err != nil || !(r >= 0 && r <= 1) {
-				errs = append(errs, fmt.Errorf("%w: %s=%s is not a number from 0 to 1", kafka.ErrInvalidConfig, name, v))
+				errs = append(errs, fmt.Errorf("%w: %s=%s is not a number from 0 to 1",
+					kafka.ErrInvalidConfig, name, kafka.Printable(v)))
 			}
 			c.DirtyRatio = r
 		case "message.timestamp.type":
 			c.AppendTime = v == "LogAppendTime"
 			if !c.AppendTime && v != "CreateTime" {
 				errs = append(errs, fmt.Errorf("%w: %s=%s is neither CreateTime nor LogAppendTime",
-					kafka.ErrInvalidConfig, name, v))
+					kafka.ErrInvalidConfig, name, kafka.Printable(v)))
 			}
 		case "cleanup.policy":
 			c.Delete, c.Compact = false, false
@@ -122,11 +123,12 @@ func ParseConfig(m map[string]string) (Config, error) {
 				case "compact":
 					c.Compact = true
 				default:
-					errs = append(errs, fmt.Errorf("%w: %s=%s is not compact, delete, or both", kafka.ErrInvalidConfig, name, v))
+					errs = append(errs, fmt.Errorf("%w: %s=%s is not compact, delete, or both",
+						kafka.ErrInvalidConfig, name, kafka.Printable(v)))
 				}
 			}
 		default:
-			errs = append(errs, fmt.Errorf("%w: unknown name %s", kafka.ErrInvalidConfig, name))
+			errs = append(errs, fmt.Errorf("%w: unknown name %s", kafka.ErrInvalidConfig, kafka.Printable(name)))
 		}
 	}
 	if c.MinLag > c.MaxLag {

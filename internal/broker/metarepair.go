@@ -229,7 +229,7 @@ func (b *Broker) CheckOffsets(group string) error {
 func (b *Broker) checkOffsets(group string) error {
 	for _, p := range b.lostOffsets(group) {
 		if _, _, err := b.meta.Offset(p.id, group); err != nil {
-			return fmt.Errorf("offset of group %s in %s: %w", group, p.tp, err)
+			return fmt.Errorf("offset of group %s in %s: %w", kafka.Printable(group), p.tp, err)
 		}
 	}
 	return nil
