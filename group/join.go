@@ -110,7 +110,8 @@ func (g *group) join(r *JoinRequest, done func(Joined)) (memberID string, err er
 		m = static // a new instance of the static member
 	}
 	if r.ProtocolType == "" || len(r.Protocols) == 0 || !g.compatible(r.ProtocolType, r.Protocols, m) {
-		return "", fmt.Errorf("%w: %s %v", kafka.ErrInconsistentProtocol, r.ProtocolType, protocolNames(r.Protocols))
+		return "",
+			fmt.Errorf("%w: %s %v", kafka.ErrInconsistentProtocol, kafka.Printable(r.ProtocolType), protocolNames(r.Protocols))
 	}
 	switch {
 	case m != nil && m == static && r.MemberID == "":
@@ -121,7 +122,8 @@ func (g *group) join(r *JoinRequest, done func(Joined)) (memberID string, err er
 	case static != nil:
 		return "", fencedInstance(r.InstanceID)
 	case m != nil:
-		return "", fmt.Errorf("%w: %s has no instance id %q", kafka.ErrUnknownMember, r.MemberID, r.InstanceID)
+		return "",
+			fmt.Errorf("%w: %s has no instance id %q", kafka.ErrUnknownMember, kafka.Printable(r.MemberID), r.InstanceID)
 	}
 	if err := g.admit(r); err != nil {
 		return "", err
@@ -138,7 +140,7 @@ func (g *group) join(r *JoinRequest, done func(Joined)) (memberID string, err er
 func (g *group) admit(r *JoinRequest) error {
 	if r.MemberID != "" {
 		if g.pending[r.MemberID] == nil {
-			return fmt.Errorf("%w: %s", kafka.ErrUnknownMember, r.MemberID)
+			return fmt.Errorf("%w: %s", kafka.ErrUnknownMember, kafka.Printable(r.MemberID))
 		}
 		return nil
 	}
@@ -167,16 +169,16 @@ func (g *group) admit(r *JoinRequest) error {
 	})
 	a.set(r.SessionTimeout)
 	g.pending[id] = a
-	return fmt.Errorf("%w: %s", kafka.ErrMemberIDRequired, id)
+	return fmt.Errorf("%w: %s", kafka.ErrMemberIDRequired, kafka.Printable(id))
 }
 
 func fencedInstance(instance string) error {
-	return fmt.Errorf("%w: %w: %s", kafka.ErrFencedInstance, kafka.ErrFenced, instance)
+	return fmt.Errorf("%w: %w: %s", kafka.ErrFencedInstance, kafka.ErrFenced, kafka.Printable(instance))
 }
 
 func protocolNames(ps []Protocol) (names []string) {
 	for _, p := range ps {
-		names = append(names, p.Name)
+		names = append(names, kafka.Printable(p.Name))
 	}
 	return names
 }

@@ -16,7 +16,7 @@ func (c *Coordinator) Leave(group, memberID, instanceID string) error {
 		return err
 	}
 	if g == nil {
-		return fmt.Errorf("%w: %s", kafka.ErrUnknownMember, memberID)
+		return fmt.Errorf("%w: %s", kafka.ErrUnknownMember, kafka.Printable(memberID))
 	}
 	defer g.unlock()
 	if a := g.pending[memberID]; a != nil {
@@ -34,7 +34,7 @@ func (c *Coordinator) Leave(group, memberID, instanceID string) error {
 		m = s
 	}
 	if m == nil || instanceID != "" && m.instance != instanceID {
-		return fmt.Errorf("%w: %s", kafka.ErrUnknownMember, memberID)
+		return fmt.Errorf("%w: %s", kafka.ErrUnknownMember, kafka.Printable(memberID))
 	}
 	if memberID != "" {
 		m.notify = nil // the member itself is the caller

@@ -69,7 +69,7 @@ func (c *Coordinator) Sync(r SyncRequest, done func(Synced)) {
 
 func (g *group) checkProtocol(r *SyncRequest) error {
 	if r.ProtocolType != "" && r.ProtocolType != g.protocolType || r.Protocol != "" && r.Protocol != g.protocol {
-		return fmt.Errorf("%w: %s %s, the group has %s %s",
+		return fmt.Errorf("%w: %q %q, the group has %q %q",
 			kafka.ErrInconsistentProtocol, r.ProtocolType, r.Protocol, g.protocolType, g.protocol)
 	}
 	return nil
@@ -150,7 +150,7 @@ func (c *Coordinator) lockMember(id Identity) (*group, *member, error) {
 		return nil, nil, err
 	}
 	if g == nil {
-		return nil, nil, fmt.Errorf("%w: %s", kafka.ErrUnknownMember, id.MemberID)
+		return nil, nil, fmt.Errorf("%w: %s", kafka.ErrUnknownMember, kafka.Printable(id.MemberID))
 	}
 	m, err := g.validateMember(id)
 	if err != nil {
@@ -167,7 +167,7 @@ func (g *group) validateMember(id Identity) (*member, error) {
 	}
 	m := g.byID(id.MemberID)
 	if m == nil || id.InstanceID != "" && m.instance != id.InstanceID {
-		return nil, fmt.Errorf("%w: %s", kafka.ErrUnknownMember, id.MemberID)
+		return nil, fmt.Errorf("%w: %s", kafka.ErrUnknownMember, kafka.Printable(id.MemberID))
 	}
 	if (id.Generation != g.generation || m.isNew) && !sabotage.On(sabotage.AnyGeneration) {
 		return nil, fmt.Errorf("%w: %d, the group is in generation %d", kafka.ErrIllegalGeneration, id.Generation, g.generation)
@@ -211,7 +211,7 @@ func (c *Coordinator) fence(id Identity, remoteTxn bool, fn func() error) error 
 		return err
 	}
 	if g == nil {
-		return fmt.Errorf("%w: %s", kafka.ErrUnknownMember, id.MemberID)
+		return fmt.Errorf("%w: %s", kafka.ErrUnknownMember, kafka.Printable(id.MemberID))
 	}
 	defer g.unlock()
 	if m := g.byID(id.MemberID); m != nil && m.local && m.assignedGeneration == id.Generation &&

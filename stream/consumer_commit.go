@@ -189,7 +189,8 @@ func (c *consumer) sendCommit(ctx context.Context, id committer, cs []broker.Com
 		return err
 	}
 	if id.notMember { // even if cs is empty: an evicted member has lost its positions
-		return fmt.Errorf("%w: the consumer is not currently a member of group %s", kafka.ErrUnknownMember, c.c.Group)
+		return fmt.Errorf("%w: the consumer is not currently a member of group %s",
+			kafka.ErrUnknownMember, kafka.Printable(c.c.Group))
 	}
 	if len(cs) == 0 {
 		return nil
@@ -205,7 +206,7 @@ func (c *consumer) sendCommit(ctx context.Context, id committer, cs []broker.Com
 	}
 	if errors.Is(err, kafka.ErrFenced) && c.mu.member.id != id.MemberID && c.mu.member.fatal == nil {
 		// The consumer fenced itself by rejoining under a new member id.
-		return fmt.Errorf("%w: %s", kafka.ErrUnknownMember, id.MemberID)
+		return fmt.Errorf("%w: %s", kafka.ErrUnknownMember, kafka.Printable(id.MemberID))
 	}
 	if err != nil && !errors.Is(err, kafka.ErrOutcomeUnknown) {
 		return err

@@ -453,7 +453,7 @@ func (c *consumer) onTopicsChanged(context.Context) error {
 func (c *consumer) computeAssignment(j *group.Joined) (assignments map[string][]byte, counts map[string]int32, err error) {
 	i := slices.IndexFunc(c.assignors, func(a group.Assignor) bool { return a.Name() == j.Protocol })
 	if i < 0 {
-		return nil, nil, fmt.Errorf("%w: %s", kafka.ErrInconsistentProtocol, j.Protocol)
+		return nil, nil, fmt.Errorf("%w: %s", kafka.ErrInconsistentProtocol, kafka.Printable(j.Protocol))
 	}
 	var members []group.Member
 	counts = map[string]int32{}
@@ -478,7 +478,8 @@ func (c *consumer) computeAssignment(j *group.Joined) (assignments map[string][]
 	}
 	defer func() {
 		if v := recover(); v != nil {
-			err = fmt.Errorf("%w: assignor %s panicked: %v", kafka.ErrInconsistentProtocol, j.Protocol, v)
+			err = fmt.Errorf("%w: assignor %s panicked: %v",
+				kafka.ErrInconsistentProtocol, kafka.Printable(j.Protocol), v)
 		}
 	}()
 	assignments = map[string][]byte{}

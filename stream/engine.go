@@ -103,6 +103,7 @@ func open(o Options, dir string, own vfs.FS) (_ *Engine, err error) {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
+	o.Logger = slog.New(escapingHandler{o.Logger.Handler()})
 	if o.SyncInterval == 0 {
 		o.SyncInterval = defaultSyncInterval
 	}

@@ -146,7 +146,8 @@ func (e *PollTimeoutError) Error() string {
 	if e.Offset >= 0 {
 		at = fmt.Sprintf("last at %s offset %d", e.TopicPartition, e.Offset)
 	}
-	return fmt.Sprintf("member %s has not polled for %v (limit %v), %s", e.Member, e.Elapsed, e.Limit, at)
+	return fmt.Sprintf("member %s has not polled for %v (limit %v), %s",
+		kafka.Printable(e.Member), e.Elapsed, e.Limit, at)
 }
 
 // Unwrap makes the error match ErrTimeout.

@@ -162,16 +162,17 @@ func (x *explainer) explain(tp TopicPartition, p *broker.Partition) (out []Expla
 // explainMember explains a partition that is assigned to a member.
 func (x *explainer) explainMember(p *broker.Partition, m group.MemberDescription) string {
 	v, here := x.snapshots[m.ID]
+	id := kafka.Printable(m.ID)
 	switch {
 	case !here && m.Local:
-		return fmt.Sprintf("static member %s has closed and has not come back; %s", m.ID, x.backlog(p, x.committedOrZero(p)))
+		return fmt.Sprintf("static member %s has closed and has not come back; %s", id, x.backlog(p, x.committedOrZero(p)))
 	case !here:
-		return fmt.Sprintf("member %s at %s has it; %s", m.ID, m.Host, x.backlog(p, x.committedOrZero(p)))
+		return fmt.Sprintf("member %s at %s has it; %s", id, kafka.Printable(m.Host), x.backlog(p, x.committedOrZero(p)))
 	}
 	if _, has := v.partitions[p.TopicPartition()]; !has {
-		return fmt.Sprintf("member %s has been given it and has not polled since%s", m.ID, x.lastPollText(v))
+		return fmt.Sprintf("member %s has been given it and has not polled since%s", id, x.lastPollText(v))
 	}
-	return x.explainConsumer(p, "member "+m.ID, v)
+	return x.explainConsumer(p, "member "+id, v)
 }
 
 // explainConsumer explains a partition that is assigned to a local consumer.
@@ -193,7 +194,8 @@ func (x *explainer) explainConsumer(p *broker.Partition, subject string, v consu
 			subject, durable, end-at)
 	}
 	if id := x.e.b.PendingOffsetTxn(x.d.Group, p); id != "" && t.position < 0 {
-		return fmt.Sprintf("%s waits for transaction %s, which is about to commit where the group stands", subject, id)
+		return fmt.Sprintf("%s waits for transaction %s, which is about to commit where the group stands",
+			subject, kafka.Printable(id))
 	}
 	if t.readCommitted {
 		if held := x.blockingTxn(p, at); held != "" && at >= x.lastStableOffset(p) {
@@ -226,7 +228,7 @@ func (x *explainer) blockingTxn(p *broker.Partition, at int64) string {
 		return ""
 	}
 	if id != "" {
-		id += " "
+		id = kafka.Printable(id) + " "
 	}
 	return fmt.Sprintf("at offset %d by the open transaction %sof producer %d, epoch %d, whose last record is %v old",
 		t.First, id, t.ProducerID, t.Epoch, time.Duration(x.e.b.NowMillis()-t.Time)*time.Millisecond)
@@ -239,7 +241,7 @@ func (x *explainer) explainRebalance() string {
 		var waits []string
 		for _, m := range x.d.Members {
 			if !m.Waiting {
-				waits = append(waits, m.ID+x.lastPollText(x.snapshots[m.ID]))
+				waits = append(waits, kafka.Printable(m.ID)+x.lastPollText(x.snapshots[m.ID]))
 			}
 		}
 		if len(waits) == 0 {
@@ -248,7 +250,7 @@ func (x *explainer) explainRebalance() string {
 		return "a rebalance waits for " + strings.Join(waits, " and ") + " to give up what it has"
 	case group.CompletingRebalance:
 		return fmt.Sprintf("a rebalance waits for the assignment by leader %s%s",
-			x.d.Leader, x.lastPollText(x.snapshots[x.d.Leader]))
+			kafka.Printable(x.d.Leader), x.lastPollText(x.snapshots[x.d.Leader]))
 	}
 	return ""
 }

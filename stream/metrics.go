@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/runnelmq/runnel/internal/kafka"
 )
 
 // Metrics holds an engine's counters from Open until At. Counters never decrease; subtract two snapshots for rates.
@@ -127,7 +129,8 @@ func (e *Engine) Metrics() Metrics {
 }
 
 // WritePrometheus writes the snapshot in Prometheus's text format, version 0.0.4. Names begin with runnel_, times are
-// in seconds; producers have the label producer, their name.
+// in seconds; producers have the label producer, their name. A name that is not UTF-8, or has control characters other
+// than line feeds, appears as a quoted Go string.
 func (m Metrics) WritePrometheus(w io.Writer) error {
 	out := bufio.NewWriter(w)
 	one := func(name, kind, help string, v float64) {
@@ -148,7 +151,7 @@ func (m Metrics) WritePrometheus(w io.Writer) error {
 		writeMetricHeader(out, row.name, row.kind, row.help)
 		for _, name := range names {
 			p := m.Producers[name]
-			fmt.Fprintf(out, "%s{producer=\"%s\"} %s\n", row.name, labelEscaper.Replace(name), formatMetric(row.value(&p)))
+			fmt.Fprintf(out, "%s{producer=\"%s\"} %s\n", row.name, labelValue(name), formatMetric(row.value(&p)))
 		}
 	}
 	return out.Flush()
@@ -159,6 +162,14 @@ func writeMetricHeader(w io.Writer, name, kind, help string) {
 }
 
 func formatMetric(v float64) string { return strconv.FormatFloat(v, 'g', -1, 64) }
+
+// labelValue escapes a name for a label. Line feeds alone need no quoting: the format has its own escape for them.
+func labelValue(name string) string {
+	if rest := strings.ReplaceAll(name, "\n", " "); kafka.Printable(rest) != rest {
+		name = kafka.Printable(name)
+	}
+	return labelEscaper.Replace(name)
+}
 
 var labelEscaper = strings.NewReplacer(`\`, `\\`, `"`, `\"`, "\n", `\n`)
 

@@ -178,7 +178,8 @@ func (x *process) transform(ctx context.Context, tx *transaction, rs []Record, t
 		return err
 	}
 	if id.notMember {
-		return fmt.Errorf("%w: the consumer is not currently a member of group %s", kafka.ErrUnknownMember, x.c.c.Group)
+		return fmt.Errorf("%w: the consumer is not currently a member of group %s",
+			kafka.ErrUnknownMember, kafka.Printable(x.c.c.Group))
 	}
 	return tx.sendOffsets(ctx, id.Identity, cs, func(id *group.Identity) bool { return x.c.advanceGeneration(id, cs) })
 }

@@ -66,7 +66,7 @@ func (b *Broker) DescribeGroups(names ...string) ([]DescribedGroup, error) {
 				if err := b.checkOffsets(n); err != nil {
 					return nil, err
 				}
-				return nil, fmt.Errorf("%w: %s", kafka.ErrUnknownGroup, n)
+				return nil, fmt.Errorf("%w: %s", kafka.ErrUnknownGroup, kafka.Printable(n))
 			}
 			d.State = group.Empty // offsets that were committed without a member
 		}
@@ -106,7 +106,7 @@ func (b *Broker) DeleteGroup(name string) error {
 	defer b.endCall()
 	return b.groups.Hold(name, func(d group.Description) (removed bool, err error) {
 		if len(d.Members) > 0 {
-			return false, fmt.Errorf("%w: %s", kafka.ErrGroupNotEmpty, name)
+			return false, fmt.Errorf("%w: %s", kafka.ErrGroupNotEmpty, kafka.Printable(name))
 		}
 		_, known, err := b.meta.Group(name)
 		if err != nil {
@@ -128,7 +128,7 @@ func (b *Broker) DeleteGroup(name string) error {
 			batch.DeleteOffset(p.id, name)
 		}
 		if !known {
-			return false, fmt.Errorf("%w: %s", kafka.ErrUnknownGroup, name)
+			return false, fmt.Errorf("%w: %s", kafka.ErrUnknownGroup, kafka.Printable(name))
 		}
 		batch.DeleteGroup(name)
 		return true, batch.Commit(true)
@@ -142,7 +142,7 @@ func (b *Broker) SetOffsets(ctx context.Context, name string, cs []Commit) error
 
 func notEmpty(name string, err error) error {
 	if errors.Is(err, kafka.ErrUnknownMember) {
-		return fmt.Errorf("%w: %s: %w", kafka.ErrGroupNotEmpty, name, err) // Kafka returns the latter
+		return fmt.Errorf("%w: %s: %w", kafka.ErrGroupNotEmpty, kafka.Printable(name), err) // Kafka returns the latter
 	}
 	return err
 }

@@ -326,7 +326,7 @@ func (b *Broker) alterTopic(t *Topic, set map[string]string, unset []string) err
 	var errs []error
 	for _, k := range unset {
 		if _, both := set[k]; both {
-			errs = append(errs, fmt.Errorf("%w: %s is both set and unset", kafka.ErrInvalidConfig, k))
+			errs = append(errs, fmt.Errorf("%w: %s is both set and unset", kafka.ErrInvalidConfig, kafka.Printable(k)))
 			continue
 		}
 		delete(info.Config, k)

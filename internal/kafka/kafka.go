@@ -14,8 +14,10 @@ type TopicPartition struct {
 	Partition int32
 }
 
-// String returns "topic-partition", the name of the partition's directory.
-func (tp TopicPartition) String() string { return fmt.Sprintf("%s-%d", tp.Topic, tp.Partition) }
+// String returns "topic-partition", the name of the partition's directory. Printable changes no valid topic name.
+func (tp TopicPartition) String() string {
+	return fmt.Sprintf("%s-%d", Printable(tp.Topic), tp.Partition)
+}
 
 // Compare orders partitions by topic and number.
 func (tp TopicPartition) Compare(other TopicPartition) int {
