@@ -167,3 +167,15 @@ func NeedsAbort(err error) bool { return kafka.NeedsAbort(err) }
 func unsupported(what string) error {
 	return fmt.Errorf("%s: %w in this version", what, kafka.ErrUnsupported)
 }
+
+// recordTooLarge returns an ErrRecordTooLarge that names each limit that size exceeds.
+func recordTooLarge(size, producerLimit, topicLimit int, topic string) error {
+	var limits string
+	if size > producerLimit {
+		limits += fmt.Sprintf("; ProducerConfig.MaxMessageBytes is %d", producerLimit)
+	}
+	if size > topicLimit {
+		limits += fmt.Sprintf("; max.message.bytes of topic %s is %d", topic, topicLimit)
+	}
+	return fmt.Errorf("%w: %d bytes in a batch of its own%s", kafka.ErrRecordTooLarge, size, limits)
+}

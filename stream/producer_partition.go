@@ -288,13 +288,14 @@ func (p *producer) validateRecord(pp *partitionProducer, r *Record, last int64) 
 // batch of its own.
 func (p *producer) checkSize(pp *partitionProducer, r *Record, headers []Header) (int, error) {
 	size := batch.SizeBound(r.Key, r.Value, headers)
-	limit := min(p.maxRecordBytes, pp.p.Topic().MaxMessageBytes())
+	topicLimit := pp.p.Topic().MaxMessageBytes()
+	limit := min(p.maxRecordBytes, topicLimit)
 	if batch.HeaderSize+size <= limit {
 		return size, nil
 	}
 	var own batch.Builder
 	if exact := batch.HeaderSize + own.SizeOf(0, r.Key, r.Value, headers); exact > limit {
-		return 0, fmt.Errorf("%w: %d bytes in a batch of its own, the limit is %d", kafka.ErrRecordTooLarge, exact, limit)
+		return 0, recordTooLarge(exact, p.maxRecordBytes, topicLimit, pp.p.Topic().Name())
 	}
 	return size, nil
 }
