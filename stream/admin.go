@@ -91,22 +91,51 @@ func (a admin) collectOffsets(
 	return out, nil
 }
 
+// listOffsets is collectOffsets, but covers all partitions if tps is empty.
+func (a admin) listOffsets(
+	ctx context.Context, tps []TopicPartition, fn func(p *broker.Partition) (o OffsetMetadata, ok bool, err error),
+) (Offsets, error) {
+	if len(tps) > 0 {
+		return a.collectOffsets(ctx, tps, fn)
+	}
+	ts, err := a.e.b.Topics()
+	if err != nil {
+		return nil, err
+	}
+	out := Offsets{}
+	for _, t := range ts {
+		for _, p := range t.Partitions() {
+			if err := ctx.Err(); err != nil {
+				return nil, err
+			}
+			switch o, ok, err := fn(p); {
+			case t.Deleted(): // since it was listed
+			case err != nil:
+				return nil, err
+			case ok:
+				out[p.TopicPartition()] = o
+			}
+		}
+	}
+	return out, nil
+}
+
 func (a admin) StartOffsets(ctx context.Context, tps ...TopicPartition) (Offsets, error) {
-	return a.collectOffsets(ctx, tps, func(p *broker.Partition) (OffsetMetadata, bool, error) {
+	return a.listOffsets(ctx, tps, func(p *broker.Partition) (OffsetMetadata, bool, error) {
 		start, _, _, err := p.Bounds()
 		return OffsetMetadata{Offset: start, LeaderEpoch: -1}, true, err
 	})
 }
 
 func (a admin) EndOffsets(ctx context.Context, tps ...TopicPartition) (Offsets, error) {
-	return a.collectOffsets(ctx, tps, func(p *broker.Partition) (OffsetMetadata, bool, error) {
+	return a.listOffsets(ctx, tps, func(p *broker.Partition) (OffsetMetadata, bool, error) {
 		_, end, _, err := p.Bounds()
 		return OffsetMetadata{Offset: end, LeaderEpoch: -1}, true, err
 	})
 }
 
 func (a admin) OffsetsForTime(ctx context.Context, t time.Time, tps ...TopicPartition) (Offsets, error) {
-	return a.collectOffsets(ctx, tps, func(p *broker.Partition) (OffsetMetadata, bool, error) {
+	return a.listOffsets(ctx, tps, func(p *broker.Partition) (OffsetMetadata, bool, error) {
 		f, ok, err := p.OffsetForTime(t.UnixMilli())
 		return OffsetMetadata{Offset: f.Offset, LeaderEpoch: f.LeaderEpoch}, ok, err
 	})

@@ -187,11 +187,12 @@ type Admin interface {
 	// their space is freed segment by segment. -1 means the log end. An offset before the log start changes nothing; one
 	// after the log end returns ErrOffsetOutOfRange. The call can be repeated after an error.
 	DeleteRecords(ctx context.Context, before map[TopicPartition]int64) error
-	// StartOffsets returns the log start offsets.
+	// StartOffsets returns the log start offsets. Without tps it covers all partitions of all topics.
 	StartOffsets(ctx context.Context, tps ...TopicPartition) (Offsets, error)
-	// EndOffsets returns the log end offsets: those of the next records.
+	// EndOffsets returns the log end offsets: those of the next records. Without tps it covers all partitions.
 	EndOffsets(ctx context.Context, tps ...TopicPartition) (Offsets, error)
 	// OffsetsForTime returns the first records at or after t, in offset order; a partition without one is absent.
+	// Without tps it covers all partitions.
 	OffsetsForTime(ctx context.Context, t time.Time, tps ...TopicPartition) (Offsets, error)
 	// Groups describes consumer groups. Without names it lists, sorted by name, all that have offsets or have ever had
 	// members. Errors: ErrUnknownGroup.
