@@ -171,6 +171,14 @@ type Admin interface {
 	// CreateTopic creates a topic, durably. Errors: ErrTopicExists, ErrInvalidTopic, ErrInvalidConfig,
 	// ErrInvalidPartitions.
 	CreateTopic(ctx context.Context, name string, c TopicConfig) error
+	// EnsureTopic creates a topic, or changes the settings that c names and adds partitions, durably and atomically.
+	// Zero fields and settings that c does not name stay as they are. CleanupDelete is zero: to return to it, set
+	// cleanup.policy in c.Config. Keys may move to added partitions.
+	//
+	// Errors: ErrInvalidPartitions if the topic has more than c.Partitions; ErrTopicExists if another topic's name
+	// differs only in case; ErrInvalidTopic; ErrInvalidConfig; ErrReadOnly; ErrMetaFailed. Nothing has changed then,
+	// unless the error matches ErrOutcomeUnknown. The call can be repeated.
+	EnsureTopic(ctx context.Context, name string, c TopicConfig) (TopicChange, error)
 	// DeleteTopic ends a topic and removes its records and all offsets in it. Readers and writers get ErrUnknownTopic.
 	// Files that the engine did not write stay. A directory that cannot be removed is reported as PartitionDeleting and
 	// retried; the name can be used again at once. Errors: ErrUnknownTopic; ErrOutcomeUnknown; ErrStorage if the topic

@@ -23,6 +23,13 @@ var (
 		Checkpoints:  []stream.TopicPartition{},
 		Groups:       true, NamedProducers: true, Transactions: true,
 	}
+
+	_ func(stream.Admin, context.Context, string, stream.TopicConfig) (
+		stream.TopicChange, error) = stream.Admin.EnsureTopic
+
+	_ bool = stream.TopicChange{
+		Created: true, PartitionsAdded: int(1), Settings: []stream.SettingChange{{Name: "", Old: "", New: ""}},
+	}.Changed()
 )
 
 // Programs store and export partition states, so their numbers and names stay.

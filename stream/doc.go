@@ -2,7 +2,7 @@
 // consumer groups and idempotence work as in Kafka. Storage is a directory, as SQLite's is a file.
 //
 //	eng, err := stream.Open("data", nil)
-//	err = eng.Admin().CreateTopic(ctx, "orders", stream.TopicConfig{Partitions: 4})
+//	_, err = eng.Admin().EnsureTopic(ctx, "orders", stream.TopicConfig{Partitions: 4})
 //	p, err := eng.NewProducer(ctx, stream.ProducerConfig{})
 //	receipt, err := p.ProduceSync(ctx, &stream.Record{Topic: "orders", Key: key, Value: value})
 //	c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{

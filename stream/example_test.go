@@ -49,7 +49,7 @@ func memory() *stream.Engine {
 	if err != nil {
 		log.Fatal(err)
 	}
-	if err := eng.Admin().CreateTopic(context.Background(), "orders", stream.TopicConfig{Partitions: 1}); err != nil {
+	if _, err := eng.Admin().EnsureTopic(context.Background(), "orders", stream.TopicConfig{}); err != nil {
 		log.Fatal(err)
 	}
 	return eng
@@ -61,7 +61,8 @@ func ExampleOpenMemory() {
 		log.Fatal(err)
 	}
 	defer eng.Close()
-	if err := eng.Admin().CreateTopic(context.Background(), "orders", stream.TopicConfig{Partitions: 4}); err != nil {
+	_, err = eng.Admin().EnsureTopic(context.Background(), "orders", stream.TopicConfig{Partitions: 4})
+	if err != nil {
 		log.Fatal(err)
 	}
 	topics, err := eng.Admin().Topics(context.Background())
@@ -430,7 +431,7 @@ func ExampleConsumer_group() {
 		log.Fatal(err)
 	}
 	defer eng.Close()
-	if err := eng.Admin().CreateTopic(ctx, "orders", stream.TopicConfig{Partitions: 2}); err != nil {
+	if _, err := eng.Admin().EnsureTopic(ctx, "orders", stream.TopicConfig{Partitions: 2}); err != nil {
 		log.Fatal(err)
 	}
 	p, err := eng.NewProducer(ctx, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()})

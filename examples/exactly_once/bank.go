@@ -27,8 +27,7 @@ type bank struct {
 // newBank creates topics and accounts unless they are there.
 func newBank(ctx context.Context, client stream.Client, accounts int) (_ *bank, err error) {
 	for topic, n := range partitions {
-		err := client.Admin().CreateTopic(ctx, topic, stream.TopicConfig{Partitions: n})
-		if err != nil && !errors.Is(err, stream.ErrTopicExists) {
+		if _, err := client.Admin().EnsureTopic(ctx, topic, stream.TopicConfig{Partitions: n}); err != nil {
 			return nil, err
 		}
 	}

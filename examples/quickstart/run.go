@@ -35,8 +35,7 @@ func run(ctx context.Context, dir string, files []string, stdin io.Reader, stdou
 			"reading standard input, which cannot be read again: its lines are added to those of earlier runs, "+
 				"and lines that a killed run had read but not stored are lost")
 	}
-	err = eng.Admin().CreateTopic(ctx, topic, stream.TopicConfig{Partitions: partitions})
-	if err != nil && !errors.Is(err, stream.ErrTopicExists) {
+	if _, err := eng.Admin().EnsureTopic(ctx, topic, stream.TopicConfig{Partitions: partitions}); err != nil {
 		return err
 	}
 	p, err := eng.NewProducer(ctx, stream.ProducerConfig{Name: name, Acks: acks})

@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"crypto/rand"
 	"errors"
 	"fmt"
@@ -159,18 +160,54 @@ func (b *Broker) sortedTopics() []*Topic {
 
 // CreateTopic durably creates a topic. Names are compared ignoring case.
 func (b *Broker) CreateTopic(name string, partitions int, config map[string]string) error {
-	if err := kafka.CheckTopicName(name); err != nil {
-		return err
-	}
-	if err := checkPartitions(name, partitions); err != nil {
-		return err
-	}
 	if err := b.beginWriteCall(); err != nil {
 		return err
 	}
 	defer b.endCall()
 	b.admin.Lock()
 	defer b.admin.Unlock()
+	return b.createTopic(name, partitions, config)
+}
+
+// EnsureTopic creates a topic, or gives it the settings in set and the number of partitions in one durable step. With 0
+// partitions a topic keeps its number, and a new one gets one. It returns the topic as it was: zero if it is new.
+func (b *Broker) EnsureTopic(name string, partitions int, set map[string]string) (old meta.Topic, err error) {
+	if err := b.beginWriteCall(); err != nil {
+		return old, err
+	}
+	defer b.endCall()
+	b.admin.Lock()
+	defer b.admin.Unlock()
+	t, err := b.Topic(name)
+	if err != nil {
+		return old, b.createTopic(name, max(partitions, 1), set)
+	}
+	old = t.toMeta()
+	partitions = cmp.Or(partitions, old.Partitions)
+	if partitions < old.Partitions {
+		return old, t.tooFewPartitions(partitions)
+	}
+	if err := checkPartitions(name, partitions); err != nil {
+		return old, err
+	}
+	config, err := t.configWith(set, nil)
+	if err != nil {
+		return old, err
+	}
+	if partitions == old.Partitions && maps.Equal(config, old.Config) {
+		return old, kafka.Certain(b.meta.Err()) // a failed store may hold a change that t does not show
+	}
+	return old, b.updateTopic(t, partitions, config)
+}
+
+// createTopic is CreateTopic; b.admin is held.
+func (b *Broker) createTopic(name string, partitions int, config map[string]string) error {
+	if err := kafka.CheckTopicName(name); err != nil {
+		return err
+	}
+	if err := checkPartitions(name, partitions); err != nil {
+		return err
+	}
 	for _, t := range b.sortedTopics() {
 		if strings.EqualFold(t.info.Name, name) {
 			return fmt.Errorf("%w: %q", kafka.ErrTopicExists, t.info.Name)
@@ -251,20 +288,35 @@ func (b *Broker) AddPartitions(name string, total int) error {
 }
 
 func (b *Broker) addPartitions(t *Topic, total int) error {
-	name := t.Name()
-	if have := len(t.Partitions()); total <= have {
-		return fmt.Errorf("%w: topic %s has %d partitions, %d requested", kafka.ErrInvalidPartitions, name, have, total)
+	if total <= len(t.Partitions()) {
+		return t.tooFewPartitions(total)
 	}
-	if err := checkPartitions(name, total); err != nil {
+	if err := checkPartitions(t.Name(), total); err != nil {
 		return err
 	}
+	return b.updateTopic(t, total, t.Config())
+}
+
+func (t *Topic) tooFewPartitions(requested int) error {
+	return fmt.Errorf("%w: topic %s has %d partitions, %d requested",
+		kafka.ErrInvalidPartitions, t.Name(), len(t.Partitions()), requested)
+}
+
+// updateTopic stores and applies a valid partition count and valid settings; b.admin is held.
+func (b *Broker) updateTopic(t *Topic, partitions int, config map[string]string) error {
 	info := t.toMeta()
-	info.Partitions = total
+	info.Partitions, info.Config = partitions, config
 	if err := b.meta.PutTopic(info); err != nil {
 		return err
 	}
-	t.grow(b, total)
-	b.notifyTopicsChanged()
+	if err := t.configure(config); err != nil {
+		return err
+	}
+	if partitions > len(t.Partitions()) {
+		t.grow(b, partitions)
+		b.notifyTopicsChanged()
+	}
+	b.cleaner.wake()
 	return nil
 }
 
@@ -317,32 +369,31 @@ func (b *Broker) AlterTopic(name string, set map[string]string, unset []string) 
 }
 
 func (b *Broker) alterTopic(t *Topic, set map[string]string, unset []string) error {
-	info := t.toMeta()
-	info.Config = maps.Clone(info.Config)
-	if info.Config == nil {
-		info.Config = map[string]string{}
+	config, err := t.configWith(set, unset)
+	if err != nil {
+		return err
 	}
-	maps.Copy(info.Config, set)
+	return b.updateTopic(t, len(t.Partitions()), config)
+}
+
+// configWith returns a copy of the topic's settings with these changes, if the result is valid.
+func (t *Topic) configWith(set map[string]string, unset []string) (map[string]string, error) {
+	config := map[string]string{}
+	maps.Copy(config, t.Config())
+	maps.Copy(config, set)
 	var errs []error
 	for _, k := range unset {
 		if _, both := set[k]; both {
 			errs = append(errs, fmt.Errorf("%w: %s is both set and unset", kafka.ErrInvalidConfig, kafka.Printable(k)))
 			continue
 		}
-		delete(info.Config, k)
+		delete(config, k)
 	}
-	_, err := ParseConfig(info.Config)
+	_, err := ParseConfig(config)
 	if err := errors.Join(append(errs, err)...); err != nil {
-		return fmt.Errorf("topic %s: %w", t.Name(), err)
+		return nil, fmt.Errorf("topic %s: %w", t.Name(), err)
 	}
-	if err := b.meta.PutTopic(info); err != nil {
-		return err
-	}
-	if err := t.configure(info.Config); err != nil {
-		return err
-	}
-	b.cleaner.wake()
-	return nil
+	return config, nil
 }
 
 // configure applies settings to the topic and its open logs.

@@ -279,6 +279,10 @@ func (a admin) ResetOffsets(context.Context, string, stream.OffsetSpec, ...strea
 	return nil, stream.ErrUnsupported
 }
 
+func (a admin) EnsureTopic(context.Context, string, stream.TopicConfig) (stream.TopicChange, error) {
+	return stream.TopicChange{}, stream.ErrUnsupported
+}
+
 // SetOffsets commits as a non-member: the cluster allows it while the group has no members.
 func (a admin) SetOffsets(ctx context.Context, group string, o stream.Offsets) error {
 	if err := a.c.known(ctx, slices.Collect(maps.Keys(o))...); err != nil {

@@ -26,7 +26,7 @@ func ExampleNew() {
 // A test about time: the hour passes at once.
 func ExampleRun() {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
-		if err := eng.Admin().CreateTopic(t.Context(), "orders", stream.TopicConfig{}); err != nil {
+		if _, err := eng.Admin().EnsureTopic(t.Context(), "orders", stream.TopicConfig{}); err != nil {
 			t.Fatal(err)
 		}
 		c, err := eng.NewConsumer(t.Context(), stream.ConsumerConfig{Topics: []string{"orders"}, MaxWait: time.Hour})
