@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"testing"
+	"time"
 
 	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
@@ -30,6 +31,7 @@ var (
 	_ bool = stream.TopicChange{
 		Created: true, PartitionsAdded: int(1), Settings: []stream.SettingChange{{Name: "", Old: "", New: ""}},
 	}.Changed()
+	_ = stream.ProcessConfig{DrainTimeout: time.Second}
 )
 
 // Programs store and export partition states, so their numbers and names stay.

@@ -1,9 +1,11 @@
 package stream
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/runnelmq/runnel/group"
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -31,23 +33,45 @@ func (e *Engine) Process(
 	if err != nil {
 		return err
 	}
-	x := process{e: e, max: c.MaxRecords, fn: fn, p: p.(*producer)}
+	x := process{e: e, max: c.MaxRecords, drains: c.DrainTimeout > 0, fn: fn, p: p.(*producer)}
 	defer func() { err = errors.Join(err, x.close(ctx)) }()
 	co, err := e.NewConsumer(ctx, c.Consumer)
 	if err != nil {
 		return err
 	}
 	x.c = co.(*consumer)
+	txnCtx, cancel := drainContext(ctx, c.DrainTimeout)
+	defer cancel()
 	for {
-		if err := x.runOnce(ctx); err != nil {
+		if err := x.runOnce(ctx, txnCtx); err != nil {
 			return err
 		}
 	}
 }
 
+// drainContext returns a context that ends timeout after ctx. Its timer is not on the wheel, so that it also fires if
+// the engine closes meanwhile.
+func drainContext(ctx context.Context, timeout time.Duration) (context.Context, func()) {
+	if timeout == 0 {
+		return ctx, func() {}
+	}
+	drain, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
+	stop := context.AfterFunc(ctx, func() {
+		select {
+		case <-time.After(timeout):
+			cancel(fmt.Errorf("%w: ProcessConfig.DrainTimeout, %v, has passed", kafka.ErrTimeout, timeout))
+		case <-drain.Done():
+		}
+	})
+	return drain, func() {
+		stop()
+		cancel(nil)
+	}
+}
+
 // Validate reports all invalid settings at once. The error matches ErrInvalidConfig.
 func (c *ProcessConfig) Validate() error {
-	errs := []error{c.Producer.Validate(), c.Consumer.Validate()}
+	errs := []error{c.Producer.Validate(), c.Consumer.Validate(), notNegative("DrainTimeout", c.DrainTimeout)}
 	if c.Producer.TransactionalID == "" {
 		errs = append(errs, fmt.Errorf("%w: Producer.TransactionalID is empty", kafka.ErrInvalidConfig))
 	}
@@ -64,6 +88,7 @@ func (c *ProcessConfig) Validate() error {
 type process struct {
 	e        *Engine
 	max      int
+	drains   bool // DrainTimeout is set
 	fn       func(ctx context.Context, tx Txn, rs []Record) error
 	p        *producer
 	c        *consumer // nil until created
@@ -92,8 +117,8 @@ func (x *process) closeContext(ctx context.Context) (context.Context, func()) {
 	}
 }
 
-// runOnce polls and processes the records in one transaction. An error ends the loop.
-func (x *process) runOnce(ctx context.Context) error {
+// runOnce polls and processes the records in one transaction, which runs under txnCtx. An error ends the loop.
+func (x *process) runOnce(ctx, txnCtx context.Context) error {
 	rs, err := x.c.pollSlice(ctx, x.max, true)
 	if err != nil {
 		return x.handlePollError(ctx, err)
@@ -107,12 +132,15 @@ func (x *process) runOnce(ctx context.Context) error {
 		x.seekBack(from)
 		return x.retryOrFail(ctx, err)
 	}
-	if err = x.transform(ctx, tx, rs, to); err == nil {
-		err = x.commitTxn(ctx, tx)
+	if err = x.transform(txnCtx, tx, rs, to); err == nil {
+		err = x.commitTxn(txnCtx, tx)
 	}
 	if err == nil {
 		x.failures = 0
 		return nil
+	}
+	if x.drains && ctx.Err() != nil { // closing the producer aborts
+		return errors.Join(ctx.Err(), cmp.Or(context.Cause(txnCtx), err))
 	}
 	if aerr := x.abortTxn(ctx, tx); aerr != nil {
 		return errors.Join(err, aerr)
@@ -269,4 +297,8 @@ type ProcessConfig struct {
 	Producer   ProducerConfig
 	Consumer   ConsumerConfig
 	MaxRecords int // per transaction; the default is 500
+	// DrainTimeout is how long the running function and its commit may go on after the context has ended. The function's
+	// context ends that much later, and has no deadline. No further records are read. Process still returns the context's
+	// error, joined with ErrTimeout or another cause if the transaction did not finish. The default, 0, aborts at once.
+	DrainTimeout time.Duration
 }
