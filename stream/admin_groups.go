@@ -73,7 +73,11 @@ func (a admin) DeleteGroup(ctx context.Context, group string) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	return a.e.b.DeleteGroup(group)
+	err := a.e.b.DeleteGroup(group)
+	if err == nil {
+		a.e.pollTimeouts.forget(group)
+	}
+	return err
 }
 
 func (a admin) SetOffsets(ctx context.Context, group string, o Offsets) error {
@@ -84,7 +88,10 @@ func (a admin) SetOffsets(ctx context.Context, group string, o Offsets) error {
 	if err != nil {
 		return err
 	}
-	return a.e.b.SetOffsets(ctx, group, cs)
+	if err = a.e.b.SetOffsets(ctx, group, cs); err == nil {
+		a.e.pollTimeouts.forget(group) // they are not why records repeat after a rewind
+	}
+	return err
 }
 
 func (a admin) DeleteOffsets(ctx context.Context, group string, tps ...TopicPartition) error {

@@ -216,7 +216,8 @@ type Admin interface {
 	// DeleteOffsets removes committed offsets, durably. Errors: ErrUnknownGroup, ErrGroupSubscribed.
 	DeleteOffsets(ctx context.Context, group string, tps ...TopicPartition) error
 	// Explain returns a sentence for each partition of a group that says why its records are or are not being delivered,
-	// with the relevant figure. A partition read by several consumers has one entry for each.
+	// with the relevant figure. A partition read by several consumers has one entry for each. A member's removal for
+	// exceeding MaxPollInterval is mentioned until it has polled or closed, and the group has committed its records.
 	Explain(ctx context.Context, group string) ([]Explanation, error)
 	// Transactions describes the known transactional ids, sorted. A read-only engine returns ErrLocked if another engine
 	// has the directory open.

@@ -82,7 +82,7 @@ type ConsumerConfig struct {
 	CommitInterval time.Duration
 	// MaxPollInterval is the longest time between polls before a member is removed from its group (max.poll.interval.ms).
 	// The default is 5 minutes. After removal the next poll returns a PollTimeoutError, and the poll after that rejoins.
-	// A static member keeps its place for SessionTimeout.
+	// A static member keeps its place for SessionTimeout. Events.PollTimeout and Admin.Explain report the removal.
 	//
 	// Each record that Records yields counts as a poll, though it may be noticed an eighth of the interval later. The
 	// interval also limits a listener call, an OnConsume call, and how long a rebalance waits for the member.

@@ -126,12 +126,16 @@ func (c *consumer) checkPollTimeout() {
 	c.loseAndLeaveGroup()
 }
 
-// reportPollTimeout logs and returns the timeout error, which names the last delivered record; c.mu is held.
+// reportPollTimeout reports and returns the timeout error, which names the last delivered record; c.mu is held.
 func (c *consumer) reportPollTimeout(elapsed time.Duration) *PollTimeoutError {
 	e := &PollTimeoutError{Member: c.mu.member.id, Offset: kafka.NoOffset, Elapsed: elapsed, Limit: c.c.MaxPollInterval}
 	if pc := c.mu.activity.lastPartition; pc != nil {
 		e.TopicPartition, e.Offset = pc.tp, pc.position-1
 	}
 	c.e.o.Logger.Warn("member removed from consumer group: MaxPollInterval exceeded", "group", c.c.Group, "error", e)
+	c.e.pollTimeouts.add(c, e)
+	if event := c.e.o.Events.PollTimeout; event != nil {
+		c.e.callRecovering(func() { event(c.c.Group, e.Member, e.TopicPartition, e.Offset, e.Elapsed) })
+	}
 	return e
 }

@@ -36,6 +36,8 @@ type Engine struct {
 	b  *broker.Broker
 	fs vfs.FS // to be closed with the engine; nil if it is the caller's
 
+	pollTimeouts pollTimeouts
+
 	mu struct {
 		sync.Mutex
 		closed  bool
@@ -285,7 +287,7 @@ func (e *Engine) Verify(ctx context.Context, report func(*CorruptError)) error {
 func (e *Engine) callRecovering(fn func()) {
 	defer func() {
 		if v := recover(); v != nil {
-			e.o.Logger.Error("interceptor or commit callback panicked", "panic", v)
+			e.o.Logger.Error("interceptor or callback panicked", "panic", v)
 		}
 	}()
 	fn()

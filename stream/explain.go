@@ -23,8 +23,12 @@ func (a admin) Explain(ctx context.Context, name string) ([]Explanation, error) 
 		owners: map[TopicPartition][]group.MemberDescription{}, standalone: map[TopicPartition][]consumerSnapshot{},
 	}
 	ps := map[TopicPartition]*broker.Partition{}
+	var evicted []string
 	for _, c := range a.e.consumers(name) {
 		id, v := c.explainSnapshot()
+		if v.evictedAs != "" {
+			evicted = append(evicted, v.evictedAs)
+		}
 		if id != "" {
 			x.snapshots[id] = v
 			continue
@@ -61,6 +65,14 @@ func (a admin) Explain(ctx context.Context, name string) ([]Explanation, error) 
 			}
 		}
 	}
+	x.timeouts = a.e.pollTimeouts.unresolved(name, x.committed, evicted)
+	for tp, t := range x.timeouts {
+		if p, err := a.e.b.Partition(tp); err == nil && p.Topic().ID() == t.topicID {
+			ps[tp] = p
+		} else {
+			delete(x.timeouts, tp)
+		}
+	}
 	var out []Explanation
 	for _, tp := range slices.SortedFunc(maps.Keys(ps), TopicPartition.Compare) {
 		if err := ctx.Err(); err != nil {
@@ -75,6 +87,7 @@ func (a admin) Explain(ctx context.Context, name string) ([]Explanation, error) 
 type consumerSnapshot struct {
 	lastPoll   time.Time // zero if a poll is running or the poll timer has not started
 	limit      time.Duration
+	evictedAs  string // its former member id, if it was removed and has not polled since
 	partitions map[TopicPartition]partitionSnapshot
 }
 
@@ -93,6 +106,9 @@ func (c *consumer) explainSnapshot() (memberID string, v consumerSnapshot) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	v = consumerSnapshot{limit: c.c.MaxPollInterval, partitions: map[TopicPartition]partitionSnapshot{}}
+	if e := c.mu.member.evicted; e != nil {
+		v.evictedAs = e.Member
+	}
 	if len(c.polling) == 0 {
 		v.lastPoll = c.mu.activity.last
 	}
@@ -113,12 +129,13 @@ type explainer struct {
 	snapshots  map[string]consumerSnapshot // by member id
 	owners     map[TopicPartition][]group.MemberDescription
 	standalone map[TopicPartition][]consumerSnapshot // consumers that are not members
+	timeouts   map[TopicPartition]pollTimeout
 }
 
 // explain returns one explanation for each owner of a partition. It gives the first cause that applies, most severe
 // first.
 func (x *explainer) explain(tp TopicPartition, p *broker.Partition) (out []Explanation) {
-	say := func(member, text string) { out = append(out, Explanation{tp, member, text}) }
+	say := func(member, text string) { out = append(out, Explanation{tp, member, text + x.timeoutText(tp)}) }
 	if p == nil {
 		say("", "it is subscribed to, and there is no topic of this name")
 		return out
@@ -203,6 +220,9 @@ func (x *explainer) explainConsumer(p *broker.Partition, subject string, v consu
 		}
 	}
 	backlog := x.backlog(p, at)
+	if backlog == caughtUp && x.repeats(p.TopicPartition()) {
+		return fmt.Sprintf("%s has read up to offset %d and has not committed it%s", subject, at, x.lastPollText(v))
+	}
 	if backlog == caughtUp {
 		return fmt.Sprintf("%s is %s at offset %d", subject, backlog, at)
 	}

@@ -99,6 +99,10 @@ type Events struct {
 	// power leaves such batches when it keeps a later page and loses an earlier one. So does damage to records that
 	// were synced just before it. Engine.Verify reports the file quarantine until it is removed.
 	BatchesCut func(tp TopicPartition, end, batches, records int64, quarantine string)
+	// PollTimeout: a member was removed from its group because it had not polled for elapsed; see
+	// ConsumerConfig.MaxPollInterval. tp and offset name its last record; offset is -1 if it had none. Its uncommitted
+	// records are delivered again, so a handler that is always too slow repeats them forever.
+	PollTimeout func(group, member string, tp TopicPartition, offset int64, elapsed time.Duration)
 }
 
 // Validate reports all invalid settings at once. The error matches ErrInvalidConfig.

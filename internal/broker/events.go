@@ -23,6 +23,7 @@ type Events struct {
 	Compacted      func(tp kafka.TopicPartition, from, to, before, after int64)
 	ClockJumped    func(by time.Duration)
 	BatchesCut     func(tp kafka.TopicPartition, end, batches, records int64, quarantine string)
+	PollTimeout    func(group, member string, tp kafka.TopicPartition, offset int64, elapsed time.Duration)
 }
 
 // logEvents returns the callbacks that all logs share. Partition.logEvents adds those of one partition.

@@ -1,0 +1,59 @@
+package stream_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/streamtest"
+)
+
+// A handler that exceeds MaxPollInterval causes an event each time. Explain says so until the record is committed,
+// even if the program replaces its consumer.
+func TestSlowHandlerIsVisible(t *testing.T) {
+	events := make(chan string, 10)
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		a := tp("a", 0)
+		says := func(want string) {
+			t.Helper()
+			if s := explained(t, eng, a, nil); !strings.Contains(s, want) || strings.Contains(s, "caught up") {
+				t.Errorf("got %q, want %q", s, want)
+			}
+		}
+		create(t, eng, "a", 2)
+		fill(t, eng, a, 0, 1)
+		config := stream.ConsumerConfig{MaxPollInterval: time.Second}
+		m := newMember(t, eng, config)
+		m.pollOnce(t)
+		for _, want := range []string{"MaxPollInterval (1s), last at a-0 offset 0", "2 times"} {
+			id := m.Group().MemberID
+			time.Sleep(2 * time.Second)
+			says(want)
+			testkit.Eq(t, "events", len(events), 1)
+			testkit.Eq(t, "event", <-events, "g "+id+" a-0 0 1s")
+			testkit.Check(t, m.Close(t.Context()))
+			m = newMember(t, eng, config)
+			testkit.Eq(t, "delivered again", values(m.pollOnce(t)), numbers(0, 1))
+			says(want)
+		}
+		names := map[string]stream.Consumer{"M": m}
+		testkit.Eq(t, "other partition", explained(t, eng, tp("a", 1), names), "member M is caught up at offset 0")
+		testkit.Check(t, m.Commit(t.Context()))
+		testkit.Eq(t, "after the commit", explained(t, eng, a, names), "member M is caught up at offset 1")
+
+		fill(t, eng, a, 1, 2)
+		time.Sleep(2 * time.Second)
+		says("MaxPollInterval") // nothing repeats, but the member is still out
+
+		testkit.Must(eng.Admin().ResetOffsets(t.Context(), "g", stream.ToStart()))(t)
+		testkit.Eq(t, "blamed for a rewind", strings.Contains(explained(t, eng, a, nil), "MaxPollInterval"), false)
+	}, streamtest.WithOptions(stream.Options{Events: stream.Events{
+		PollTimeout: func(group, member string, tp stream.TopicPartition, offset int64, elapsed time.Duration) {
+			events <- fmt.Sprintf("%s %s %s %d %v", group, member, tp, offset, elapsed)
+			panic("must not keep the member in its group")
+		},
+	}}))
+}
