@@ -110,8 +110,8 @@ func (g *group) join(r *JoinRequest, done func(Joined)) (memberID string, err er
 		m = static // a new instance of the static member
 	}
 	if r.ProtocolType == "" || len(r.Protocols) == 0 || !g.compatible(r.ProtocolType, r.Protocols, m) {
-		return "",
-			fmt.Errorf("%w: %s %v", kafka.ErrInconsistentProtocol, kafka.Printable(r.ProtocolType), protocolNames(r.Protocols))
+		return "", fmt.Errorf("%w: %s %v",
+			kafka.ErrInconsistentProtocol, kafka.Printable(r.ProtocolType), protocolNames(r.Protocols))
 	}
 	switch {
 	case m != nil && m == static && r.MemberID == "":

@@ -34,7 +34,8 @@ func TestEnsureTopic(t *testing.T) {
 				stream.TopicChange{PartitionsAdded: 1, Settings: changes{
 					{Name: "max.compaction.lag.ms", New: "5"}, {Name: "retention.ms", Old: "1000", New: "7"},
 				}}, nil},
-			{topic: "a", config: stream.TopicConfig{Partitions: 2, Retention: time.Hour}, err: stream.ErrInvalidPartitions},
+			{topic: "a", config: stream.TopicConfig{Partitions: 2, Retention: time.Hour},
+				err: stream.ErrInvalidPartitions},
 			{topic: "a", config: stream.TopicConfig{Partitions: 9, Config: settings{"min.compaction.lag.ms": "6"}},
 				err: stream.ErrInvalidConfig},
 			{topic: "a", config: stream.TopicConfig{Retention: -1}, err: stream.ErrInvalidConfig},

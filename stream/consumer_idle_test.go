@@ -43,7 +43,8 @@ func TestIdleLoopsDoNotWake(t *testing.T) {
 							got.Add(1)
 						}
 					default:
-						c := stream.ProcessConfig{Producer: stream.ProducerConfig{TransactionalID: "x"}, Consumer: config}
+						c := stream.ProcessConfig{Consumer: config}
+						c.Producer.TransactionalID = "x"
 						_ = eng.Process(ctx, c, func(context.Context, stream.Txn, []stream.Record) error {
 							got.Add(1)
 							return nil

@@ -182,7 +182,8 @@ func (x *explainer) explainMember(p *broker.Partition, m group.MemberDescription
 	id := kafka.Printable(m.ID)
 	switch {
 	case !here && m.Local:
-		return fmt.Sprintf("static member %s has closed and has not come back; %s", id, x.backlog(p, x.committedOrZero(p)))
+		return fmt.Sprintf("static member %s has closed and has not come back; %s",
+			id, x.backlog(p, x.committedOrZero(p)))
 	case !here:
 		return fmt.Sprintf("member %s at %s has it; %s", id, kafka.Printable(m.Host), x.backlog(p, x.committedOrZero(p)))
 	}

@@ -298,7 +298,8 @@ type ProcessConfig struct {
 	Consumer   ConsumerConfig
 	MaxRecords int // per transaction; the default is 500
 	// DrainTimeout is how long the running function and its commit may go on after the context has ended. The function's
-	// context ends that much later, and has no deadline. No further records are read. Process still returns the context's
-	// error, joined with ErrTimeout or another cause if the transaction did not finish. The default, 0, aborts at once.
+	// context ends that much later, and has no deadline. No further records are read. Process still returns the
+	// context's error, joined with ErrTimeout or another cause if the transaction did not finish. The default,
+	// 0, aborts at once.
 	DrainTimeout time.Duration
 }

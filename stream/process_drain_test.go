@@ -30,7 +30,9 @@ func TestProcessDrains(t *testing.T) {
 				create(t, eng, "a", 1)
 				create(t, eng, "out", 1)
 				fill(t, eng, tp("a", 0), 0, 2)
-				out := newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"out"}, Isolation: stream.ReadCommitted})
+				out := newConsumer(t, eng, stream.ConsumerConfig{
+					Topics: []string{"out"}, Isolation: stream.ReadCommitted,
+				})
 				ctx, cancel := context.WithCancel(t.Context())
 				defer cancel()
 				var ended time.Time
