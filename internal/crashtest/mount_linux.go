@@ -22,7 +22,7 @@ var ErrNoMount = errors.New("file systems cannot be mounted here")
 // A FileSystem describes how to create and mount a file system.
 type FileSystem struct {
 	Name    string   // for reports
-	Type    string   // ext4, xfs or tmpfs
+	Type    string   // ext4, xfs, btrfs or tmpfs
 	Bytes   int64    // size of the sparse image; XFS needs at least 300 MiB
 	Make    []string // options of mkfs
 	Options string   // as for mount -o
@@ -121,7 +121,7 @@ func OpenMount(dir string, fs FileSystem) (_ *Mount, err error) {
 
 // Format recreates the file system. It must not be mounted or be a tmpfs.
 func (m *Mount) Format() error {
-	force := map[string]string{"ext4": "-F", "xfs": "-f"}[m.fs.Type]
+	force := map[string]string{"ext4": "-F", "xfs": "-f", "btrfs": "-f"}[m.fs.Type]
 	_, err := run("mkfs."+m.fs.Type, append([]string{"-q", force}, append(m.fs.Make, m.Device)...)...)
 	if err == nil {
 		_, err = run("fallocate", "--dig-holes", m.Image) // frees the zeros of XFS's log

@@ -5,7 +5,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -16,8 +15,9 @@ import (
 type disk struct {
 	ahead faultAhead
 
-	maps    atomic.Int64 // mappings that exist
-	maxMaps int64        // and how many may
+	maps      share // mappings that exist
+	addresses share // their bytes
+	maxMaps   int64 // how many there may be without other engines
 }
 
 // NewDisk returns this machine's file system. For use in a testing/synctest bubble, call it inside the bubble: its
@@ -26,6 +26,7 @@ func NewDisk() FS { return newDisk() }
 
 func newDisk() *disk {
 	d := &disk{maxMaps: mapBudget()}
+	d.maps.all, d.addresses.all = &process.maps, &process.addresses
 	d.ahead.init()
 	return d
 }

@@ -40,7 +40,7 @@ type diskFile struct {
 	noReadMap atomic.Bool
 	ahead     aheadState
 
-	// mu is held while a mapping is created or released, and by the fault-ahead helper while it works on one.
+	// mu is held while a mapping is created, moved or released, and by the fault-ahead helper while it works on one.
 	mu struct {
 		sync.Mutex
 		closed bool
@@ -70,7 +70,11 @@ func (f *diskFile) WriteAt(p []byte, off int64) (int, error) {
 	if end > f.cross.Load() {
 		f.onCross(end)
 	}
-	return f.store(p, off)
+	n, err := f.store(p, off)
+	if err != nil {
+		return f.retryStore(p, off, err)
+	}
+	return n, nil
 }
 
 // headFirst is how many bytes of a write are stored before the others. They hold a batch's header, which tells recovery
@@ -164,6 +168,7 @@ func (f *diskFile) Reserve(size int64) error {
 	if size > old {
 		f.size.Store(size)
 	}
+	f.growWriter()
 	f.setHigh()
 	return nil
 }
@@ -179,7 +184,7 @@ func (f *diskFile) Truncate(size int64) error {
 		return spaceError(err)
 	}
 	f.ahead.clamp(size)
-	f.mu.kept = min(f.mu.kept, size)
+	f.mu.kept = min(f.mu.kept, size&^(f.fs.ahead.page-1))
 	f.size.Store(size)
 	f.reserved = min(f.reserved, size)
 	f.setHigh()
@@ -218,6 +223,8 @@ func (f *diskFile) Sync() error {
 }
 
 func (f *diskFile) DropCache(off int64) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
 	return dropCache(f.osf, off, f.writer.Load(), f.reader.Load())
 }
 

@@ -2,8 +2,6 @@ package vfs
 
 import (
 	"os"
-	"strconv"
-	"strings"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -13,7 +11,7 @@ const canPopulate = is64
 
 // mayMap reports whether f's file system is safe to map. A writer needs an allocated block to stay allocated when it is
 // overwritten, which copy-on-write file systems do not promise. Unknown, network and FUSE file systems use pread and
-// pwrite.
+// pwrite. An overlay does not say what it lies on: see retryStore.
 func mayMap(f *os.File) (read, write bool) {
 	if !is64 {
 		return false, false
@@ -38,19 +36,6 @@ func mayMap(f *os.File) (read, write bool) {
 	return false, false
 }
 
-// mapBudget leaves three quarters of the kernel's limit to the rest of the process.
-func mapBudget() int64 {
-	b, err := os.ReadFile("/proc/sys/vm/max_map_count")
-	if err != nil {
-		return mapsPerProcess
-	}
-	n, err := strconv.ParseInt(strings.TrimSpace(string(b)), 10, 64)
-	if err != nil {
-		return mapsPerProcess
-	}
-	return min(n/4, mapsPerProcess)
-}
-
 func allocate(f *os.File, from, to int64) error {
 	return ignoringEINTR(func() error { return unix.Fallocate(int(f.Fd()), 0, from, to-from) })
 }
@@ -63,8 +48,8 @@ func datasync(f *os.File) error {
 // a file that loses nothing: the next touch brings the page back, from the disk if it is gone from the cache.
 func dropCache(f *os.File, off int64, maps ...*mapping) error {
 	for _, m := range maps {
-		if m != nil {
-			if err := unix.Madvise(m.data, unix.MADV_DONTNEED); err != nil {
+		for ; m != nil; m = m.outgrown {
+			if err := dropPages(m.data); err != nil {
 				return pathError("madvise", f.Name(), err)
 			}
 		}
@@ -82,7 +67,7 @@ func populate(b []byte) error { return unix.Madvise(b, unix.MADV_POPULATE_WRITE)
 
 // unpopulate takes the pages of b out of the mapping; what was stored in them stays in the page cache. Failing costs
 // only time.
-func unpopulate(b []byte) { _ = unix.Madvise(b, unix.MADV_DONTNEED) }
+func unpopulate(b []byte) { _ = dropPages(b) }
 
 // isNoPopulate recognises a kernel before 5.14.
 func isNoPopulate(err error) bool { return err == syscall.EINVAL }

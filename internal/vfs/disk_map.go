@@ -1,6 +1,7 @@
 package vfs
 
 import (
+	"errors"
 	"unsafe"
 
 	"github.com/edsrzf/mmap-go"
@@ -10,42 +11,74 @@ import (
 const mapsPerProcess = 4096
 
 // mapping is one mapped range of a file, from offset 0.
-type mapping struct{ data mmap.MMap }
+type mapping struct {
+	data mmap.MMap
+	// outgrown is the readers' previous, smaller mapping. Windows alias it, so it stays until the file is closed.
+	outgrown *mapping
+}
 
 func (m *mapping) offset(addr uintptr) (int64, bool) {
-	if m == nil {
-		return 0, false
+	for ; m != nil; m = m.outgrown {
+		base := uintptr(unsafe.Pointer(unsafe.SliceData(m.data)))
+		if addr >= base && addr-base < uintptr(len(m.data)) {
+			return int64(addr - base), true
+		}
 	}
-	base := uintptr(unsafe.Pointer(unsafe.SliceData(m.data)))
-	if addr < base || addr-base >= uintptr(len(m.data)) {
-		return 0, false
+	return 0, false
+}
+
+// minMapSize is the size of a growing file's first mapping.
+const minMapSize = 1 << 20
+
+// mapSize returns how many bytes to map of a file that has size. It grows fourfold, so that few mappings are outgrown.
+func (f *diskFile) mapSize(size int64) int64 {
+	n := int64(minMapSize)
+	for n < size && n < Unlimited {
+		n *= 4
 	}
-	return int64(addr - base), true
+	if size <= f.limit {
+		return min(n, f.limit)
+	}
+	return n
 }
 
 // mapFile maps size bytes of f, which may end before, or returns nil: nothing depends on a mapping.
 func (d *disk) mapFile(f *diskFile, size int64, prot int) *mapping {
-	if size <= 0 || size > maxMapSize {
+	if size <= 0 || size > maxMapSize || !d.maps.tryAdd(1, d.maxMaps) {
 		return nil
 	}
-	if d.maps.Add(1) > d.maxMaps {
-		d.maps.Add(-1)
-		return nil
+	if d.addresses.tryAdd(size, addressBudget()) {
+		if data, err := mapRegion(f.osf, int(size), prot); err == nil {
+			return &mapping{data: data}
+		}
+		d.addresses.add(-size)
 	}
-	data, err := mmap.MapRegion(f.osf, int(size), prot, 0, 0)
-	if err != nil {
-		d.maps.Add(-1)
-		return nil
-	}
-	return &mapping{data}
+	d.maps.add(-1)
+	return nil
 }
 
-func (d *disk) unmap(m *mapping) error {
-	if m == nil {
+// grow replaces m by a mapping of size bytes, or returns nil and leaves m as it is.
+func (d *disk) grow(m *mapping, size int64) *mapping {
+	more := size - int64(len(m.data))
+	if !d.addresses.tryAdd(more, addressBudget()) {
 		return nil
 	}
-	d.maps.Add(-1)
-	return release(m)
+	data, err := remap(m.data, int(size))
+	if err != nil {
+		d.addresses.add(-more)
+		return nil
+	}
+	return &mapping{data: data}
+}
+
+// unmap releases m, which may be nil, and the mappings that it has outgrown.
+func (d *disk) unmap(m *mapping) (err error) {
+	for ; m != nil; m = m.outgrown {
+		d.maps.add(-1)
+		d.addresses.add(-int64(len(m.data)))
+		err = errors.Join(err, release(&mapping{data: m.data})) // a copy: Fault may be reading m
+	}
+	return err
 }
 
 // mapWriter creates the writer's mapping and lets stores begin at low.
@@ -53,7 +86,7 @@ func (f *diskFile) mapWriter(low int64) {
 	f.mapWrites = false
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	m := f.fs.mapFile(f, f.limit, mmap.RDWR)
+	m := f.fs.mapFile(f, f.mapSize(f.reserved), mmap.RDWR)
 	if m == nil {
 		return
 	}
@@ -64,7 +97,35 @@ func (f *diskFile) mapWriter(low int64) {
 	f.syncMark = low
 }
 
-// dropWriter takes the writer's mapping away, once it has turned out that space cannot be reserved.
+// growWriter extends the writer's mapping over the reserved space, or drops it if it cannot. The mapping may move: only
+// the writer and the holder of mu use its addresses.
+func (f *diskFile) growWriter() {
+	m := f.writer.Load()
+	if m == nil || f.reserved <= int64(len(m.data)) {
+		return
+	}
+	f.mu.Lock()
+	if m = f.fs.grow(m, f.mapSize(f.reserved)); m != nil {
+		f.writer.Store(m)
+	}
+	f.mu.Unlock()
+	if m == nil {
+		f.dropWriter()
+	}
+}
+
+// retryStore repeats a store that has faulted as a pwrite, whose error names the cause. A copy-on-write file system, or
+// a file with a reflinked copy, needs new blocks even for reserved space, and a full disk then raises a signal. A file
+// that another program has truncated keeps its fault: a write would hide the loss.
+func (f *diskFile) retryStore(p []byte, off int64, fault error) (int, error) {
+	if st, err := f.osf.Stat(); err != nil || st.Size() < f.size.Load() {
+		return 0, fault
+	}
+	f.dropWriter()
+	return f.pwrite(p, off)
+}
+
+// dropWriter takes the writer's mapping away, so that writes use pwrite.
 func (f *diskFile) dropWriter() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -79,27 +140,33 @@ func (f *diskFile) Window(off int64, n int, buf *[]byte) ([]byte, error) {
 		return nil, errOutOfRange(f.name, off, n, f.size.Load())
 	}
 	m := f.reader.Load()
-	if m == nil && !f.noReadMap.Load() {
-		m = f.mapReader()
+	if !m.covers(end) {
+		if m = f.mapReader(end); !m.covers(end) {
+			return readWindow(f.osf, f.name, off, n, buf)
+		}
 	}
-	if m != nil && end <= int64(len(m.data)) {
-		return m.data[off:end:end], nil
-	}
-	return readWindow(f.osf, f.name, off, n, buf)
+	return m.data[off:end:end], nil
 }
 
-// mapReader creates the read-only mapping, once. It spans what the file may grow to, so that it never has to move.
-func (f *diskFile) mapReader() *mapping {
+func (m *mapping) covers(end int64) bool { return m != nil && end <= int64(len(m.data)) }
+
+// mapReader returns the read-only mapping, after it has tried to make one that reaches end. It may return nil.
+func (f *diskFile) mapReader(end int64) *mapping {
+	if f.noReadMap.Load() {
+		return nil
+	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if m := f.reader.Load(); m != nil || f.noReadMap.Load() {
-		return m
+	old := f.reader.Load()
+	if old.covers(end) || f.noReadMap.Load() {
+		return old
 	}
-	m := f.fs.mapFile(f, max(f.limit, f.size.Load()), mmap.RDONLY)
+	m := f.fs.mapFile(f, f.mapSize(max(f.size.Load(), end)), mmap.RDONLY)
 	if m == nil {
 		f.noReadMap.Store(true)
 		return nil
 	}
+	m.outgrown = old
 	f.reader.Store(m)
 	return m
 }

@@ -7,6 +7,7 @@ import (
 	"runtime"
 	"testing"
 
+	"github.com/edsrzf/mmap-go"
 	"golang.org/x/sys/unix"
 
 	"github.com/runnelmq/runnel/internal/testkit"
@@ -20,8 +21,8 @@ func TestDiskDropsTheWriterMapping(t *testing.T) {
 	f.noReserve = true
 	testkit.Check(t, f.Reserve(100_000))
 	testkit.Must(f.WriteAt([]byte("x"), 50_000))(t)
-	if f.Size() != 100_000 || f.writer.Load() != nil || d.maps.Load() != 0 {
-		t.Fatalf("size %d, %d mappings", f.Size(), d.maps.Load())
+	if f.Size() != 100_000 || f.writer.Load() != nil || d.maps.held.Load() != 0 {
+		t.Fatalf("size %d, %d mappings", f.Size(), d.maps.held.Load())
 	}
 }
 
@@ -73,8 +74,11 @@ func TestDiskMapBudget(t *testing.T) {
 // If the kernel refuses a mapping, the file falls back to pread and pwrite, and no mapping is counted (F12).
 func TestDiskMapRefused(t *testing.T) {
 	d := testDisk(t)
-	f := newDiskFile(t, d, 1<<60)
+	f := newDiskFile(t, d, 0)
 	testkit.Check(t, f.Reserve(1<<20))
+	if d.mapFile(f, 1<<60, mmap.RDWR) != nil || d.addresses.held.Load() != 0 {
+		t.Fatalf("%d bytes are counted as mapped", d.addresses.held.Load())
+	}
 	testkit.Must(f.WriteAt([]byte("content"), 1000))(t)
 	if got := string(window(t, f, 1000, 7)); got != "content" {
 		t.Fatalf("content %q", got)
@@ -153,4 +157,48 @@ func TestDiskMapsAReopenedFileThatIsWritten(t *testing.T) {
 	if st.Blocks*512 < 1<<20 {
 		t.Fatalf("%d bytes allocated: a store could need a block", st.Blocks*512)
 	}
+}
+
+// Mappings follow the size of the file, not its limit. A window of an outgrown mapping stays valid, and its faults are
+// still caught. Close returns all of them to the budgets (B1, F12).
+func TestDiskMappingsGrowWithTheFile(t *testing.T) {
+	d := testDisk(t)
+	f := mapped(t, d, 1<<30)
+	var windows [][]byte
+	for size := int64(minMapSize); size <= 8*minMapSize; size *= 2 {
+		testkit.Check(t, f.Reserve(size))
+		testkit.Must(f.WriteAt([]byte("end"), size-3))(t)
+		var buf []byte
+		windows = append(windows, testkit.Must(f.Window(size-3, 3, &buf))(t))
+		if n := d.addresses.held.Load(); buf != nil || f.high != size || n > 5*size {
+			t.Fatalf("size %d: %d bytes mapped, stores up to %d, window copied: %t", size, n, f.high, buf != nil)
+		}
+	}
+	for _, w := range windows {
+		testkit.Eq(t, "window", string(w), "end")
+	}
+	testkit.Check(t, os.Truncate(f.name, 0))
+	err := func() (err error) {
+		defer Catch(Arm(), f, &err)
+		t.Log(windows[0][0])
+		return nil
+	}()
+	wantFault(t, err, f.name, minMapSize-3)
+	testkit.Check(t, f.Close())
+	testkit.Eq(t, "mappings and their bytes", []int64{d.maps.held.Load(), d.addresses.held.Load()}, []int64{0, 0})
+}
+
+// Disks of one process share the mapping budget, and the first leaves some for the next (F12).
+func TestDisksShareTheMapBudget(t *testing.T) {
+	var got []int
+	for range 3 {
+		d := testDisk(t)
+		d.maxMaps = 12
+		mapped(t, d, 1<<20)
+		for range 12 {
+			newDiskFile(t, d, 1<<20)
+		}
+		got = append(got, UsageOf(d).Maps)
+	}
+	testkit.Eq(t, "mappings", got, []int{12, 3, 1})
 }

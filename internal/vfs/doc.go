@@ -14,8 +14,10 @@
 //     chunk on the heap, or from the caller's buffer.
 //   - Touching mapped bytes under Arm and Catch ends in a *FaultError at worst. No other panic is swallowed.
 //   - Sync is fdatasync (F_FULLFSYNC on darwin), never msync, and is never retried. An interrupted call is no failure.
-//   - Mapping is an optimisation: when address space, the map budget (at most a quarter of vm.max_map_count, because
-//     the Go runtime dies at the limit) or the file system does not allow it, the same calls use pread and pwrite.
+//   - Mapping is an optimisation: when a budget, the kernel or the file system does not allow it, the same calls use
+//     pread and pwrite. Mappings grow with their file, and on Linux pin no memory after mlockall(MCL_FUTURE).
+//   - All disks of a process together take at most a third of vm.max_map_count, and a third of the addresses that the
+//     host program leaves of RLIMIT_AS. The Go runtime dies at either limit.
 //   - A lock file is never removed, and a lock counts only if its file is still the one the name leads to. Asking
 //     whether it is held writes nothing and never makes a Lock fail.
 //

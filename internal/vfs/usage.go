@@ -3,7 +3,7 @@ package vfs
 // Usage is what a file system takes from its process.
 type Usage struct {
 	Maps    int // mappings that exist
-	MaxMaps int // and how many may: beyond them files are read and written by pread and pwrite
+	MaxMaps int // and how many may without other engines: beyond them files use pread and pwrite
 }
 
 // UsageOf returns what fsys takes. Only Disk takes anything.
@@ -15,4 +15,4 @@ func UsageOf(fsys FS) Usage {
 }
 
 // Usage is for UsageOf.
-func (d *disk) Usage() Usage { return Usage{Maps: int(d.maps.Load()), MaxMaps: int(d.maxMaps)} }
+func (d *disk) Usage() Usage { return Usage{Maps: int(d.maps.held.Load()), MaxMaps: int(d.maxMaps)} }

@@ -14,7 +14,7 @@ import (
 // existing files match fs.ErrNotExist and fs.ErrExist, errors of a full disk match ErrNoSpace.
 type FS interface {
 	// Create creates a new empty file for reading and writing; it fails with fs.ErrExist if name is there. limit is
-	// the size in bytes that the file is not expected to outgrow: the file system may map that much address space.
+	// the size in bytes that the file is not expected to outgrow: mappings grow with the file up to it.
 	// limit 0 asks for positioned reads and writes only. The name is durable only after SyncDir of its directory.
 	Create(name string, limit int64) (File, error)
 	// Open opens an existing file for reading and writing; limit as for Create, at least the file's size.

@@ -1,0 +1,77 @@
+package crashtest
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// mountAt mounts source on dir until the test ends, or skips the test.
+func mountAt(t *testing.T, dir, kind, source, options string) {
+	t.Helper()
+	if _, err := run("mount", "-t", kind, "-o", options, source, dir); err != nil {
+		t.Skip(err)
+	}
+	t.Cleanup(func() { testkit.Check(t, unix.Unmount(dir, unix.MNT_DETACH)) })
+}
+
+// A full copy-on-write file system refuses writes even to reserved space. That is ErrDiskFull and has no effect, also
+// under an overlay, which hides the kind of the file system. (F2)
+func TestFullBtrfs(t *testing.T) {
+	for _, overlay := range []bool{false, true} {
+		t.Run(fmt.Sprintf("overlay=%t", overlay), func(t *testing.T) {
+			m := NewMount(t, fastDir(), FileSystem{Name: "btrfs", Type: "btrfs", Bytes: 128 << 20})
+			dir := m.Dir
+			if overlay {
+				for _, name := range []string{"lower", "upper", "work"} {
+					testkit.Check(t, os.Mkdir(filepath.Join(m.Dir, name), 0o755))
+				}
+				dir = t.TempDir()
+				mountAt(t, dir, "overlay", "overlay",
+					fmt.Sprintf("lowerdir=%s/lower,upperdir=%[1]s/upper,workdir=%[1]s/work", m.Dir))
+			}
+			ctx, options := hangContext(t), stream.Options{SyncInterval: hang}
+			eng := openAt(t, filepath.Join(dir, "data"), options)
+			defer func() { testkit.Check(t, eng.Close()) }()
+			createTopic(t, eng, "t", stream.TopicConfig{})
+			p := testkit.Must(eng.NewProducer(ctx, stream.ProducerConfig{}))(t)
+			acked := 0
+			send := func() error {
+				_, err := p.ProduceSync(ctx, &stream.Record{Topic: "t", Value: make([]byte, 1000)})
+				if err == nil {
+					acked++
+				}
+				return err
+			}
+			for range 150 {
+				testkit.Check(t, send())
+			}
+			filler := testkit.Must(os.Create(filepath.Join(m.Dir, "filler")))(t)
+			defer filler.Close()
+			for refused := 0; refused < 3; {
+				for err := error(nil); err == nil; {
+					_, err = filler.Write(make([]byte, 4096))
+				}
+				if err := send(); errors.Is(err, stream.ErrDiskFull) && !errors.Is(err, stream.ErrOutcomeUnknown) {
+					refused++
+				} else if err != nil {
+					t.Fatalf("F2: %v", err)
+				}
+			}
+			wantRecordCount(t, eng, 1, acked)
+			testkit.Check(t, filler.Truncate(0))
+			testkit.Check(t, unix.Syncfs(int(filler.Fd())))
+			eventually(t, "append to a disk with space", send)
+			testkit.Check(t, eng.Close())
+			eng = openAt(t, filepath.Join(dir, "data"), options)
+			wantRecordCount(t, eng, 1, acked)
+		})
+	}
+}

@@ -1,0 +1,19 @@
+//go:build darwin || dragonfly || freebsd || netbsd
+
+package vfs
+
+import (
+	"math"
+
+	"golang.org/x/sys/unix"
+)
+
+// addressBudget is how many bytes one engine may map. Under RLIMIT_AS that is none, because it is not known here how
+// much the host program has left.
+func addressBudget() int64 {
+	var r unix.Rlimit
+	if unix.Getrlimit(unix.RLIMIT_AS, &r) == nil && r.Cur < math.MaxInt64 {
+		return 0
+	}
+	return math.MaxInt64
+}
