@@ -5,13 +5,15 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/vfs"
 )
 
 // clock returns wall time in milliseconds, for timestamps. It reads the monotonic clock, which costs half as much, and
 // rereads the wall clock once per millisecond. So it follows a step of the wall clock within a millisecond.
 type clock struct {
-	wall func() time.Time // nil: time.Now
-	last atomic.Pointer[clockReading]
+	wall   func() time.Time     // nil: time.Now
+	asleep func() time.Duration // nil: vfs.Asleep
+	last   atomic.Pointer[clockReading]
 }
 
 type clockReading struct {
@@ -33,6 +35,14 @@ func (c *clock) millis() int64 {
 	return now.UnixMilli()
 }
 
+// timeAsleep is vfs.Asleep.
+func (c *clock) timeAsleep() time.Duration {
+	if c.asleep != nil {
+		return c.asleep()
+	}
+	return vfs.Asleep()
+}
+
 const (
 	// jumpThreshold is how far the wall clock may run ahead of elapsed time before retention distrusts it.
 	jumpThreshold = time.Hour
@@ -45,13 +55,14 @@ const (
 // jumpDetector compares the wall clock with elapsed time, so that a forward jump does not expire a year's records at
 // once. Its state as of the last check is stored for the next run of the engine.
 type jumpDetector struct {
-	meta.Clock           // Wall is 0 before the first check
-	at         time.Time // time of the last check
+	meta.Clock               // Wall is 0 before the first check
+	at         time.Time     // time of the last check
+	asleep     time.Duration // vfs.Asleep, as far as it has been counted
 }
 
 // resume continues from the state of the previous run, if any. now is the wall clock in ms.
-func (w *jumpDetector) resume(last meta.Clock, now int64) {
-	*w = jumpDetector{Clock: last, at: time.Now()}
+func (w *jumpDetector) resume(last meta.Clock, now int64, asleep time.Duration) {
+	*w = jumpDetector{Clock: last, at: time.Now(), asleep: asleep}
 	if last.Wall == 0 {
 		return
 	}
@@ -66,8 +77,10 @@ func (w *jumpDetector) resume(last meta.Clock, now int64) {
 }
 
 // observe takes a reading of the wall clock in ms and returns how far it may be ahead; 0 if it is trusted.
-func (w *jumpDetector) observe(now int64) time.Duration {
-	passed := time.Since(w.at)
+func (w *jumpDetector) observe(now int64, asleep time.Duration) time.Duration {
+	slept := (asleep - w.asleep).Round(time.Second) // readings differ a little even without sleep
+	w.asleep += slept
+	passed := time.Since(w.at) + slept
 	moved := passed
 	if w.Wall != 0 {
 		moved = time.Duration(now-w.Wall) * time.Millisecond

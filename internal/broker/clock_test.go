@@ -1,9 +1,12 @@
 package broker
 
 import (
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/runnelmq/runnel/internal/testkit"
 )
 
 // The clock matches the wall clock to the millisecond, however often it is read.
@@ -29,4 +32,27 @@ func TestClockFollowsTheWallClock(t *testing.T) {
 			t.Fatalf("%d, want %d", stepped.millis(), ms)
 		}
 	}
+}
+
+// Sleep is no clock jump: records expire on time on a machine that sleeps every night. A jump is still noticed. (F8)
+func TestSleepIsNoClockJump(t *testing.T) {
+	withCompactingBroker(t, func(c *compactingBroker) {
+		var asleep atomic.Int64
+		synctest.Wait()
+		before := c.b.clock.timeAsleep()
+		c.b.clock.asleep = func() time.Duration { return before + time.Duration(asleep.Load()) }
+		testkit.Check(c.T, c.b.AlterTopic("a", map[string]string{"cleanup.policy": "delete", "retention.ms": "604800000"}, nil))
+		c.set("k", []byte("v"))
+		for day := 1; day <= 7; day++ {
+			advance(time.Second)
+			asleep.Add(int64(24 * time.Hour))
+			c.ahead.Add(int64(24 * time.Hour))
+			advance(cleanInterval)
+			testkit.Eq(c.T, "expired", c.handle.Load().l.StartOffset() > 0, day == 7)
+		}
+		asleep.Add(int64(8 * time.Hour))
+		c.ahead.Add(int64(10 * time.Hour))
+		advance(cleanInterval)
+		testkit.Eq(c.T, "jump", c.b.cleaner.clock.Ahead, 2*time.Hour)
+	})
 }

@@ -24,7 +24,7 @@ func (c *cleaner) loadClock(now int64) {
 		c.b.o.Logger.Warn("cannot read the retention clock", "error", err)
 		return
 	}
-	c.clock.resume(last, now)
+	c.clock.resume(last, now, c.b.clock.timeAsleep())
 }
 
 // applyRetention removes expired segments, and reports whether a later round is needed.
@@ -47,7 +47,7 @@ func (c *cleaner) checkClock(now int64) time.Duration {
 			return forever
 		}
 	}
-	doubt := c.clock.observe(now)
+	doubt := c.clock.observe(now, c.b.clock.timeAsleep())
 	if doubt > 0 && !c.jumped {
 		c.b.o.Logger.Warn("wall clock jumped forward; slowing down time-based retention",
 			"ahead", doubt)
