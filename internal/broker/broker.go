@@ -55,6 +55,7 @@ type Options struct {
 	Clean        CleanOptions
 	// OffsetRetention is how long unused committed offsets are kept; 0: forever.
 	OffsetRetention time.Duration
+	LockTimeout     time.Duration // how long Open waits for another engine to close; 0: not at all
 	ReadOnly        bool
 	WallClock       func() time.Time // nil: time.Now
 	Events          Events

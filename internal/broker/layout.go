@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"path"
 	"strings"
+	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
@@ -57,22 +58,62 @@ func mkdir(fsys vfs.FS, dir string) error {
 	if err := fsys.Mkdir(dir); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
-	return fsys.SyncDir(parent)
+	if err := fsys.SyncDir(parent); !errors.Is(err, fs.ErrPermission) { // a parent may be writable but not readable
+		return err
+	}
+	return nil
 }
 
-func (o *Options) lockDir() (io.Closer, error) {
+// createDir durably creates the engine's directory, unless it already has a store. It creates no file.
+func (o *Options) createDir() error {
 	if err := mkdir(o.FS, o.Dir); err != nil {
+		return err
+	}
+	if made, _ := o.runnelIsMade(); made { // openMeta reports the error
+		return nil
+	}
+	if err := o.FS.SyncDir(o.Dir); err != nil {
+		return err // no name in it could be made durable
+	}
+	// An earlier Open may have created these directories and crashed before it synced them.
+	for dir := o.Dir; path.Dir(dir) != dir; dir = path.Dir(dir) {
+		if err := o.FS.SyncDir(path.Dir(dir)); vfs.CannotSyncDir(err) {
+			break // so Runnel did not create it
+		} else if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// lockInterval is the time between two attempts to take a lock that is held.
+const lockInterval = 20 * time.Millisecond
+
+// lockDir creates the directory and locks it. It waits up to LockTimeout for another engine to close.
+func (o *Options) lockDir() (io.Closer, error) {
+	if err := o.createDir(); err != nil {
 		return nil, fmt.Errorf("create directory: %w", err)
 	}
-	lock, err := o.FS.Lock(path.Join(o.Dir, fileLock))
-	var held *vfs.LockedError
-	if errors.As(err, &held) {
-		return nil, fmt.Errorf("%w: %w", kafka.ErrLocked, err)
+	for begin, first := time.Now(), true; ; first = false {
+		lock, err := o.FS.Lock(path.Join(o.Dir, fileLock))
+		left := o.LockTimeout - time.Since(begin)
+		var held *vfs.LockedError
+		switch {
+		case err == nil:
+			return lock, nil
+		case errors.Is(err, vfs.ErrNoLocks):
+			return nil, fmt.Errorf("%w: %w", kafka.ErrUnsupported, err)
+		case !errors.As(err, &held):
+			return nil, fmt.Errorf("lock directory: %w", err)
+		case left <= 0 && first:
+			return nil, fmt.Errorf("%w: %w", kafka.ErrLocked, err)
+		case left <= 0:
+			return nil, fmt.Errorf("%w: %w (waited %v)", kafka.ErrLocked, err, o.LockTimeout)
+		case first:
+			o.Logger.Info("waiting for the directory lock", "dir", o.Dir, "pid", held.PID, "timeout", o.LockTimeout)
+		}
+		time.Sleep(min(left, lockInterval))
 	}
-	if err != nil {
-		return nil, fmt.Errorf("lock directory: %w", err)
-	}
-	return lock, nil
 }
 
 // openMeta opens the metadata store of a locked directory and creates missing directories. needsRecovery becomes
@@ -90,16 +131,6 @@ func (o *Options) openMeta(needsRecovery func()) (*meta.Store, error) {
 	}
 	if made && missing {
 		return nil, fmt.Errorf("%w: %s is there, but the metadata in %s is missing", kafka.ErrCorrupt, fileRunnel, dirMeta)
-	}
-	if !made {
-		// An earlier Open may have created these directories and crashed before it synced them.
-		for dir := o.Dir; path.Dir(dir) != dir; dir = path.Dir(dir) {
-			if err := o.FS.SyncDir(path.Dir(dir)); errors.Is(err, fs.ErrPermission) {
-				break // so Runnel did not create it
-			} else if err != nil {
-				return nil, err
-			}
-		}
 	}
 	for _, d := range []string{dirTopics, dirMeta} {
 		if err := mkdir(o.FS, path.Join(o.Dir, d)); err != nil {

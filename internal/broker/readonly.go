@@ -102,7 +102,7 @@ func emptyMeta(memFS vfs.FS, needsRecovery func()) (*meta.Store, error) {
 func (o *Options) copyMeta(memFS vfs.FS, needsRecovery func()) (s *meta.Store, err error) {
 	for i := range copyTries {
 		held, pid, lerr := o.FS.Locked(path.Join(o.Dir, fileLock))
-		if lerr != nil {
+		if lerr != nil && !errors.Is(lerr, vfs.ErrNoLocks) { // without locks, no engine can open it for writing
 			return nil, lerr
 		}
 		if held {

@@ -75,3 +75,21 @@ func TestFullBtrfs(t *testing.T) {
 		})
 	}
 }
+
+// A new directory can be opened below a file system whose directories cannot be synced, as the root of an appliance.
+func TestParentCannotBeSynced(t *testing.T) {
+	data := NewMount(t, "", Tmpfs(32<<20))
+	tree, image, root := t.TempDir(), filepath.Join(t.TempDir(), "image"), t.TempDir()
+	testkit.Check(t, os.Mkdir(filepath.Join(tree, "var"), 0o755))
+	if _, err := run("mksquashfs", tree, image); err != nil {
+		t.Skip(err)
+	}
+	mountAt(t, root, "squashfs", image, "loop")
+	mountAt(t, filepath.Join(root, "var"), "none", data.Dir, "bind")
+	for _, dir := range []string{"var/lib/data", "var"} {
+		eng := openAt(t, filepath.Join(root, dir), stream.Options{})
+		createTopic(t, eng, "t", stream.TopicConfig{})
+		writeInTurn(t, eng, 1, 1, 10)
+		testkit.Check(t, eng.Close())
+	}
+}

@@ -136,14 +136,23 @@ func (g *guardFS) MkdirAll(dir string, perm os.FileMode) error {
 	return g.mutate(func() error { return g.FS.MkdirAll(dir, perm) })
 }
 
-// Lock returns kafka.ErrLocked for a lock that is already held, and I/O errors unchanged.
+// Lock returns kafka.ErrLocked only for a lock that is already held.
 func (g *guardFS) Lock(name string) (io.Closer, error) {
 	c, err := g.FS.Lock(name)
-	var failed *fs.PathError
-	if err != nil && !errors.As(err, &failed) {
+	if err = vfs.PebbleLockError(name, err); errors.As(err, new(*vfs.LockedError)) {
 		err = fmt.Errorf("%w: %w", kafka.ErrLocked, err)
 	}
 	return c, err
+}
+
+// GetDiskUsage reports every failure as unsupported. Pebble only paces its work by the result, but it would report any
+// other error as a failure of that work.
+func (g *guardFS) GetDiskUsage(dir string) (pebblevfs.DiskUsage, error) {
+	u, err := g.FS.GetDiskUsage(dir)
+	if err != nil {
+		err = pebblevfs.ErrUnsupported
+	}
+	return u, err
 }
 
 func (g *guardFS) Unwrap() pebblevfs.FS { return g.FS }

@@ -108,15 +108,18 @@ func testNames(t *testing.T, v FS, dir string) {
 	infos := testkit.Must(v.List(dir))(t)
 	if !slices.EqualFunc(infos, want, func(got, want Info) bool {
 		want.ModTime, want.ID = got.ModTime, got.ID
-		return got == want && got.ModTime.IsZero() == got.Dir && (got.ID == 0) == (got.Dir || runtime.GOOS == "windows")
+		return got == want && got.ModTime.IsZero() == got.Dir
 	}) {
-		t.Fatalf("list %v, want %v, and times and ids for the files", infos, want)
+		t.Fatalf("list %v, want %v, and times for the files", infos, want)
 	}
-	if a, b := infos[0], infos[1]; a.ID != 0 && a.ID == b.ID {
-		t.Fatalf("%v and %v have the same id", a, b)
-	}
+	ids := map[uint64]bool{}
 	for _, want := range infos {
-		if got := testkit.Must(v.Stat(path.Join(dir, want.Name)))(t); got != want {
+		got := testkit.Must(v.Stat(path.Join(dir, want.Name)))(t)
+		if (got.ID == 0) != (got.Dir || runtime.GOOS == "windows") || ids[got.ID] {
+			t.Fatalf("%v has a wrong id, or that of another file", got)
+		}
+		ids[got.ID] = got.ID != 0
+		if want.ID = got.ID; got != want {
 			t.Fatalf("stat %v, list %v", got, want)
 		}
 	}

@@ -87,7 +87,11 @@ func (d *disk) Stat(name string) (Info, error) {
 	if err != nil {
 		return Info{}, err
 	}
-	return infoOf(st), nil
+	info := infoOf(st)
+	if !info.Dir {
+		info.ID = fileID(st) ^ generation(name)
+	}
+	return info, nil
 }
 
 func (d *disk) List(dir string) ([]Info, error) {
@@ -114,7 +118,7 @@ func infoOf(st fs.FileInfo) Info {
 	if st.IsDir() {
 		return Info{Name: st.Name(), Dir: true}
 	}
-	return Info{Name: st.Name(), Size: st.Size(), ModTime: st.ModTime(), ID: fileID(st)}
+	return Info{Name: st.Name(), Size: st.Size(), ModTime: st.ModTime()}
 }
 
 func (d *disk) SyncDir(dir string) error { return syncDir(dir) }
@@ -127,11 +131,11 @@ func (d *disk) MaxOpen() int { return maxOpen() }
 // Free asks pebble, which knows the call of every platform that it runs on.
 func (d *disk) Free(dir string) (free, total int64, err error) {
 	u, err := pebblevfs.Default.GetDiskUsage(filepath.FromSlash(dir))
-	if err != nil {
+	if errors.Is(err, fs.ErrNotExist) {
 		return 0, 0, pathError("statfs", dir, err)
 	}
-	if u.TotalBytes == 0 {
-		return Unlimited, Unlimited, nil // it does not count
+	if err != nil || u.TotalBytes == 0 {
+		return Unlimited, Unlimited, nil // a full disk still shows in Reserve or WriteAt
 	}
 	return int64(u.AvailBytes), int64(u.TotalBytes), nil
 }

@@ -402,3 +402,18 @@ func TestDiskRefusedTruncateKeepsFaultAhead(t *testing.T) {
 		t.Fatalf("position, target and kept bytes were %d, and are %d after a refused Truncate", before, after)
 	}
 }
+
+// A new file has a new ID, though ext4 gives it the inode number of the one just removed. A rename keeps the ID.
+func TestDiskIDIsNotReused(t *testing.T) {
+	d, name := testDisk(t), filepath.Join(mountExt4(t), "f")
+	seen := map[uint64]bool{}
+	for range 20 {
+		testkit.Check(t, os.WriteFile(name, nil, 0o644))
+		id := testkit.Must(d.Stat(name))(t).ID
+		testkit.Eq(t, "an earlier file had the ID", seen[id], false)
+		seen[id] = true
+		testkit.Check(t, errors.Join(os.Truncate(name, 1), d.Rename(name, name+"2")))
+		testkit.Eq(t, "ID after a change", testkit.Must(d.Stat(name+"2"))(t).ID, id)
+		testkit.Check(t, d.Remove(name+"2"))
+	}
+}

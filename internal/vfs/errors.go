@@ -26,6 +26,37 @@ func IsNoSpace(err error) bool { return errors.Is(err, ErrNoSpace) || isNoSpace(
 // IsTooManyOpen reports whether err means that the process, or the machine, has as many files open as it may.
 func IsTooManyOpen(err error) bool { return isTooManyOpen(err) }
 
+// CannotSyncDir reports whether an error of SyncDir means that this process can never sync the directory: it may not
+// read it, or the file system has no such call, as squashfs and erofs. An I/O error is not of this kind.
+func CannotSyncDir(err error) bool {
+	return errors.Is(err, fs.ErrPermission) || errors.Is(err, errors.ErrUnsupported) ||
+		errors.Is(err, syscall.EINVAL) || errors.Is(err, syscall.EROFS) || errors.Is(err, syscall.EBADF)
+}
+
+// ErrNoLocks matches the errors of Lock and Locked on a file system that cannot lock files.
+var ErrNoLocks = errors.New("the file system does not support locks")
+
+// lockError describes the failure of a system call that locks.
+func lockError(name string, err error) error {
+	if errors.Is(err, syscall.ENOLCK) || errors.Is(err, syscall.EINVAL) || errors.Is(err, errors.ErrUnsupported) {
+		err = fmt.Errorf("%w: %w", ErrNoLocks, err)
+	}
+	return pathError("lock", name, err)
+}
+
+// PebbleLockError turns an error of Lock in pebble's view of a file system into one of FS.Lock. Pebble returns the bare
+// error number, or a text if this process holds the lock.
+func PebbleLockError(name string, err error) error {
+	var errno syscall.Errno
+	switch {
+	case err == nil, errors.As(err, new(*fs.PathError)), errors.As(err, new(*LockedError)):
+		return err
+	case errors.As(err, &errno) && !isLockConflict(errno):
+		return lockError(name, err)
+	}
+	return &LockedError{Name: name}
+}
+
 // Unlimited is the size that Free returns if there is no limit: enough for every rule, and too small to overflow.
 const Unlimited = 1 << 50
 

@@ -23,7 +23,7 @@ func flock(f *os.File, exclusive bool) (bool, error) {
 			return false, nil
 		case unix.EINTR:
 		default:
-			return false, pathError("lock", f.Name(), err)
+			return false, lockError(f.Name(), err)
 		}
 	}
 }
@@ -34,3 +34,6 @@ func funlock(f *os.File) error {
 	}
 	return nil
 }
+
+// isLockConflict reports whether pebble's lock was refused because it is held.
+func isLockConflict(err error) bool { return err == unix.EAGAIN || err == unix.EACCES }

@@ -22,7 +22,7 @@ func flock(f *os.File, exclusive bool) (bool, error) {
 	case windows.ERROR_LOCK_VIOLATION, windows.ERROR_IO_PENDING:
 		return false, nil
 	}
-	return false, pathError("lock", f.Name(), err)
+	return false, lockError(f.Name(), err)
 }
 
 func funlock(f *os.File) error {
@@ -32,3 +32,6 @@ func funlock(f *os.File) error {
 	}
 	return nil
 }
+
+// isLockConflict reports whether pebble's lock was refused because it is held.
+func isLockConflict(err error) bool { return err == windows.ERROR_SHARING_VIOLATION }

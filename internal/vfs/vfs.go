@@ -46,7 +46,8 @@ type FS interface {
 	Locked(name string) (held bool, pid int, err error)
 	// MaxOpen is how many files this process may have open at a time, or 0 if there is no limit.
 	MaxOpen() int
-	// Free returns the bytes that may still be written to the file system that holds dir, and its size.
+	// Free returns the bytes that may still be written to the file system that holds dir, and its size. Both are
+	// Unlimited if the file system cannot tell.
 	Free(dir string) (free, total int64, err error)
 	// CacheID identifies the page cache of the files in dir. While it stays the same, they have every byte that was
 	// written to them, synced or not, also by a process that has been killed. It changes with the boot id, with the
@@ -108,8 +109,8 @@ type Info struct {
 	// ModTime is when bytes or size last changed, zero for a directory. Stores into a mapped file may leave it where
 	// the last Truncate, or the last Reserve that grew the file, has put it.
 	ModTime time.Time
-	// ID distinguishes a file from all other existing files, also from one that takes its name. It is 0 if unknown, and
-	// for a directory.
+	// ID distinguishes a file from all others, also from a later one that takes its name or, on Linux, its inode
+	// number. It is 0 if unknown, and for a directory. List may leave it 0.
 	ID uint64
 }
 
