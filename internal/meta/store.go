@@ -146,6 +146,8 @@ func (g *guardFS) classifyOpenError(err error) error {
 	switch {
 	case errors.Is(err, kafka.ErrLocked):
 		return kafka.ErrLocked
+	case errors.Is(err, vfs.ErrNoLocks):
+		return kafka.ErrUnsupported
 	case pebble.IsCorruptionError(err):
 		return kafka.ErrCorrupt
 	case g.err() != nil:
