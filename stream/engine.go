@@ -54,12 +54,12 @@ type closer interface {
 var _ Client = (*Engine)(nil)
 
 // Open opens the engine in a directory, creating it if necessary. Nil options mean the defaults. The directory is
-// locked: a second Open, in this or another process, returns ErrLocked at once. After an unclean shutdown Open recovers
-// the logs that were being written; see Events.TailCut.
+// locked: a second Open, in this or another process, returns ErrLocked, at once or after Options.LockTimeout. After an
+// unclean shutdown Open recovers the logs that were being written; see Events.TailCut.
 //
 // Other errors: ErrCorrupt if the metadata is missing, or so damaged that the topics, the leader epoch or the next
 // producer id are unknown (for other damage see SkipCorruptMetadata); ErrUnsupported if the directory has a newer
-// format; ErrInvalidConfig; file system errors.
+// format or its file system has no locks; ErrInvalidConfig; file system errors.
 func Open(dir string, o *Options) (*Engine, error) {
 	if dir == "" {
 		return nil, fmt.Errorf("%w: the directory path is empty", kafka.ErrInvalidConfig)
@@ -128,7 +128,7 @@ func open(o Options, dir string, own vfs.FS) (_ *Engine, err error) {
 		o.CleanMemory = defaultCleanMemory
 	}
 	b, err := broker.Open(broker.Options{
-		FS: o.FS, Dir: dir, Logger: o.Logger,
+		FS: o.FS, Dir: dir, Logger: o.Logger, LockTimeout: o.LockTimeout,
 		SyncInterval: o.SyncInterval, SyncBytes: o.SyncBytes, MinFree: max(o.MinFree, 0), WallClock: o.WallClock,
 		Clean:  broker.CleanOptions{Interval: o.CleanInterval, Rate: max(o.CleanRate, 0), Memory: o.CleanMemory},
 		Events: broker.Events(o.Events), ReadOnly: o.ReadOnly, OffsetRetention: o.OffsetRetention,

@@ -55,6 +55,9 @@ type Options struct {
 	CleanMemory int64
 	// CloseTimeout is how long Close waits for producers to flush; 0: 30 s.
 	CloseTimeout time.Duration
+	// LockTimeout is how long Open waits for another engine to close the directory before it returns ErrLocked; 0: it
+	// does not wait. It lets a new process start while the old one shuts down. ReadOnly never waits.
+	LockTimeout time.Duration
 	// WallClock feeds timestamps and retention; nil: time.Now. For tests that step the clock: timers follow package time.
 	WallClock func() time.Time
 }
@@ -112,7 +115,7 @@ func (o *Options) Validate() error {
 		errs = append(errs, fmt.Errorf("%w: ReadOnly and AutoCreate are both set", kafka.ErrInvalidConfig))
 	}
 	errs = append(errs, notNegative("SyncInterval", o.SyncInterval), notNegative("SyncBytes", o.SyncBytes),
-		notNegative("CloseTimeout", o.CloseTimeout),
+		notNegative("CloseTimeout", o.CloseTimeout), notNegative("LockTimeout", o.LockTimeout),
 		notNegative("CleanInterval", o.CleanInterval), notNegative("CleanMemory", o.CleanMemory),
 		notNegative("OffsetRetention", o.OffsetRetention))
 	if o.AutoCreate != nil {

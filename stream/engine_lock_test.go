@@ -1,0 +1,35 @@
+package stream_test
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// Open waits for the lock exactly as long as LockTimeout says, and takes it soon after the holder has closed (F6).
+func TestLockTimeout(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fsys := vfs.NewMemory()
+		open := func(timeout time.Duration) (*stream.Engine, error) {
+			return stream.Open("/data", &stream.Options{FS: fsys, LockTimeout: timeout})
+		}
+		old := testkit.Must(open(time.Hour))(t)
+		defer old.Close()
+		_, err := open(-1)
+		wantErr(t, err, stream.ErrInvalidConfig)
+		for _, timeout := range []time.Duration{0, 1234 * time.Millisecond} {
+			begin := time.Now()
+			_, err := open(timeout)
+			wantErr(t, err, stream.ErrLocked)
+			testkit.Eq(t, "wait", time.Since(begin), timeout)
+		}
+		begin := time.Now()
+		time.AfterFunc(time.Second, func() { _ = old.Close() })
+		defer testkit.Must(open(1<<63 - 1))(t).Close()
+		testkit.Eq(t, "wait", time.Since(begin).Truncate(100*time.Millisecond), time.Second)
+	})
+}
