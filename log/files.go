@@ -10,9 +10,10 @@ import (
 // FileBudget bounds the open segment files of an engine's logs. Idle files are synced if needed, closed, and reopened
 // on demand. A file in use is never closed, so the bound may be exceeded for a moment.
 type FileBudget struct {
-	limit int64
-	n     atomic.Int64 // in mu.open
-	mu    struct {
+	files  *vfs.FileShare
+	onOpen func()
+	n      atomic.Int64 // in mu.open
+	mu     struct {
 		sync.Mutex
 		open map[*segment]*Log
 	}
@@ -20,7 +21,13 @@ type FileBudget struct {
 
 // NewFileBudget returns a budget for the given number of open files.
 func NewFileBudget(most int) *FileBudget {
-	f := &FileBudget{limit: int64(most)}
+	return NewSharedFileBudget(vfs.FixedFileShare(most), func() {})
+}
+
+// NewSharedFileBudget returns a budget whose limit follows the other engines of the process. It calls onOpen after it
+// has counted a file, perhaps under the lock of a log.
+func NewSharedFileBudget(files *vfs.FileShare, onOpen func()) *FileBudget {
+	f := &FileBudget{files: files, onOpen: onOpen}
 	f.mu.open = map[*segment]*Log{}
 	return f
 }
@@ -34,11 +41,13 @@ func (f *FileBudget) share() int {
 	if f == nil {
 		return most
 	}
-	return int(min(max(f.limit/8, 2), most))
+	return min(max(f.limit()/8, 2), most)
 }
 
 // AtLimit reports whether the budget is used up. Readers then close the cursors that they can do without.
-func (f *FileBudget) AtLimit() bool { return f.n.Load() >= f.limit }
+func (f *FileBudget) AtLimit() bool { return f.Count() >= f.limit() }
+
+func (f *FileBudget) limit() int { return f.files.Limit() }
 
 // opened counts the file of s, and closes others if the budget is exceeded.
 func (f *FileBudget) opened(s *segment, l *Log) {
@@ -47,12 +56,23 @@ func (f *FileBudget) opened(s *segment, l *Log) {
 	}
 	f.mu.Lock()
 	f.mu.open[s] = l
-	n := int64(len(f.mu.open))
-	f.n.Store(n)
+	f.recount()
 	f.mu.Unlock()
-	if n > f.limit {
-		f.evict(int(n - f.limit))
+	f.Trim()
+	f.onOpen()
+}
+
+// Trim closes idle files that exceed the limit.
+func (f *FileBudget) Trim() {
+	if n := f.Count() - f.limit(); n > 0 {
+		f.evict(n)
 	}
+}
+
+// recount follows a change of mu.open. mu is held.
+func (f *FileBudget) recount() {
+	n := int64(len(f.mu.open))
+	f.files.Add(int(n - f.n.Swap(n)))
 }
 
 func (f *FileBudget) closed(s *segment) {
@@ -62,7 +82,7 @@ func (f *FileBudget) closed(s *segment) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	delete(f.mu.open, s)
-	f.n.Store(int64(len(f.mu.open)))
+	f.recount()
 }
 
 // victim is a segment whose file may be closed, and its log.

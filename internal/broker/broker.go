@@ -64,15 +64,6 @@ type Options struct {
 // maxSyncs is how many syncs of an engine run at once: more do not make a disk faster.
 const maxSyncs = 4
 
-// maxFiles returns how many segment files may be open at once, given the limit of the process (0: no limit).
-func maxFiles(process int) int {
-	const most = 1024
-	if process <= 0 {
-		return most
-	}
-	return min(most, process/4)
-}
-
 // Broker is an open directory. All methods are safe for concurrent use and return kafka.ErrClosed after Close.
 type Broker struct {
 	o     Options
@@ -89,6 +80,7 @@ type Broker struct {
 	clock              clock
 	syncs              chan struct{}
 	files              *log.FileBudget
+	fileShare          *vfs.FileShare
 	logEvents          log.Events
 	flusher            flusher
 	cleaner            cleaner
@@ -119,9 +111,10 @@ type Broker struct {
 
 func newBroker(o Options) *Broker {
 	b := &Broker{
-		o: o, syncs: make(chan struct{}, maxSyncs), files: log.NewFileBudget(maxFiles(o.FS.MaxOpen())),
+		o: o, syncs: make(chan struct{}, maxSyncs), fileShare: vfs.NewFileShare(o.FS),
 		logEvents: o.logEvents(),
 	}
+	b.files = log.NewSharedFileBudget(b.fileShare, b.flusher.scheduleTrim)
 	b.clock.wall = o.WallClock
 	return b
 }
@@ -192,6 +185,7 @@ func (b *Broker) undoOpen() error {
 	if b.meta != nil {
 		err = b.meta.Close()
 	}
+	b.fileShare.Close()
 	return errors.Join(err, b.lock.Close())
 }
 
@@ -250,10 +244,11 @@ func (b *Broker) Close() error {
 		}
 	})
 	errs = append(errs, b.meta.MarkClean(clean, all), b.meta.Close(), b.lock.Close())
+	b.fileShare.Close()
 	return errors.Join(errs...)
 }
 
-// forEachParallel calls fn forevery partition, up to maxSyncs at a time.
+// forEachParallel calls fn for every partition, up to maxSyncs at a time.
 func forEachParallel(ps []*Partition, fn func(p *Partition)) {
 	var next atomic.Int64
 	work := func() {

@@ -4,12 +4,14 @@ import (
 	"context"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/runnelmq/runnel/internal/wheel"
 )
 
 // flusher syncs appends that no caller waits for: SyncInterval after the first one, or when a partition has SyncBytes
-// unsynced. It is one goroutine, which sleeps on kick while everything is synced.
+// unsynced. It is one goroutine, which sleeps on kick while everything is synced. It also closes files that other
+// engines of the process need, because that may take a sync.
 type flusher struct {
 	b     *Broker
 	timer wheel.Timer
@@ -20,12 +22,29 @@ type flusher struct {
 		sync.Mutex
 		queue []*Partition
 	}
+	trim struct {
+		timer     wheel.Timer
+		scheduled atomic.Bool
+		due       chan struct{} // capacity 1; scheduled keeps it from blocking
+	}
+}
+
+// trimInterval is how often an engine with many open files checks whether its share has shrunk.
+const trimInterval = time.Second
+
+// scheduleTrim schedules that check if it is needed.
+func (f *flusher) scheduleTrim() {
+	if f.b.fileShare.Large() && f.trim.scheduled.CompareAndSwap(false, true) {
+		f.b.wheel.Schedule(&f.trim.timer, trimInterval)
+	}
 }
 
 func (f *flusher) start(b *Broker) {
 	f.b = b
 	f.kick, f.quit, f.done = make(chan struct{}, 1), make(chan struct{}), make(chan struct{})
 	f.timer.Init(f.wake)
+	f.trim.due = make(chan struct{}, 1)
+	f.trim.timer.Init(func() { f.trim.due <- struct{}{} })
 	go f.run()
 }
 
@@ -69,6 +88,11 @@ func (f *flusher) run() {
 		select {
 		case <-f.quit:
 			return
+		case <-f.trim.due:
+			f.b.files.Trim()
+			f.trim.scheduled.Store(false)
+			f.scheduleTrim()
+			continue
 		case <-f.kick:
 		}
 		f.mu.Lock()

@@ -27,12 +27,12 @@ const anyEpoch = math.MaxInt32
 const copyTries = 3
 
 func openReadOnly(o Options) (_ *Broker, err error) {
-	b := newBroker(o)
-	b.o.FS = vfs.ReadOnly(o.FS)
 	made, err := o.runnelIsMade()
 	if err != nil {
 		return nil, err
 	}
+	b := newBroker(o)
+	b.o.FS = vfs.ReadOnly(o.FS)
 	memFS := vfs.NewMemory()
 	b.lock = memFS // so that Close frees it
 	defer func() {

@@ -30,3 +30,59 @@ func (s *share) tryAdd(n, alone int64) bool {
 	}
 	return true
 }
+
+const (
+	// otherFiles is about how many files an engine has open beside segments: its lock, the store, index files.
+	otherFiles = 12
+	// minFiles is how many segment files an engine may keep open, however many the others have.
+	minFiles = 4
+)
+
+// FileShare is one engine's part of the files that its process may open. It is safe for concurrent use.
+type FileShare struct {
+	files share
+	alone int64 // the limit without other engines
+	disk  *disk // nil: the files take no descriptors, and nothing is shared
+}
+
+// NewFileShare counts a new engine on fsys until Close.
+func NewFileShare(fsys FS) *FileShare {
+	s := FixedFileShare(maxFiles(fsys.MaxOpen()))
+	if s.disk, _ = fsys.(*disk); s.disk != nil {
+		s.files.all = &process.files
+		s.files.add(otherFiles)
+	}
+	return s
+}
+
+// FixedFileShare returns a share of n files that other engines do not affect.
+func FixedFileShare(n int) *FileShare {
+	return &FileShare{files: share{all: new(atomic.Int64)}, alone: int64(n)}
+}
+
+// maxFiles returns how many segment files a single engine may keep open, given the limit of the process (0: none).
+func maxFiles(limit int) int {
+	if limit <= 0 {
+		limit = maxOpenCap
+	}
+	return min(limit/4, 1024)
+}
+
+// Add counts n segment files as opened, or as closed if n is negative.
+func (s *FileShare) Add(n int) { s.files.add(int64(n)) }
+
+// Limit is how many segment files the engine may keep open now. It falls when other engines open files.
+func (s *FileShare) Limit() int { return int(max(s.files.limit(s.alone), min(s.alone, minFiles))) }
+
+// Large reports whether the engine holds so many files that others could miss them. It must then check Limit from time
+// to time, even while it is idle: the others have no way to tell it.
+func (s *FileShare) Large() bool {
+	return s.disk != nil && s.files.held.Load()-otherFiles > max(s.alone/8, minFiles)
+}
+
+// Close stops counting the engine. Call it once. Segment files count until Add says that they are closed.
+func (s *FileShare) Close() {
+	if s.disk != nil {
+		s.files.add(-otherFiles)
+	}
+}
