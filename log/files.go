@@ -1,23 +1,35 @@
 package log
 
 import (
+	"slices"
 	"sync"
 	"sync/atomic"
 
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// FileBudget bounds the open segment files of an engine's logs. Idle files are synced if needed, closed, and reopened
-// on demand. A file in use is never closed, so the bound may be exceeded for a moment.
+// FileBudget bounds the open segment files of an engine's logs. Idle files are closed, and reopened on demand. Files
+// without unsynced data go first, because the others must be synced. A file in use is never closed, so the bound may be
+// exceeded for a moment.
 type FileBudget struct {
-	files  *vfs.FileShare
-	onOpen func()
-	n      atomic.Int64 // in mu.open
-	mu     struct {
+	files   *vfs.FileShare
+	onOpen  func()
+	n, logs atomic.Int64 // lengths of mu.open and mu.logs
+	mu      struct {
 		sync.Mutex
 		open map[*segment]*Log
+		logs map[*Log]int // how many of open each has
 	}
 }
+
+const (
+	// extraFiles is how many files stay open beyond one for each log. Each keeps its segment's indexes in memory.
+	extraFiles = 1024
+	// evictAtOnce is how many files are closed at most for one that is opened. Trim closes the rest.
+	evictAtOnce = 8
+	// evictSample is how many more files are compared than are to be closed.
+	evictSample = 32
+)
 
 // NewFileBudget returns a budget for the given number of open files.
 func NewFileBudget(most int) *FileBudget {
@@ -28,7 +40,7 @@ func NewFileBudget(most int) *FileBudget {
 // has counted a file, perhaps under the lock of a log.
 func NewSharedFileBudget(files *vfs.FileShare, onOpen func()) *FileBudget {
 	f := &FileBudget{files: files, onOpen: onOpen}
-	f.mu.open = map[*segment]*Log{}
+	f.mu.open, f.mu.logs = map[*segment]*Log{}, map[*Log]int{}
 	return f
 }
 
@@ -47,7 +59,7 @@ func (f *FileBudget) share() int {
 // AtLimit reports whether the budget is used up. Readers then close the cursors that they can do without.
 func (f *FileBudget) AtLimit() bool { return f.Count() >= f.limit() }
 
-func (f *FileBudget) limit() int { return f.files.Limit() }
+func (f *FileBudget) limit() int { return min(f.files.Limit(), int(f.logs.Load())+extraFiles) }
 
 // opened counts the file of s, and closes others if the budget is exceeded.
 func (f *FileBudget) opened(s *segment, l *Log) {
@@ -55,24 +67,24 @@ func (f *FileBudget) opened(s *segment, l *Log) {
 		return
 	}
 	f.mu.Lock()
-	f.mu.open[s] = l
+	if f.mu.open[s] == nil {
+		f.mu.open[s] = l
+		f.mu.logs[l]++
+	}
 	f.recount()
 	f.mu.Unlock()
-	f.Trim()
+	f.evict(min(f.Count()-f.limit(), evictAtOnce))
 	f.onOpen()
 }
 
 // Trim closes idle files that exceed the limit.
-func (f *FileBudget) Trim() {
-	if n := f.Count() - f.limit(); n > 0 {
-		f.evict(n)
-	}
-}
+func (f *FileBudget) Trim() { f.evict(f.Count() - f.limit()) }
 
 // recount follows a change of mu.open. mu is held.
 func (f *FileBudget) recount() {
 	n := int64(len(f.mu.open))
 	f.files.Add(int(n - f.n.Swap(n)))
+	f.logs.Store(int64(len(f.mu.logs)))
 }
 
 func (f *FileBudget) closed(s *segment) {
@@ -81,40 +93,60 @@ func (f *FileBudget) closed(s *segment) {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	l := f.mu.open[s]
+	if l == nil {
+		return
+	}
 	delete(f.mu.open, s)
+	if f.mu.logs[l]--; f.mu.logs[l] == 0 {
+		delete(f.mu.logs, l)
+	}
 	f.recount()
 }
 
-// victim is a segment whose file may be closed, and its log.
+// victim is a segment whose file may be closed, and what that would cost.
 type victim struct {
-	s *segment
-	l *Log
+	s    *segment
+	cost int
 }
+
+// The parts of victim.cost.
+const (
+	costUsed     = 1 // since the budget last looked, so it may soon be opened again
+	costUnsynced = 2
+)
 
 // evict closes up to n idle files.
 func (f *FileBudget) evict(n int) {
-	for range 2 { // the second round also takes recently used files
-		for _, v := range f.victims(n + n/2 + 1) {
-			if n > 0 && v.l.closeIdle(v.s) {
-				n--
-			}
-		}
-		if n <= 0 {
-			return
+	if n <= 0 {
+		return
+	}
+	vs := f.victims(2*n + evictSample)
+	slices.SortFunc(vs, func(a, b victim) int { return a.cost - b.cost })
+	for _, v := range vs {
+		if n > 0 && v.s.l.closeIdle(v.s) {
+			n--
 		}
 	}
 }
 
-// victims returns up to n segments that have not been used since it last visited them. Random map order is good enough
-// to choose among those.
-func (f *FileBudget) victims(n int) (vs []victim) {
+// victims returns up to n segments that no reader holds. Random map order is good enough to choose among those.
+func (f *FileBudget) victims(n int) []victim {
+	vs := make([]victim, 0, n)
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for s, l := range f.mu.open {
-		if s.used.Swap(false) {
+		if s.refs.Load() != 1 {
 			continue
 		}
-		if vs = append(vs, victim{s, l}); len(vs) == n {
+		v := victim{s: s}
+		if s.used.Swap(false) {
+			v.cost += costUsed
+		}
+		if s.sealedSize.Load() < 0 && l.durable.Load() < l.end.Load() {
+			v.cost += costUnsynced
+		}
+		if vs = append(vs, v); len(vs) == n {
 			break
 		}
 	}

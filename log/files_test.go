@@ -113,3 +113,30 @@ func TestCompactManySegmentsWithFewFiles(t *testing.T) {
 		t.Errorf("A12: the log holds %q", recs)
 	}
 }
+
+// The budget closes synced files before any that it would have to sync. (F11)
+func TestSyncedFilesAreClosedFirst(t *testing.T) {
+	files := NewFileBudget(16)
+	var logs []*Log
+	for i := range 16 {
+		e, _ := simEnv(t)
+		e.opts = func(o *Options) { o.Files = files }
+		l := e.open()
+		defer l.Abandon()
+		if mustAppend(t, l, plain(val(0, 10))); i%2 == 0 {
+			wait(t, l)
+		}
+		logs = append(logs, l)
+	}
+	for range 8 {
+		files.evict(1)
+	}
+	for i, l := range logs {
+		if closed := l.segments.Load().active.file.Load() == nil; closed != (i%2 == 0) {
+			t.Fatalf("log %d: synced %t, closed %t", i, i%2 == 0, closed)
+		}
+	}
+	if files.evict(1); files.Count() != 7 {
+		t.Fatalf("%d files: an unsynced one was not closed", files.Count())
+	}
+}

@@ -89,6 +89,7 @@ func (f *flusher) run() {
 		case <-f.quit:
 			return
 		case <-f.trim.due:
+			f.b.fileShare.CheckHost()
 			f.b.files.Trim()
 			f.trim.scheduled.Store(false)
 			f.scheduleTrim()

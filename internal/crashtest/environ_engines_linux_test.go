@@ -81,3 +81,20 @@ func TestIdleEngineYieldsFiles(t *testing.T) {
 		}
 	})
 }
+
+// An engine keeps a file open for each partition if the process allows it, and closes some when the host program runs
+// short. (F11)
+func TestFilesFollowTheHost(t *testing.T) {
+	withFileLimit(t, 4096, func(t *testing.T, dir string) {
+		openWritten(t, dir, 1500)
+		time.Sleep(1500 * time.Millisecond)
+		testkit.Eq(t, "segment files", filesUnder(t, dir+"/topics"), 1500)
+		for range 1900 {
+			defer testkit.Must(os.Open(os.DevNull))(t).Close()
+			time.Sleep(10 * time.Millisecond)
+		}
+		if n := filesUnder(t, dir+"/topics"); n > 1200 {
+			t.Errorf("F11: %d segment files beside 1900 of the host", n)
+		}
+	})
+}

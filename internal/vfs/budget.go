@@ -36,6 +36,10 @@ const (
 	otherFiles = 12
 	// minFiles is how many segment files an engine may keep open, however many the others have.
 	minFiles = 4
+	// modestFiles is how many segment files an engine keeps open without regard to those of the host program.
+	modestFiles = 1024
+	// checkEvery is how many files are opened between two checks of the host program.
+	checkEvery = 64
 )
 
 // FileShare is one engine's part of the files that its process may open. It is safe for concurrent use.
@@ -43,6 +47,9 @@ type FileShare struct {
 	files share
 	alone int64 // the limit without other engines
 	disk  *disk // nil: the files take no descriptors, and nothing is shared
+
+	opens   atomic.Int64
+	yielded atomic.Int64 // how many of alone are left to the host program, see CheckHost
 }
 
 // NewFileShare counts a new engine on fsys until Close.
@@ -61,21 +68,40 @@ func FixedFileShare(n int) *FileShare {
 }
 
 // maxFiles returns how many segment files a single engine may keep open, given the limit of the process (0: none).
+// All engines together keep a third of a small limit, and leave a quarter and 1024 more of a large one.
 func maxFiles(limit int) int {
 	if limit <= 0 {
 		limit = maxOpenCap
 	}
-	return min(limit/4, 1024)
+	return max(limit/4, (limit*3/4-1024)*3/4)
 }
 
 // Add counts n segment files as opened, or as closed if n is negative.
-func (s *FileShare) Add(n int) { s.files.add(int64(n)) }
+func (s *FileShare) Add(n int) {
+	if s.files.add(int64(n)); n > 0 && s.opens.Add(1)%checkEvery == 0 {
+		s.CheckHost()
+	}
+}
+
+// CheckHost lowers Limit below what the engine holds if the process has three quarters of its files open, and restores
+// it otherwise.
+func (s *FileShare) CheckHost() {
+	held := s.files.held.Load() - otherFiles
+	if s.disk != nil && held >= modestFiles && manyFilesOpen() {
+		s.yielded.Store(s.alone - max(held-held/8, modestFiles))
+	} else {
+		s.yielded.Store(0)
+	}
+}
 
 // Limit is how many segment files the engine may keep open now. It falls when other engines open files.
-func (s *FileShare) Limit() int { return int(max(s.files.limit(s.alone), min(s.alone, minFiles))) }
+func (s *FileShare) Limit() int {
+	n := min(s.files.limit(s.alone), s.alone-s.yielded.Load())
+	return int(max(n, min(s.alone, minFiles)))
+}
 
-// Large reports whether the engine holds so many files that others could miss them. It must then check Limit from time
-// to time, even while it is idle: the others have no way to tell it.
+// Large reports whether the engine holds so many files that others could miss them. It must then call CheckHost and
+// Limit from time to time, even while it is idle: the others have no way to tell it.
 func (s *FileShare) Large() bool {
 	return s.disk != nil && s.files.held.Load()-otherFiles > max(s.alone/8, minFiles)
 }

@@ -7,8 +7,8 @@ import (
 	"github.com/edsrzf/mmap-go"
 )
 
-// mapsPerProcess bounds the mappings of one disk, whatever the kernel would allow.
-const mapsPerProcess = 4096
+// mapsPerDisk bounds the mappings of one disk, whatever the kernel would allow.
+const mapsPerDisk = 16_000
 
 // mapping is one mapped range of a file, from offset 0.
 type mapping struct {

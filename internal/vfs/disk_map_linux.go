@@ -13,9 +13,9 @@ import (
 // mapBudget is how many mappings one engine may have: a quarter of the kernel's limit.
 func mapBudget() int64 {
 	if n, ok := firstNumber("/proc/sys/vm/max_map_count"); ok {
-		return min(n/4, mapsPerProcess)
+		return min(n/4, mapsPerDisk)
 	}
-	return mapsPerProcess
+	return mapsPerDisk
 }
 
 // addressBudget is how many bytes one engine may map: a quarter of what the host program leaves of RLIMIT_AS now.

@@ -29,7 +29,7 @@ func TestDiskDropsTheWriterMapping(t *testing.T) {
 // Files beyond the mapping budget work unmapped, and Close returns a file's mappings to the budget.
 func TestDiskMapBudget(t *testing.T) {
 	d := testDisk(t)
-	if d.maxMaps < 1 || d.maxMaps > mapsPerProcess {
+	if d.maxMaps < 1 || d.maxMaps > mapsPerDisk {
 		t.Fatalf("budget %d", d.maxMaps)
 	}
 	d.maxMaps = 3
@@ -110,7 +110,7 @@ func TestDiskMapBudgetFollowsTheKernel(t *testing.T) {
 			return
 		}
 		for text, want := range map[string]int{
-			"2000\n": 500, "65530\n": mapsPerProcess, "3\n": 0, "": mapsPerProcess, "much\n": mapsPerProcess,
+			"2000\n": 500, "65530\n": mapsPerDisk, "3\n": 0, "": mapsPerDisk, "much\n": mapsPerDisk,
 		} {
 			err := os.WriteFile(fake, []byte(text), 0o644)
 			if err == nil {

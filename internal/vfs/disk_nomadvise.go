@@ -14,7 +14,7 @@ const canPopulate = false
 
 func populate([]byte) error     { return nil }
 func isNoPopulate(error) bool   { return true }
-func mapBudget() int64          { return mapsPerProcess }
+func mapBudget() int64          { return mapsPerDisk }
 func datasync(f *os.File) error { return f.Sync() } // F_FULLFSYNC on darwin
 
 func dropCache(*os.File, int64, ...*mapping) error { return nil }

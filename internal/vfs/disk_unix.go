@@ -35,6 +35,17 @@ func maxOpen() int {
 	return openLimit(r)
 }
 
+// manyFilesOpen reports whether the first three quarters of the process's descriptors are taken. A new file gets the
+// lowest one that is free.
+func manyFilesOpen() bool {
+	fd, err := unix.Open(os.DevNull, unix.O_RDONLY|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return isTooManyOpen(err)
+	}
+	_ = unix.Close(fd)
+	return fd >= maxOpen()*3/4
+}
+
 func openLimit(r unix.Rlimit) int { return int(min(uint64(r.Cur), maxOpenCap)) }
 
 func isNoSpace(err error) bool {

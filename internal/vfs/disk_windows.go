@@ -55,6 +55,8 @@ func allocate(f *os.File, _, to int64) error {
 // maxOpen: Windows has no limit short of memory, and this many are more than enough.
 func maxOpen() int { return 1 << 14 }
 
+func manyFilesOpen() bool { return false }
+
 func isNoSpace(err error) bool {
 	return errors.Is(err, windows.ERROR_DISK_FULL) || errors.Is(err, windows.ERROR_HANDLE_DISK_FULL) ||
 		errors.Is(err, windows.ERROR_DISK_QUOTA_EXCEEDED) || errors.Is(err, syscall.ENOSPC)
