@@ -155,13 +155,15 @@ type scaleMeter struct {
 }
 
 func newScaleMeter(t *testing.T, dir string) *scaleMeter {
-	maps := 4096
+	maps := 16_000
 	if text, err := os.ReadFile("/proc/sys/vm/max_map_count"); err == nil {
 		maps = min(maps, testkit.Must(strconv.Atoi(strings.TrimSpace(string(text))))(t)/4)
 	}
 	ground := vfs.NewDisk()
 	defer ground.Close()
-	m := &scaleMeter{t: t, dir: dir, files: min(1024, ground.MaxOpen()/4) + 64, mappings: maps + 64}
+	share := vfs.NewFileShare(ground)
+	defer share.Close()
+	m := &scaleMeter{t: t, dir: dir, files: share.Limit() + 64, mappings: maps + 64}
 	t.Logf("budgets: %d files, %d mappings", m.files, m.mappings)
 	return m
 }
