@@ -21,6 +21,18 @@ type Retention struct {
 	Most  int
 }
 
+// maxDoubt is the longest doubt that is taken as measured. A longer one may have been cut off by the range of its type.
+const maxDoubt = 290 * 365 * 24 * time.Hour
+
+// TrustedNow returns the time in ms that has surely been reached if the clock says now and may be ahead by doubt. If
+// that is unknown, it returns a time so early that nothing has expired and no delete horizon is set.
+func TrustedNow(now int64, doubt time.Duration) int64 {
+	if doubt > maxDoubt {
+		return math.MinInt64 / 4
+	}
+	return now - doubt.Milliseconds()
+}
+
 // Removed is the result of Retain.
 type Removed struct {
 	Segments int
@@ -152,7 +164,7 @@ func (l *Log) expired(sealed []*segment, r Retention) (n, held int) {
 			break
 		}
 		maybe = i + 1
-		if r.Now-t-r.Doubt.Milliseconds() > r.Age.Milliseconds() {
+		if TrustedNow(r.Now, r.Doubt)-t > r.Age.Milliseconds() {
 			sure = i + 1
 		}
 	}
@@ -199,7 +211,7 @@ func (l *Log) rollIdle(r Retention) error {
 	if s.seen == 0 {
 		s.seen = r.Now
 	}
-	if due := r.Now-s.began(r.Now)-r.Doubt.Milliseconds() > l.settings.Load().SegmentAge.Milliseconds(); !due &&
+	if due := TrustedNow(r.Now, r.Doubt)-s.began(r.Now) > l.settings.Load().SegmentAge.Milliseconds(); !due &&
 		!l.allGone(s, r) {
 		return nil
 	}
@@ -235,7 +247,7 @@ const (
 )
 
 // credible reports whether t, in ms, is a plausible record timestamp.
-func credible(t, now int64) bool { return t >= 0 && t-now <= farFuture.Milliseconds() }
+func credible(t, now int64) bool { return t >= 0 && t <= now+farFuture.Milliseconds() }
 
 // rollNow begins a new segment though the active one has room.
 func (l *Log) rollNow(s *segment) error {
@@ -256,7 +268,7 @@ func (l *Log) allGone(s *segment, r Retention) bool {
 	if r.Age < 0 {
 		return false
 	}
-	return r.Now-l.lastTime(s, r.Now)-r.Doubt.Milliseconds() > r.Age.Milliseconds()
+	return TrustedNow(r.Now, r.Doubt)-l.lastTime(s, r.Now) > r.Age.Milliseconds()
 }
 
 // removeUpTo makes start the log start offset and removes the segments before it. segmentsMu is held.

@@ -100,7 +100,7 @@ func (l *Log) beforeTime(s *segment, f vfs.File, t int64) (offset int64, err err
 	if err != nil {
 		return 0, err
 	}
-	if i, ok := x.times.Lookup(t - 1); ok && i > 0 && !x.holes {
+	if i, ok := x.times.Lookup(max(t, 0) - 1); ok && i > 0 && !x.holes {
 		return x.times.At(i-1).Offset + 1, nil
 	}
 	return s.base, nil

@@ -1,6 +1,10 @@
 package stream
 
-import "time"
+import (
+	"time"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+)
 
 // OffsetSpec describes a position in a log. The zero value is the log start.
 type OffsetSpec struct {
@@ -47,7 +51,7 @@ func (s OffsetSpec) Resolve(
 	case specOffset:
 		at = s.n
 	case specShift:
-		at = max(committed, start) + s.n
+		at = kafka.SaturatingAdd(max(committed, start), s.n)
 	case specTime:
 		offset, ok, err := atTime(s.t)
 		if err != nil {

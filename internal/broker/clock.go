@@ -4,6 +4,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
@@ -21,9 +22,12 @@ type clockReading struct {
 	nanos int64     // since 1970
 }
 
+// maxMillis bounds the readings of a custom clock, so that adding a duration in ms cannot overflow.
+const maxMillis = 1 << 61
+
 func (c *clock) millis() int64 {
 	if c.wall != nil {
-		return c.wall().UnixMilli()
+		return min(max(kafka.Millis(c.wall()), -maxMillis), maxMillis)
 	}
 	if r := c.last.Load(); r != nil {
 		if d := time.Since(r.at); d < time.Millisecond {
@@ -66,9 +70,9 @@ func (w *jumpDetector) resume(last meta.Clock, now int64, asleep time.Duration) 
 	if last.Wall == 0 {
 		return
 	}
-	switch away := time.Duration(now-last.Wall) * time.Millisecond; {
+	switch away := kafka.Elapsed(last.Wall, now); {
 	case away > maxDowntime:
-		w.Ahead += away
+		w.Ahead = kafka.SaturatingAdd(w.Ahead, away)
 		w.Held = 0
 	case away < 0: // the clock has been corrected
 		w.Ahead = max(w.Ahead+away, 0)
@@ -81,17 +85,17 @@ func (w *jumpDetector) observe(now int64, asleep time.Duration) time.Duration {
 	slept := (asleep - w.asleep).Round(time.Second) // readings differ a little even without sleep
 	w.asleep += slept
 	passed := time.Since(w.at) + slept
-	moved := passed
+	var gained time.Duration
 	if w.Wall != 0 {
-		moved = time.Duration(now-w.Wall) * time.Millisecond
+		gained = kafka.SaturatingAdd(kafka.Elapsed(w.Wall, now), -passed)
 	}
 	w.Wall, w.at = now, time.Now()
 	before := w.Ahead
-	w.Ahead += moved - passed
+	w.Ahead = kafka.SaturatingAdd(w.Ahead, gained)
 	switch {
 	case w.Ahead <= jumpThreshold:
 		w.Ahead, w.Held = 0, 0
-	case before <= jumpThreshold || moved-passed > jumpThreshold:
+	case before <= jumpThreshold || gained > jumpThreshold:
 		w.Held = 0
 	default:
 		if w.Held += passed; w.Held > trustAfter {

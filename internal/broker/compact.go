@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"slices"
-	"time"
 
 	"github.com/runnelmq/runnel/log"
 
@@ -42,7 +41,7 @@ func (c *cleaner) compact() bool {
 			return
 		}
 		ratio := float64(d.Dirty) / float64(d.Clean+d.Dirty)
-		late := d.Oldest >= 0 && time.Duration(now-d.Oldest)*time.Millisecond > cfg.MaxLag
+		late := d.Oldest >= 0 && cfg.MaxLag < forever && kafka.Elapsed(d.Oldest, now) > cfg.MaxLag
 		if ratio > cfg.DirtyRatio || late {
 			work = append(work, dirtyPartition{p, f, ratio})
 		}
@@ -81,7 +80,7 @@ func (c *cleaner) compactPartition(w dirtyPartition) {
 }
 
 // trustedNow is the wall clock in ms minus any suspected jump, so that a jump does not expire tombstones.
-func (c *cleaner) trustedNow() int64 { return c.b.clock.millis() - c.clock.Ahead.Milliseconds() }
+func (c *cleaner) trustedNow() int64 { return log.TrustedNow(c.b.clock.millis(), c.clock.Ahead) }
 
 func (c *cleaner) reportCompaction(w dirtyPartition, done log.Compacted) {
 	for _, err := range done.Damaged {
