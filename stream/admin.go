@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/kafka"
 )
 
 // Admin returns the client that manages topics and groups.
@@ -136,7 +137,7 @@ func (a admin) EndOffsets(ctx context.Context, tps ...TopicPartition) (Offsets, 
 
 func (a admin) OffsetsForTime(ctx context.Context, t time.Time, tps ...TopicPartition) (Offsets, error) {
 	return a.listOffsets(ctx, tps, func(p *broker.Partition) (OffsetMetadata, bool, error) {
-		f, ok, err := p.OffsetForTime(t.UnixMilli())
+		f, ok, err := p.OffsetForTime(kafka.Millis(t))
 		return OffsetMetadata{Offset: f.Offset, LeaderEpoch: f.LeaderEpoch}, ok, err
 	})
 }

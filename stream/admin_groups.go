@@ -139,7 +139,7 @@ func (a admin) ResetOffsets(ctx context.Context, group string, to OffsetSpec, tp
 			return OffsetMetadata{}, false, err
 		}
 		offset, err := to.Resolve(committed[p.TopicPartition()], start, end, func(t time.Time) (int64, bool, error) {
-			f, ok, err := p.OffsetForTime(t.UnixMilli())
+			f, ok, err := p.OffsetForTime(kafka.Millis(t))
 			return f.Offset, ok, err
 		})
 		return OffsetMetadata{Offset: offset, LeaderEpoch: -1}, true, err

@@ -65,7 +65,7 @@ func (c *consumer) SeekToTime(ctx context.Context, at time.Time, tps ...TopicPar
 		return err
 	}
 	return c.seekAll(tps, func(p *broker.Partition) (int64, error) {
-		f, ok, err := p.OffsetForTime(at.UnixMilli())
+		f, ok, err := p.OffsetForTime(kafka.Millis(at))
 		if err != nil || ok {
 			return f.Offset, err
 		}

@@ -252,7 +252,7 @@ func (x *explainer) blockingTxn(p *broker.Partition, at int64) string {
 		id = kafka.Printable(id) + " "
 	}
 	return fmt.Sprintf("at offset %d by the open transaction %sof producer %d, epoch %d, whose last record is %v old",
-		t.First, id, t.ProducerID, t.Epoch, time.Duration(x.e.b.NowMillis()-t.Time)*time.Millisecond)
+		t.First, id, t.ProducerID, t.Epoch, kafka.Elapsed(t.Time, x.e.b.NowMillis()))
 }
 
 // explainRebalance names the members that a rebalance waits for, or returns "".

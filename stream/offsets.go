@@ -2,7 +2,6 @@ package stream
 
 import (
 	"errors"
-	"time"
 
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -65,5 +64,5 @@ func (e *Engine) lag(p *broker.Partition, at, end int64, i Isolation) (Lag, erro
 	if err != nil || n == 0 {
 		return Lag{}, err
 	}
-	return Lag{Records: n, Time: max(0, time.Duration(e.b.NowMillis()-oldest)*time.Millisecond)}, nil
+	return Lag{Records: n, Time: max(0, kafka.Elapsed(oldest, e.b.NowMillis()))}, nil
 }

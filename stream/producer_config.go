@@ -113,7 +113,7 @@ func (c ProducerConfig) withDefaults() ProducerConfig {
 		c.MaxBlock = defaultMaxBlock
 	}
 	if c.DeliveryTimeout == 0 {
-		c.DeliveryTimeout = defaultDeliveryTimeout + c.Linger
+		c.DeliveryTimeout = kafka.SaturatingAdd(c.Linger, defaultDeliveryTimeout)
 	}
 	if c.MaxInFlight == 0 {
 		c.MaxInFlight = defaultMaxInFlight
@@ -147,7 +147,7 @@ func (c *ProducerConfig) Validate() error {
 	wrong(c.BatchSize > math.MaxInt32 || c.MaxMessageBytes > math.MaxInt32, "BatchSize or MaxMessageBytes is above 2 GiB - 1")
 	wrong(full.BufferMemory < int64(full.BatchSize), "BufferMemory, %d, is less than BatchSize, %d",
 		full.BufferMemory, full.BatchSize)
-	wrong(full.DeliveryTimeout <= full.Linger, "DeliveryTimeout, %v, is not more than Linger, %v",
+	wrong(c.DeliveryTimeout != 0 && c.DeliveryTimeout <= c.Linger, "DeliveryTimeout, %v, is not more than Linger, %v",
 		full.DeliveryTimeout, full.Linger)
 	for _, i := range c.Interceptors {
 		wrong(i == nil, "an interceptor is nil")

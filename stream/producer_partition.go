@@ -256,8 +256,10 @@ var errDuplicate = errors.New("duplicate")
 // accepted sequence. pp.mu is held, and the headers may alias pp's scratch space.
 func (p *producer) validateRecord(pp *partitionProducer, r *Record, last int64) ([]Header, error) {
 	switch {
-	case !r.Timestamp.IsZero() && r.Timestamp.UnixMilli() < 0:
+	case !r.Timestamp.IsZero() && r.Timestamp.Unix() < 0:
 		return nil, fmt.Errorf("%w: timestamp %v is before 1970", kafka.ErrInvalidRecord, r.Timestamp)
+	case !r.Timestamp.IsZero() && kafka.Millis(r.Timestamp) != r.Timestamp.UnixMilli():
+		return nil, fmt.Errorf("%w: timestamp %v is too late for int64 milliseconds", kafka.ErrInvalidRecord, r.Timestamp)
 	case r.Acks < AcksDefault || r.Acks > AcksSynced:
 		return nil, fmt.Errorf("%w: Acks is %v", kafka.ErrInvalidRecord, r.Acks)
 	case r.Key == nil && pp.p.Topic().Compacted():
