@@ -43,13 +43,16 @@ type AbortFilter struct {
 	aborted  abortedSet
 	from, to int64 // offsets that the set covers
 	all      []index.AbortedTxn
+	// replaced is the reader's segment if compaction had replaced it when the set was filled. It may hold batches of
+	// aborted transactions that the log no longer knows.
+	replaced *segment
 }
 
 // abortFilterSpan is how many offsets an AbortFilter covers at a time. A transaction takes 32 bytes.
 const abortFilterSpan = 1 << 20
 
 // Aborted reports whether the batch that c has just returned belongs to an aborted transaction. limit must be after the
-// batch and must not exceed the last stable offset.
+// batch and must not exceed the last stable offset. A batch that compaction has removed meanwhile may count as aborted.
 func (d *AbortFilter) Aborted(c *Cursor, b batch.Batch, limit int64) (aborted bool, err error) {
 	defer vfs.Catch(vfs.Arm(), c.File(), &err)
 	if !b.Transactional() || b.Control() {
@@ -69,6 +72,24 @@ func (d *AbortFilter) Aborted(c *Cursor, b batch.Batch, limit int64) (aborted bo
 			return false, c.outOfRange(c.l.end.Load())
 		}
 		d.aborted.fill(d.all)
+		if d.replaced = nil; !c.l.segments.Load().has(c.s) {
+			d.replaced = c.s
+		}
 	}
-	return d.aborted.has(b), nil
+	if aborted = d.aborted.has(b); aborted || c.s != d.replaced {
+		return aborted, nil
+	}
+	return c.l.compactedAway(b.LastOffset())
+}
+
+// compactedAway reports whether the batch that holds offset has no records any more.
+func (l *Log) compactedAway(offset int64) (gone bool, err error) {
+	c := l.NewCursor(offset)
+	defer c.Close()
+	b, err := c.Next(offset + 1)
+	if b == nil || err != nil {
+		return err == nil, err
+	}
+	defer vfs.Catch(vfs.Arm(), c.File(), &err)
+	return b.Empty(), nil
 }

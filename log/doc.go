@@ -14,7 +14,7 @@
 //   - The log start offset never goes back, is durable before anything is removed, and never exceeds the durable end.
 //   - Compaction removes only superseded records, expired tombstones, records without a key, and aborted records. The
 //     others keep their offsets, order and timestamps. It stops at the last stable offset and acts only on durable
-//     markers.
+//     markers. A marker outlives every batch of its transaction.
 //   - The last stable offset is that of the first open transaction, or the log end. It never goes back, and no
 //     transaction is ended by another one's marker.
 //   - The bytes of a failed append are never published, and recovery cuts them.
