@@ -111,6 +111,7 @@ const maxMapBytes = 1 << 36
 // full. Then it rewrites all segments up to there without the superseded records. Records keep their offsets and order.
 // An empty batch without a producer covers the offsets of removed batches, so a segment has no gaps between batches.
 // Tombstones stay for DeleteRetention. Batches that a producer may retry stay for ProducerExpiry, empty if necessary.
+// A marker stays for DeleteRetention after the last batch of its transaction has gone.
 //
 // The active segment is never touched. A damaged segment is left unchanged and reported once. Reads, appends and
 // retention run concurrently with a pass; passes of one log are serialized. After an error the log is unchanged, or is
@@ -132,6 +133,7 @@ func (l *Log) Compact(ctx context.Context, c Compaction) (done Compacted, err er
 	pass := &pass{
 		l: l, ctx: ctx, c: c, plan: p, done: &done, start: l.start.Load(), firstUnread: math.MaxInt64,
 		firstSkipped: math.MaxInt64,
+		needsMarker:  map[int64]bool{},
 		filter:       batch.Filter{Limit: MaxDecompressed},
 	}
 	err = pass.run()

@@ -4,7 +4,9 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"math"
+	"slices"
 
 	"github.com/runnelmq/runnel/index"
 	"github.com/runnelmq/runnel/internal/batch"
@@ -26,6 +28,9 @@ type cleaner struct {
 	gap, due int64
 	epoch    int32 // of the last removed batch
 	filler   []byte
+
+	needsMarker   map[int64]bool // a copy of the pass's, because the group may fail and be tried again
+	removedAborts []int64        // offsets of the abort markers that were removed, ascending
 }
 
 const cleanerBuffer = 256 << 10
@@ -34,6 +39,7 @@ const cleanerBuffer = 256 << 10
 func (p *pass) rewriteGroup(group []*segment) (err error) {
 	l, first, last := p.l, group[0], group[len(group)-1]
 	c := &cleaner{p: p, t: l.newSegment(first.base), gap: first.base, due: first.base}
+	c.needsMarker = maps.Clone(p.needsMarker)
 	c.t.indexes.Store(newIndexes(first.base))
 	c.t.next = last.next
 	// Keep the sources open for their readers: their names are about to be reused.
@@ -41,6 +47,9 @@ func (p *pass) rewriteGroup(group []*segment) (err error) {
 	defer func() {
 		for _, s := range group[:pinned] {
 			s.release()
+		}
+		if err == nil {
+			p.needsMarker = c.needsMarker
 		}
 	}()
 	for i, s := range group {
@@ -76,7 +85,7 @@ func (p *pass) rewriteGroup(group []*segment) (err error) {
 		err = l.syncFile(c.f)
 	}
 	if err = errors.Join(err, c.f.Close()); err == nil {
-		err = l.mergeAborted(group, c.t)
+		err = l.mergeAborted(group, c.t, c.removedAborts)
 	}
 	if err == nil {
 		err = l.swap(group, c.t, p.c.Ready)
@@ -90,8 +99,9 @@ func (p *pass) rewriteGroup(group []*segment) (err error) {
 	return nil
 }
 
-// mergeAborted gives t the merged transaction indexes of the group. Their checksum is durable before t is.
-func (l *Log) mergeAborted(group []*segment, t *segment) error {
+// mergeAborted gives t the merged transaction indexes of the group, without the entries of the removed markers. Their
+// checksum is durable before t is.
+func (l *Log) mergeAborted(group []*segment, t *segment, removed []int64) error {
 	if !l.hasMarkers.Load() {
 		t.txns.Store(&TxnIndex{})
 		return nil
@@ -103,7 +113,9 @@ func (l *Log) mergeAborted(group []*segment, t *segment) error {
 			return err
 		}
 		for i := range lenOf(x) {
-			all.Append(x.At(i))
+			if _, gone := slices.BinarySearch(removed, x.At(i).LastOffset); !gone {
+				all.Append(x.At(i))
+			}
 		}
 	}
 	sum := sumOf(all)
@@ -182,6 +194,7 @@ func (l *Log) checkSpace(size int64) error {
 
 func (c *cleaner) run(group []*segment) error {
 	for _, s := range group {
+		c.keepMarkersOfSnapshot(s)
 		if err := c.p.readSegment(s, c.cleanBatch); err != nil {
 			return err
 		}
@@ -195,14 +208,16 @@ func (c *cleaner) run(group []*segment) error {
 }
 
 // cleanBatch writes the surviving records of a batch.
-func (c *cleaner) cleanBatch(b batch.Batch) error {
+func (c *cleaner) cleanBatch(b batch.Batch) (err error) {
 	filler := b.Count() == 0 && b.ProducerID() < 0
 	out, kept := b, -1
-	if !filler {
-		var err error
-		if out, kept, err = c.p.filterBatch(b); err != nil {
-			return err
-		}
+	if b.Control() {
+		out, kept, err = c.filterMarker(b)
+	} else if !filler {
+		out, kept, err = c.p.filterBatch(b)
+	}
+	if err != nil {
+		return err
 	}
 	gone := filler || out.Count() == 0 && !c.repeatable(b)
 	// A lone filler is rewritten unchanged.
@@ -214,6 +229,9 @@ func (c *cleaner) cleanBatch(b batch.Batch) error {
 	if gone {
 		c.due, c.epoch = b.LastOffset()+1, b.LeaderEpoch()
 		return nil
+	}
+	if b.Transactional() && !b.Control() {
+		c.needsMarker[b.ProducerID()] = true
 	}
 	c.due = b.BaseOffset()
 	if err := c.appendFiller(); err != nil {

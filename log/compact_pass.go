@@ -32,6 +32,10 @@ type pass struct {
 	// repeatable holds the last offsets of batches that producers may retry.
 	repeatable map[int64]struct{}
 	aborted    abortedSet // the aborted transactions
+	// markerEpochs holds the epochs of unexpired producers that only a marker records, by producer id.
+	markerEpochs map[int64]int16
+	// needsMarker holds the producers whose current transaction has kept a batch, as of the last finished group.
+	needsMarker map[int64]bool
 
 	filter       batch.Filter
 	plain        []byte
@@ -237,14 +241,17 @@ func (p *pass) skips(s *segment) bool { return s.damaged || p.failed[s] }
 // deleted reports whether a segment has been removed from the log.
 func (p *pass) deleted(s *segment) bool { return !p.l.segments.Load().has(s) }
 
-// findRepeatable collects the batches that producers may retry.
+// findRepeatable collects the batches that producers may retry, and the epochs of producers that have none.
 func (p *pass) findRepeatable() {
-	p.repeatable = map[int64]struct{}{}
+	p.repeatable, p.markerEpochs = map[int64]struct{}{}, map[int64]int16{}
 	p.l.mu.Lock()
 	defer p.l.mu.Unlock()
 	for _, pr := range p.l.mu.producers {
 		if p.l.producerExpired(pr, p.c.Now) {
 			continue
+		}
+		if pr.n == 0 {
+			p.markerEpochs[pr.id] = pr.epoch
 		}
 		for i := retainedBatches - pr.n; i < retainedBatches; i++ {
 			p.repeatable[pr.batches[i].lastOffset] = struct{}{}
@@ -300,7 +307,7 @@ func (p *pass) group(i int) []*segment {
 
 // keep reports whether a record stays.
 func (p *pass) keep(b batch.Batch, r *batch.Record) bool {
-	if b.Control() || r.Offset >= p.end {
+	if r.Offset >= p.end {
 		return true
 	}
 	if r.Key == nil || r.Offset < p.start {
@@ -320,7 +327,10 @@ func (p *pass) keep(b batch.Batch, r *batch.Record) bool {
 	return !ok || horizon > p.c.Now || p.firstSkipped <= r.Offset
 }
 
-// filterBatch returns the surviving part of a batch. kept is -1 if the batch is unchanged.
+// horizon is the delete horizon in ms that the pass gives to tombstones and markers.
+func (p *pass) horizon() int64 { return p.c.Now + p.c.DeleteRetention.Milliseconds() }
+
+// filterBatch returns the surviving part of a data batch. kept is -1 if the batch is unchanged.
 func (p *pass) filterBatch(b batch.Batch) (out batch.Batch, kept int, err error) {
 	if b.BaseOffset() >= p.end {
 		return b, -1, nil
@@ -330,12 +340,12 @@ func (p *pass) filterBatch(b batch.Batch) (out batch.Batch, kept int, err error)
 		if aborted || !p.keep(b, r) {
 			return false
 		}
-		tombstones = tombstones || r.Value == nil && r.Offset < p.end && !b.Control()
+		tombstones = tombstones || r.Value == nil && r.Offset < p.end
 		return true
 	}
 	out, kept, err = p.filter.Apply(b, keep, -1)
 	if _, dated := b.DeleteHorizon(); err == nil && tombstones && !dated {
-		out, kept, err = p.filter.Apply(b, keep, p.c.Now+p.c.DeleteRetention.Milliseconds())
+		out, kept, err = p.filter.Apply(b, keep, p.horizon())
 	}
 	if err != nil {
 		p.firstSkipped = min(p.firstSkipped, b.BaseOffset())

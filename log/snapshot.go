@@ -239,3 +239,15 @@ func (l *Log) loadSnapshot(offsets []int64, end int64) (from int64, err error) {
 	}
 	return from, nil
 }
+
+// producersAt returns the producers of the snapshot at offset, or nil if there is no valid one.
+func (l *Log) producersAt(offset int64) (producers, error) {
+	b, err := readFile(l.o.FS, fileName(l.o.Dir, offset, suffixSnapshot))
+	if b == nil || err != nil {
+		return nil, err
+	}
+	if ps, _, owner, err := decodeProducers(b); err == nil && bytes.Equal(owner, l.owner(offset)) {
+		return ps, nil
+	}
+	return nil, nil
+}

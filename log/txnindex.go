@@ -213,14 +213,8 @@ func (l *Log) producersBefore(s *segment) (producers, *segment, error) {
 	r := l.segments.Load()
 	at := s
 	for {
-		b, err := readFile(l.o.FS, fileName(l.o.Dir, at.base, suffixSnapshot))
-		if err != nil {
-			return nil, nil, err
-		}
-		if b != nil {
-			if ps, _, owner, err := decodeProducers(b); err == nil && string(owner) == string(l.owner(at.base)) {
-				return ps, at, nil
-			}
+		if ps, err := l.producersAt(at.base); ps != nil || err != nil {
+			return ps, at, err
 		}
 		earlier := r.before(at.base, 1)
 		if earlier == nil {

@@ -18,7 +18,7 @@ type Campaign struct {
 	Images    string // directory for the image of a failure; "" is the temporary directory
 }
 
-// A Workload runs one history: see LogWorkload, EngineWorkload and TxnWorkload.
+// A Workload runs one history: see LogWorkload, MarkerWorkload, EngineWorkload and TxnWorkload.
 type Workload func(*history) error
 
 // CampaignStats counts the work of a campaign.
@@ -26,6 +26,7 @@ type CampaignStats struct {
 	Histories, Ops, Cuts, Opens  int
 	Batches, Bytes, Records      int
 	Cleanups                     int   // trims, retention passes and compactions that LogWorkload requested
+	Markers                      int   // that compaction has removed in MarkerWorkload
 	Removals, Passes             int64 // of an engine's retention and compaction
 	Txns, Commits, Moved, Undone int   // transactions: begun, acknowledged, with offsets, not committed
 }

@@ -34,7 +34,15 @@ func TestEngineSurvivesEveryCut(t *testing.T) {
 	runCampaign(t, Campaign{Workload: EngineWorkload, Cuts: *engineCuts})
 }
 
-func runCampaign(t *testing.T, c Campaign) {
+// A crash at any operation of a pass that removes markers changes no transaction's outcome and no producer's epoch,
+// even if snapshots and transaction indexes are lost too. (A12, B2, C2)
+func TestMarkerRemovalSurvivesEveryCut(t *testing.T) {
+	if s := runCampaign(t, Campaign{Workload: MarkerWorkload, Histories: testkit.Size(1, 100)}); s.Markers == 0 {
+		t.Error("no marker was removed")
+	}
+}
+
+func runCampaign(t *testing.T, c Campaign) CampaignStats {
 	c.Seed, c.Images = testkit.Seed(t), *images
 	begin := time.Now()
 	s, err := c.Run()
@@ -42,6 +50,7 @@ func runCampaign(t *testing.T, c Campaign) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	return s
 }
 
 // Replaying a failure's image reproduces the failure.

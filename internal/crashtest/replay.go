@@ -21,6 +21,7 @@ type imageFile struct {
 // registerModels registers the implementations of imageModel with gob.
 func registerModels() {
 	gob.RegisterName("log", &logState{})
+	gob.RegisterName("markers", &markerState{})
 	gob.RegisterName("engine", &engineModel{})
 	gob.RegisterName("txn", &txnModel{})
 }
