@@ -189,7 +189,8 @@ type Log struct {
 		lastSnapshot int64
 		hasOrphans   bool // there may be files of segments that were taken out of the segment list
 	}
-	flush groupCommit
+	flush     groupCommit
+	forgotten forgottenProducers
 }
 
 type failure struct{ err error }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/batch"
@@ -146,6 +147,42 @@ func (l *Log) NextSequence(producerID int64, epoch int16) int32 {
 		return nextSequence(p.last().lastSequence)
 	}
 	return 0
+}
+
+// forgottenProducers holds the ids whose state is still to be dropped. Its lock is taken after Log.mu.
+type forgottenProducers struct {
+	sync.Mutex
+	ids []int64
+}
+
+// keptForgotten is how many forgotten producers stay, so that Producers still shows the recent writers.
+const keptForgotten = 16
+
+// ForgetProducer says that a producer id will never be used again. Its state is dropped after keptForgotten more calls,
+// unless it has an open transaction. The call does not wait for a writer, which may hang in a sync. The state then goes
+// with a later call or snapshot.
+func (l *Log) ForgetProducer(id int64) {
+	l.forgotten.Lock()
+	l.forgotten.ids = append(l.forgotten.ids, id)
+	l.forgotten.Unlock()
+	if l.mu.TryLock() {
+		defer l.mu.Unlock()
+		l.dropForgotten()
+	}
+}
+
+// dropForgotten completes the calls of ForgetProducer. mu is held.
+func (l *Log) dropForgotten() {
+	l.forgotten.Lock()
+	defer l.forgotten.Unlock()
+	n := max(len(l.forgotten.ids)-keptForgotten, 0)
+	for _, id := range l.forgotten.ids[:n] {
+		if p := l.mu.producers[id]; p != nil && p.first < 0 {
+			delete(l.mu.producers, id)
+			l.mu.recent = nil
+		}
+	}
+	l.forgotten.ids = l.forgotten.ids[n:]
 }
 
 // ProducerExpiry is how long a producer may retry its last batch (producer.id.expiration.ms).

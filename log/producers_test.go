@@ -12,6 +12,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/testkit"
 )
 
 // producerModel applies Kafka's sequence rules to three producers.
@@ -268,4 +269,21 @@ func TestExpireProducersWithoutTransaction(t *testing.T) {
 			})
 		})
 	}
+}
+
+// ForgetProducer does not wait for a writer, and keeps a producer with an open transaction.
+func TestForgetProducerBesideAWriter(t *testing.T) {
+	e := memEnv(t)
+	l := e.open()
+	mustAppend(t, l, txnBatch(1, 0, 0, kv("k", "v")))
+	mustAppend(t, l, makeBatch([]record{kv("k", "v")}, batch.Stamp{ProducerID: 2}))
+	l.mu.Lock()
+	for id := range int64(3 + keptForgotten) {
+		l.ForgetProducer(id)
+	}
+	l.mu.Unlock()
+	e.close(l)
+	l = e.open()
+	defer l.Abandon()
+	testkit.Eq(t, "last offsets", []int64{l.LastOffset(1), l.LastOffset(2)}, []int64{0, -1})
 }

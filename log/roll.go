@@ -73,8 +73,7 @@ func (l *Log) seal(s *segment) error {
 	if err := s.writeIndexes(l.o.FS, true); err != nil {
 		return l.storageError(err)
 	}
-	next := l.end.Load()
-	if err := l.writeSnapshot(snapshot{next, l.mu.producers.encode(l.markers(s), l.owner(next))}, true); err != nil {
+	if err := l.writeSnapshot(l.takeSnapshot(s), true); err != nil {
 		return l.storageError(err)
 	}
 	_ = l.dropSnapshot(s) // a failure only costs space

@@ -170,6 +170,13 @@ type snapshot struct {
 	state []byte // encoded; nil: not taken
 }
 
+// takeSnapshot returns the producer state at the log end. s is the active segment. mu is held.
+func (l *Log) takeSnapshot(s *segment) snapshot {
+	l.dropForgotten()
+	end := l.end.Load()
+	return snapshot{end, l.mu.producers.encode(l.markers(s), l.owner(end))}
+}
+
 // writeSnapshot writes producer state. The log must be durable up to its offset, so that it covers nothing that a power
 // cut could lose. The newest few snapshots at segment bases are kept (see dropSnapshot), and the newest of the others.
 func (l *Log) writeSnapshot(snap snapshot, sync bool) error {

@@ -225,6 +225,7 @@ type ProducerState struct {
 func (l *Log) Producers() []ProducerState {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	l.dropForgotten()
 	return l.mu.producers.states()
 }
 

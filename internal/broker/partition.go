@@ -118,6 +118,13 @@ func (p *Partition) expireProducers(f *LogHandle) {
 	}
 }
 
+// ForgetProducer is log.Log.ForgetProducer, if the log is open.
+func (p *Partition) ForgetProducer(id int64) {
+	if f := p.handle.Load(); f != nil {
+		f.l.ForgetProducer(id)
+	}
+}
+
 // installLog makes f the partition's current handle.
 func (p *Partition) installLog(f *LogHandle) {
 	p.resolveOpenTxns(f)
