@@ -188,6 +188,9 @@ func (p *producer) Close(ctx context.Context) error {
 	p.eachPartition(p.stopPartition)
 	p.senders.wait()
 	p.ackers.wait()
+	if p.named == nil && p.c.TransactionalID == "" { // no later producer gets this id
+		p.eachPartition(func(pp *partitionProducer) { pp.p.ForgetProducer(p.identity().ID) })
+	}
 	p.e.b.Wheel().Cancel(&p.callbacks.timer)
 	p.callbacks.wait()
 	p.cancel(nil)
