@@ -33,7 +33,7 @@ func (c *cleaner) keepMarkersOfSnapshot(s *segment) {
 	if !c.p.l.hasMarkers.Load() {
 		return
 	}
-	ps, _ := c.p.l.producersAt(s.base)
+	ps, _, _ := c.p.l.readSnapshot(s.base)
 	for id, p := range ps {
 		if p.first >= 0 {
 			c.needsMarker[id] = true

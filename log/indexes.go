@@ -3,6 +3,7 @@ package log
 import (
 	"errors"
 	"fmt"
+	"math"
 
 	"github.com/runnelmq/runnel/index"
 	"github.com/runnelmq/runnel/internal/batch"
@@ -147,16 +148,52 @@ func confirm(w *walker, e index.OffsetEntry) (end int64, err error) {
 // completeTimes checks that the time index knows the greatest timestamp below limit: that its last entry is right, and
 // that no batch after it is later. Timestamps mostly rise, so that is a short walk.
 func completeTimes(f vfs.File, x *indexes, limit int64) (end int64, err error) {
+	return checkGreatest(f, x, greatest(x).Offset, math.MaxInt64, limit)
+}
+
+// shortWalk is the number of bytes that completeTimes may read before a timeBound is worth storing.
+const shortWalk = 64 << 10
+
+// bytesAfterMaxTime is about how much of the active segment follows its greatest timestamp. Log.mu is held.
+func (s *segment) bytesAfterMaxTime() int64 {
+	x := s.indexes.Load().offsets
+	if i, ok := x.Lookup(s.maxTime.Offset); ok {
+		return s.written.Load() - int64(x.At(i).Pos)
+	}
+	return s.written.Load()
+}
+
+// timeBound says that no batch of a segment below offset has a timestamp above ms. The zero value says nothing.
+type timeBound struct{ offset, ms int64 }
+
+// completeTimes is the function of that name, but passes over the batches that the bound vouches for. So the walk is
+// short even if timestamps do not rise.
+func (b timeBound) completeTimes(f vfs.File, x *indexes, limit int64) error {
+	last := greatest(x)
+	from := last.Offset
+	if b.offset > last.Offset && b.ms <= last.Timestamp {
+		if _, err := checkGreatest(f, x, last.Offset, last.Offset, limit); err != nil {
+			return err
+		}
+		from = b.offset
+	}
+	_, err := checkGreatest(f, x, from, math.MaxInt64, limit)
+	return err
+}
+
+// checkGreatest checks the time index's last entry against the batches that hold offsets [from, to] and lie below
+// position limit. It returns the offset after the last batch that it has read.
+func checkGreatest(f vfs.File, x *indexes, from, to, limit int64) (end int64, err error) {
 	last := greatest(x)
 	pos, due := int64(0), x.offsets.Base()
-	if i, ok := x.offsets.Lookup(last.Offset - 1); ok {
+	if i, ok := x.offsets.Lookup(from - 1); ok {
 		e := x.offsets.At(i)
 		if err := guardedConfirm(f, e, limit); err != nil {
 			return 0, err
 		}
 		pos, due = int64(e.Pos), -1
 	}
-	seen := x.times.Len() == 0
+	seen := x.times.Len() == 0 || last.Offset < from
 	refuted := false
 	missed, err := walk(f, pos, due, limit, func(b batch.Batch, _ int64) bool {
 		end = b.LastOffset() + 1
@@ -167,7 +204,7 @@ func completeTimes(f vfs.File, x *indexes, limit int64) (end int64, err error) {
 		if t > last.Timestamp {
 			refuted = true
 		}
-		return !refuted
+		return !refuted && end <= to
 	})
 	if err != nil {
 		return 0, err

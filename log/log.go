@@ -20,7 +20,7 @@ const (
 	MaxSegmentBytes     = math.MaxInt32      // positions are int32
 	DefaultIndexBytes   = index.MaxBytes     // segment.index.bytes
 	DefaultSegmentAge   = 7 * 24 * time.Hour // segment.ms
-	snapshotEvery       = 64 << 20           // bytes of log between producer snapshots inside a segment
+	snapshotEvery       = 64 << 20           // most bytes of log between producer snapshots inside a segment
 
 	// MaxDecompressed limits the decompressed size of a batch's records. Larger batches cannot be read.
 	MaxDecompressed = 256 << 20
@@ -186,8 +186,9 @@ type Log struct {
 		recent    *producer              // of the last append, and most likely of the next
 		snapshot  int64                  // position in the active segment at which a producer snapshot was last taken
 		// offset of the newest snapshot that is not at a segment's base, -1 if none: replaced by the next
-		lastSnapshot int64
-		hasOrphans   bool // there may be files of segments that were taken out of the segment list
+		lastSnapshot  int64
+		spareSnapshot spareSnapshot
+		hasOrphans    bool // there may be files of segments that were taken out of the segment list
 	}
 	flush     groupCommit
 	forgotten forgottenProducers

@@ -136,6 +136,8 @@ func FuzzDecodeProducers(f *testing.F) {
 	for _, n := range []int64{0, 1, 3} {
 		ps, ms := txnState(n)
 		f.Add(ps.encode(ms, testOwner))
+		ms.any, ms.maxTime = n > 0, 1000
+		f.Add(ps.encode(ms, testOwner))
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		decodeAgain(t, b)

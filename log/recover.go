@@ -145,7 +145,10 @@ func (l *Log) list() (c contents, err error) {
 		old++
 	}
 	c.bases = c.bases[old:]
-	c.orphans = old > 0 || slices.ContainsFunc(indexed, func(base int64) bool { return !slices.Contains(c.bases, base) })
+	c.orphans = old > 0 || slices.ContainsFunc(indexed, func(base int64) bool {
+		_, found := slices.BinarySearch(c.bases, base)
+		return !found
+	})
 	return c, nil
 }
 
@@ -188,7 +191,7 @@ func (l *Log) load(c contents) error {
 	for i := k; i < len(c.bases); i++ {
 		s := l.newSegment(c.bases[i])
 		l.segments.Store(l.segments.Load().with(s))
-		found, err := l.scan(s, c.bases[i+1:])
+		found, err := l.scan(s, c.bases[i+1:], c.snapshots)
 		if err != nil {
 			return err
 		}
@@ -286,13 +289,13 @@ func (l *Log) handleLostEnd(s *segment, offset, pos int64) error {
 
 // scanStart loads the index entries below the recovery point and returns where the scan starts: after the batch of the
 // last entry that the log confirms, or at the segment's start.
-func (l *Log) scanStart(s *segment, f vfs.File, size int64) (pos, next int64, err error) {
+func (l *Log) scanStart(s *segment, f vfs.File, size int64, bound timeBound) (pos, next int64, err error) {
 	s.indexes.Store(newIndexes(s.base))
 	x, err := readIndexes(l.o.FS, s)
 	if err != nil {
 		return 0, s.base, nil // broken or unreadable: indexes only save time
 	}
-	if pos, next, err = l.confirmIndexes(s, x, f, size); err == nil {
+	if pos, next, err = l.confirmIndexes(s, x, f, size, bound); err == nil {
 		return pos, next, nil
 	}
 	if !errors.Is(err, errRefuted) && !isDamage(err) {
@@ -303,7 +306,9 @@ func (l *Log) scanStart(s *segment, f vfs.File, size int64) (pos, next int64, er
 
 // confirmIndexes truncates x to the recovery point and checks it against the log. The segment adopts x only if all
 // checks pass.
-func (l *Log) confirmIndexes(s *segment, x *indexes, f vfs.File, size int64) (pos, next int64, err error) {
+func (l *Log) confirmIndexes(
+	s *segment, x *indexes, f vfs.File, size int64, bound timeBound,
+) (pos, next int64, err error) {
 	n := x.offsets.Len()
 	for n > 0 && x.offsets.At(n-1).Offset >= l.o.RecoveryPoint {
 		n--
@@ -325,7 +330,7 @@ func (l *Log) confirmIndexes(s *segment, x *indexes, f vfs.File, size int64) (po
 	if end, firstTime, err = l.confirmEnds(s, f, e, size); err != nil {
 		return 0, 0, err
 	}
-	if _, err := completeTimes(f, x, end); err != nil {
+	if err := bound.completeTimes(f, x, end); err != nil {
 		return 0, 0, err
 	}
 	s.indexes.Store(x)

@@ -73,7 +73,7 @@ func (l *Log) seal(s *segment) error {
 	if err := s.writeIndexes(l.o.FS, true); err != nil {
 		return l.storageError(err)
 	}
-	if err := l.writeSnapshot(l.takeSnapshot(s), true); err != nil {
+	if err := l.writeSnapshot(l.takeSnapshot(s, l.mu.closed), true); err != nil {
 		return l.storageError(err)
 	}
 	_ = l.dropSnapshot(s) // a failure only costs space

@@ -24,6 +24,7 @@ type scanner struct {
 	w         walker
 	pos, next int64   // position and expected offset of the next batch
 	later     []int64 // bases of the segments after s
+	dataEnd   int64   // the file holds only zeros from here on
 	following bool    // a read-only log looks for new batches
 
 	damage []*kafka.CorruptError // skipped after the recovery point
@@ -32,19 +33,24 @@ type scanner struct {
 }
 
 func (l *Log) newScanner(s *segment, f vfs.File, pos, next int64, later []int64) *scanner {
-	return &scanner{l: l, s: s, w: walker{f: f, limit: f.Size()}, pos: pos, next: next, later: later}
+	size := f.Size()
+	return &scanner{l: l, s: s, w: walker{f: f, limit: size}, pos: pos, next: next, later: later, dataEnd: size}
 }
 
 // scan opens s for writing, reads its batches from the recovery point on and moves the log end after them. later are
-// the bases of the segments after s.
-func (l *Log) scan(s *segment, later []int64) (*scanner, error) {
+// the bases of the segments after s, and snapshots the offsets of all producer snapshots.
+func (l *Log) scan(s *segment, later, snapshots []int64) (*scanner, error) {
 	l.pin(s)
 	f, err := s.open()
 	if err != nil {
 		return nil, err
 	}
 	s.reserved = f.Size()
-	pos, next, err := l.scanStart(s, f, s.reserved)
+	var bound timeBound
+	if len(later) == 0 {
+		bound = l.readTimeBound(s, snapshots)
+	}
+	pos, next, err := l.scanStart(s, f, s.reserved, bound)
 	if err != nil {
 		return nil, err
 	}
@@ -55,6 +61,7 @@ func (l *Log) scan(s *segment, later []int64) (*scanner, error) {
 		}
 	}
 	sc := l.newScanner(s, f, pos, next, later)
+	sc.dataEnd = min(sc.dataEnd, vfs.DataEnd(f, pos))
 	err = sc.scanBatches()
 	if err != nil && l.o.DurableEndKnown && sc.next >= l.o.RecoveryPoint {
 		err = nil // these bytes were never durable
@@ -189,6 +196,12 @@ func (sc *scanner) skipBroken(reason error) (bool, error) {
 			return false, err
 		}
 	}
+	if unwritten {
+		if more, err := nonZero(sc.w.f, sc.pos, sc.dataEnd); !more && err == nil {
+			sc.dataEnd = sc.pos
+			return false, nil
+		}
+	}
 	at, base, err := sc.w.guardedResync(sc.pos, sc.next+1, sc.s.base+math.MaxInt32)
 	if err != nil && unwritten {
 		return false, nil // reserved space need not be readable
@@ -217,7 +230,7 @@ func (sc *scanner) keepDamage(at, next int64, reason error) {
 
 // scanEnd classifies what follows the last batch, in this segment and in later ones.
 func (sc *scanner) scanEnd() error {
-	tail, err := nonZero(sc.w.f, sc.pos, sc.w.limit)
+	tail, err := nonZero(sc.w.f, sc.pos, sc.dataEnd)
 	sc.tail = tail || err != nil // bytes that cannot be read are cut like any others
 	if len(sc.later) == 0 || sc.later[0] < sc.next {
 		return nil

@@ -24,6 +24,8 @@ import (
 //	+------------------------------------------------------------------------+
 //	| if the log has markers: n i32, then n aborted transactions of 34 bytes |
 //	+------------------------------------------------------------------------+
+//	| inside a segment: its greatest timestamp so far i64, if it is far back |
+//	+------------------------------------------------------------------------+
 //	| owner: topic id, 22 characters; partition i32; offset i64              |
 //	+------------------------------------------------------------------------+
 //
@@ -42,6 +44,7 @@ const (
 	snapshotHeader  = 10
 	snapshotEntry   = 46
 	snapshotOlder   = 24
+	snapshotTime    = 8
 	snapshotOwner   = metadataID + 12
 )
 
@@ -98,6 +101,9 @@ func (ps producers) encode(ms markers, owner []byte) []byte {
 	if ms.any {
 		b = ms.appendTo(b)
 	}
+	if ms.maxTime > 0 {
+		b = be.AppendUint64(b, uint64(ms.maxTime))
+	}
 	b = append(b, owner...)
 	be.PutUint32(b[2:], crc32.Checksum(b[6:], castagnoli))
 	return b
@@ -148,7 +154,15 @@ func decodeProducers(b []byte) (ps producers, ms markers, owner []byte, err erro
 		}
 	}
 	rest := older
-	if n := len(rest) - snapshotOwner; n > 0 {
+	if n := len(rest) - snapshotOwner; n >= 0 {
+		rest, owner = rest[:n], rest[n:]
+	} else if len(rest) > 0 {
+		return broken("%d bytes behind the end", len(rest))
+	}
+	if n := len(rest) - snapshotTime; n == 0 || n%index.AbortedEntrySize == 4 {
+		rest, ms.maxTime = rest[:n], int64(be.Uint64(rest[n:]))
+	}
+	if n := len(rest); n > 0 {
 		if n < 4 || int64(n-4) != int64(be.Uint32(rest))*index.AbortedEntrySize {
 			return broken("%d bytes behind the batches", len(rest))
 		}
@@ -156,12 +170,8 @@ func decodeProducers(b []byte) (ps producers, ms markers, owner []byte, err erro
 		if ms.aborted, err = index.LoadAborted(0, rest[4:n]); err != nil {
 			return broken("%v", err)
 		}
-		rest = rest[n:]
 	}
-	if len(rest) != 0 && len(rest) != snapshotOwner {
-		return broken("%d bytes behind the end", len(rest))
-	}
-	return ps, ms, rest, nil
+	return ps, ms, owner, nil
 }
 
 // snapshot is the producer state at an offset.
@@ -170,11 +180,24 @@ type snapshot struct {
 	state []byte // encoded; nil: not taken
 }
 
-// takeSnapshot returns the producer state at the log end. s is the active segment. mu is held.
-func (l *Log) takeSnapshot(s *segment) snapshot {
+// takeSnapshot returns the producer state at the log end. s is the active segment, and inside says that it stays so.
+// Only then may its greatest timestamp be stored: older versions discard such a snapshot, and fall back to the one at
+// the segment's base. mu is held.
+func (l *Log) takeSnapshot(s *segment, inside bool) snapshot {
 	l.dropForgotten()
 	end := l.end.Load()
-	return snapshot{end, l.mu.producers.encode(l.markers(s), l.owner(end))}
+	ms := l.markers(s)
+	if inside && s.bytesAfterMaxTime() > shortWalk {
+		ms.maxTime = s.maxTime.Timestamp
+	}
+	return snapshot{end, l.mu.producers.encode(ms, l.owner(end))}
+}
+
+// snapshotGap is the number of bytes of log after which a flush takes a snapshot of the active segment s. It grows with
+// the state, so that snapshots stay a small part of what is written. mu is held.
+func (l *Log) snapshotGap(s *segment) int64 {
+	entries := int64(len(l.mu.producers) + lenOf(s.aborted.Load()))
+	return min(max(1<<20, entries*4<<10), snapshotEvery)
 }
 
 // writeSnapshot writes producer state. The log must be durable up to its offset, so that it covers nothing that a power
@@ -184,13 +207,32 @@ func (l *Log) writeSnapshot(snap snapshot, sync bool) error {
 	if err := writeFile(l.o.FS, fileName(l.o.Dir, end, suffixSnapshot), snap.state, sync); err != nil {
 		return err
 	}
-	if old := l.mu.lastSnapshot; old >= 0 && old != end && !l.isBase(old) {
-		if err := removeFile(l.o.FS, fileName(l.o.Dir, old, suffixSnapshot)); err != nil {
-			return err
-		}
-	}
+	old, spare := l.mu.lastSnapshot, &l.mu.spareSnapshot
 	l.mu.lastSnapshot = end
-	return nil
+	if sync {
+		err := errors.Join(l.removeSnapshot(old), l.removeSnapshot(spare.offset))
+		*spare = spareSnapshot{}
+		return err
+	}
+	if l.mu.snapshot-spare.pos >= snapshotEvery {
+		old, *spare = spare.offset, spareSnapshot{old, l.mu.snapshot}
+	}
+	return l.removeSnapshot(old)
+}
+
+// spareSnapshot is an older snapshot inside the active segment. The newest is not synced, and is replaced too soon to
+// reach the disk by itself. Without a spare, a power cut would cause a replay of the whole segment.
+type spareSnapshot struct {
+	offset int64 // 0 or less: none
+	pos    int64 // size of the segment when it became the spare
+}
+
+// removeSnapshot removes a snapshot, unless it is the newest or lies at a segment's base.
+func (l *Log) removeSnapshot(offset int64) error {
+	if offset <= 0 || offset == l.mu.lastSnapshot || l.isBase(offset) {
+		return nil
+	}
+	return removeFile(l.o.FS, fileName(l.o.Dir, offset, suffixSnapshot))
 }
 
 // keptSnapshots is how many snapshots at segment bases are kept. The older ones are fallbacks if the newest is damaged.
@@ -247,14 +289,25 @@ func (l *Log) loadSnapshot(offsets []int64, end int64) (from int64, err error) {
 	return from, nil
 }
 
-// producersAt returns the producers of the snapshot at offset, or nil if there is no valid one.
-func (l *Log) producersAt(offset int64) (producers, error) {
+// readSnapshot returns the contents of the snapshot at offset. The producers are nil if there is no valid one.
+func (l *Log) readSnapshot(offset int64) (producers, markers, error) {
 	b, err := readFile(l.o.FS, fileName(l.o.Dir, offset, suffixSnapshot))
 	if b == nil || err != nil {
-		return nil, err
+		return nil, markers{}, err
 	}
-	if ps, _, owner, err := decodeProducers(b); err == nil && bytes.Equal(owner, l.owner(offset)) {
-		return ps, nil
+	if ps, ms, owner, err := decodeProducers(b); err == nil && bytes.Equal(owner, l.owner(offset)) {
+		return ps, ms, nil
 	}
-	return nil, nil
+	return nil, markers{}, nil
+}
+
+// readTimeBound returns what the newest usable snapshot says of the timestamps of s, the last segment. offsets lists
+// the snapshots in ascending order.
+func (l *Log) readTimeBound(s *segment, offsets []int64) timeBound {
+	for i := len(offsets) - 1; i >= 0 && offsets[i] > s.base; i-- {
+		if _, ms, _ := l.readSnapshot(offsets[i]); ms.maxTime > 0 {
+			return timeBound{offsets[i], ms.maxTime}
+		}
+	}
+	return timeBound{}
 }

@@ -241,14 +241,17 @@ func (ps producers) states() []ProducerState {
 	return all
 }
 
-// markers is the transaction state that a producer snapshot stores for the segment that is active at its offset.
+// markers is the state that a producer snapshot stores for the segment that is active at its offset.
 type markers struct {
 	any     bool           // the log has markers
 	aborted *index.Aborted // nil: none
+	maxTime int64          // its greatest timestamp in ms; 0: not stored
 }
 
 // markers returns the transaction state for a snapshot in s or at its end. mu is held.
-func (l *Log) markers(s *segment) markers { return markers{l.hasMarkers.Load(), s.aborted.Load()} }
+func (l *Log) markers(s *segment) markers {
+	return markers{any: l.hasMarkers.Load(), aborted: s.aborted.Load()}
+}
 
 func (m markers) appendTo(b []byte) []byte {
 	if m.aborted == nil {

@@ -213,7 +213,7 @@ func (l *Log) producersBefore(s *segment) (producers, *segment, error) {
 	r := l.segments.Load()
 	at := s
 	for {
-		if ps, err := l.producersAt(at.base); ps != nil || err != nil {
+		if ps, _, err := l.readSnapshot(at.base); ps != nil || err != nil {
 			return ps, at, err
 		}
 		earlier := r.before(at.base, 1)
