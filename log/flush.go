@@ -229,9 +229,9 @@ func (l *Log) dueSnapshot() snapshot {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	snap := snapshot{end: l.end.Load()}
-	if s := l.segments.Load().active; s != nil && s.written.Load()-l.mu.snapshot >= snapshotEvery {
+	if s := l.segments.Load().active; s != nil && s.written.Load()-l.mu.snapshot >= l.snapshotGap(s) {
 		l.mu.snapshot = s.written.Load()
-		snap.state = l.mu.producers.encode(l.markers(s), l.owner(snap.end))
+		snap = l.takeSnapshot(s, true)
 	}
 	return snap
 }
@@ -251,7 +251,7 @@ func (l *Log) saveHints(snap snapshot) error {
 	if err := s.writeIndexes(l.o.FS, false); err != nil {
 		return l.storageError(err)
 	}
-	if snap.state == nil || snap.end < s.base { // roll has written a newer one
+	if snap.state == nil || snap.end <= s.base { // roll has written this one or a newer one
 		return nil
 	}
 	if err := l.writeSnapshot(snap, false); err != nil {
