@@ -35,6 +35,8 @@ type Partition struct {
 		sync.Mutex
 		err    error // why the log cannot be opened
 		closed bool
+		// epochStarts is that of the last handle. It outlives a handle that has no successor until SkipCorrupt.
+		epochStarts []epochStart
 	}
 	clean cleanerState
 	// appended is set once the partition is marked dirty in meta.
@@ -125,9 +127,10 @@ func (p *Partition) ForgetProducer(id int64) {
 	}
 }
 
-// installLog makes f the partition's current handle.
+// installLog makes f the partition's current handle. mu is held.
 func (p *Partition) installLog(f *LogHandle) {
 	p.resolveOpenTxns(f)
+	p.mu.epochStarts = f.epochStarts
 	p.handle.Store(f)
 	for cfg := (*topicConfig)(nil); cfg != p.t.config.Load(); { // the settings may change concurrently
 		cfg = p.t.config.Load()
@@ -196,7 +199,6 @@ func (p *Partition) open(last *LogHandle) (*LogHandle, error) {
 		o.TrustedEnd, o.DurableEndKnown = last.l.TrustedEnd(), last.l.DurableEndKnown()
 		o.CacheIntact = o.CacheIntact && !o.DurableEndKnown && !last.l.NeedsReread()
 		o.RecoveryPoint = max(o.RecoveryPoint, last.l.DurableEnd())
-		f.epochStarts = last.epochStarts
 	}
 	l, err := log.Open(o)
 	if errors.Is(err, log.ErrStray) && !o.ReadOnly {
@@ -215,7 +217,7 @@ func (p *Partition) open(last *LogHandle) (*LogHandle, error) {
 		}
 	}
 	f.l = l
-	f.epochStarts = append(f.epochStarts, epochStart{o.Epoch, l.EndOffset()})
+	f.epochStarts = append(p.mu.epochStarts, epochStart{o.Epoch, l.EndOffset()})
 	return f, nil
 }
 

@@ -1,0 +1,50 @@
+package broker
+
+import (
+	"errors"
+	"path"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/vfs"
+)
+
+// A reader's handle can be compared with the one that SkipCorrupt opens after a reopen has found records missing.
+func TestHandlesStayComparableAcrossSkipCorrupt(t *testing.T) {
+	withFlusher(t, func(t *testing.T, d *syncHook, p *Partition, write func()) {
+		segment := path.Join(p.dir(), "00000000000000000000.log")
+		fail := func() *LogHandle {
+			d.Inject(func(op vfs.Op) error {
+				if op.Kind == vfs.OpSync && path.Base(op.Name) == path.Base(segment) {
+					return syscall.EIO
+				}
+				return nil
+			})
+			defer d.Inject(nil)
+			var bt batch.Builder
+			bt.Reset(nil)
+			bt.Append(1, nil, []byte("v"), nil)
+			f := testkit.Must(p.Log())(t)
+			a := testkit.Must(f.Append(bt.Seal(batch.NoProducer())))(t)
+			testkit.Eq(t, "the sync fails", f.WaitDurable(t.Context(), a.Last+1) != nil, true)
+			return f
+		}
+		write()
+		advance(time.Minute)
+		fail()
+		advance(time.Minute)
+		second := fail()
+		testkit.Check(t, d.Remove(segment))
+		advance(time.Minute)
+		var lost *kafka.CorruptError
+		if _, err := p.Log(); !errors.As(err, &lost) {
+			t.Fatalf("without its segment the partition reports %v", err)
+		}
+		testkit.Check(t, p.SkipCorrupt(lost.From, lost.To))
+		testkit.Eq(t, "valid up to", testkit.Must(p.Log())(t).ValidUpTo(second), 1)
+	})
+}
