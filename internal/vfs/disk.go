@@ -69,7 +69,7 @@ func (d *disk) open(name string, limit int64, write bool) (File, error) {
 	}
 	f := d.newFile(osf, name, limit, write)
 	f.size.Store(st.Size())
-	f.reserved = st.Size()
+	f.reserved, f.pace.blank = st.Size(), st.Size()
 	return f, nil
 }
 

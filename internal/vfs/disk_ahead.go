@@ -1,7 +1,6 @@
 package vfs
 
 import (
-	"math"
 	"os"
 	"runtime"
 	"sync"
@@ -12,14 +11,12 @@ import (
 // goroutine per disk takes those faults ahead of the writers.
 //
 // It must not take too many: a populated page is dirty, and the next sync writes it, used or not. So the window ahead
-// of a writer starts small, doubles only when the writer has outrun the helper, and is held to an eighth of what is
-// written between two syncs.
+// of a writer is an eighth of what it writes between two syncs.
 const (
-	minWindow = 256 << 10 // 64 KiB cost 64 callers that sync a sixth of their speed
-	maxWindow = 4 << 20   // no more than bulk writes need: a sync interrupts the writer for every page, see unpopulateWritten
-	askEvery  = 1 << 20   // bytes, at most: so that the helper knows well where the writer is
+	minWindow = 256 << 10
+	maxWindow = 16 << 20
 	// most that one call populates: Close, Truncate and other goroutines on the same processor may have to wait for it
-	aheadStep  = 64 << 10
+	aheadStep  = 512 << 10
 	aheadAfter = 16 << 10 // a file that never gets this far is not worth it
 	aheadQueue = 64
 )
@@ -31,66 +28,35 @@ type aheadState struct {
 	done   atomic.Int64 // how far it has them
 	queued atomic.Bool
 	off    atomic.Bool // populating this file failed
-	synced atomic.Bool // since the writer last asked
 }
 
-// onCross is called by the writer when a write ends beyond f.cross: it has come to f.next, or there was a sync.
-func (f *diskFile) onCross(end int64) {
-	a := &f.ahead
-	if a.off.Load() || f.fs.ahead.off.Load() {
-		f.cross.Store(math.MaxInt64)
-		return
-	}
-	if a.synced.Load() {
-		a.synced.Store(false)
-		f.resizeWindow(end)
-	}
-	if end > f.next {
-		f.requestAhead(end)
-	}
-	f.cross.Store(f.next)
-	if a.synced.Load() { // and its store of cross may have been before ours
-		f.cross.Store(0)
-	}
-}
+// window returns how far ahead of the writer pages are populated.
+func (w *writePace) window() int64 { return min(max(w.bytes/8, w.before/8, minWindow), maxWindow) }
 
-// resizeWindow fits the window to what is written between syncs. The sync has made all pages read-only again. For a
-// bulk writer the pages ahead are made writable at once; for a slow one that would only enlarge the next sync.
-func (f *diskFile) resizeWindow(end int64) {
-	f.windowMax = min(max((end-f.syncMark)/8, minWindow), maxWindow)
-	f.syncMark = end
-	f.window = min(f.window, f.windowMax)
-	if f.window > minWindow {
+// repopulate is called by the writer after a sync, which has made all pages read-only again. For a bulk writer the pages
+// ahead are made writable at once; for a slow one that would only enlarge the next sync.
+func (f *diskFile) repopulate(end int64) {
+	if f.pace.window() > minWindow {
 		f.next = 0
 		f.ahead.done.Store(min(f.ahead.done.Load(), end))
-		f.ahead.target.Store(0)
 	}
 }
 
 // requestAhead moves the target and wakes the helper.
 func (f *diskFile) requestAhead(end int64) {
 	a := &f.ahead
-	from, done := end, a.done.Load()
-	if done < min(a.target.Load(), end+f.window/2) {
-		f.window = min(2*f.window, f.windowMax) // asked, not done, and the writer is close
-	}
+	from, done, window := end, a.done.Load(), f.pace.window()
 	if done < end {
-		from += f.window / 4 // the writer has overtaken it: in its way the helper would only be one more fault
+		from += min(window/4, aheadStep) // the writer has overtaken it: in its way the helper would only be one more fault
 	}
-	target := min(end+f.window, f.high)
-	f.next = end + min(f.window/2, askEvery)
+	target := min(end+window, f.high)
+	f.next = end + max(window/4, minWindow/2)
 	if f.starved = target == f.high; f.starved {
 		f.next = f.high // there is nothing more to ask for until setHigh
 	}
 	a.pos.Store(from)
 	a.target.Store(target)
 	f.fs.ahead.kick(f)
-}
-
-// noteSync is called after a sync, concurrently with the writer.
-func (f *diskFile) noteSync() {
-	f.ahead.synced.Store(true)
-	f.cross.Store(0)
 }
 
 // minUnpopulate is how many bytes behind the writer make it worth taking them out of its mapping before a sync.
@@ -169,7 +135,7 @@ func (h *faultAhead) init() {
 
 // kick asks for work on f, without waiting. A full queue drops the request: the writer then takes its faults itself.
 func (h *faultAhead) kick(f *diskFile) {
-	if h.off.Load() || f.ahead.queued.Swap(true) || !h.start() {
+	if h.off.Load() || f.ahead.off.Load() || f.ahead.queued.Swap(true) || !h.start() {
 		return
 	}
 	select {

@@ -23,18 +23,18 @@ type diskFile struct {
 	reserved  int64 // bytes whose blocks are allocated
 	written   int64 // by pwrite, for mapAfter
 	next      int64 // a write that ends beyond it asks for more pages ahead
-	window    int64 // how far ahead pages are populated
-	windowMax int64
-	syncMark  int64 // where the writer was when it last saw a sync
 	starved   bool  // the window has been cut short by the end of the reserved space
 	write     bool
 	mapWrites bool // the writer may get a mapping, and has not been given one yet
 	noReserve bool // the file system cannot fallocate
+	inPlace   bool // the file system overwrites blocks where they are
+	pace      writePace
 
 	// ----
 
 	size      atomic.Int64
-	cross     atomic.Int64 // a write that ends beyond it calls onCross: next, or 0 after a sync
+	syncs     atomic.Uint32 // that have ended
+	syncing   atomic.Bool
 	writer    atomic.Pointer[mapping]
 	reader    atomic.Pointer[mapping]
 	noReadMap atomic.Bool
@@ -53,7 +53,7 @@ func (d *disk) newFile(osf *os.File, name string, limit int64, write bool) *disk
 	mayRead, mayWrite := mayMap(osf)
 	f.noReadMap.Store(!mayRead || limit == 0)
 	f.mapWrites = mayWrite && write && limit > 0
-	f.window, f.windowMax = minWindow, maxWindow
+	f.inPlace = f.mapWrites
 	return f
 }
 
@@ -64,11 +64,18 @@ func (f *diskFile) ReadAt(p []byte, off int64) (int, error) { return f.osf.ReadA
 // WriteAt is the hot path of every append.
 func (f *diskFile) WriteAt(p []byte, off int64) (int, error) {
 	end := off + int64(len(p))
+	if n := f.syncs.Load(); n != f.pace.syncs {
+		f.pace.restart(n)
+		f.repopulate(end)
+	}
+	if f.pace.count(int64(len(p)), end, f.syncing.Load()); f.pace.synced {
+		return f.writeSynced(p, off)
+	}
 	if off < f.low || off >= f.high || end > f.high {
 		return f.pwrite(p, off)
 	}
-	if end > f.cross.Load() {
-		f.onCross(end)
+	if end > f.next {
+		f.requestAhead(end)
 	}
 	n, err := f.store(p, off)
 	if err != nil {
@@ -184,11 +191,12 @@ func (f *diskFile) Truncate(size int64) error {
 		return spaceError(err)
 	}
 	f.ahead.clamp(size)
+	f.pace.blank = min(f.pace.blank, size)
 	f.mu.kept = min(f.mu.kept, size&^(f.fs.ahead.page-1))
 	f.size.Store(size)
 	f.reserved = min(f.reserved, size)
 	f.setHigh()
-	f.setNext(min(f.next, size+aheadAfter))
+	f.next = min(f.next, size+aheadAfter)
 	return nil
 }
 
@@ -200,25 +208,22 @@ func (f *diskFile) setHigh() {
 	}
 	if f.starved {
 		f.starved = false
-		f.setNext(0)
+		f.next = 0
 	}
-}
-
-func (f *diskFile) setNext(next int64) {
-	f.next = next
-	f.cross.Store(next)
 }
 
 func (f *diskFile) Sync() error {
 	if !f.write {
 		return errReadOnly("sync", f.name)
 	}
+	f.syncing.Store(true)
+	defer f.syncing.Store(false)
 	f.unpopulateWritten()
 	if err := datasync(f.osf); err != nil {
 		noteFailedSync(f.name)
 		return spaceError(pathError("sync", f.name, err))
 	}
-	f.noteSync()
+	f.syncs.Add(1)
 	return nil
 }
 

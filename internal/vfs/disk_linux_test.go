@@ -256,26 +256,10 @@ func TestDiskFaultAhead(t *testing.T) {
 		if done := f.ahead.done.Load(); done != off+minWindow {
 			t.Fatalf("populated up to %d, want %d", done, off+minWindow)
 		}
-		// A writer that waits for the helper keeps the small window,
-		for range 20 {
-			write(minWindow / 2)
-			synctest.Wait()
-		}
-		if f.window != minWindow {
-			t.Fatalf("window %d for a slow writer", f.window)
-		}
-		// one that does not is given more, but never what is not reserved,
-		f.fs.ahead.mu.Lock() // holds the helper off
-		f.mu.Lock()
-		f.fs.ahead.mu.Unlock()
-		for range 20 {
-			write(minWindow)
-		}
-		f.mu.Unlock()
+		// The window grows with what is written, but not beyond the reserved space.
+		write(8 << 20)
 		synctest.Wait()
-		if f.window <= minWindow || f.ahead.done.Load() > f.high {
-			t.Fatalf("window %d, populated up to %d of %d", f.window, f.ahead.done.Load(), f.high)
-		}
+		testkit.Eq(t, "populated ahead", f.ahead.done.Load()-off, off/8)
 		write(int(f.high-off) - 1000)
 		synctest.Wait()
 		testkit.Check(t, f.Reserve(32<<20))
@@ -284,7 +268,7 @@ func TestDiskFaultAhead(t *testing.T) {
 		if f.ahead.done.Load() <= 16<<20 {
 			t.Fatal("the helper did not go on after Reserve")
 		}
-		// and a small one again when the file is synced often.
+		// It is small again when the file is synced often.
 		for range 3 {
 			testkit.Check(t, f.Sync())
 			for range 4 {
@@ -292,9 +276,7 @@ func TestDiskFaultAhead(t *testing.T) {
 				synctest.Wait()
 			}
 		}
-		if f.windowMax > 8*minWindow {
-			t.Fatalf("window up to %d for a writer that syncs", f.windowMax)
-		}
+		testkit.Eq(t, "window of a writer that syncs", f.pace.window(), minWindow)
 		if f.ahead.off.Load() {
 			t.Fatal("the helper was sent where it could not go")
 		}
@@ -337,7 +319,7 @@ func TestLetGoKeepsWhatWasStored(t *testing.T) {
 		_, err := f.WriteAt(piece, int64(len(want)))
 		testkit.Check(t, err)
 		want = append(want, piece...)
-		if n%20 == 19 {
+		if n == 80 {
 			testkit.Check(t, f.Sync())
 		}
 	}

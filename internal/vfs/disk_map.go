@@ -93,8 +93,7 @@ func (f *diskFile) mapWriter(low int64) {
 	f.writer.Store(m)
 	f.low = low
 	f.setHigh()
-	f.setNext(low + aheadAfter)
-	f.syncMark = low
+	f.next = low + aheadAfter
 }
 
 // growWriter extends the writer's mapping over the reserved space, or drops it if it cannot. The mapping may move: only
@@ -122,6 +121,7 @@ func (f *diskFile) retryStore(p []byte, off int64, fault error) (int, error) {
 		return 0, fault
 	}
 	f.dropWriter()
+	f.inPlace = false
 	return f.pwrite(p, off)
 }
 

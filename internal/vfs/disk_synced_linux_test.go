@@ -1,0 +1,73 @@
+package vfs
+
+import (
+	"bytes"
+	"os"
+	"testing"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+)
+
+// A file that is synced often is written with pwrite into zeroed blocks. Bulk writes pay for neither.
+func TestSyncedWritesAvoidTheMapping(t *testing.T) {
+	f := mapped(t, testDisk(t), 64<<20)
+	testkit.Check(t, f.Reserve(16<<20))
+	var off int64
+	write := func(n int) (stored bool) {
+		before := f.written
+		off += int64(testkit.Must(f.WriteAt(make([]byte, n), off))(t))
+		return f.written == before
+	}
+	testkit.Eq(t, "the first write is a store", write(100), true)
+	for range zerosAfter {
+		testkit.Eq(t, "zeros up to", f.pace.blank, off)
+		testkit.Check(t, f.Sync())
+		testkit.Eq(t, "a synced write is a store", write(100), false)
+	}
+	testkit.Eq(t, "zeros up to", f.pace.blank, zerosAhead)
+	for range bulkWrites {
+		write(200)
+	}
+	testkit.Eq(t, "one of many writes is a store", write(100), true)
+	testkit.Eq(t, "zeros up to", f.pace.blank, off)
+	testkit.Check(t, f.Sync())
+	testkit.Eq(t, "a write after a bulk sync is a store", write(100), true)
+	testkit.Check(t, f.Sync())
+	testkit.Eq(t, "a large write is a store", write(bulkBytes), true)
+	for range 2 {
+		testkit.Check(t, f.Sync())
+		write(100)
+	}
+	testkit.Eq(t, "a write between syncs is a store", write(bulkOverlap), false)
+	f.syncing.Store(true)
+	testkit.Eq(t, "the same during a sync is a store", write(bulkOverlap), true)
+}
+
+// The zeros ahead never overwrite data or grow the file, wherever the writes go, also after Truncate and Open.
+func TestZerosAheadChangeNothing(t *testing.T) {
+	r, d := testkit.Rand(t), testDisk(t)
+	f := mapped(t, d, 64<<20)
+	var model []byte
+	for step := range 1000 {
+		switch n := r.IntN(50); {
+		case n < 5 || len(model) < 1000:
+			model = append(model, make([]byte, r.IntN(20_000))...)
+			testkit.Check(t, f.Reserve(int64(len(model))))
+		case n == 5:
+			model = model[:r.IntN(len(model))]
+			testkit.Check(t, f.Truncate(int64(len(model))))
+		case n == 6:
+			testkit.Check(t, f.Close())
+			f = testkit.Must(d.Open(f.name, 64<<20))(t).(*diskFile)
+		default:
+			p, off := bytes.Repeat([]byte{byte(n)}, 1+r.IntN(500)), r.IntN(len(model)-500)
+			copy(model[off:], p)
+			testkit.Must(f.WriteAt(p, int64(off)))(t)
+			f.syncs.Add(1) // as Sync does
+		}
+		if step%20 == 19 && !bytes.Equal(testkit.Must(os.ReadFile(f.name))(t), model) {
+			t.Fatalf("the file differs from the model after step %d", step)
+		}
+	}
+	testkit.Check(t, f.Close())
+}
