@@ -7,6 +7,7 @@ import (
 	"runtime"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/sabotage"
@@ -18,6 +19,10 @@ type groupCommit struct {
 	// running is held while the file is synced, by the leader of a round or by syncExclusive. It is a channel because it
 	// is held across a wait.
 	running chan struct{}
+	// expected is how many callers waited when the last sync ended, and took how long it ran. The holder of running owns
+	// both.
+	expected int32
+	took     time.Duration
 	// leaders counts the unfinished rounds; Close waits for them.
 	leaders sync.WaitGroup
 	mu      struct {
@@ -29,9 +34,10 @@ type groupCommit struct {
 }
 
 type round struct {
-	target int64 // set when the sync begins
-	done   chan struct{}
-	err    error
+	callers atomic.Int32
+	target  int64 // set when the sync begins
+	done    chan struct{}
+	err     error
 }
 
 // WaitDurable returns nil once a sync has covered every offset below upto. It leads the next group commit or joins it.
@@ -58,6 +64,7 @@ func (l *Log) WaitDurable(ctx context.Context, upto int64) error {
 			lead = true
 		}
 	}
+	r.callers.Add(1)
 	fl.mu.Unlock()
 	if lead {
 		if ctx.Done() == nil {
@@ -101,30 +108,42 @@ func (l *Log) lead(r *round) {
 	fl := &l.flush
 	defer fl.leaders.Done()
 	fl.running <- struct{}{}
-	l.gather()
+	fl.gather(r)
 	fl.mu.Lock()
 	fl.mu.next = nil
 	fl.mu.current = r
 	r.target = l.end.Load()
 	fl.mu.Unlock()
+	began := time.Now()
 	r.err = l.sync(r.target)
 	fl.mu.Lock()
 	fl.mu.current = nil
+	fl.expected, fl.took = r.callers.Load(), time.Since(began)
+	if next := fl.mu.next; next != nil {
+		fl.expected += next.callers.Load()
+	}
 	fl.mu.Unlock()
-	<-fl.running
 	close(r.done)
-	// Let the waiters run first: the first of them starts after 3 µs instead of 140.
-	runtime.Gosched()
+	<-fl.running
 }
 
-// gather yields to goroutines that are about to append. The last round's callers have just been woken. Without this the
-// leader would sync only its own batch, and they would wait for two syncs.
-func (l *Log) gather() {
-	for range 4 {
-		end := l.end.Load()
+// maxIdleYields ends gather if no caller joins. They take some 50 µs, and no virtual time.
+const maxIdleYields = 256
+
+// gather yields while the last round's callers, which have just been woken, append again and join r. Otherwise they
+// would split into two groups that take turns, and each would wait for two syncs.
+//
+// A single caller never yields. That would wake a second thread for each sync, which costs context switches and, under
+// a CPU quota, stalls of 10 ms.
+func (fl *groupCommit) gather(r *round) {
+	began := time.Now()
+	for n, idle := r.callers.Load(), 0; n < fl.expected && idle < maxIdleYields; idle++ {
 		runtime.Gosched()
-		if l.end.Load() == end {
+		if time.Since(began) > 2*fl.took {
 			return
+		}
+		if now := r.callers.Load(); now > n {
+			n, idle = now, 0
 		}
 	}
 }
