@@ -51,6 +51,7 @@ type Options struct {
 	Logger       *slog.Logger
 	SyncInterval time.Duration // from the first unsynced append to the background sync
 	SyncBytes    int64         // unsynced bytes of a partition that start it earlier
+	SpareBursts  bool          // SyncBytes applies only if the last background sync covered as many
 	MinFree      int64         // bytes of the file system that appends leave free; 0: none
 	Clean        CleanOptions
 	// OffsetRetention is how long unused committed offsets are kept; 0: forever.

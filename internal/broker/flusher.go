@@ -109,7 +109,7 @@ func (f *flusher) flushAll(queue []*Partition) {
 	var moved atomic.Bool // some recovery point has moved
 	forEachParallel(queue, func(p *Partition) {
 		// Appends from here on queue the partition again.
-		p.unsynced.Store(0)
+		p.sustained.Store(p.unsynced.Swap(0) >= f.b.o.SyncBytes)
 		p.queued.Store(false)
 		if f.flush(p) {
 			moved.Store(true)

@@ -103,3 +103,20 @@ func TestBackgroundSyncMakesRecoveryPointsDurable(t *testing.T) {
 		}
 	})
 }
+
+// With SpareBursts, SyncBytes starts a sync only while heavy traffic goes on.
+func TestBurstWaitsForTheSyncInterval(t *testing.T) {
+	withFlusher(t, func(t *testing.T, _ *syncHook, p *Partition, write func()) {
+		p.b.o.SyncBytes, p.b.o.SpareBursts = 100, true // two batches
+		for i, step := range []struct{ batches, unsynced int64 }{{5, 5}, {2, 0}, {2, 0}, {1, 1}, {5, 5}} {
+			for range step.batches {
+				write()
+			}
+			synctest.Wait()
+			if _, end, durable, _ := p.Bounds(); end-durable != step.unsynced {
+				t.Fatalf("step %d: %d records are not synced, want %d", i, end-durable, step.unsynced)
+			}
+			advance(1100 * time.Millisecond)
+		}
+	})
+}

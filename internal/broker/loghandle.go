@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"runtime"
 	"slices"
 	"sync/atomic"
 
@@ -67,16 +66,12 @@ func (f *LogHandle) onAppended(a log.Appended, n int64) {
 	if a.Duplicate {
 		return
 	}
-	if u := p.unsynced.Add(n); u >= p.b.o.SyncBytes || !p.queued.Load() {
-		p.b.flusher.enqueue(p, u >= p.b.o.SyncBytes)
+	// A sync competes with the writer, so a burst ends sooner without it. Traffic that goes on gains from the overlap.
+	urgent := p.unsynced.Add(n) >= p.b.o.SyncBytes && (p.sustained.Load() || !p.b.o.SpareBursts)
+	if urgent || !p.queued.Load() {
+		p.b.flusher.enqueue(p, urgent)
 	}
-	if p.watchers.any() {
-		p.watchers.wake()
-		// Yielding lets the woken reader start in 3 µs instead of 140. In a burst of 50 single records, the median one is
-		// read after 115 µs. Yielding at most every 5 µs lowers that to 70, but then the last record waits until its
-		// producer blocks, for a millisecond or more.
-		runtime.Gosched()
-	}
+	p.watchers.wake()
 }
 
 // WaitDurable waits until everything below offset upto is durable; see log.Log.WaitDurable.
@@ -147,6 +142,9 @@ func (f *LogHandle) NewCursor(offset int64) *log.Cursor { return f.l.NewCursor(o
 
 // ReadError converts a cursor's error into the error for the reader. Damage also marks the partition as damaged.
 func (f *LogHandle) ReadError(err error) error {
+	if err == nil {
+		return nil
+	}
 	if errors.Is(err, kafka.ErrCorrupt) && f.p.handle.Load() == f && f.l.Err() == nil {
 		f.p.markDamaged(err)
 	}

@@ -23,6 +23,7 @@ type Partition struct {
 	createdAt int64 // see CreatedAtChange
 
 	handle       atomic.Pointer[LogHandle]
+	sustained    atomic.Bool  // the last background sync covered SyncBytes or more
 	unsynced     atomic.Int64 // bytes appended since the last background flush began
 	queued       atomic.Bool  // it is in the flusher's queue
 	watchers     watchers
