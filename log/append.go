@@ -15,12 +15,11 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// Appended is the result of an append.
+// Appended is the result of an append. The compiler keeps it in registers as long as it has at most four fields.
 type Appended struct {
-	Base, Last  int64 // offsets of its first and last record
-	LeaderEpoch int32 // the log's current one, also for a duplicate
-	Time        int64 // log append time in ms; 0: the records keep their timestamps
-	Duplicate   bool  // it was there already; nothing was written
+	Base, Last int64 // offsets of its first and last record
+	Time       int64 // log append time in ms; 0: the records keep their timestamps
+	Duplicate  bool  // it was there already; nothing was written
 }
 
 // Append sets the next offsets and the log's leader epoch in b, copies it into the active segment and publishes it. It
@@ -41,7 +40,7 @@ func (l *Log) Append(b batch.Batch) (Appended, error) {
 		return Appended{}, err
 	}
 	if dup != nil {
-		return Appended{Base: dup.base(), Last: dup.lastOffset, LeaderEpoch: l.o.Epoch, Duplicate: true}, nil
+		return Appended{Base: dup.base(), Last: dup.lastOffset, Duplicate: true}, nil
 	}
 	if l.o.MayBegin != nil && b.Transactional() && (p == nil || p.first < 0) {
 		if err := l.o.MayBegin(b.ProducerID(), b.ProducerEpoch()); err != nil {
@@ -95,7 +94,7 @@ func (l *Log) write(p *producer, b batch.Batch) (Appended, error) {
 	if t.ended {
 		l.firstUnstable.Store(l.firstOpen())
 	}
-	return Appended{Base: base, Last: last, LeaderEpoch: l.o.Epoch, Time: at}, nil
+	return Appended{Base: base, Last: last, Time: at}, nil
 }
 
 // appendTime stamps b with the log append time, if configured. That time never decreases, even if the clock does.

@@ -37,8 +37,6 @@ const (
 	CheckAlways
 	// CheckLater: by the caller. Until then only the batch's length and position can be trusted.
 	CheckLater
-	// CheckWithin: by the caller if the wanted offset is not the batch's first, otherwise as CheckOnce.
-	CheckWithin
 )
 
 // NewCursor returns a cursor at offset. An offset out of range is reported by Next.
@@ -239,7 +237,7 @@ func (c *Cursor) read(limit int64) (b batch.Batch, err error) {
 		if err == nil {
 			err = checkPlace(b, c.due, c.l.o.Epoch)
 		}
-		if isDamage(err) {
+		if err != nil && isDamage(err) {
 			if err := c.skipDamage(err); err != nil {
 				return nil, err
 			}
@@ -266,14 +264,13 @@ func (c *Cursor) checkedBatch() (batch.Batch, error) {
 			return nil, err
 		}
 		// Batches before the wanted offset are checked here, because the caller never sees them.
-		left := h.LastOffset() >= c.next && (c.Check == CheckLater || c.Check == CheckWithin && h.BaseOffset() < c.next)
-		if left || c.s.checked.has(c.pos) {
+		if c.Check == CheckLater && h.LastOffset() >= c.next || c.s.checked.has(c.pos, n) {
 			return c.w.bytes(c.pos, n)
 		}
 	}
 	b, err := c.w.whole(c.pos)
 	if err == nil {
-		c.s.checked.add(c.pos, int64(len(b)))
+		c.s.checked.add(c.pos, int64(len(b)), c.w.limit)
 	}
 	return b, err
 }

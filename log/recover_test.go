@@ -134,8 +134,9 @@ func TestEpochRises(t *testing.T) {
 	e.epoch = 7
 	l = e.open()
 	defer l.Abandon()
-	if a := mustAppend(t, l, plain(val(1, 10))); a.LeaderEpoch != 7 {
-		t.Fatalf("epoch %d", a.LeaderEpoch)
+	added := plain(val(1, 10))
+	if mustAppend(t, l, added); added.LeaderEpoch() != 7 {
+		t.Fatalf("epoch %d", added.LeaderEpoch())
 	}
 	c := l.NewCursor(0)
 	defer c.Close()

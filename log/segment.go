@@ -30,7 +30,7 @@ type segment struct {
 	indexes atomic.Pointer[indexes]
 	aborted atomic.Pointer[index.Aborted] // nil: not read, or empty
 	txns    atomic.Pointer[TxnIndex]      // checksum of aborted, once sealed; nil: unknown
-	checked checkedRange
+	checked checkedSet
 
 	// refs counts the log's own reference and one for each reader; the last release closes the file. It has the value
 	// closing while closeIdle closes a file that the log still references.

@@ -166,7 +166,7 @@ func (l *Log) AppendMarker(e TxnEnd) (Appended, error) {
 			if at < 0 { // it came with a snapshot
 				at = l.end.Load() - 1
 			}
-			return Appended{Base: at, Last: at, LeaderEpoch: l.o.Epoch, Duplicate: true}, nil
+			return Appended{Base: at, Last: at, Duplicate: true}, nil
 		case p.epoch > e.MarkerEpoch:
 			return Appended{}, fmt.Errorf("%w: producer %d has epoch %d, the marker %d",
 				kafka.ErrFenced, p.id, p.epoch, e.MarkerEpoch)

@@ -32,6 +32,7 @@ var (
 		Created: true, PartitionsAdded: int(1), Settings: []stream.SettingChange{{Name: "", Old: "", New: ""}},
 	}.Changed()
 	_ = stream.ProcessConfig{DrainTimeout: time.Second}
+	_ = stream.ConsumerConfig{Reuse: true}
 	_ = stream.Options{LockTimeout: time.Second}
 	_ = stream.Events{PollTimeout: func(group, member string, tp stream.TopicPartition, at int64, d time.Duration) {}}
 )

@@ -54,7 +54,8 @@ type consumer struct {
 		nextPartition int // index at which the next poll starts
 		lastCommit    time.Time
 	}
-	arena []byte // see copyBytes; guarded by polling
+	spans []batch.Span // see decodeRecords; guarded by polling
+	arena []byte       // see copyBytes; guarded by polling
 	// decompressor is guarded by polling. It is not pooled: a zstd decoder holds a channel, and using one across the
 	// border of a synctest bubble is fatal.
 	decompressor batch.Decompressor

@@ -76,6 +76,10 @@ type ConsumerConfig struct {
 	// valid until the next poll, until the consumer or the engine closes, or until the partition is unassigned or its
 	// position is set. A poll then reads at most one batch from each partition.
 	Borrow bool
+	// Reuse copies records into memory that the consumer uses again, which spares the garbage collector. They, and the
+	// slice that Poll returns, are valid until the next poll. Later they may show other records' bytes, but touching them
+	// cannot crash the process. It cannot be combined with Borrow.
+	Reuse bool
 	// ManualCommit turns automatic commits off (enable.auto.commit=false).
 	ManualCommit bool
 	// CommitInterval is the time between automatic commits (auto.commit.interval.ms). Polls check it. The default is 5 s.
@@ -116,6 +120,9 @@ func (c *ConsumerConfig) Validate() error {
 	var errs []error
 	if c.InstanceID != "" && c.Group == "" {
 		errs = append(errs, fmt.Errorf("%w: InstanceID without a Group", kafka.ErrInvalidConfig))
+	}
+	if c.Borrow && c.Reuse {
+		errs = append(errs, fmt.Errorf("%w: Borrow and Reuse are both set", kafka.ErrInvalidConfig))
 	}
 	names := map[string]bool{}
 	for i, a := range c.Assignors {

@@ -8,7 +8,6 @@ import (
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/log"
 )
 
@@ -36,6 +35,7 @@ type partitionConsumer struct {
 
 	handle   *broker.LogHandle // the log that cur reads
 	cur      *log.Cursor
+	spare    *log.Cursor   // memory for the next cur
 	borrowed []*log.Cursor // old cursors whose memory records of the last poll alias
 	batch    batch.Batch   // the batch being decoded; nil: none
 	it       batch.Iter
@@ -89,7 +89,8 @@ func (pc *partitionConsumer) fetchable() bool { return !pc.suspended() && !pc.un
 func (pc *partitionConsumer) closeCursor() {
 	if pc.cur != nil {
 		pc.cur.Close()
-		pc.cur = nil
+		*pc.cur = log.Cursor{}
+		pc.cur, pc.spare = nil, pc.cur
 	}
 	pc.batch = nil
 }
@@ -164,7 +165,9 @@ func (c *consumer) resetPosition(pc *partitionConsumer, cause error) error {
 // readOrReset calls readPartition and applies the reset policy if the position is out of range. An error that follows
 // records is left for the next poll. Otherwise an error that is not transient suspends the partition.
 func (c *consumer) readOrReset(pc *partitionConsumer, dst []Record, room *int, first bool) (n int, err error) {
-	n, err = c.readPartition(pc, dst, room, first)
+	if n, err = c.readPartition(pc, dst, room, first); err == nil {
+		return n, nil
+	}
 	// retention may overtake the new position too
 	for at := int64(-1); n == 0 && errors.Is(err, kafka.ErrOffsetOutOfRange) && pc.next != at; {
 		at = pc.next
@@ -211,10 +214,16 @@ func (c *consumer) readPartition(pc *partitionConsumer, dst []Record, room *int,
 			}
 		}()
 	}
+	inRuns := false
 	for n < len(dst) && (*room > 0 || first && n == 0) {
 		if pc.batch == nil {
 			if c.c.Borrow && n > 0 {
 				return n, nil // the next batch would overwrite borrowed bytes
+			}
+			if inRuns {
+				k := c.decodeRun(pc, dst[n:], room)
+				n, inRuns = n+k, k > 0
+				continue
 			}
 			if err := c.nextBatch(pc); err != nil {
 				return n, err
@@ -223,7 +232,8 @@ func (c *consumer) readPartition(pc *partitionConsumer, dst []Record, room *int,
 				return n, nil
 			}
 		}
-		k, err := c.decodeRecords(pc, dst[n:], room, first && n == 0)
+		inRuns = len(pc.batch) < smallBatch && !pc.batch.Transactional() && !c.c.Borrow && !pc.checkAlways
+		k, err := c.decodeRecords(pc, dst[n:], room)
 		n += k
 		if err != nil {
 			if c.c.Borrow && n > 0 {
@@ -279,12 +289,15 @@ func (c *consumer) nextBatch(pc *partitionConsumer) error {
 	limit := c.visibleEndOf(pc.handle)
 	for pc.next != limit {
 		if pc.cur == nil {
-			pc.cur = pc.handle.NewCursor(pc.next)
+			if pc.cur, pc.spare = pc.spare, nil; pc.cur == nil {
+				pc.cur = new(log.Cursor)
+			}
+			*pc.cur = *pc.handle.NewCursor(pc.next)
 			switch {
 			case pc.checkAlways:
 				pc.cur.Check = log.CheckAlways
 			case c.c.Borrow:
-				pc.cur.Check = log.CheckWithin // see loadBatch
+				pc.cur.Check = log.CheckOnce
 			default:
 				pc.cur.Check = log.CheckLater // see loadBatch
 			}
@@ -310,138 +323,6 @@ func (c *consumer) nextBatch(pc *partitionConsumer) error {
 		}
 	}
 	return nil
-}
-
-// loadBatch makes b the current batch, positioned at pc.next. It skips control batches and aborted batches. It reports
-// whether b is valid.
-func (c *consumer) loadBatch(pc *partitionConsumer, b batch.Batch, aborted bool) (valid bool, err error) {
-	defer vfs.Catch(vfs.Arm(), pc.cur.File(), &err)
-	if aborted || b.Control() {
-		if batch.Check(b) != nil {
-			return false, nil
-		}
-		pc.next = b.LastOffset() + 1
-		return true, nil
-	}
-	pc.copied, pc.callerOwned = true, false
-	if cap(pc.buf) > maxReusedBuffer {
-		pc.buf = nil
-	}
-	switch first := pc.next <= b.BaseOffset(); {
-	case b.Codec() != batch.None:
-		return pc.loadCompressed(b, &c.decompressor)
-	case c.c.Borrow && first:
-		pc.copied = false // the cursor has checked it
-	case first && len(b) <= arenaSize:
-		b, pc.callerOwned = c.copyBytes(b), true
-	default:
-		// Copy even with Borrow. Copying and checking is faster than skipping the leading records in place, which misses
-		// the cache at each one.
-		pc.buf = append(pc.buf[:0], b...)
-		b = pc.buf
-	}
-	// Check the copy, not the source: the copy must stay valid, and another process may truncate the file at any time.
-	if pc.copied && batch.Check(b) != nil {
-		return false, nil
-	}
-	pc.setBatch(b)
-	return true, nil
-}
-
-// setBatch starts iterating over b at pc.next.
-func (pc *partitionConsumer) setBatch(b batch.Batch) {
-	pc.batch, pc.it = b, b.Iter()
-	if b.Count() == b.LastOffsetDelta()+1 { // no offset gaps
-		for range pc.next - b.BaseOffset() {
-			pc.it.Skip()
-		}
-	}
-}
-
-// loadCompressed checks b, decompresses it into pc.buf and makes the result the current batch.
-func (pc *partitionConsumer) loadCompressed(b batch.Batch, decompressor *batch.Decompressor) (valid bool, err error) {
-	if batch.Check(b) != nil {
-		return false, nil
-	}
-	plain, err := decompressor.Decompress(b, &pc.buf, log.MaxDecompressed)
-	if err != nil {
-		if err = pc.cur.Unreadable(b, err); err == nil {
-			pc.next = b.LastOffset() + 1
-		}
-		return true, err
-	}
-	pc.batch, pc.it = plain, plain.Iter()
-	return true, nil
-}
-
-// decodeRecords decodes records of the current batch into dst. Borrowed records are in mapped memory, so the whole
-// function is guarded against faults.
-func (c *consumer) decodeRecords(pc *partitionConsumer, dst []Record, room *int, first bool) (n int, err error) {
-	defer vfs.Catch(vfs.Arm(), pc.cur.File(), &err)
-	epoch := pc.batch.LeaderEpoch()
-	own := !c.c.Borrow && !pc.callerOwned
-	var r batch.Record
-	for n < len(dst) && (*room > 0 || first && n == 0) {
-		if !pc.it.Next(&r) {
-			if err := pc.it.Err(); err != nil {
-				return n, fmt.Errorf("%w: %w", kafka.ErrCorrupt, err)
-			}
-			pc.next = max(pc.next, pc.batch.LastOffset()+1)
-			pc.batch = nil
-			break
-		}
-		if r.Offset < pc.next {
-			continue
-		}
-		d := &dst[n]
-		*room -= len(r.Key) + len(r.Value)
-		// Assign field by field: building a Record on the stack and copying it costs a tenth of a poll's time.
-		d.Topic, d.Partition = pc.tp.Topic, pc.tp.Partition
-		d.Key, d.Value, d.Headers = r.Key, r.Value, nil
-		d.Timestamp = time.UnixMilli(r.Timestamp)
-		d.Offset, d.LeaderEpoch = r.Offset, epoch
-		d.Acks, d.Sequence = 0, 0
-		if r.HeaderCount() > 0 {
-			d.Headers = r.AppendHeaders(make([]Header, 0, r.HeaderCount()))
-		}
-		if own {
-			c.copyRecord(d)
-		}
-		n++ // only now, so that a fault during the copy omits the record
-		pc.next, pc.nextEpoch = r.Offset+1, epoch
-	}
-	return n, nil
-}
-
-// arenaSize bounds the extra memory that a retained record keeps alive: its batch, or neighboring small batches.
-const arenaSize = 64 << 10
-
-// copyRecord copies a record's bytes out of a reused buffer.
-func (c *consumer) copyRecord(r *Record) {
-	r.Key = c.copyBytes(r.Key)
-	r.Value = c.copyBytes(r.Value)
-	for i := range r.Headers {
-		r.Headers[i].Value = c.copyBytes(r.Headers[i].Value)
-	}
-}
-
-// copyBytes copies b to memory that is never reused. Small slices share an arena. nil stays nil and empty stays empty.
-func (c *consumer) copyBytes(b []byte) []byte {
-	if len(b) == 0 {
-		if b == nil {
-			return nil
-		}
-		return []byte{}
-	}
-	if len(b) > cap(c.arena)-len(c.arena) {
-		if len(b) > arenaSize/16 {
-			return append([]byte(nil), b...)
-		}
-		c.arena = make([]byte, 0, arenaSize)
-	}
-	n := len(c.arena)
-	c.arena = append(c.arena, b...)
-	return c.arena[n:len(c.arena):len(c.arena)]
 }
 
 // visibleEnd returns the offset up to which the consumer's Visibility and Isolation let it read.

@@ -29,7 +29,7 @@ func (c *consumer) pollSlice(ctx context.Context, max int, inLoop bool) ([]Recor
 		c.scratch = make([]Record, max)
 	}
 	n, err := c.pollInto(ctx, c.scratch[:max], inLoop)
-	if c.c.Borrow {
+	if c.c.Borrow || c.c.Reuse {
 		return c.scratch[:n:n], err
 	}
 	rs := slices.Clone(c.scratch[:n])
@@ -147,6 +147,9 @@ func (c *consumer) poll(ctx context.Context, dst []Record, wait time.Duration) (
 	}
 	c.releaseUnassigned()
 	c.mu.Unlock()
+	if c.c.Reuse {
+		c.reuseArena()
+	}
 	if err := c.maybeAutoCommit(ctx); err != nil {
 		return 0, err
 	}
@@ -198,7 +201,7 @@ func (c *consumer) hasMinBytes() bool {
 // isTransient reports whether err clears by itself: the metadata store has failed, or an open transaction holds the
 // offset. A poll waits for that as it does for records.
 func isTransient(err error) bool {
-	return errors.Is(err, kafka.ErrMetaFailed) || errors.Is(err, kafka.ErrUnstableOffset)
+	return err != nil && (errors.Is(err, kafka.ErrMetaFailed) || errors.Is(err, kafka.ErrUnstableOffset))
 }
 
 // readPartitions reads the available records from the partitions in round-robin order.

@@ -98,8 +98,8 @@ func (e *Engine) NewProducer(ctx context.Context, c ProducerConfig) (Producer, e
 func (p *producer) identity() txn.Producer { return *p.id.Load() }
 
 func (p *producer) Produce(ctx context.Context, r *Record, fn func(Receipt, error)) {
-	if err := p.checkNotTransactional(); err != nil {
-		p.reportRecord(&batchEntry{fn: fn}, Receipt{}, err)
+	if p.c.TransactionalID != "" {
+		p.reportRecord(&batchEntry{fn: fn}, Receipt{}, errNeedsTxn)
 		return
 	}
 	p.produce(ctx, r, fn)
@@ -107,13 +107,16 @@ func (p *producer) Produce(ctx context.Context, r *Record, fn func(Receipt, erro
 
 func (p *producer) produce(ctx context.Context, r *Record, fn func(Receipt, error)) {
 	r = p.interceptSend(r)
-	e := batchEntry{fn: fn}
 	pp, err := p.partitionFor(ctx, r)
 	if err == nil {
-		err = p.bufferRecord(ctx, pp, r, e)
+		pp.mu.Lock()
+		if !p.putFast(ctx, pp, r, fn) {
+			err = p.bufferLocked(ctx, pp, r, batchEntry{fn: fn})
+		}
+		pp.mu.Unlock()
 	}
 	if err != nil {
-		p.reportRecord(&e, Receipt{}, p.rejectRecord(err))
+		p.reportRecord(&batchEntry{fn: fn}, Receipt{}, p.rejectRecord(err))
 	}
 }
 
@@ -123,13 +126,7 @@ func (p *producer) rejectRecord(err error) error {
 	return p.failTxn(err)
 }
 
-// checkNotTransactional returns an error if the producer may produce only through a Txn.
-func (p *producer) checkNotTransactional() error {
-	if p.c.TransactionalID != "" {
-		return fmt.Errorf("%w: a transactional producer must use the Txn that Begin returns", kafka.ErrNoTxn)
-	}
-	return nil
-}
+var errNeedsTxn = fmt.Errorf("%w: a transactional producer must use the Txn that Begin returns", kafka.ErrNoTxn)
 
 // Flush sends all buffered records and waits for their callbacks.
 func (p *producer) Flush(ctx context.Context) error {

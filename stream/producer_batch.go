@@ -196,12 +196,6 @@ type batchContexts struct {
 	stops      []func() bool     // cancel the batch's own watches
 }
 
-// fits reports whether ctx is the shared context and has not ended.
-func (c *batchContexts) fits(ctx context.Context) bool {
-	done := ctx.Done()
-	return done == c.done && len(c.each) == 0 && (done == nil || ctx.Err() == nil)
-}
-
 // add stores the context of the record at index n.
 func (c *batchContexts) add(ctx context.Context, n int) {
 	done := ctx.Done()

@@ -489,8 +489,9 @@ var flatBytes = flag.Uint64("flatbytes", 300<<20,
 
 // BufferMemory bounds the heap for any volume of records, however slow the callbacks are (F14).
 func TestProducingKeepsMemoryFlat(t *testing.T) {
+	total := *flatBytes
 	if !testkit.Long() {
-		*flatBytes /= 10
+		total /= 10
 	}
 	defer debug.SetMemoryLimit(debug.SetMemoryLimit(256 << 20))
 	eng := testkit.Must(stream.Open(t.TempDir(), nil))(t)
@@ -503,6 +504,10 @@ func TestProducingKeepsMemoryFlat(t *testing.T) {
 	value := []byte(strings.Repeat("0123456789", 100))
 	var heap, most uint64
 	var stats runtime.MemStats
+	defer debug.SetGCPercent(debug.SetGCPercent(100))
+	runtime.GC() // the garbage of other tests
+	runtime.ReadMemStats(&stats)
+	before := stats.HeapInuse
 	acked, work := 0, 0
 	promise := func(_ stream.Receipt, err error) {
 		if err != nil {
@@ -514,7 +519,7 @@ func TestProducingKeepsMemoryFlat(t *testing.T) {
 		acked++
 	}
 	n := 0
-	for sent := uint64(0); sent < *flatBytes; sent += uint64(len(value)) {
+	for sent := uint64(0); sent < total; sent += uint64(len(value)) {
 		p.Produce(context.Background(), &stream.Record{Topic: "a", Value: value}, promise)
 		if n++; n%20000 == 0 {
 			runtime.ReadMemStats(&stats)
@@ -526,9 +531,9 @@ func TestProducingKeepsMemoryFlat(t *testing.T) {
 	testkit.Eq(t, "promises", acked, n)
 	runtime.GC()
 	runtime.ReadMemStats(&stats)
-	t.Logf("%s in %d records; heap at most %s, %s afterwards, %s of memory from the system", humanize.Bytes(*flatBytes),
+	t.Logf("%s in %d records; heap at most %s, %s afterwards, %s of memory from the system", humanize.Bytes(total),
 		n, humanize.IBytes(most), humanize.IBytes(stats.HeapInuse), humanize.IBytes(stats.Sys))
-	if limit := uint64(64<<20 + 2*buffer); most > limit {
+	if limit := 2*before + 32<<20 + 2*buffer; most > limit {
 		t.Errorf("the heap had %s, with a buffer of %s", humanize.IBytes(most), humanize.IBytes(buffer))
 	}
 }

@@ -36,7 +36,7 @@ type callback struct {
 
 // bulkBatches is how many bulk batches are collected before the goroutine starts. Starting it for each would take
 // longer than filling a batch.
-const bulkBatches = 16
+const bulkBatches = 64
 
 func (q *callbacks) enqueue(p callback) {
 	q.mu.Lock()
@@ -130,15 +130,7 @@ func (q *callbacks) runNext(r *callbackCursor) {
 		return
 	}
 	if len(b.plain) > 0 {
-		rec := b.receipt(&batchEntry{ms: b.clock, acks: b.acks, encoded: true}, b.base+int64(r.entry))
-		for r.entry < len(b.plain) {
-			fn := b.plain[r.entry]
-			r.entry++
-			q.invoke(fn, rec, b.err)
-			if b.err == nil {
-				rec.Offset++
-			}
-		}
+		q.runPlain(r, b)
 	}
 	for r.entry < len(b.entries) {
 		e := &b.entries[r.entry]
@@ -156,6 +148,27 @@ func (q *callbacks) runNext(r *callbackCursor) {
 	}
 	r.i, r.entry, r.offset = r.i+1, 0, 0
 	q.p.recycle(b)
+}
+
+// runPlain runs the callbacks of a batch's plain records. The position stays in a local variable until the loop ends
+// or a callback panics, because the cursor shares a cache line with what callers of Produce use.
+func (q *callbacks) runPlain(r *callbackCursor, b *producerBatch) {
+	i, err := r.entry, b.err
+	defer func() { r.entry = i }()
+	rec := b.receipt(&batchEntry{ms: b.clock, acks: b.acks, encoded: true}, b.base+int64(i))
+	intercept := len(q.p.c.Interceptors) > 0
+	for _, fn := range b.plain[i:] {
+		i++
+		if intercept {
+			q.p.interceptAck(rec, err)
+		}
+		if fn != nil {
+			fn(rec, err)
+		}
+		if err == nil {
+			rec.Offset++
+		}
+	}
 }
 
 // invoke runs the interceptors and then the callback of one record.

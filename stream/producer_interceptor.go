@@ -16,7 +16,10 @@ func (p *producer) interceptSend(r *Record) *Record {
 	if len(p.c.Interceptors) == 0 {
 		return r
 	}
-	own := *r
+	return p.runOnSend(*r)
+}
+
+func (p *producer) runOnSend(own Record) *Record {
 	for _, i := range p.c.Interceptors {
 		p.e.callRecovering(func() { i.OnSend(&own) })
 	}

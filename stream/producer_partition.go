@@ -91,12 +91,15 @@ func (p *producer) accumulatorFor(pp *partitionProducer) *accumulator {
 // bufferRecord adds a record to the partition's open batch, waiting for buffer memory if necessary. After an error the
 // record is not buffered, and the caller must report it.
 func (p *producer) bufferRecord(ctx context.Context, pp *partitionProducer, r *Record, e batchEntry) error {
-	e.acks = p.acks(r)
 	pp.mu.Lock()
-	if p.putFast(ctx, pp, r, &e) {
-		pp.mu.Unlock()
-		return nil
-	}
+	err := p.bufferLocked(ctx, pp, r, e)
+	pp.mu.Unlock()
+	return err
+}
+
+// bufferLocked is bufferRecord with pp.mu held. It releases the lock while it waits.
+func (p *producer) bufferLocked(ctx context.Context, pp *partitionProducer, r *Record, e batchEntry) error {
+	e.acks = p.acks(r)
 	need, err := p.putAndDrain(ctx, pp, r, e, 0)
 	for need > 0 {
 		pp.mu.Unlock()
@@ -108,7 +111,6 @@ func (p *producer) bufferRecord(ctx context.Context, pp *partitionProducer, r *R
 		}
 		need, err = p.putAndDrain(ctx, pp, r, e, need)
 	}
-	pp.mu.Unlock()
 	return err
 }
 
@@ -120,24 +122,28 @@ func (p *producer) acks(r *Record) Acks {
 	return r.Acks
 }
 
-// putFast is the fast path of put: an unnamed producer, an open batch with room, and a keyed record without headers,
+// putFast is the fast path of put: an unnamed producer, an open batch with room, and a short record without headers,
 // timestamp or a context of its own. It reports whether it added the record.
-func (p *producer) putFast(ctx context.Context, pp *partitionProducer, r *Record, e *batchEntry) bool {
+func (p *producer) putFast(ctx context.Context, pp *partitionProducer, r *Record, fn func(Receipt, error)) bool {
 	a := pp.mu.acc
 	if a == nil || a.open == nil {
 		return false
 	}
 	b := a.open
-	const overhead = 32 // of a record with short deltas, lengths included
 	switch {
-	case b.b.Len()+len(r.Key)+len(r.Value)+overhead > b.maxBytes || b.count() >= b.maxRecords,
-		r.Key == nil, len(r.Headers) > 0, !r.Timestamp.IsZero(), r.Sequence != 0,
-		e.acks != b.acks, e.call != nil, len(b.entries) > 0,
-		p.named != nil, !b.contexts.fits(ctx), p.closed.Load(), pp.p.Topic().Deleted():
+	case len(b.plain) >= b.maxRecords, r.Key == nil && pp.p.Topic().Compacted(), len(r.Headers) > 0, !r.Timestamp.IsZero(), r.Sequence != 0,
+		p.acks(r) != b.acks, len(b.entries) > 0,
+		p.named != nil, len(b.contexts.each) > 0, p.closed.Load(), pp.p.Topic().Deleted():
 		return false
 	}
-	b.b.Append(b.clock, r.Key, r.Value, nil)
-	b.plain = append(b.plain, e.fn)
+	if done := ctx.Done(); done != b.contexts.done || done != nil && ctx.Err() != nil {
+		return false
+	}
+	const margin = 22 // leaves a record that may fill the batch to put, which closes it
+	if !b.b.AppendShort(r.Key, r.Value, b.maxBytes-margin) {
+		return false
+	}
+	b.plain = append(b.plain, fn)
 	return true
 }
 

@@ -225,7 +225,7 @@ func (p *producer) sealAndAppend(pp *partitionProducer, records *batch.Builder, 
 	if last != 0 {
 		pp.trackUnsynced(first, last, a.Last+1)
 	}
-	return appendResult{a.Base, a.LeaderEpoch, int64(len(b)), a.Time}, nil
+	return appendResult{a.Base, m.log.Epoch(), int64(len(b)), a.Time}, nil
 }
 
 // attributes returns the attribute bits for the producer's batches.
@@ -261,7 +261,10 @@ func (comp *compressor) compress(b batch.Batch) (batch.Batch, error) {
 func (p *producer) appendToLog(pp *partitionProducer, b batch.Batch, sequence int64) (log.Appended, error) {
 	if p.named == nil {
 		a, err := pp.mu.log.Append(b)
-		return a, p.explainTxnError(pp, err)
+		if err != nil {
+			err = p.explainTxnError(pp, err)
+		}
+		return a, err
 	}
 	return p.named.Append(pp.mu.state, p.identity().Epoch, b, sequence)
 }

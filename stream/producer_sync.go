@@ -14,33 +14,40 @@ import (
 	"github.com/runnelmq/runnel/internal/wheel"
 )
 
-func (p *producer) ProduceSync(ctx context.Context, r *Record) (Receipt, error) {
-	if err := p.checkNotTransactional(); err != nil {
-		return Receipt{}, err
+func (p *producer) ProduceSync(ctx context.Context, r *Record) (rec Receipt, err error) {
+	if p.c.TransactionalID != "" {
+		return Receipt{}, errNeedsTxn
 	}
-	return p.produceSync(ctx, r)
-}
-
-func (p *producer) produceSync(ctx context.Context, r *Record) (Receipt, error) {
-	r = p.interceptSend(r)
-	rec, err := p.sendSync(ctx, r)
-	err = p.failTxn(err)
-	p.interceptAck(rec, err)
+	err = p.produceSync(ctx, r, &rec)
 	return rec, err
 }
 
-func (p *producer) sendSync(ctx context.Context, r *Record) (Receipt, error) {
+// produceSync fills in rec, which is empty. Returning a Receipt through each call would cost a tenth of an append.
+func (p *producer) produceSync(ctx context.Context, r *Record, rec *Receipt) error {
+	err := p.sendSync(ctx, p.interceptSend(r), rec)
+	if err != nil {
+		err = p.failTxn(err)
+	}
+	if len(p.c.Interceptors) > 0 {
+		p.interceptAck(*rec, err)
+	}
+	return err
+}
+
+func (p *producer) sendSync(ctx context.Context, r *Record, rec *Receipt) error {
 	pp, err := p.partitionFor(ctx, r)
 	if err != nil {
-		return Receipt{}, p.rejectRecord(err)
+		return p.rejectRecord(err)
 	}
 	pp.mu.Lock()
 	if a := pp.mu.acc; a != nil && !a.idle() {
 		pp.mu.Unlock()
-		return p.sendBuffered(ctx, pp, r)
+		*rec, err = p.sendBuffered(ctx, pp, r)
+		return err
 	}
-	rec, upto, err := p.appendDirect(ctx, pp, r)
+	upto, err := p.appendDirect(ctx, pp, r, rec)
 	if err != nil {
+		*rec = Receipt{}
 		pp.mu.stats.failed++
 	}
 	pp.mu.missed.record(r.Sequence, err)
@@ -52,22 +59,22 @@ func (p *producer) sendSync(ctx context.Context, r *Record) (Receipt, error) {
 			err = kafka.OutcomeUnknown(err)
 		}
 	}
-	return rec, err
+	return err
 }
 
 // appendDirect appends one record as its own batch on the caller's goroutine, which would wait anyway. pp.mu is held
 // and nothing is buffered. upto is the offset up to which the log must be synced, or 0.
 func (p *producer) appendDirect(
-	ctx context.Context, pp *partitionProducer, r *Record,
-) (rec Receipt, upto int64, err error) {
+	ctx context.Context, pp *partitionProducer, r *Record, rec *Receipt,
+) (upto int64, err error) {
 	switch {
 	case ctx.Err() != nil:
-		return Receipt{}, 0, kafka.ContextError(ctx)
+		return 0, kafka.ContextError(ctx)
 	case p.closed.Load():
-		return Receipt{}, 0, kafka.ErrClosed
+		return 0, kafka.ErrClosed
 	}
 	if err := p.beginAppend(pp); err != nil {
-		return Receipt{}, 0, err
+		return 0, err
 	}
 	defer p.endAppend(pp)
 	var last int64
@@ -75,25 +82,25 @@ func (p *producer) appendDirect(
 		last = pp.mu.state.LastSequence()
 	}
 	tp := pp.p.TopicPartition()
-	rec = Receipt{
-		Topic: tp.Topic, Partition: tp.Partition, LeaderEpoch: -1, Offset: -1, Timestamp: r.Timestamp, Acks: p.acks(r),
-	}
-	ms := r.Timestamp.UnixMilli()
+	rec.Topic, rec.Partition, rec.LeaderEpoch, rec.Offset, rec.Acks = tp.Topic, tp.Partition, -1, -1, p.acks(r)
+	var ms int64
 	if r.Timestamp.IsZero() {
 		ms = p.e.b.NowMillis()
+	} else {
+		ms = r.Timestamp.UnixMilli()
 	}
 	rec.Timestamp = time.UnixMilli(ms)
 	headers, err := p.validateRecord(pp, r, last)
 	if err == errDuplicate {
 		// The original may have been written with weaker Acks, so wait for the level that the duplicate asks for.
 		rec.Duplicate = true
-		return rec, durableFor(rec.Acks, pp.mu.state.NextOffset()), nil
+		return durableFor(rec.Acks, pp.mu.state.NextOffset()), nil
 	}
 	if err != nil {
-		return Receipt{}, 0, err
+		return 0, err
 	}
 	if _, err := p.checkSize(pp, r, headers); err != nil {
-		return Receipt{}, 0, err
+		return 0, err
 	}
 	var records batch.Builder
 	records.Reset(pp.mu.buf)
@@ -102,7 +109,7 @@ func (p *producer) appendDirect(
 	plain := records.Len()
 	pp.mu.buf = records.Buffer(maxDirectBuffer)
 	if err != nil {
-		return Receipt{}, 0, err
+		return 0, err
 	}
 	pp.mu.stats.countAppend(1, plain, a.bytes)
 	rec.LeaderEpoch = a.epoch
@@ -112,7 +119,7 @@ func (p *producer) appendDirect(
 	if rec.Acks != AcksNone {
 		rec.Offset = a.base
 	}
-	return rec, durableFor(rec.Acks, a.base+1), nil
+	return durableFor(rec.Acks, a.base+1), nil
 }
 
 // maxDirectBuffer limits the buffer that appendDirect keeps. It is small because each partition has one.
@@ -173,8 +180,8 @@ func (p *producer) waitDurable(ctx context.Context, handle *broker.LogHandle, up
 }
 
 func (p *producer) ProduceAll(ctx context.Context, rs []Record, out []Result) ([]Result, error) {
-	if err := p.checkNotTransactional(); err != nil {
-		return allFailed(rs, out, err), err
+	if p.c.TransactionalID != "" {
+		return allFailed(rs, out, errNeedsTxn), errNeedsTxn
 	}
 	return p.produceAll(ctx, rs, out)
 }

@@ -20,15 +20,6 @@ type topicProducer struct {
 
 // partitionFor chooses a record's partition and adds it to the open transaction, if there is one.
 func (p *producer) partitionFor(ctx context.Context, r *Record) (*partitionProducer, error) {
-	pp, err := p.choosePartition(r)
-	if tx := p.txn.Load(); tx != nil && err == nil {
-		err = tx.addPartition(ctx, pp.p)
-	}
-	return pp, err
-}
-
-// choosePartition looks up the record's topic and applies the partitioner.
-func (p *producer) choosePartition(r *Record) (*partitionProducer, error) {
 	if p.closed.Load() {
 		return nil, kafka.ErrClosed
 	}
@@ -45,13 +36,18 @@ func (p *producer) choosePartition(r *Record) (*partitionProducer, error) {
 		pps = p.growPartitions(topic)
 	}
 	var n int32
-	if r.Key == nil && p.sticky {
+	switch {
+	case p.sticky && len(pps) == 1: // no need to hash the key
+	case p.sticky && r.Key == nil:
 		n = topic.chooseSticky(r, p.c.BatchSize, pps)
-	} else {
+	default:
 		n = p.c.Partitioner.Partition(r, len(pps))
 	}
 	if n < 0 || int(n) >= len(pps) {
 		return nil, fmt.Errorf("%w: %s-%d, the topic has %d partitions", kafka.ErrUnknownTopic, r.Topic, n, len(pps))
+	}
+	if tx := p.txn.Load(); tx != nil {
+		return pps[n], tx.addPartition(ctx, pps[n].p)
 	}
 	return pps[n], nil
 }

@@ -134,7 +134,9 @@ func (tx *transaction) ProduceSync(ctx context.Context, r *Record) (Receipt, err
 		return Receipt{}, err
 	}
 	defer tx.endSend()
-	return tx.p.produceSync(ctx, r)
+	var rec Receipt
+	err := tx.p.produceSync(ctx, r, &rec)
+	return rec, err
 }
 
 func (tx *transaction) ProduceAll(ctx context.Context, rs []Record, out []Result) ([]Result, error) {

@@ -63,11 +63,11 @@ func (b *Builder) Append(ts int64, key, value []byte, headers []kafka.Header) {
 	} else if ts > b.maxTimestamp {
 		b.maxTimestamp = ts
 	}
-	delta, offset := zigzag(ts-b.baseTimestamp), uint64(b.count)<<1
-	if b.appendShort(delta, offset, key, value, headers) {
-		b.count++
+	if ts == b.baseTimestamp && len(headers) == 0 && b.AppendShort(key, value, cap(b.buf)) {
 		return
 	}
+	delta, offset := zigzag(ts-b.baseTimestamp), uint64(b.count)<<1
+	b.count++
 	body := bodySize(uvarintSize(delta)+uvarintSize(offset), key, value, headers)
 
 	i := len(b.buf)
@@ -89,26 +89,30 @@ func (b *Builder) Append(ts int64, key, value []byte, headers []kafka.Header) {
 		i = putField(p, i, headers[h].Value)
 	}
 	b.buf = p
-	b.count++
 }
 
-// appendShort writes a record without headers whose body is sure to take 64 bytes to 8 KiB, whatever its deltas are:
-// then its length takes two bytes, and the record need not be measured before it is written.
-func (b *Builder) appendShort(delta, offset uint64, key, value []byte, headers []kafka.Header) bool {
-	i, n := len(b.buf), len(key)+len(value)
-	if n < 64 || n > 8<<10-64 || len(headers) != 0 || cap(b.buf)-i < n+64 {
+// AppendShort is the fast path of Append, for a record without headers that has the timestamp of the first. It reports
+// false, and adds nothing, if the record is large or Len might exceed limit.
+func (b *Builder) AppendShort(key, value []byte, limit int) bool {
+	const widest = 2 + 1 + 1 + 2 + 1 + 2 + 1 // all fields but the bytes of key and value
+	i, n := len(b.buf), len(key)+len(value)+widest
+	if len(key) >= 1<<6 || n >= 1<<13 || b.count >= 1<<13 || i+n > min(limit, cap(b.buf)) {
 		return false
 	}
-	p := b.buf[i : i+n+64]
-	p[2] = 0 // attributes
-	i = putUvarint(p, 3, delta)
-	i = putUvarint(p, i, offset)
-	i = putField(p, i, key)
-	i = putField(p, i, value)
-	p[i] = 0 // headers
-	body := uint(i+1-2) << 1
-	p[0], p[1] = byte(body)|0x80, byte(body>>7)
-	b.buf = b.buf[:len(b.buf)+i+1]
+	// All that precedes the key is put together in one word, from its end.
+	w, k := prependShort(fieldLength(key), 1, uint64(b.count)<<1)
+	w, k = w<<16, k+2 // attributes and timestamp delta
+	valueLength, v := prependShort(0, 0, fieldLength(value))
+	w, k = prependShort(w, k, uint64(k+v+n-widest+1)<<1)
+	p := b.buf[i : i+n]
+	binary.LittleEndian.PutUint64(p, w)
+	binary.LittleEndian.PutUint16(p[k+len(key):], uint16(valueLength))
+	v += k + len(key)
+	p[v+len(value)] = 0 // headers
+	b.buf = b.buf[:i+v+len(value)+1]
+	b.count++
+	copy(p[k:], key)
+	copy(p[v:], value)
 	return true
 }
 
@@ -157,6 +161,14 @@ func bodySize(deltas int, key, value []byte, headers []kafka.Header) int {
 		n += lengthSize(len(headers[i].Key)) + len(headers[i].Key) + fieldSize(headers[i].Value)
 	}
 	return n
+}
+
+// fieldLength returns the zigzag coded length of f.
+func fieldLength(f []byte) uint64 {
+	if f == nil {
+		return null
+	}
+	return uint64(len(f)) << 1
 }
 
 // fieldSize returns the size of f with its length. Null's length, -1, takes one byte as 0 does.

@@ -189,6 +189,36 @@ func FuzzIter(f *testing.F) {
 	})
 }
 
+// FuzzRunSpans reads a batch with a good checksum twice in a row. The run has the records that Iter finds, or none.
+func FuzzRunSpans(f *testing.F) {
+	addVectors(f)
+	f.Fuzz(func(t *testing.T, p []byte) {
+		spans := make([]Span, len(p))
+		if RunSpans(spans, p); len(p) < HeaderSize {
+			return
+		}
+		p = reseal(bytes.Clone(p))
+		want, err := read(p, nextWide)
+		if err != nil || Check(p) != nil {
+			want = nil
+		}
+		run := bytes.Repeat(p, 2)
+		if n := RunSpans(spans, run); n != 2*len(want) {
+			t.Fatalf("%d records in two batches of %d", n, len(want))
+		}
+		for i := range 2 * len(want) {
+			var r Record
+			spans[i].Decode(&r, run[spans[i].Start():spans[i].End()], spans[i].Start())
+			if g := (got{r.Offset, rec{r.Timestamp, r.Key, r.Value, r.AppendHeaders(nil)}}); !sameGot(g, want[i%len(want)]) {
+				t.Fatalf("record %d is %v, want %v", i, g, want[i%len(want)])
+			}
+		}
+		if run[len(run)-1] ^= 1; RunSpans(spans, run) != 0 {
+			t.Fatal("the second batch was not checked")
+		}
+	})
+}
+
 // FuzzBuildAndRead derives records from the input: one byte selects a record's fields, and the next ones their lengths.
 func FuzzBuildAndRead(f *testing.F) {
 	f.Add([]byte{0}, int64(0))

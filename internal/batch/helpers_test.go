@@ -45,10 +45,12 @@ func read(b Batch, next func(*Iter, *Record) bool) (all []got, err error) {
 
 // nextWide is Iter.Next without its fast path.
 func nextWide(it *Iter, r *Record) bool {
-	if it.left <= 0 {
-		return it.checkEnd()
+	var s Span
+	ok := it.nextSlow(&s)
+	if ok {
+		s.Decode(r, it.b, 0)
 	}
-	return it.nextSlow(r)
+	return ok
 }
 
 // reseal fixes the length and checksum of a modified batch.

@@ -100,6 +100,7 @@ type Iter struct {
 	timestamp int64 // base timestamp, or the append time
 	mask      int64 // what counts of a timestamp delta: all of it, or nothing with log append time
 	err       error
+	touched   byte // keeps the compiler from dropping the loads of SkipCold
 }
 
 // Iter returns an iterator that stands before the first record. b is one batch that passed Check; other bytes give an
@@ -114,102 +115,38 @@ func (b Batch) Iter() Iter {
 	if b.Count() < 0 {
 		return Iter{err: fmt.Errorf("%w: %d records", ErrHeader, b.Count())}
 	}
-	it := Iter{
-		b:         b,
-		pos:       HeaderSize,
-		left:      int(b.Count()),
-		lastDelta: -1,
-		maxDelta:  int(b.LastOffsetDelta()),
-		base:      b.BaseOffset(),
-		timestamp: b.BaseTimestamp(),
-		mask:      -1,
-	}
+	var it Iter
+	it.reset(b, 0)
+	return it
+}
+
+// reset puts the iterator before the first record of the batch p[at:].
+func (it *Iter) reset(p []byte, at int) {
+	b := Batch(p[at:])
+	it.b, it.pos, it.left = p, at+HeaderSize, int(b.Count())
+	it.base, it.lastDelta, it.maxDelta = b.BaseOffset(), -1, int(b.LastOffsetDelta())
+	it.timestamp, it.mask = b.BaseTimestamp(), -1
 	if b.LogAppendTime() {
 		it.timestamp, it.mask = b.MaxTimestamp(), 0
 	}
-	return it
 }
 
 // Next reads the next record into r and reports whether there was one. After false, Err tells the end of the batch
 // from malformed bytes, and r is as it was.
 func (it *Iter) Next(r *Record) bool {
-	if it.left <= 0 {
-		return it.checkEnd()
+	var one [1]Span
+	if it.Spans(one[:], 1) == 0 {
+		return false
 	}
-	// Most records have a key and a value below 8 KiB: every varint takes one or two bytes. Those are read here, with
-	// one load for all that stands before the key; whatever is different in any way is left to nextSlow.
-	//
-	// Twelve bytes are a length of two, attributes, three more varints of two, and one to spare.
-	b, pos := it.b, it.pos
-	if pos > len(b)-12 {
-		return it.nextSlow(r)
-	}
-	length, n, ok := shortVarint(binary.LittleEndian.Uint64(b[pos:]))
-	pos += n
-	end := pos + int(length>>1)
-	if !ok || length&1 != 0 || end > len(b) {
-		return it.nextSlow(r)
-	}
-	w := binary.LittleEndian.Uint64(b[pos:]) >> 8 // the attributes say nothing
-	delta, n, ok1 := shortVarint(w)
-	w >>= n * 8
-	pos += 1 + n
-	place, n, ok2 := shortVarint(w)
-	w >>= n * 8
-	pos += n
-	size, n, ok3 := shortVarint(w)
-	pos += n
-	offset := int(place >> 1)
-	if !ok1 || !ok2 || !ok3 || place&1 != 0 || offset <= it.lastDelta || offset > it.maxDelta {
-		return it.nextSlow(r)
-	}
-	var key, value []byte
-	if size != null {
-		stop := pos + int(size>>1)
-		if size&1 != 0 || stop > end {
-			return it.nextSlow(r)
-		}
-		key = b[pos:stop:stop]
-		pos = stop
-	}
-	if pos > len(b)-2 {
-		return it.nextSlow(r)
-	}
-	size, n, ok = shortVarint(uint64(binary.LittleEndian.Uint16(b[pos:])))
-	pos += n
-	if size != null {
-		stop := pos + int(size>>1)
-		if size&1 != 0 || stop > end {
-			return it.nextSlow(r)
-		}
-		value = b[pos:stop:stop]
-		pos = stop
-	}
-	if !ok || pos >= end || b[pos]&0x81 != 0 {
-		return it.nextSlow(r)
-	}
-	headerCount := int(b[pos] >> 1)
-	pos++
-	var headers []byte
-	if headerCount > 0 {
-		headers = b[pos:end:end]
-		pos = skipHeaders(b[:end], pos, headerCount)
-	}
-	if pos != end {
-		return it.nextSlow(r)
-	}
-
-	it.pos = end
-	it.left--
-	it.lastDelta = offset
-	r.Offset = it.base + int64(offset)
-	r.Timestamp = it.timestamp + unzigzag(delta)&it.mask
-	r.Key, r.Value, r.headers, r.headerCount = key, value, headers, headerCount
+	one[0].Decode(r, it.b, 0)
 	return true
 }
 
-// nextSlow is Next for any record. It is the only path that reports what is wrong with one.
-func (it *Iter) nextSlow(r *Record) bool {
+// nextSlow reads any record. It is the only path that reports what is wrong with one.
+func (it *Iter) nextSlow(s *Span) bool {
+	if it.left <= 0 {
+		return it.checkEnd()
+	}
 	p, i := it.frame()
 	if i < 0 {
 		return it.fail("bad length")
@@ -230,15 +167,16 @@ func (it *Iter) nextSlow(r *Record) bool {
 	if i < 0 {
 		return it.fail("bad key")
 	}
+	s.key = extentOf(key, i)
 	value, i := field(p, i)
 	if i < 0 {
 		return it.fail("bad value")
 	}
+	s.value = extentOf(value, i)
 	headerCount, i := varint(p, i)
 	if i < 0 || headerCount < 0 {
 		return it.fail("bad number of headers")
 	}
-	headers := p[i:]
 	if i = skipHeaders(p, i, headerCount); i < 0 {
 		return it.fail("bad header")
 	}
@@ -249,9 +187,7 @@ func (it *Iter) nextSlow(r *Record) bool {
 	it.pos = i
 	it.left--
 	it.lastDelta = offset
-	r.Offset = it.base + int64(offset)
-	r.Timestamp = it.timestamp + unzigzag(delta)&it.mask
-	r.Key, r.Value, r.headers, r.headerCount = key, value, headers, headerCount
+	s.Offset, s.Timestamp, s.end = it.base+int64(offset), it.timestamp+unzigzag(delta)&it.mask, int32(i)
 	return true
 }
 
@@ -261,8 +197,8 @@ func (it *Iter) Skip() bool {
 		return it.checkEnd()
 	}
 	if i := it.pos; i <= len(it.b)-2 {
-		length, n, ok := shortVarint(uint64(binary.LittleEndian.Uint16(it.b[i:])))
-		if end := i + n + int(length>>1); ok && length&1 == 0 && end <= len(it.b) {
+		length, _, i := takeShort(uint64(binary.LittleEndian.Uint16(it.b[i:])), i)
+		if end := i + int(length>>1); length&negativeOrWide == 0 && end <= len(it.b) {
 			it.pos = end
 			it.left--
 			return true
@@ -276,6 +212,24 @@ func (it *Iter) Skip() bool {
 	it.left--
 	return true
 }
+
+// SkipCold skips n records of a batch that is not in the processor's cache. Each length leads to the next, so the cache
+// misses would come one after the other. Touching the lines first makes them overlap.
+func (it *Iter) SkipCold(n int) {
+	const line, farApart = 64, 1 << 10
+	if each := (len(it.b) - it.pos) / max(it.left, 1); each < farApart && n < it.left {
+		var sum byte
+		for p, i := it.b[it.pos:][:each*(n+1)], 0; i < len(p); i += line {
+			sum += p[i]
+		}
+		it.touched = sum
+	}
+	for ; n > 0 && it.Skip(); n-- {
+	}
+}
+
+// Done reports whether no record is left. Err then tells the end of the batch from malformed bytes.
+func (it *Iter) Done() bool { return it.left <= 0 && !it.checkEnd() }
 
 // Err returns what stopped the iterator, nil at the end of the batch or before it.
 func (it *Iter) Err() error { return it.err }

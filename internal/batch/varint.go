@@ -40,16 +40,29 @@ func putWide(p []byte, i int, u uint64) int {
 	return i + 1
 }
 
+// prependShort puts the varint u, which is below 1<<14, before the size bytes of the little-endian word w.
+func prependShort(w uint64, size int, u uint64) (uint64, int) {
+	if u < 1<<7 {
+		return w<<8 | u, size + 1
+	}
+	return w<<16 | u>>7<<8 | u&0x7f | 0x80, size + 2
+}
+
 // null is the length of null, -1, before its zigzag is undone.
 const null = 1
 
-// shortVarint reads a varint of one or two bytes off the low end of w, before its zigzag is undone, and returns its
-// size in bytes. ok is false if it is wider.
-func shortVarint(w uint64) (u uint64, size int, ok bool) {
+// Bits of what takeShort returns.
+const (
+	wide           = 1 << 14 // the varint has more than two bytes
+	negativeOrWide = wide | 1
+)
+
+// takeShort takes a varint of one or two bytes off the low end of w, before its zigzag is undone, and moves pos past it.
+func takeShort(w uint64, pos int) (u, rest uint64, next int) {
 	if w&0x80 == 0 {
-		return w & 0x7f, 1, true
+		return w & 0x7f, w >> 8, pos + 1
 	}
-	return w&0x7f | w>>1&0x3f80, 2, w&0x8000 == 0
+	return w&0x7f | w>>1&0x7f80, w >> 16, pos + 2
 }
 
 // varint reads a varint of 32 bits.

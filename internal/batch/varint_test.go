@@ -41,8 +41,8 @@ func FuzzVarint(f *testing.F) {
 			t.Fatalf("%d reads back as %d, next %d of %d", v, unzigzag(u), next, end)
 		}
 		if w := binary.LittleEndian.Uint64(append(out, 0, 0)[:8]); end <= 2 {
-			if u, size, ok := shortVarint(w); !ok || size != end || unzigzag(u) != v {
-				t.Fatalf("%d reads short as %d, %d bytes, %t", v, unzigzag(u), size, ok)
+			if u, _, size := takeShort(w, 0); u >= wide || size != end || unzigzag(u) != v {
+				t.Fatalf("%d reads short as %d, %d bytes", v, unzigzag(u), size)
 			}
 		}
 	})

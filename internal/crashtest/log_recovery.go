@@ -219,7 +219,7 @@ func appendTo(l *log.Log, w *logModel, b batch.Batch, epoch int32) error {
 	if err != nil {
 		return fmt.Errorf("A1: append of %s: %w", describe(want), err)
 	}
-	ok := log.Appended{Base: batch.Batch(want).BaseOffset(), Last: batch.Batch(want).LastOffset(), LeaderEpoch: epoch}
+	ok := log.Appended{Base: batch.Batch(want).BaseOffset(), Last: batch.Batch(want).LastOffset()}
 	if a != ok || l.EndOffset() != ok.Last+1 {
 		return fmt.Errorf("A5: append of %s was answered %+v, and the log ends at %d", describe(want), a, l.EndOffset())
 	}

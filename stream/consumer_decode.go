@@ -1,0 +1,220 @@
+package stream
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/log"
+)
+
+// loadBatch makes b the current batch, positioned at pc.next. It skips control batches and aborted batches. It reports
+// whether b is valid.
+func (c *consumer) loadBatch(pc *partitionConsumer, b batch.Batch, aborted bool) (valid bool, err error) {
+	defer vfs.Catch(vfs.Arm(), pc.cur.File(), &err)
+	if aborted || b.Control() {
+		if batch.Check(b) != nil {
+			return false, nil
+		}
+		pc.next = b.LastOffset() + 1
+		return true, nil
+	}
+	pc.copied, pc.callerOwned = true, false
+	if cap(pc.buf) > maxReusedBuffer {
+		pc.buf = nil
+	}
+	switch {
+	case b.Codec() != batch.None:
+		return pc.loadCompressed(b, &c.decompressor)
+	case c.c.Borrow:
+		pc.copied = false // the cursor has checked it
+	case !c.c.Reuse && pc.next <= b.BaseOffset() && len(b) <= arenaSize:
+		b, pc.callerOwned = c.copyBytes(b), true
+	default:
+		pc.buf = append(pc.buf[:0], b...)
+		b = pc.buf
+	}
+	// Check the copy, not the source: the copy must stay valid, and another process may truncate the file at any time.
+	if pc.copied && batch.Check(b) != nil {
+		return false, nil
+	}
+	pc.setBatch(b)
+	return true, nil
+}
+
+// setBatch starts iterating over b at pc.next.
+func (pc *partitionConsumer) setBatch(b batch.Batch) {
+	pc.batch, pc.it = b, b.Iter()
+	if n := pc.next - b.BaseOffset(); n > 0 && b.Count() == b.LastOffsetDelta()+1 { // no offset gaps
+		pc.it.SkipCold(int(n))
+	}
+}
+
+// loadCompressed checks b, decompresses it into pc.buf and makes the result the current batch.
+func (pc *partitionConsumer) loadCompressed(b batch.Batch, decompressor *batch.Decompressor) (valid bool, err error) {
+	if batch.Check(b) != nil {
+		return false, nil
+	}
+	plain, err := decompressor.Decompress(b, &pc.buf, log.MaxDecompressed)
+	if err != nil {
+		if err = pc.cur.Unreadable(b, err); err == nil {
+			pc.next = b.LastOffset() + 1
+		}
+		return true, err
+	}
+	pc.batch, pc.it = plain, plain.Iter()
+	return true, nil
+}
+
+// decodeRecords decodes some records of the current batch into dst, at least one if there is one. Borrowed records are
+// in mapped memory, so the whole function is guarded against faults.
+func (c *consumer) decodeRecords(pc *partitionConsumer, dst []Record, room *int) (n int, err error) {
+	defer vfs.Catch(vfs.Arm(), pc.cur.File(), &err)
+	for n < len(dst) && (n == 0 || *room > 0) && !pc.it.Done() {
+		spans := c.spanBuffer(len(dst) - n)
+		spans = spans[:pc.it.Spans(spans, min(max(*room, 1), arenaSize))]
+		for len(spans) > 0 && spans[0].Offset < pc.next {
+			spans = spans[1:]
+		}
+		if len(spans) == 0 {
+			continue
+		}
+		last := &spans[len(spans)-1]
+		from, epoch := spans[0].Start(), pc.batch.LeaderEpoch()
+		p := pc.batch[from:last.End()]
+		if !c.c.Borrow && !pc.callerOwned {
+			p = c.copyBytes(p)
+		}
+		pc.setPlaces(dst[n:], spans, epoch)
+		*room -= setBytes(dst[n:], spans, p, from)
+		n += len(spans) // only now, so that a fault omits the records
+		pc.next, pc.nextEpoch = last.Offset+1, epoch
+	}
+	if !pc.it.Done() {
+		return n, nil
+	}
+	if err := pc.it.Err(); err != nil {
+		return n, fmt.Errorf("%w: %w", kafka.ErrCorrupt, err)
+	}
+	pc.next = max(pc.next, pc.batch.LastOffset()+1)
+	pc.batch = nil
+	return n, nil
+}
+
+// maxSpans is how many records are located at a time.
+const maxSpans = 64
+
+// spanBuffer returns room for up to n spans.
+func (c *consumer) spanBuffer(n int) []batch.Span {
+	if c.spans == nil {
+		c.spans = make([]batch.Span, maxSpans)
+	}
+	return c.spans[:min(n, maxSpans)]
+}
+
+// After a batch below smallBatch bytes, the next ones are read in runs of up to runBytes.
+const (
+	smallBatch = 2 << 10
+	runBytes   = 16 << 10
+)
+
+// decodeRun copies and decodes a run of small batches. If it returns 0, the next batch has to be read on its own, which
+// also reports any error.
+func (c *consumer) decodeRun(pc *partitionConsumer, dst []Record, room *int) (n int) {
+	spans := c.spanBuffer(len(dst))
+	p := pc.cur.NextRun(c.visibleEndOf(pc.handle), len(spans), min(*room, runBytes))
+	if len(p) == 0 {
+		return 0
+	}
+	if p, _ = c.copyMapped(pc, p); p != nil {
+		n = batch.RunSpans(spans, p)
+	}
+	if n == 0 {
+		pc.checkAlways = true
+		pc.closeCursor()
+		return 0
+	}
+	pc.next, pc.nextEpoch = pc.cur.Offset(), batch.Batch(p).LeaderEpoch()
+	pc.setPlaces(dst, spans[:n], pc.nextEpoch)
+	*room -= setBytes(dst, spans[:n], p, 0)
+	return n
+}
+
+// copyMapped is copyBytes for bytes of the cursor's file, which can fault.
+func (c *consumer) copyMapped(pc *partitionConsumer, p []byte) (_ []byte, err error) {
+	defer vfs.Catch(vfs.Arm(), pc.cur.File(), &err)
+	return c.copyBytes(p), nil
+}
+
+// setPlaces sets all fields but key, value and headers in a record of dst for each span. It assigns them one by one,
+// because building a Record on the stack and copying it is slower.
+func (pc *partitionConsumer) setPlaces(dst []Record, spans []batch.Span, epoch int32) {
+	dst = dst[:len(spans)]
+	for i := 0; i < len(spans); {
+		ms := spans[i].Timestamp
+		for at := time.UnixMilli(ms); i < len(spans) && spans[i].Timestamp == ms; i++ {
+			d := &dst[i]
+			d.Partition, d.Offset, d.LeaderEpoch, d.Acks, d.Sequence = pc.tp.Partition, spans[i].Offset, epoch, 0, 0
+			d.Topic, d.Timestamp = pc.tp.Topic, at
+		}
+	}
+}
+
+// setBytes sets key, value and headers, and returns the size of keys and values. p holds the batch from position from
+// on. In one loop with setPlaces, or with a call in it, the variables would not fit in registers.
+func setBytes(dst []Record, spans []batch.Span, p []byte, from int) (size int) {
+	dst = dst[:len(spans)]
+	headers := false
+	for i := range spans {
+		s, d := &spans[i], &dst[i]
+		d.Key = s.Key(p, from)
+		d.Value = s.Value(p, from)
+		size += len(d.Key) + len(d.Value)
+		if d.Headers != nil || s.MayHaveHeaders() {
+			headers = true
+		}
+	}
+	for i := 0; headers && i < len(spans); i++ {
+		dst[i].Headers = decodeHeaders(&spans[i], p, from)
+	}
+	return size
+}
+
+// decodeHeaders returns a record's headers, or nil. Their values alias p.
+func decodeHeaders(s *batch.Span, p []byte, from int) []Header {
+	var r batch.Record
+	if s.Decode(&r, p, from); r.HeaderCount() == 0 {
+		return nil
+	}
+	return r.AppendHeaders(make([]Header, 0, r.HeaderCount()))
+}
+
+// arenaSize is about the extra memory that a retained record keeps alive: its batch, or neighboring records.
+const arenaSize = 64 << 10
+
+// copyBytes copies b, which is not empty, to memory that is never reused, or with Reuse not before the next poll. Small
+// slices share an arena.
+func (c *consumer) copyBytes(b []byte) []byte {
+	switch {
+	case len(b) <= cap(c.arena)-len(c.arena):
+	case c.c.Reuse: // it grows until it holds a whole poll
+		c.arena = make([]byte, 0, max(2*cap(c.arena), len(b)))
+	case len(b) > arenaSize/16:
+		return append([]byte(nil), b...)
+	default:
+		c.arena = make([]byte, 0, arenaSize)
+	}
+	n := len(c.arena)
+	c.arena = append(c.arena, b...)
+	return c.arena[n:len(c.arena):len(c.arena)]
+}
+
+// reuseArena takes back the memory of the last poll's records. It drops an arena that has become far too large.
+func (c *consumer) reuseArena() {
+	if cap(c.arena) > max(maxReusedBuffer, 8*len(c.arena)) {
+		c.arena = nil
+	}
+	c.arena = c.arena[:0]
+}

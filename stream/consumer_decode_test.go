@@ -1,0 +1,117 @@
+package stream_test
+
+import (
+	"bytes"
+	"errors"
+	"math/rand/v2"
+	"reflect"
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// writeMixed appends records of many shapes to a-0, in batches of one and of many, and returns them as they are read.
+func writeMixed(t *testing.T, r *rand.Rand, eng *stream.Engine) (all []stream.Record) {
+	field := func() []byte {
+		if r.IntN(6) == 0 {
+			return nil
+		}
+		return bytes.Repeat([]byte{byte(r.Uint32())}, r.IntN([]int{2, 70, 70, 70, 200, 200, 200, 9000}[r.IntN(8)]))
+	}
+	plain := newProducer(t, eng, stream.ProducerConfig{})
+	packed := newProducer(t, eng, stream.ProducerConfig{Compression: stream.CompressionSnappy})
+	for range 100 {
+		p, rs := plain, make([]stream.Record, []int{1, 1, 1, 1, 2, 30}[r.IntN(6)])
+		if r.IntN(8) == 0 {
+			p = packed
+		}
+		for i := range rs {
+			at := time.Now().Add(-time.Duration(r.IntN(2)) * time.Minute)
+			rs[i] = stream.Record{Topic: "a", Key: field(), Value: field(), Timestamp: at}
+			if r.IntN(4) == 0 {
+				rs[i].Headers = []stream.Header{{Key: "h", Value: field()}}
+			}
+		}
+		for i, res := range testkit.Must(p.ProduceAll(t.Context(), rs, nil))(t) {
+			rs[i].Offset, rs[i].LeaderEpoch, rs[i].Timestamp = res.Receipt.Offset, res.Receipt.LeaderEpoch, res.Receipt.Timestamp
+		}
+		all = append(all, rs...)
+	}
+	return all
+}
+
+// Owned, reused and borrowed records are the ones written, from any offset and within any limits. Owned ones stay so.
+func TestEveryModeReadsTheSameRecords(t *testing.T) {
+	onFileSystems(t, func(t *testing.T, g *testDir) {
+		r, eng := testkit.Rand(t), g.open()
+		create(t, eng, "a", 1)
+		want := writeMixed(t, r, eng)
+		check := func(rs []stream.Record) {
+			for _, got := range rs {
+				if !reflect.DeepEqual(got, want[got.Offset]) || cap(got.Key) > len(got.Key) || cap(got.Value) > len(got.Value) {
+					t.Fatalf("got %.20v, want %.20v", got, want[got.Offset])
+				}
+			}
+		}
+		for _, config := range []stream.ConsumerConfig{
+			{MaxBytes: 1 << 20}, {MaxBytes: 500}, {Reuse: true, MaxBytes: 1 << 20}, {Borrow: true, MaxBytes: 3000},
+		} {
+			c := newConsumer(t, eng, config)
+			testkit.Check(t, c.Assign(tp("a", 0)))
+			var kept []stream.Record
+			buf, next := make([]stream.Record, 100), len(want)
+			for range 100 {
+				if next == len(want) || r.IntN(5) == 0 {
+					next = r.IntN(len(want))
+					testkit.Check(t, c.Seek(tp("a", 0), int64(next)))
+				}
+				rs, size := buf[:testkit.Must(c.PollInto(t.Context(), buf[:1+r.IntN(100)]))(t)], 0
+				testkit.Eq(t, "the poll has records", len(rs) > 0, true)
+				for _, got := range rs {
+					testkit.Eq(t, "offset", got.Offset, int64(next))
+					testkit.Eq(t, "below MaxBytes before this record", size < config.MaxBytes, true)
+					next, size = next+1, size+len(got.Key)+len(got.Value)
+				}
+				if check(rs); !config.Reuse && !config.Borrow {
+					kept = append(kept, rs...)
+				}
+			}
+			check(kept)
+		}
+	})
+}
+
+// A run of small batches ends where the consumer's view of the log ends.
+func TestSmallBatchesStopAtTheDurableEnd(t *testing.T) {
+	onSim(t, func(t *testing.T, g *testDir) {
+		eng := g.open(func(o *stream.Options) { o.SyncInterval = time.Hour })
+		create(t, eng, "a", 1)
+		p := newProducer(t, eng, stream.ProducerConfig{})
+		for _, v := range numbers(0, 5) {
+			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: []byte(v)}))(t)
+		}
+		fill(t, eng, tp("a", 0), 5, 7)
+		c := newConsumer(t, eng, stream.ConsumerConfig{
+			Topics: []string{"a"}, Reset: stream.ResetEarliest, Visibility: stream.Durable,
+		})
+		testkit.Eq(t, "records", poll(t, c, 100), numbers(0, 5))
+	})
+}
+
+// With Reuse, each poll puts its records into the memory of the one before.
+func TestReuseKeepsItsMemory(t *testing.T) {
+	onSim(t, func(t *testing.T, g *testDir) {
+		eng := g.open()
+		create(t, eng, "a", 1)
+		fill(t, eng, tp("a", 0), 10, 40)
+		config := stream.ConsumerConfig{Topics: []string{"a"}, Reset: stream.ResetEarliest, Reuse: true}
+		c := newConsumer(t, eng, config)
+		first := testkit.Must(c.Poll(t.Context(), 10))(t)[0].Value
+		testkit.Eq(t, "second poll", poll(t, c, 10), numbers(20, 30))
+		testkit.Eq(t, "the first value after it", string(first), "20")
+		config.Borrow = true
+		testkit.Eq(t, "Borrow is refused", errors.Is(config.Validate(), stream.ErrInvalidConfig), true)
+	})
+}
