@@ -4,15 +4,19 @@ import (
 	"context"
 	"errors"
 	"path/filepath"
+
+	"github.com/runnelmq/runnel/bench/internal/dataset"
+	"github.com/runnelmq/runnel/bench/internal/machine"
 )
 
 // P6: the limit of a round works on the bytes that Runnel has written in it.
 
 func produceBulk(_ context.Context, e *env, w *workload) (*job, error) {
-	b := &bulkWork{asyncWork: asyncWork{e: e, w: w, gen: newGenerator(w.valueSize)}}
+	b := &bulkWork{asyncWork: asyncWork{e: e, w: w, gen: dataset.NewGenerator(w.valueSize)}}
 	return &job{
 		sides: []side{
-			{runnelLabel, b.runnel}, {"write of the same bytes in order, 1 MiB at a time, and one " + syncName, b.limit},
+			{runnelLabel, b.runnel},
+			{"write of the same bytes in order, 1 MiB at a time, and one " + machine.SyncName, b.limit},
 		},
 		close: b.drop,
 	}, nil
@@ -57,7 +61,7 @@ func (b *bulkWork) limit(context.Context) (_ sample, err error) {
 	for _, log := range source.logs {
 		size += len(log)
 	}
-	f, how, err := openReserved(filepath.Join(b.last.dir, "limit"), size)
+	f, how, err := machine.OpenReserved(filepath.Join(b.last.dir, "limit"), size)
 	if err != nil {
 		return sample{}, err
 	}
@@ -73,20 +77,20 @@ func (b *bulkWork) limit(context.Context) (_ sample, err error) {
 			log = log[m:]
 		}
 	}
-	if err := datasync(f); err != nil {
+	if err := machine.Datasync(f); err != nil {
 		return sample{}, err
 	}
 	taken := c.stop(n)
 	taken.how = how
-	written, unmap, err := mapFile(f.Name())
+	written, unmap, err := machine.MapFile(f.Name())
 	if err != nil {
 		return sample{}, err
 	}
 	defer func() { err = errors.Join(err, unmap()) }()
-	check := newChecker(b.gen, 0, 1)
-	if err := checkLog(written, check); err != nil {
+	check := dataset.NewChecker(b.gen, 0, 1)
+	if err := machine.CheckLog(written, check); err != nil {
 		return sample{}, err
 	}
 	taken.read = n
-	return taken, check.done(n)
+	return taken, check.Done(n)
 }

@@ -3,6 +3,8 @@ package main
 import (
 	"errors"
 	"time"
+
+	"github.com/runnelmq/runnel/bench/internal/dataset"
 )
 
 // A call sends one record and returns its offset when its level is reached.
@@ -11,13 +13,13 @@ type call func(key, value []byte) (offset int64, err error)
 // callers are goroutines, one a shard, each of which sends the next record of its shard when the one before is
 // acknowledged.
 type callers struct {
-	gen      *generator
+	gen      *dataset.Generator
 	calls    []call
 	receipts [][]int64 // the offsets in each shard's receipts
 }
 
 // newCallers creates as many callers as calls; each has room for n receipts.
-func newCallers(g *generator, calls []call, n int) *callers {
+func newCallers(g *dataset.Generator, calls []call, n int) *callers {
 	c := &callers{gen: g, calls: calls, receipts: make([][]int64, len(calls))}
 	for shard := range c.receipts {
 		c.receipts[shard] = make([]int64, 0, n)
@@ -53,11 +55,11 @@ func (c *callers) run(n int, each bool) (sample, error) {
 func (c *callers) send(shard, n int) error {
 	call, told := c.calls[shard], c.receipts[shard]
 	defer func() { c.receipts[shard] = told }()
-	var key [keySize]byte
+	var key [dataset.KeySize]byte
 	for range n {
 		i := len(told)
-		c.gen.key(&key, shard, i)
-		offset, err := call(key[:], c.gen.value(shard, i))
+		c.gen.Key(&key, shard, i)
+		offset, err := call(key[:], c.gen.Value(shard, i))
 		if err != nil {
 			return err
 		}
@@ -80,8 +82,8 @@ func (c *callers) sendTimed(shard int, took []time.Duration) error {
 }
 
 // checker returns a checker that expects what was sent where the receipts say.
-func (c *callers) checker() *checker {
-	check := newChecker(c.gen, 0, len(c.calls))
-	check.receipts = c.receipts
+func (c *callers) checker() *dataset.Checker {
+	check := dataset.NewChecker(c.gen, 0, len(c.calls))
+	check.Receipts = c.receipts
 	return check
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/runnelmq/runnel/bench/internal/dataset"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -23,7 +24,7 @@ func commitOne(_ context.Context, e *env, w *workload) (*job, error) {
 }
 
 func newCommitJob(e *env, w *workload, groups int) (*job, error) {
-	c := &commitWork{e: e, w: w, gen: newGenerator(100), groups: groups}
+	c := &commitWork{e: e, w: w, gen: dataset.NewGenerator(100), groups: groups}
 	return &job{
 		sides: []side{{runnelLabel, c.runnel}, {"pebble: Set with Sync of keys and values of the same sizes, Get", c.pebble}},
 		close: noClose,
@@ -33,7 +34,7 @@ func newCommitJob(e *env, w *workload, groups int) (*job, error) {
 type commitWork struct {
 	e      *env
 	w      *workload
-	gen    *generator // of the records
+	gen    *dataset.Generator // of the records
 	groups int
 }
 

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/runnelmq/runnel/bench/internal/dataset"
+	"github.com/runnelmq/runnel/bench/internal/machine"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -30,16 +32,16 @@ func newConsumeJob(ctx context.Context, e *env, w *workload, borrow bool) (*job,
 type consumeWork struct {
 	e       *env
 	w       *workload
-	gen     *generator
+	gen     *dataset.Generator
 	borrow  bool
-	want    []tally // of each partition
+	want    []dataset.Tally // of each partition
 	session *session
 	files   []*logFiles // of each partition
 }
 
 // newConsumeWork fills as many partitions as the workload has shards.
 func newConsumeWork(ctx context.Context, e *env, w *workload, borrow bool) (_ *consumeWork, err error) {
-	c := &consumeWork{w: w, e: e, gen: newGenerator(w.valueSize), borrow: borrow}
+	c := &consumeWork{w: w, e: e, gen: dataset.NewGenerator(w.valueSize), borrow: borrow}
 	if c.session, err = e.start(ctx, w.shards); err != nil {
 		return nil, err
 	}
@@ -50,7 +52,7 @@ func newConsumeWork(ctx context.Context, e *env, w *workload, borrow bool) (_ *c
 	}()
 	for shard := range w.shards {
 		n := w.perShard(e)
-		c.want = append(c.want, expected(c.gen, shard, n))
+		c.want = append(c.want, dataset.Expected(c.gen, shard, n))
 		if err := fill(ctx, c.session.client, c.gen, shard, n); err != nil {
 			return nil, err
 		}
@@ -95,7 +97,7 @@ const fillSize = 4096
 
 // fill sends the first n records of a shard to the partition of the same number. They are durable when it returns: the
 // last is waited for until it is synced.
-func fill(ctx context.Context, client stream.Client, g *generator, shard, n int) (err error) {
+func fill(ctx context.Context, client stream.Client, g *dataset.Generator, shard, n int) (err error) {
 	p, err := client.NewProducer(ctx, stream.ProducerConfig{
 		Acks: stream.AcksWritten, Partitioner: stream.ManualPartitioner(),
 	})
@@ -103,14 +105,14 @@ func fill(ctx context.Context, client stream.Client, g *generator, shard, n int)
 		return err
 	}
 	defer func() { err = errors.Join(err, p.Close(ctx)) }()
-	keys := make([][keySize]byte, fillSize)
+	keys := make([][dataset.KeySize]byte, fillSize)
 	rs := make([]stream.Record, fillSize)
 	var results []stream.Result
 	for from := 0; from < n; from += fillSize {
 		rs = rs[:min(fillSize, n-from)]
 		for i := range rs {
-			g.key(&keys[i], shard, from+i)
-			rs[i] = stream.Record{Topic: topic, Partition: int32(shard), Key: keys[i][:], Value: g.value(shard, from+i)}
+			g.Key(&keys[i], shard, from+i)
+			rs[i] = stream.Record{Topic: topic, Partition: int32(shard), Key: keys[i][:], Value: g.Value(shard, from+i)}
 		}
 		if from+len(rs) == n {
 			rs[len(rs)-1].Acks = stream.AcksSynced
@@ -135,10 +137,10 @@ func (c *consumeWork) runnel(ctx context.Context) (_ sample, err error) {
 	defer func() { err = errors.Join(err, consumer.Close(ctx)) }()
 	n := c.w.records(c.e)
 	dst := make([]stream.Record, pollSize)
-	var got tally
+	var got dataset.Tally
 	clock := startStopwatch()
 	err = pollN(ctx, consumer, dst, n, func(rs []stream.Record) error {
-		got.addAll(rs)
+		got.AddAll(rs)
 		return nil
 	})
 	taken := clock.stop(n)
@@ -146,21 +148,21 @@ func (c *consumeWork) runnel(ctx context.Context) (_ sample, err error) {
 		err = checkAtEnd(ctx, consumer, dst)
 	}
 	if err == nil {
-		err = c.checkTallies([]tally{got})
+		err = c.checkTallies([]dataset.Tally{got})
 	}
 	if err != nil {
 		return sample{}, err
 	}
-	taken.read, err = c.session.readBack(ctx, 0, c.borrow, newChecker(c.gen, 0, 1), n)
+	taken.read, err = c.session.readBack(ctx, 0, c.borrow, dataset.NewChecker(c.gen, 0, 1), n)
 	return taken, err
 }
 
 // checkTallies compares the tallies of a timed pass with the expected ones.
-func (c *consumeWork) checkTallies(got []tally) error {
+func (c *consumeWork) checkTallies(got []dataset.Tally) error {
 	for p, want := range c.want {
 		if got[p] != want {
 			return fmt.Errorf("partition %d: the tally of %d records is %x where that of %d has to be %x",
-				p, got[p].records, got[p].sum, want.records, want.sum)
+				p, got[p].Records, got[p].Sum, want.Records, want.Sum)
 		}
 	}
 	return nil
@@ -168,7 +170,7 @@ func (c *consumeWork) checkTallies(got []tally) error {
 
 // limit decodes every batch, by as many goroutines as the group has members.
 func (c *consumeWork) limit(checksums bool) (sample, error) {
-	got := make([]tally, len(c.files))
+	got := make([]dataset.Tally, len(c.files))
 	readers := max(1, c.w.members)
 	errs := make([]error, readers)
 	clock := startStopwatch()
@@ -185,13 +187,13 @@ func (c *consumeWork) limit(checksums bool) (sample, error) {
 		return sample{}, err
 	}
 	for p, files := range c.files {
-		check := newChecker(c.gen, p, 1)
+		check := dataset.NewChecker(c.gen, p, 1)
 		for _, log := range files.logs {
-			if err := checkLog(log, check); err != nil {
+			if err := machine.CheckLog(log, check); err != nil {
 				return sample{}, err
 			}
 		}
-		if err := check.done(c.w.perShard(c.e)); err != nil {
+		if err := check.Done(c.w.perShard(c.e)); err != nil {
 			return sample{}, err
 		}
 		taken.read += c.w.perShard(c.e)
@@ -200,22 +202,22 @@ func (c *consumeWork) limit(checksums bool) (sample, error) {
 }
 
 // decodeAll decodes every batch of a partition into records, after copying it if the records are to be owned.
-func (c *consumeWork) decodeAll(partition int, checksums bool) (got tally, err error) {
+func (c *consumeWork) decodeAll(partition int, checksums bool) (got dataset.Tally, err error) {
 	rs := make([]stream.Record, pollSize)
 	var a arena
 	for _, log := range c.files[partition].logs {
-		for b := nextBatch(log); b != nil; b = nextBatch(log) {
+		for b := machine.NextBatch(log); b != nil; b = machine.NextBatch(log) {
 			log = log[len(b):]
 			if checksums {
-				if err := checkBatch(b); err != nil {
+				if err := machine.CheckBatch(b); err != nil {
 					return got, err
 				}
 			}
 			if !c.borrow {
 				b = a.copy(b)
 			}
-			rs = decode(b, topic, int32(partition), rs)
-			got.addAll(rs)
+			rs = machine.Decode(b, topic, int32(partition), rs)
+			got.AddAll(rs)
 		}
 	}
 	return got, nil

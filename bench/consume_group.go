@@ -3,6 +3,8 @@ package main
 import (
 	"context"
 	"fmt"
+
+	"github.com/runnelmq/runnel/bench/internal/dataset"
 )
 
 // P7/g and P8/g: as P7 and P8, but each pass is read by a group of its own, whose members join while the clock runs.
@@ -37,10 +39,10 @@ func (g *groupWork) group(parts []*partitionReader) *groupReaders {
 
 func (g *groupWork) runnel(ctx context.Context) (sample, error) {
 	end := int64(g.w.perShard(g.e))
-	got := make([]tally, g.w.shards)
+	got := make([]dataset.Tally, g.w.shards)
 	tallied := make([]*partitionReader, g.w.shards)
 	for p := range tallied {
-		tallied[p] = &partitionReader{end: end, take: got[p].consume}
+		tallied[p] = &partitionReader{end: end, take: tallying(&got[p])}
 	}
 	taken, err := g.group(tallied).read(ctx, g.w.members)
 	if err == nil {
@@ -49,17 +51,17 @@ func (g *groupWork) runnel(ctx context.Context) (sample, error) {
 	if err != nil {
 		return sample{}, err
 	}
-	checks := make([]*checker, g.w.shards)
+	checks := make([]*dataset.Checker, g.w.shards)
 	compared := make([]*partitionReader, g.w.shards)
 	for p := range compared {
-		checks[p] = newChecker(g.gen, p, 1)
-		compared[p] = &partitionReader{end: end, take: checks[p].consume}
+		checks[p] = dataset.NewChecker(g.gen, p, 1)
+		compared[p] = &partitionReader{end: end, take: checking(checks[p])}
 	}
 	if _, err := g.group(compared).read(ctx, g.w.members); err != nil {
 		return sample{}, err
 	}
 	for _, c := range checks {
-		if err := c.done(int(end)); err != nil {
+		if err := c.Done(int(end)); err != nil {
 			return sample{}, err
 		}
 		taken.read += int(end)

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/bench/internal/dataset"
+	"github.com/runnelmq/runnel/bench/internal/machine"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -16,7 +18,7 @@ import (
 // its records in PollInto.
 
 func endToEnd(_ context.Context, e *env, w *workload) (*job, error) {
-	t := &endToEndWork{e: e, w: w, gen: newGenerator(w.valueSize)}
+	t := &endToEndWork{e: e, w: w, gen: dataset.NewGenerator(w.valueSize)}
 	return &job{
 		sides: []side{
 			{runnelLabel, t.runnel},
@@ -32,7 +34,7 @@ func endToEnd(_ context.Context, e *env, w *workload) (*job, error) {
 type endToEndWork struct {
 	e   *env
 	w   *workload
-	gen *generator
+	gen *dataset.Generator
 }
 
 func (w *endToEndWork) transits() []*transit {
@@ -74,7 +76,7 @@ func (w *endToEndWork) runnel(ctx context.Context) (_ sample, err error) {
 		return sample{}, err
 	}
 	for shard := range w.w.shards {
-		n, err := s.readBack(ctx, shard, false, newChecker(w.gen, shard, 1), w.w.written(w.e)/w.w.shards)
+		n, err := s.readBack(ctx, shard, false, dataset.NewChecker(w.gen, shard, 1), w.w.written(w.e)/w.w.shards)
 		if err != nil {
 			return sample{}, err
 		}
@@ -146,7 +148,7 @@ func receive(ctx context.Context, consumer poller, t *transit) error {
 // channel has room for all records, so that the sender never waits.
 func (w *endToEndWork) channel(ctx context.Context) (sample, error) {
 	type message struct {
-		key    [keySize]byte
+		key    [dataset.KeySize]byte
 		value  []byte
 		offset int64
 	}
@@ -186,14 +188,15 @@ func (w *endToEndWork) mapped(ctx context.Context) (_ sample, err error) {
 	}
 	defer func() { err = errors.Join(err, remove()) }()
 	n := w.w.written(w.e) / w.w.shards
-	logs := make([]*limitLog, w.w.shards)
+	logs := make([]*machine.Log, w.w.shards)
 	for shard := range logs {
-		s, err := newSpace(filepath.Join(dir, fmt.Sprint("limit-", shard)), limitLogSize(n, keySize+w.gen.size, 1))
+		s, err := machine.NewSpace(filepath.Join(dir, fmt.Sprint("limit-", shard)),
+			machine.LogSize(n, dataset.KeySize+w.gen.Size, 1))
 		if err != nil {
 			return sample{}, err
 		}
-		defer s.close()
-		logs[shard] = newLimitLog(s)
+		defer s.Close()
+		logs[shard] = machine.NewLog(s)
 	}
 	taken, err := runAll(ctx, w.transits(), func(shard int) link {
 		l, wake := logs[shard], make(chan struct{}, 1)
@@ -214,10 +217,10 @@ func (w *endToEndWork) mapped(ctx context.Context) (_ sample, err error) {
 	if err != nil {
 		return sample{}, err
 	}
-	taken.how = logs[0].s.how
+	taken.how = logs[0].Space.How
 	for shard, l := range logs {
-		check := newChecker(w.gen, shard, 1)
-		if err := errors.Join(checkLog(l.published(), check), check.done(n)); err != nil {
+		check := dataset.NewChecker(w.gen, shard, 1)
+		if err := errors.Join(machine.CheckLog(l.Published(), check), check.Done(n)); err != nil {
 			return sample{}, err
 		}
 		taken.read += n
@@ -226,16 +229,16 @@ func (w *endToEndWork) mapped(ctx context.Context) (_ sample, err error) {
 }
 
 // follow reads a log as it grows, until the wake-ups end.
-func follow(l *limitLog, wake <-chan struct{}, t *transit) error {
+func follow(l *machine.Log, wake <-chan struct{}, t *transit) error {
 	var rs []stream.Record
 	at := 0
 	for range wake {
-		for log := l.published(); at < len(log); {
-			b := nextBatch(log[at:])
+		for log := l.Published(); at < len(log); {
+			b := machine.NextBatch(log[at:])
 			if b == nil {
 				return fmt.Errorf("there is no batch at %d of %d bytes", at, len(log))
 			}
-			rs = decode(b, topic, 0, rs)
+			rs = machine.Decode(b, topic, 0, rs)
 			now := time.Now()
 			for i := range rs {
 				if err := t.arrived(now, rs[i].Key, rs[i].Value, rs[i].Offset); err != nil {

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/runnelmq/runnel/bench/internal/dataset"
 	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -40,13 +41,13 @@ func wantGivenUp(t *testing.T, err error, want string) {
 func TestGroupThatStopsIsGivenUp(t *testing.T) {
 	early := deliveries()[slices.IndexFunc(deliveries(), func(f fault) bool { return f.name == "an end too early" })]
 	inVirtualTime(t, early, 2, func(t *testing.T, _ *env, s *session) {
-		g := newGenerator(100)
+		g := dataset.NewGenerator(100)
 		parts := make([]*partitionReader, 2)
 		for p := range parts {
 			if err := fill(t.Context(), s.client, g, p, 100); err != nil {
 				t.Fatal(err)
 			}
-			parts[p] = &partitionReader{end: 100, take: newChecker(g, p, 1).consume}
+			parts[p] = &partitionReader{end: 100, take: checking(dataset.NewChecker(g, p, 1))}
 		}
 		_, err := newGroupReaders(s.client, "group", false, parts).read(t.Context(), 2)
 		wantGivenUp(t, err, "2 of 2 partitions are not at their ends")
@@ -59,7 +60,7 @@ func TestRecordThatDoesNotArriveIsGivenUp(t *testing.T) {
 		return slices.DeleteFunc(rs, func(r stream.Record) bool { return r.Offset == 99 })
 	}}
 	inVirtualTime(t, lost, 1, func(t *testing.T, e *env, s *session) {
-		g := newGenerator(100)
+		g := dataset.NewGenerator(100)
 		if err := fill(t.Context(), s.client, g, 0, 100); err != nil {
 			t.Fatal(err)
 		}

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/runnelmq/runnel/bench/internal/dataset"
 	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -122,7 +123,7 @@ func deliveries() []fault {
 
 func sends() []fault {
 	isVictim := func(r *stream.Record) bool {
-		_, i, _ := origin(r.Key)
+		_, i, _ := dataset.Origin(r.Key)
 		return i == 1
 	}
 	return []fault{
@@ -301,7 +302,7 @@ func (p *faultyProducer) ProduceAll(ctx context.Context, rs []stream.Record, out
 // Reading everything back detects any lost, duplicated, swapped or modified record.
 func TestFaultIsNoticed(t *testing.T) {
 	const n = 1000
-	g := newGenerator(100)
+	g := dataset.NewGenerator(100)
 	for _, f := range append(deliveries(), fault{
 		name: "no fault", deliver: func(rs []stream.Record) []stream.Record { return rs },
 	}) {
@@ -317,7 +318,7 @@ func TestFaultIsNoticed(t *testing.T) {
 			if err := fill(t.Context(), s.client, g, 0, n); err != nil {
 				t.Fatal(err)
 			}
-			_, err = s.readBack(t.Context(), 0, false, newChecker(g, 0, 1), n)
+			_, err = s.readBack(t.Context(), 0, false, dataset.NewChecker(g, 0, 1), n)
 			t.Log(err)
 			if (err == nil) != (f.name == "no fault") {
 				t.Errorf("error %v", err)

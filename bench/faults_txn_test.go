@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/runnelmq/runnel/bench/internal/dataset"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -79,7 +80,7 @@ func (tx *faultyTxn) Commit(ctx context.Context) error {
 
 // Verification allows offset gaps for markers, but no duplicates, and checks the offsets against the receipts.
 func TestCheckerOfTransactions(t *testing.T) {
-	g := newGenerator(100)
+	g := dataset.NewGenerator(100)
 	for _, c := range []struct {
 		name     string
 		markers  bool
@@ -96,17 +97,17 @@ func TestCheckerOfTransactions(t *testing.T) {
 		{"other than the receipts say", true, []int64{0, 2, 5}, []int64{0, 2, 4}, false},
 		{"without a receipt", true, []int64{0, 2, 4}, []int64{0, 2}, false},
 	} {
-		check := newChecker(g, 0, 1)
-		check.markers = c.markers
+		check := dataset.NewChecker(g, 0, 1)
+		check.Markers = c.markers
 		if c.receipts != nil {
-			check.receipts = [][]int64{c.receipts}
+			check.Receipts = [][]int64{c.receipts}
 		}
 		var err error
 		for i, offset := range c.offsets {
-			var key [keySize]byte
-			g.key(&key, 0, i)
+			var key [dataset.KeySize]byte
+			g.Key(&key, 0, i)
 			if err == nil {
-				err = check.add(key[:], g.value(0, i), offset)
+				err = check.Add(key[:], g.Value(0, i), offset)
 			}
 		}
 		if (err == nil) != c.ok {

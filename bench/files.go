@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+
+	"github.com/runnelmq/runnel/bench/internal/machine"
 )
 
 // logFiles are the bytes of an engine's segments of one partition, as they lie on the disk, for limits that work on the
@@ -24,11 +26,11 @@ func openLog(dir string, partition int) (_ *logFiles, err error) {
 	}
 	f := &logFiles{}
 	for _, name := range names {
-		b, unmap, err := mapFile(name)
+		b, unmap, err := machine.MapFile(name)
 		if err != nil {
 			return nil, errors.Join(err, f.close())
 		}
-		f.logs = append(f.logs, batches(b))
+		f.logs = append(f.logs, machine.Batches(b))
 		f.unmaps = append(f.unmaps, unmap)
 	}
 	return f, nil

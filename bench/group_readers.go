@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/runnelmq/runnel/bench/internal/dataset"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -155,15 +156,17 @@ func (g *groupReaders) checkCommitted(ctx context.Context) error {
 	return nil
 }
 
-// consume adds the records of a partition.
-func (t *tally) consume(_ int, rs []stream.Record) error {
-	sum := *t // and not in place: the members' tallies lie concurrently
-	sum.addAll(rs)
-	*t = sum
-	return nil
+// tallying returns a function that adds the records of a partition to t.
+func tallying(t *dataset.Tally) func(int, []stream.Record) error {
+	return func(_ int, rs []stream.Record) error {
+		sum := *t // not in place: the members' tallies share a cache line
+		sum.AddAll(rs)
+		*t = sum
+		return nil
+	}
 }
 
-// consume compares the records of a partition.
-func (c *checker) consume(partition int, rs []stream.Record) error {
-	return compare(rs, tpOf(topic, partition), c)
+// checking returns a function that gives the records of a partition to c.
+func checking(c *dataset.Checker) func(int, []stream.Record) error {
+	return func(partition int, rs []stream.Record) error { return compare(rs, tpOf(topic, partition), c) }
 }

@@ -8,6 +8,9 @@ import (
 	"path/filepath"
 	"slices"
 	"time"
+
+	"github.com/runnelmq/runnel/bench/internal/dataset"
+	"github.com/runnelmq/runnel/bench/internal/machine"
 )
 
 // syncedBlock is the size of one write of the limit.
@@ -24,21 +27,21 @@ func (e *env) syncedBlocks(n, row int) (_ sample, err error) {
 		return sample{}, err
 	}
 	defer func() { err = errors.Join(err, remove()) }()
-	f, how, err := openReserved(filepath.Join(dir, "limit"), n*row*syncedBlock)
+	f, how, err := machine.OpenReserved(filepath.Join(dir, "limit"), n*row*syncedBlock)
 	if err != nil {
 		return sample{}, err
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
-	gen := newGenerator(syncedBlock)
+	gen := dataset.NewGenerator(syncedBlock)
 	took := make([]time.Duration, n)
 	c := startStopwatch()
 	for i := range took {
 		begin := time.Now()
 		for b := range row {
-			if _, err := f.Write(gen.value(0, i*row+b)); err != nil {
+			if _, err := f.Write(gen.Value(0, i*row+b)); err != nil {
 				return sample{}, err
 			}
-			if err := datasync(f); err != nil {
+			if err := machine.Datasync(f); err != nil {
 				return sample{}, err
 			}
 		}
@@ -57,12 +60,12 @@ func (e *env) syncedBlocks(n, row int) (_ sample, err error) {
 }
 
 // sameBlocks reports whether a file is the first n values of the generator.
-func sameBlocks(file []byte, g *generator, n int) (int, error) {
+func sameBlocks(file []byte, g *dataset.Generator, n int) (int, error) {
 	for i := range n {
-		if len(file) < g.size || !slices.Equal(file[:g.size], g.value(0, i)) {
+		if len(file) < g.Size || !slices.Equal(file[:g.Size], g.Value(0, i)) {
 			return i, fmt.Errorf("block %d of %d has other bytes than were written", i, n)
 		}
-		file = file[g.size:]
+		file = file[g.Size:]
 	}
 	return n, nil
 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2"
+	"github.com/runnelmq/runnel/bench/internal/dataset"
 )
 
 // COMMIT's pebble baseline writes as many bytes for a committed offset as the engine does.
@@ -17,7 +18,7 @@ func TestCommitsAreOfOneSize(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := &commitWork{e: e, w: &workload{shards: 1, count: 1}, gen: newGenerator(100), groups: 1}
+	c := &commitWork{e: e, w: &workload{shards: 1, count: 1}, gen: dataset.NewGenerator(100), groups: 1}
 	if err := fill(t.Context(), s.client, c.gen, 0, 1); err != nil {
 		t.Fatal(err)
 	}
@@ -64,10 +65,10 @@ func TestCommitsAreOfOneSize(t *testing.T) {
 
 // The blocks that REBALANCE's baseline writes are verified.
 func TestFaultyBlockIsNoticed(t *testing.T) {
-	g := newGenerator(syncedBlock)
+	g := dataset.NewGenerator(syncedBlock)
 	var file []byte
 	for i := range 3 {
-		file = append(file, g.value(0, i)...)
+		file = append(file, g.Value(0, i)...)
 	}
 	if n, err := sameBlocks(file, g, 3); n != 3 || err != nil {
 		t.Errorf("%d blocks, %v", n, err)

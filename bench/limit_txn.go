@@ -7,6 +7,9 @@ import (
 	"os"
 	"path/filepath"
 	"time"
+
+	"github.com/runnelmq/runnel/bench/internal/dataset"
+	"github.com/runnelmq/runnel/bench/internal/machine"
 )
 
 // decisionSize is about what Runnel's store writes for the decision on a transaction in a few partitions.
@@ -24,10 +27,10 @@ type txnLog struct {
 }
 
 // commit writes the batches that are not empty, and then the decision.
-func (l *txnLog) commit(batches []commitGroup) error {
+func (l *txnLog) commit(batches []machine.CommitGroup) error {
 	errs := make([]error, len(batches))
 	eachShard(len(batches), func(p int) {
-		if batches[p].count > 0 {
+		if batches[p].Count > 0 {
 			errs[p] = l.write(p, &batches[p])
 		}
 	})
@@ -37,18 +40,18 @@ func (l *txnLog) commit(batches []commitGroup) error {
 	if _, err := l.decisions.Write(l.decision[:]); err != nil {
 		return err
 	}
-	return datasync(l.decisions)
+	return machine.Datasync(l.decisions)
 }
 
-func (l *txnLog) write(p int, g *commitGroup) error {
-	seal(g.batch, l.base[p], g.count, time.Now().UnixMilli())
-	if _, err := l.parts[p].WriteAt(g.batch, l.at[p]); err != nil {
+func (l *txnLog) write(p int, g *machine.CommitGroup) error {
+	machine.Seal(g.Batch, l.base[p], g.Count, time.Now().UnixMilli())
+	if _, err := l.parts[p].WriteAt(g.Batch, l.at[p]); err != nil {
 		return err
 	}
-	l.at[p] += int64(len(g.batch))
-	l.base[p] += int64(g.count)
-	g.batch, g.count = g.batch[:0], 0
-	return datasync(l.parts[p])
+	l.at[p] += int64(len(g.Batch))
+	l.base[p] += int64(g.Count)
+	g.Batch, g.Count = g.Batch[:0], 0
+	return machine.Datasync(l.parts[p])
 }
 
 func (t *txnWork) limit(context.Context) (_ sample, err error) {
@@ -60,12 +63,12 @@ func (t *txnWork) limit(context.Context) (_ sample, err error) {
 	l := &txnLog{at: make([]int64, t.w.shards), base: make([]int64, t.w.shards)}
 	how := ""
 	open := func(name string, size int) *os.File {
-		f, reserved, openErr := openReserved(filepath.Join(dir, name), size)
+		f, reserved, openErr := machine.OpenReserved(filepath.Join(dir, name), size)
 		err, how = errors.Join(err, openErr), reserved
 		return f
 	}
 	for shard := range t.w.shards {
-		l.parts = append(l.parts, open(fmt.Sprint(shard), limitLogSize(t.perShard(), keySize+t.gen.size,
+		l.parts = append(l.parts, open(fmt.Sprint(shard), machine.LogSize(t.perShard(), dataset.KeySize+t.gen.Size,
 			max(1, t.w.each/t.w.shards))))
 	}
 	l.decisions = open("decisions", t.w.records(t.e)*decisionSize)
@@ -75,13 +78,13 @@ func (t *txnWork) limit(context.Context) (_ sample, err error) {
 	if err != nil {
 		return sample{}, err
 	}
-	batches := make([]commitGroup, t.w.shards)
-	var key [keySize]byte
+	batches := make([]machine.CommitGroup, t.w.shards)
+	var key [dataset.KeySize]byte
 	taken, err := t.run(func(i int) error {
 		for k := range t.w.each {
 			shard, number := t.locate(i, k)
-			t.gen.key(&key, shard, number)
-			batches[shard].add(key[:], t.gen.value(shard, number))
+			t.gen.Key(&key, shard, number)
+			batches[shard].Add(key[:], t.gen.Value(shard, number))
 		}
 		return l.commit(batches)
 	})
@@ -95,8 +98,8 @@ func (t *txnWork) limit(context.Context) (_ sample, err error) {
 		if err != nil {
 			return sample{}, err
 		}
-		check := newChecker(t.gen, shard, 1)
-		if err := errors.Join(checkLog(written, check), check.done(t.perShard())); err != nil {
+		check := dataset.NewChecker(t.gen, shard, 1)
+		if err := errors.Join(machine.CheckLog(written, check), check.Done(t.perShard())); err != nil {
 			return sample{}, err
 		}
 		read += t.perShard()

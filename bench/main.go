@@ -15,8 +15,8 @@
 // A workload is a line of the table in workload.go. Its prepare returns a job: sides, the first of which is Runnel,
 // each a function that does the work once, from a clean start, and says how long that took and how many records it has
 // verified. measure.go lets them take turns and compares that number; result.go and print.go are the output. Records
-// come from one generator (records.go), are compared by one checker (verify.go), and neither knows which side wrote
-// them.
+// come from one generator and are compared by one checker (internal/dataset), and neither knows which side wrote them.
+// The limits' logs are in internal/machine. The module in peers compares Runnel with other systems.
 package main
 
 import (

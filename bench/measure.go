@@ -7,6 +7,8 @@ import (
 	"runtime/pprof"
 	"slices"
 	"time"
+
+	"github.com/runnelmq/runnel/bench/internal/stats"
 )
 
 // A sample is the measurement of one side of a workload in one round.
@@ -104,12 +106,12 @@ func summarize(label string, samples []sample, records int) figures {
 	f := figures{
 		Label:   label,
 		Seconds: of(func(s sample) float64 { return s.seconds }),
-		Allocs:  median(of(func(s sample) float64 { return s.allocs })),
-		P50:     median(of(func(s sample) float64 { return float64(s.p50) })),
-		P99:     median(of(func(s sample) float64 { return float64(s.p99) })),
+		Allocs:  stats.Median(of(func(s sample) float64 { return s.allocs })),
+		P50:     stats.Median(of(func(s sample) float64 { return float64(s.p50) })),
+		P99:     stats.Median(of(func(s sample) float64 { return float64(s.p99) })),
 	}
-	f.Median = median(f.Seconds)
-	f.Spread = spread(f.Seconds)
+	f.Median = stats.Median(f.Seconds)
+	f.Spread = stats.Spread(f.Seconds)
 	f.Rate = float64(records) / f.Median
 	f.Each = f.Median / float64(records) * 1e9
 	return f
@@ -118,23 +120,5 @@ func summarize(label string, samples []sample, records int) figures {
 // percentiles sets the times of single calls.
 func (s *sample) percentiles(took []time.Duration) {
 	slices.Sort(took)
-	s.p50, s.p99 = percentile(took, 0.50), percentile(took, 0.99)
-}
-
-// median returns the middle value, or the mean of both that are in the middle.
-func median(values []float64) float64 {
-	s := slices.Sorted(slices.Values(values))
-	n := len(s)
-	if n%2 == 1 {
-		return s[n/2]
-	}
-	return (s[n/2-1] + s[n/2]) / 2
-}
-
-// spread returns the greatest value divided by the least.
-func spread(values []float64) float64 { return slices.Max(values) / slices.Min(values) }
-
-// percentile returns the value below which the share p of the values lies; values are sorted.
-func percentile(values []time.Duration, p float64) time.Duration {
-	return values[min(int(p*float64(len(values))), len(values)-1)]
+	s.p50, s.p99 = stats.Percentile(took, 0.50), stats.Percentile(took, 0.99)
 }

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/bench/internal/stats"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -21,7 +22,7 @@ func TestMedianAndSpread(t *testing.T) {
 		{[]float64{5, 5, 1, 5, 10}, 5, 10},
 	} {
 		before := append([]float64(nil), c.values...)
-		if m, s := median(c.values), spread(c.values); m != c.median || s != c.spread {
+		if m, s := stats.Median(c.values), stats.Spread(c.values); m != c.median || s != c.spread {
 			t.Errorf("%v: median %v, spread %v", c.values, m, s)
 		}
 		for i, v := range before { // the rounds stay in order
@@ -39,7 +40,7 @@ func TestPercentile(t *testing.T) {
 		values[i] = time.Duration(i)
 	}
 	for p, want := range map[float64]time.Duration{0: 0, 0.5: 50, 0.99: 99, 1: 99} {
-		if got := percentile(values, p); got != want {
+		if got := stats.Percentile(values, p); got != want {
 			t.Errorf("%v: %d, want %d", p, got, want)
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/runnelmq/runnel/bench/internal/dataset"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -16,7 +17,7 @@ import (
 const copies = "copies"
 
 func processCopies(_ context.Context, e *env, w *workload) (*job, error) {
-	p := &processWork{e: e, w: w, gen: newGenerator(w.valueSize)}
+	p := &processWork{e: e, w: w, gen: dataset.NewGenerator(w.valueSize)}
 	loop := func(acks stream.Acks) func(context.Context) (sample, error) {
 		return func(ctx context.Context) (sample, error) {
 			return p.runCopy(ctx, func(ctx context.Context, s *session, told *receiptLog) (sample, error) {
@@ -37,7 +38,7 @@ func processCopies(_ context.Context, e *env, w *workload) (*job, error) {
 type processWork struct {
 	e   *env
 	w   *workload
-	gen *generator
+	gen *dataset.Generator
 }
 
 // runCopy fills a topic, has it copied, and checks the copies and the group's committed offsets.
@@ -68,8 +69,8 @@ func (p *processWork) runCopy(
 		return sample{}, err
 	}
 	for shard := range p.w.shards {
-		check := newChecker(p.gen, shard, 1)
-		check.markers, check.receipts = true, told.offsets[shard:shard+1]
+		check := dataset.NewChecker(p.gen, shard, 1)
+		check.Markers, check.Receipts = true, told.offsets[shard:shard+1]
 		read, err := s.readCommitted(ctx, tpOf(copies, shard), check, n)
 		if err != nil {
 			return sample{}, err

@@ -7,13 +7,15 @@ import (
 	"path/filepath"
 	"sync"
 
+	"github.com/runnelmq/runnel/bench/internal/dataset"
+	"github.com/runnelmq/runnel/bench/internal/machine"
 	"github.com/runnelmq/runnel/stream"
 )
 
 // P1 to P3: every shard is a producer with a partition of its own.
 
 func produceAsync(_ context.Context, e *env, w *workload) (*job, error) {
-	p := &asyncWork{e: e, w: w, gen: newGenerator(w.valueSize)}
+	p := &asyncWork{e: e, w: w, gen: dataset.NewGenerator(w.valueSize)}
 	return &job{
 		sides: []side{
 			{runnelLabel, p.runnel}, {
@@ -27,7 +29,7 @@ func produceAsync(_ context.Context, e *env, w *workload) (*job, error) {
 type asyncWork struct {
 	e   *env
 	w   *workload
-	gen *generator
+	gen *dataset.Generator
 }
 
 // receiptCounter counts the receipts of one producer. They arrive one at a time, before its Flush returns.
@@ -89,7 +91,7 @@ func (p *asyncWork) produce(ctx context.Context, s *session) (sample, error) {
 		return sample{}, err
 	}
 	for shard := range p.w.shards {
-		read, err := s.readBack(ctx, shard, false, newChecker(p.gen, shard, 1), n)
+		read, err := s.readBack(ctx, shard, false, dataset.NewChecker(p.gen, shard, 1), n)
 		if err != nil {
 			return sample{}, err
 		}
@@ -108,14 +110,14 @@ func eachShard(n int, work func(shard int)) {
 }
 
 // sendAsync sends the first n records of a shard to the partition of the same number, and waits for their callbacks.
-func sendAsync(ctx context.Context, p stream.Producer, g *generator, shard, n int) error {
+func sendAsync(ctx context.Context, p stream.Producer, g *dataset.Generator, shard, n int) error {
 	var kept receiptCounter
 	promise := kept.promise
-	var key [keySize]byte
+	var key [dataset.KeySize]byte
 	r := stream.Record{Topic: topic, Partition: int32(shard), Key: key[:]}
 	for i := range n {
-		g.key(&key, shard, i)
-		r.Value = g.value(shard, i)
+		g.Key(&key, shard, i)
+		r.Value = g.Value(shard, i)
 		p.Produce(ctx, &r, promise)
 	}
 	if err := p.Flush(ctx); err != nil {
@@ -124,7 +126,7 @@ func sendAsync(ctx context.Context, p stream.Producer, g *generator, shard, n in
 	return kept.check(n)
 }
 
-// limit does the same with a limitLog for each producer.
+// limit does the same with a machine.Log for each producer.
 func (p *asyncWork) limit(context.Context) (_ sample, err error) {
 	dir, remove, err := p.e.scratch()
 	if err != nil {
@@ -132,30 +134,31 @@ func (p *asyncWork) limit(context.Context) (_ sample, err error) {
 	}
 	defer func() { err = errors.Join(err, remove()) }()
 	n := p.w.perShard(p.e)
-	logs := make([]*limitLog, p.w.shards)
+	logs := make([]*machine.Log, p.w.shards)
 	for shard := range logs {
-		size := keySize + p.gen.size
-		s, err := newSpace(filepath.Join(dir, fmt.Sprint(shard)), limitLogSize(n, size, batchTarget/recordBound(size)))
+		size := dataset.KeySize + p.gen.Size
+		s, err := machine.NewSpace(filepath.Join(dir, fmt.Sprint(shard)),
+			machine.LogSize(n, size, machine.BatchTarget/machine.RecordBound(size)))
 		if err != nil {
 			return sample{}, err
 		}
-		defer func() { err = errors.Join(err, s.close()) }()
-		logs[shard] = newLimitLog(s)
+		defer func() { err = errors.Join(err, s.Close()) }()
+		logs[shard] = machine.NewLog(s)
 	}
 	errs := make([]error, p.w.shards)
 	c := startStopwatch()
 	eachShard(p.w.shards, func(shard int) { errs[shard] = appendAsync(logs[shard], p.gen, shard, n) })
 	taken := c.stop(n * p.w.shards)
-	taken.how = logs[0].s.how
+	taken.how = logs[0].Space.How
 	if err := errors.Join(errs...); err != nil {
 		return sample{}, err
 	}
 	for shard, l := range logs {
-		check := newChecker(p.gen, shard, 1)
-		if err := checkLog(l.published(), check); err != nil {
+		check := dataset.NewChecker(p.gen, shard, 1)
+		if err := machine.CheckLog(l.Published(), check); err != nil {
 			return sample{}, err
 		}
-		if err := check.done(n); err != nil {
+		if err := check.Done(n); err != nil {
 			return sample{}, err
 		}
 		taken.read += n
@@ -164,13 +167,13 @@ func (p *asyncWork) limit(context.Context) (_ sample, err error) {
 }
 
 // appendAsync is sendAsync for the limit.
-func appendAsync(a appender, g *generator, shard, n int) error {
+func appendAsync(a machine.Appender, g *dataset.Generator, shard, n int) error {
 	var kept receiptCounter
 	promise := kept.add
-	var key [keySize]byte
+	var key [dataset.KeySize]byte
 	for i := range n {
-		g.key(&key, shard, i)
-		if err := a.Append(key[:], g.value(shard, i), promise); err != nil {
+		g.Key(&key, shard, i)
+		if err := a.Append(key[:], g.Value(shard, i), promise); err != nil {
 			return err
 		}
 	}

@@ -6,6 +6,8 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/runnelmq/runnel/bench/internal/dataset"
+	"github.com/runnelmq/runnel/bench/internal/machine"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -14,13 +16,13 @@ import (
 type syncWork struct {
 	e   *env
 	w   *workload
-	gen *generator
+	gen *dataset.Generator
 }
 
 // produceSync is P4. A call is so short that reading the clock would be a good part of it: the clock is read for single
 // calls in a second part.
 func produceSync(_ context.Context, e *env, w *workload) (*job, error) {
-	p := &syncWork{e: e, w: w, gen: newGenerator(w.valueSize)}
+	p := &syncWork{e: e, w: w, gen: dataset.NewGenerator(w.valueSize)}
 	return &job{
 		sides: []side{
 			{runnelLabel, p.runnel}, {"encode + clock + CRC32C + store + publish of a batch of one record", p.limitWritten},
@@ -31,9 +33,12 @@ func produceSync(_ context.Context, e *env, w *workload) (*job, error) {
 
 // produceSynced is P5.
 func produceSynced(_ context.Context, e *env, w *workload) (*job, error) {
-	p := &syncWork{e: e, w: w, gen: newGenerator(w.valueSize)}
+	p := &syncWork{e: e, w: w, gen: dataset.NewGenerator(w.valueSize)}
 	return &job{
-		sides: []side{{runnelLabel, p.runnel}, {"group commit: one write of what waits + " + syncName, p.limitSynced}},
+		sides: []side{
+			{runnelLabel, p.runnel},
+			{"group commit: one write of what waits + " + machine.SyncName, p.limitSynced},
+		},
 		close: noClose,
 	}, nil
 }
@@ -89,20 +94,21 @@ func (p *syncWork) limitWritten(context.Context) (_ sample, err error) {
 		return sample{}, err
 	}
 	defer func() { err = errors.Join(err, remove()) }()
-	s, err := newSpace(filepath.Join(dir, "limit"), limitLogSize(p.perShard(), keySize+p.gen.size, 1))
+	s, err := machine.NewSpace(filepath.Join(dir, "limit"),
+		machine.LogSize(p.perShard(), dataset.KeySize+p.gen.Size, 1))
 	if err != nil {
 		return sample{}, err
 	}
-	defer func() { err = errors.Join(err, s.close()) }()
-	l := newLimitLog(s)
-	var a appender = l
+	defer func() { err = errors.Join(err, s.Close()) }()
+	l := machine.NewLog(s)
+	var a machine.Appender = l
 	c := newCallers(p.gen, []call{a.AppendOne}, p.perShard())
 	taken, err := p.run(c)
 	if err != nil {
 		return sample{}, err
 	}
-	taken.how = s.how
-	taken.read, err = p.check(c, l.published())
+	taken.how = s.How
+	taken.read, err = p.check(c, l.Published())
 	return taken, err
 }
 
@@ -113,12 +119,13 @@ func (p *syncWork) limitSynced(context.Context) (_ sample, err error) {
 		return sample{}, err
 	}
 	defer func() { err = errors.Join(err, remove()) }()
-	f, how, err := openReserved(filepath.Join(dir, "limit"), limitLogSize(p.perShard()*p.w.shards, keySize+p.gen.size, 1))
+	f, how, err := machine.OpenReserved(filepath.Join(dir, "limit"),
+		machine.LogSize(p.perShard()*p.w.shards, dataset.KeySize+p.gen.Size, 1))
 	if err != nil {
 		return sample{}, err
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
-	l := &commitLog{f: f}
+	l := &machine.CommitLog{File: f}
 	calls := make([]call, p.w.shards)
 	for shard := range calls {
 		calls[shard] = l.AppendOne
@@ -140,8 +147,8 @@ func (p *syncWork) limitSynced(context.Context) (_ sample, err error) {
 // check compares a limit's log with the callers' records and receipts.
 func (p *syncWork) check(c *callers, log []byte) (int, error) {
 	check := c.checker()
-	if err := checkLog(log, check); err != nil {
+	if err := machine.CheckLog(log, check); err != nil {
 		return 0, err
 	}
-	return p.perShard() * p.w.shards, check.done(p.perShard())
+	return p.perShard() * p.w.shards, check.Done(p.perShard())
 }

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"sync"
 	"time"
+
+	"github.com/runnelmq/runnel/bench/internal/machine"
 )
 
 // REBALANCE: members of one group poll an empty topic. One more member joins and leaves. Either the join or the leave
@@ -37,7 +39,10 @@ func newRebalanceJob(ctx context.Context, e *env, w *workload, leaving bool) (_ 
 		return nil, errors.Join(err, r.close())
 	}
 	return &job{
-		sides: []side{{runnelLabel, r.runnel}, {"an append of 4 KiB + " + syncName + ", as each generation has one", r.limit}},
+		sides: []side{
+			{runnelLabel, r.runnel},
+			{"an append of 4 KiB + " + machine.SyncName + ", as each generation has one", r.limit},
+		},
 		close: r.close,
 	}, nil
 }

@@ -1,8 +1,7 @@
 package main
 
 import (
-	"runtime"
-
+	"github.com/runnelmq/runnel/bench/internal/machine"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -33,12 +32,12 @@ type result struct {
 	LimitMedian float64   `json:"limit_median"`
 	RatioOf     string    `json:"ratio_of"` // rate or p50
 	// Runnel's rate divided by the limit's, or the limit's p50 by Runnel's
-	Ratio       float64     `json:"ratio"`
-	RatioTo     string      `json:"ratio_to,omitempty"`   // another workload of this run
-	RateRatio   float64     `json:"rate_ratio,omitempty"` // Runnel's rate divided by its rate there
-	Verified    bool        `json:"verified"`
-	ReadBack    int         `json:"records_read_back"` // and compared, in each round and on each side
-	Environment environment `json:"environment"`
+	Ratio       float64             `json:"ratio"`
+	RatioTo     string              `json:"ratio_to,omitempty"`   // another workload of this run
+	RateRatio   float64             `json:"rate_ratio,omitempty"` // Runnel's rate divided by its rate there
+	Verified    bool                `json:"verified"`
+	ReadBack    int                 `json:"records_read_back"` // and compared, in each round and on each side
+	Environment machine.Environment `json:"environment"`
 }
 
 // newResult puts the figures of a workload's sides together; only those that were verified come here.
@@ -74,24 +73,5 @@ func (r *result) setRatioTo(w *workload, earlier []*result) {
 		if other.Name == w.ratioTo {
 			r.RatioTo, r.RateRatio = other.Name, r.Rate/other.Rate
 		}
-	}
-}
-
-// An environment holds what is needed to compare the figures of different runs.
-type environment struct {
-	Go         string `json:"go"`
-	OS         string `json:"os"`
-	Arch       string `json:"arch"`
-	CPUs       int    `json:"cpus"`
-	GOMAXPROCS int    `json:"gomaxprocs"`
-	Dir        string `json:"dir"`
-	FileSystem string `json:"file_system,omitempty"` // of dir
-}
-
-func describe(dir string) environment {
-	return environment{
-		Go: runtime.Version(), OS: runtime.GOOS, Arch: runtime.GOARCH,
-		CPUs: runtime.NumCPU(), GOMAXPROCS: runtime.GOMAXPROCS(0),
-		Dir: dir, FileSystem: fileSystem(dir),
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"runtime/pprof"
 	"time"
 
+	"github.com/runnelmq/runnel/bench/internal/machine"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -109,7 +110,7 @@ func (c *config) bench(
 	}
 	defer func() { err = errors.Join(err, stop()) }()
 
-	e := &env{dir: dir, factor: c.factor, open: open, about: describe(filepath.Dir(dir))}
+	e := &env{dir: dir, factor: c.factor, open: open, about: machine.Describe(filepath.Dir(dir))}
 	var results []*result
 	if !c.json {
 		defer func() { err = errors.Join(printTable(stdout, results), err) }()

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/runnelmq/runnel/bench/internal/dataset"
 	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -71,7 +72,8 @@ func TestEveryWorkload(t *testing.T) {
 		if r.Name != w.name || r.Description != w.description || !r.Verified {
 			t.Errorf("%s: name %q, description %q, verified %v", w.name, r.Name, r.Description, r.Verified)
 		}
-		if r.Records < w.shards || r.ReadBack < r.Records || w.valueSize > 0 && r.Bytes != r.Records*(keySize+w.valueSize) ||
+		if r.Records < w.shards || r.ReadBack < r.Records ||
+			w.valueSize > 0 && r.Bytes != r.Records*(dataset.KeySize+w.valueSize) ||
 			w.valueSize == 0 && r.Bytes != 0 {
 			t.Errorf("%s: %d records, %d read back, %d bytes", w.name, r.Records, r.ReadBack, r.Bytes)
 		}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/runnelmq/runnel/bench/internal/dataset"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -106,44 +107,48 @@ func checkAtEnd(ctx context.Context, p poller, dst []stream.Record) error {
 
 // readBack passes all records of a partition to a checker, expecting perShard records of each shard and no more. It
 // returns their number.
-func (s *session) readBack(ctx context.Context, partition int, borrow bool, c *checker, perShard int) (n int, err error) {
+func (s *session) readBack(
+	ctx context.Context, partition int, borrow bool, c *dataset.Checker, perShard int,
+) (n int, err error) {
 	return s.readBackOf(ctx, tpOf(topic, partition), stream.ConsumerConfig{Borrow: borrow}, c, perShard)
 }
 
 // readCommitted is readBack by a reader of committed records.
-func (s *session) readCommitted(ctx context.Context, tp stream.TopicPartition, c *checker, perShard int) (int, error) {
+func (s *session) readCommitted(
+	ctx context.Context, tp stream.TopicPartition, c *dataset.Checker, perShard int,
+) (int, error) {
 	return s.readBackOf(ctx, tp, stream.ConsumerConfig{Isolation: stream.ReadCommitted}, c, perShard)
 }
 
 func (s *session) readBackOf(
-	ctx context.Context, tp stream.TopicPartition, config stream.ConsumerConfig, c *checker, perShard int,
+	ctx context.Context, tp stream.TopicPartition, config stream.ConsumerConfig, c *dataset.Checker, perShard int,
 ) (n int, err error) {
 	consumer, err := s.consumerOf(ctx, tp, config)
 	if err != nil {
 		return 0, err
 	}
 	defer func() { err = errors.Join(err, consumer.Close(ctx)) }()
-	n = perShard * len(c.next)
+	n = perShard * len(c.Next)
 	dst := make([]stream.Record, pollSize)
 	err = pollN(ctx, consumer, dst, n, func(rs []stream.Record) error { return compare(rs, tp, c) })
 	if err == nil {
 		err = checkAtEnd(ctx, consumer, dst)
 	}
 	if err == nil {
-		err = c.done(perShard)
+		err = c.Done(perShard)
 	}
 	return n, err
 }
 
 // compare gives polled records of a partition to its checker.
-func compare(rs []stream.Record, tp stream.TopicPartition, c *checker) error {
+func compare(rs []stream.Record, tp stream.TopicPartition, c *dataset.Checker) error {
 	for i := range rs {
 		r := &rs[i]
 		if r.Topic != tp.Topic || r.Partition != tp.Partition || len(r.Headers) != 0 {
 			return fmt.Errorf("offset %d: a record of %s-%d with %d headers, in %s",
 				r.Offset, r.Topic, r.Partition, len(r.Headers), tp)
 		}
-		if err := c.add(r.Key, r.Value, r.Offset); err != nil {
+		if err := c.Add(r.Key, r.Value, r.Offset); err != nil {
 			return err
 		}
 	}

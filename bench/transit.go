@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"sync/atomic"
 	"time"
+
+	"github.com/runnelmq/runnel/bench/internal/dataset"
 )
 
 // Records are sent in bursts, on ticks that are due at fixed times: between them the sender sleeps, and a timer is good
@@ -27,22 +29,22 @@ type link struct {
 // A transit measures the latency of one shard's records, from when each is due until its reader has it. So a delay of
 // earlier records counts too.
 type transit struct {
-	gen    *generator
+	gen    *dataset.Generator
 	shard  int
 	burst  int // records in a tick
 	warm   int // of the records, which come before the others and whose times do not count
 	begin  time.Time
 	sent   []atomic.Int64 // when each record was to be, since begin
-	check  *checker
+	check  *dataset.Checker
 	took   []time.Duration // of those that have arrived
 	warmed chan struct{}   // closed when the first warm ones have
 }
 
 // newTransit returns the transit of one shard. The given number of shards share the pace.
-func newTransit(g *generator, shard, shards, warm, n int) *transit {
+func newTransit(g *dataset.Generator, shard, shards, warm, n int) *transit {
 	return &transit{
 		gen: g, shard: shard, burst: perTick / shards, warm: warm, begin: time.Now(), sent: make([]atomic.Int64, warm+n),
-		check: newChecker(g, shard, 1), took: make([]time.Duration, 0, warm+n), warmed: make(chan struct{}),
+		check: dataset.NewChecker(g, shard, 1), took: make([]time.Duration, 0, warm+n), warmed: make(chan struct{}),
 	}
 }
 
@@ -51,7 +53,7 @@ func (t *transit) arrived(now time.Time, key, value []byte, offset int64) error 
 	if t.allArrived() {
 		return fmt.Errorf("offset %d: there are more records than were sent", offset)
 	}
-	if err := t.check.add(key, value, offset); err != nil {
+	if err := t.check.Add(key, value, offset); err != nil {
 		return err
 	}
 	t.took = append(t.took, now.Sub(t.begin)-time.Duration(t.sent[len(t.took)].Load()))
@@ -105,7 +107,7 @@ func (t *transit) run(ctx context.Context, l link) (sample, error) {
 
 // send sends records at the pace.
 func (t *transit) send(ctx context.Context, send call, from, to int) error {
-	var key [keySize]byte
+	var key [dataset.KeySize]byte
 	due := time.Now()
 	for i := from; i < to; due = due.Add(tick) {
 		at := due
@@ -117,8 +119,8 @@ func (t *transit) send(ctx context.Context, send call, from, to int) error {
 			return err
 		}
 		for end := min(i+t.burst, to); i < end; i++ {
-			t.gen.key(&key, t.shard, i)
-			value := t.gen.value(t.shard, i)
+			t.gen.Key(&key, t.shard, i)
+			value := t.gen.Value(t.shard, i)
 			t.sent[i].Store(int64(at.Sub(t.begin)))
 			offset, err := send(key[:], value)
 			if err != nil {

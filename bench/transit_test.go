@@ -7,6 +7,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/runnelmq/runnel/bench/internal/dataset"
 )
 
 // A linkRecord is a record in a link of the tests.
@@ -50,7 +52,7 @@ func unchanged(p linkRecord) []linkRecord { return []linkRecord{p} }
 func TestTransit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const n, delay = 10 * 50, 7 * time.Millisecond
-		tr := newTransit(newGenerator(100), 0, 1, 20, n)
+		tr := newTransit(dataset.NewGenerator(100), 0, 1, 20, n)
 		taken, err := tr.run(t.Context(), testLink(delay, func(p linkRecord) []linkRecord {
 			if p.offset < 20 {
 				p.sent = p.sent.Add(time.Hour) // a slow start
@@ -73,7 +75,7 @@ func TestTransit(t *testing.T) {
 // omission).
 func TestTransitCatchesUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		tr := newTransit(newGenerator(100), 0, 1, 1, 10*50)
+		tr := newTransit(dataset.NewGenerator(100), 0, 1, 1, 10*50)
 		taken, err := tr.run(t.Context(), testLink(0, func(p linkRecord) []linkRecord {
 			if p.offset == 120 {
 				<-time.After(5 * tick)
@@ -95,10 +97,10 @@ func TestTransitCatchesUp(t *testing.T) {
 // On any link, a lost, duplicated, modified or invented record is detected and ends the run.
 func TestFaultyLinkIsNoticed(t *testing.T) {
 	const n = 200
-	var key [keySize]byte
-	g := newGenerator(100)
-	g.key(&key, 0, n)
-	extra := linkRecord{key[:], g.value(0, n), n, time.Time{}}
+	var key [dataset.KeySize]byte
+	g := dataset.NewGenerator(100)
+	g.Key(&key, 0, n)
+	extra := linkRecord{key[:], g.Value(0, n), n, time.Time{}}
 	for name, change := range map[string]func(p linkRecord) []linkRecord{
 		"lost":      func(p linkRecord) []linkRecord { return nil },
 		"doubled":   func(p linkRecord) []linkRecord { return []linkRecord{p, p} },
@@ -109,7 +111,7 @@ func TestFaultyLinkIsNoticed(t *testing.T) {
 	} {
 		for _, at := range []int64{0, 77, n - 1} {
 			synctest.Test(t, func(t *testing.T) {
-				tr := newTransit(newGenerator(100), 0, 1, 10, n-10)
+				tr := newTransit(dataset.NewGenerator(100), 0, 1, 10, n-10)
 				_, err := tr.run(t.Context(), testLink(0, func(p linkRecord) []linkRecord {
 					if p.offset == at {
 						return change(p)
@@ -155,7 +157,8 @@ func TestTransitFails(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			l := testLink(0, unchanged)
 			wrong(&l)
-			if _, err := newTransit(newGenerator(100), 0, 1, 10, 190).run(t.Context(), l); !errors.Is(err, failed) {
+			_, err := newTransit(dataset.NewGenerator(100), 0, 1, 10, 190).run(t.Context(), l)
+			if !errors.Is(err, failed) {
 				t.Errorf("%s: %v", name, err)
 			}
 		})

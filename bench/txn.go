@@ -5,6 +5,8 @@ import (
 	"errors"
 	"time"
 
+	"github.com/runnelmq/runnel/bench/internal/dataset"
+	"github.com/runnelmq/runnel/bench/internal/machine"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -12,15 +14,16 @@ import (
 // turn.
 
 func transact(_ context.Context, e *env, w *workload) (*job, error) {
-	t := &txnWork{e: e, w: w, gen: newGenerator(100)}
+	t := &txnWork{e: e, w: w, gen: dataset.NewGenerator(100)}
 	return &job{
 		sides: []side{
 			{runnelLabel, t.runnel},
 			{
-				"encode + CRC32C + write + " + syncName + " of a batch for each partition, all at once, then of a decision",
+				"encode + CRC32C + write + " + machine.SyncName +
+					" of a batch for each partition, all at once, then of a decision",
 				t.limit,
 			},
-			{"two appends of 4 KiB, each with " + syncName + ", one after the other", t.blocks},
+			{"two appends of 4 KiB, each with " + machine.SyncName + ", one after the other", t.blocks},
 		},
 		close: noClose,
 	}, nil
@@ -29,7 +32,7 @@ func transact(_ context.Context, e *env, w *workload) (*job, error) {
 type txnWork struct {
 	e   *env
 	w   *workload
-	gen *generator
+	gen *dataset.Generator
 }
 
 // perShard is how many records a shard has.
@@ -73,7 +76,7 @@ func (t *txnWork) runnel(ctx context.Context) (_ sample, err error) {
 	}
 	told := newReceiptLog(t.w.shards, t.perShard())
 	promise := told.promise
-	var key [keySize]byte
+	var key [dataset.KeySize]byte
 	r := stream.Record{Topic: topic, Key: key[:]}
 	taken, err := t.run(func(i int) error {
 		tx, err := producer.Begin(ctx)
@@ -82,8 +85,8 @@ func (t *txnWork) runnel(ctx context.Context) (_ sample, err error) {
 		}
 		for k := range t.w.each {
 			shard, number := t.locate(i, k)
-			t.gen.key(&key, shard, number)
-			r.Partition, r.Value = int32(shard), t.gen.value(shard, number)
+			t.gen.Key(&key, shard, number)
+			r.Partition, r.Value = int32(shard), t.gen.Value(shard, number)
 			tx.Produce(ctx, &r, promise)
 		}
 		return tx.Commit(ctx)
@@ -93,8 +96,8 @@ func (t *txnWork) runnel(ctx context.Context) (_ sample, err error) {
 	}
 	read := 0
 	for shard := range t.w.shards {
-		check := newChecker(t.gen, shard, 1)
-		check.markers, check.receipts = true, told.offsets[shard:shard+1]
+		check := dataset.NewChecker(t.gen, shard, 1)
+		check.Markers, check.Receipts = true, told.offsets[shard:shard+1]
 		n, err := s.readCommitted(ctx, tpOf(topic, shard), check, t.perShard())
 		if err != nil {
 			return sample{}, err

@@ -7,6 +7,8 @@ import (
 	"regexp"
 	"strings"
 
+	"github.com/runnelmq/runnel/bench/internal/dataset"
+	"github.com/runnelmq/runnel/bench/internal/machine"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -201,7 +203,7 @@ func (w *workload) bytes(e *env) int {
 	if w.valueSize == 0 {
 		return 0
 	}
-	return w.records(e) * (keySize + w.valueSize)
+	return w.records(e) * (dataset.KeySize + w.valueSize)
 }
 
 // choose returns the workloads whose names the expression matches.
@@ -229,7 +231,7 @@ type env struct {
 	dir    string // everything is below it
 	factor float64
 	open   func(dir string) (stream.Client, error)
-	about  environment
+	about  machine.Environment
 }
 
 // scratch creates a new directory; its remover is called when its owner is done with it.

@@ -1,4 +1,4 @@
-package main
+package machine
 
 import (
 	"errors"
@@ -8,21 +8,21 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// newSpace creates the file and maps it. The first window is populated before the clock runs, as it would be in the
+// NewSpace creates the file and maps it. The first window is populated before the clock runs, as it would be in the
 // middle of a log.
-func newSpace(name string, size int) (_ *space, err error) {
+func NewSpace(name string, size int) (_ *Space, err error) {
 	f, err := os.Create(name)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
-	s := &space{how: "mapped file, blocks reserved"}
+	s := &Space{How: "mapped file, blocks reserved"}
 	reserved, err := reserve(f, size)
 	if err != nil {
 		return nil, err
 	}
 	if !reserved {
-		s.how = "mapped file, sparse"
+		s.How = "mapped file, sparse"
 		if err := f.Truncate(int64(size)); err != nil {
 			return nil, err
 		}
@@ -34,10 +34,10 @@ func newSpace(name string, size int) (_ *space, err error) {
 	s.bytes, s.unmap = m, m.Unmap
 	first := min(size, aheadWindow)
 	if populate(s.bytes[:first]) != nil {
-		s.how += ", faults inline"
+		s.How += ", faults inline"
 		return s, nil
 	}
-	s.how += ", pages ahead"
+	s.How += ", pages ahead"
 	s.kick, s.ended = make(chan struct{}, 1), make(chan struct{})
 	go s.populateLoop(populate, first)
 	return s, nil
@@ -59,9 +59,9 @@ func reserve(f *os.File, size int) (bool, error) {
 	}
 }
 
-const syncName = "fdatasync"
+const SyncName = "fdatasync"
 
-func datasync(f *os.File) error {
+func Datasync(f *os.File) error {
 	for {
 		if err := unix.Fdatasync(int(f.Fd())); err != unix.EINTR {
 			return os.NewSyscallError("fdatasync", err)
@@ -90,8 +90,8 @@ func fileSystem(dir string) string {
 	return ""
 }
 
-// mapFile returns the bytes of a file, and what lets go of them.
-func mapFile(name string) ([]byte, func() error, error) {
+// MapFile returns the bytes of a file, and what lets go of them.
+func MapFile(name string) ([]byte, func() error, error) {
 	f, err := os.Open(name)
 	if err != nil {
 		return nil, nil, err

@@ -1,4 +1,4 @@
-package main
+package machine
 
 import (
 	"encoding/binary"
@@ -7,14 +7,15 @@ import (
 	"hash/crc32"
 	"time"
 
+	"github.com/runnelmq/runnel/bench/internal/dataset"
 	"github.com/runnelmq/runnel/stream"
 )
 
 // The limit loops have their own encoder and decoder for RecordBatch v2, so that they share no code with Runnel.
 
 const (
-	batchHeader = 61       // bytes before the first record
-	batchTarget = 16 << 10 // size at which a batch is sealed
+	BatchHeader = 61       // bytes before the first record
+	BatchTarget = 16 << 10 // size at which a batch is sealed
 
 	lengthEnd = 12 // the length field counts from here
 	crcAt     = 17
@@ -25,8 +26,8 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// recordBound is the greatest size of an encoded record whose key and value have size bytes together.
-func recordBound(size int) int { return size + 24 }
+// RecordBound is the greatest size of an encoded record whose key and value have size bytes together.
+func RecordBound(size int) int { return size + 24 }
 
 func uvarintSize(v uint) int {
 	switch {
@@ -97,9 +98,9 @@ func putRecord(b []byte, at, n int, key, value []byte) int {
 	return at + 1
 }
 
-// seal writes the header of the batch b, which has count records, and its checksum.
-func seal(b []byte, base int64, count int, ms int64) {
-	h := b[:batchHeader]
+// Seal writes the header of the batch b, which has count records, and its checksum.
+func Seal(b []byte, base int64, count int, ms int64) {
+	h := b[:BatchHeader]
 	be := binary.BigEndian
 	be.PutUint64(h, uint64(base))
 	be.PutUint32(h[8:], uint32(len(b)-lengthEnd))
@@ -116,13 +117,13 @@ func seal(b []byte, base int64, count int, ms int64) {
 	be.PutUint32(h[crcAt:], crc32.Checksum(b[crcFrom:], castagnoli))
 }
 
-// nextBatch returns the batch with which b begins, or nil if there is none: reserved space is zero.
-func nextBatch(b []byte) []byte {
-	if len(b) < batchHeader {
+// NextBatch returns the batch with which b begins, or nil if there is none: reserved space is zero.
+func NextBatch(b []byte) []byte {
+	if len(b) < BatchHeader {
 		return nil
 	}
 	n := int(binary.BigEndian.Uint32(b[8:])) + lengthEnd
-	if n < batchHeader || n > len(b) {
+	if n < BatchHeader || n > len(b) {
 		return nil
 	}
 	return b[:n:n]
@@ -130,16 +131,16 @@ func nextBatch(b []byte) []byte {
 
 var errChecksum = errors.New("a batch's checksum is wrong")
 
-// checkBatch compares a batch's checksum.
-func checkBatch(b []byte) error {
+// CheckBatch compares a batch's checksum.
+func CheckBatch(b []byte) error {
 	if crc32.Checksum(b[crcFrom:], castagnoli) != binary.BigEndian.Uint32(b[crcAt:]) {
 		return errChecksum
 	}
 	return nil
 }
 
-// decode decodes the records of a batch into rs, grown as needed, as a poll would fill them in. They alias b.
-func decode(b []byte, topic string, partition int32, rs []stream.Record) []stream.Record {
+// Decode decodes the records of a batch into rs, grown as needed, as a poll would fill them in. They alias b.
+func Decode(b []byte, topic string, partition int32, rs []stream.Record) []stream.Record {
 	count := int(binary.BigEndian.Uint32(b[countAt:]))
 	if cap(rs) < count {
 		rs = make([]stream.Record, count)
@@ -149,7 +150,7 @@ func decode(b []byte, topic string, partition int32, rs []stream.Record) []strea
 	epoch := int32(binary.BigEndian.Uint32(b[12:]))
 	ms := int64(binary.BigEndian.Uint64(b[timeAt:]))
 	first := time.UnixMilli(ms)
-	at := batchHeader
+	at := BatchHeader
 	var v uint
 	for i := range rs {
 		r := &rs[i]
@@ -173,25 +174,25 @@ func decode(b []byte, topic string, partition int32, rs []stream.Record) []strea
 	return rs
 }
 
-// batches returns the bytes of a log file up to where its batches end.
-func batches(log []byte) []byte {
+// Batches returns the bytes of a log file up to where its batches end.
+func Batches(log []byte) []byte {
 	end := 0
-	for b := nextBatch(log); b != nil; b = nextBatch(log[end:]) {
+	for b := NextBatch(log); b != nil; b = NextBatch(log[end:]) {
 		end += len(b)
 	}
 	return log[:end]
 }
 
-// checkLog compares the checksums of a log's batches and gives all records to c.
-func checkLog(log []byte, c *checker) error {
+// CheckLog compares the checksums of a log's batches and gives all records to c.
+func CheckLog(log []byte, c *dataset.Checker) error {
 	var rs []stream.Record
-	for b := nextBatch(log); b != nil; b = nextBatch(log) {
-		if err := checkBatch(b); err != nil {
-			return fmt.Errorf("offset %d: %w", c.offset, err)
+	for b := NextBatch(log); b != nil; b = NextBatch(log) {
+		if err := CheckBatch(b); err != nil {
+			return fmt.Errorf("offset %d: %w", c.Offset, err)
 		}
-		rs = decode(b, topic, 0, rs)
+		rs = Decode(b, "", 0, rs)
 		for i := range rs {
-			if err := c.add(rs[i].Key, rs[i].Value, rs[i].Offset); err != nil {
+			if err := c.Add(rs[i].Key, rs[i].Value, rs[i].Offset); err != nil {
 				return err
 			}
 		}

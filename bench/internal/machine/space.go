@@ -1,4 +1,4 @@
-package main
+package machine
 
 import (
 	"errors"
@@ -12,11 +12,11 @@ const (
 	aheadStep   = 1 << 20
 )
 
-// A space is room for a limit's log: a mapped file whose blocks are reserved and whose pages a helper goroutine
-// populates ahead of the writer, or what comes closest on this system; how says which.
-type space struct {
+// A Space is room for a limit's log: a mapped file whose blocks are reserved and whose pages a helper goroutine
+// populates ahead of the writer, or what comes closest on this system; How says which.
+type Space struct {
 	bytes []byte
-	how   string
+	How   string
 
 	next  int           // where the writer tells the helper
 	at    atomic.Int64  // where the writer was last
@@ -26,13 +26,13 @@ type space struct {
 }
 
 // reached tells the helper how far the writer has come.
-func (s *space) reached(at int) {
+func (s *Space) reached(at int) {
 	if at >= s.next {
 		s.wakeHelper(at)
 	}
 }
 
-func (s *space) wakeHelper(at int) {
+func (s *Space) wakeHelper(at int) {
 	s.next = at + aheadStep
 	s.at.Store(int64(at))
 	if s.kick == nil {
@@ -46,7 +46,7 @@ func (s *space) wakeHelper(at int) {
 
 // populateLoop is the helper: it populates up to aheadWindow ahead of the writer until kick is closed, or a page cannot
 // be had.
-func (s *space) populateLoop(populate func([]byte) error, done int) {
+func (s *Space) populateLoop(populate func([]byte) error, done int) {
 	defer close(s.ended)
 	for range s.kick {
 		for {
@@ -64,8 +64,8 @@ func (s *space) populateLoop(populate func([]byte) error, done int) {
 	}
 }
 
-// close ends the helper and gives the room back; the file stays.
-func (s *space) close() error {
+// Close ends the helper and gives the room back; the file stays.
+func (s *Space) Close() error {
 	if s.kick != nil {
 		close(s.kick)
 		<-s.ended
@@ -73,9 +73,9 @@ func (s *space) close() error {
 	return s.unmap()
 }
 
-// openReserved creates a file with blocks for size bytes reserved, as the log does for its segments, and says how far
+// OpenReserved creates a file with blocks for size bytes reserved, as the log does for its segments, and says how far
 // that went.
-func openReserved(name string, size int) (f *os.File, how string, err error) {
+func OpenReserved(name string, size int) (f *os.File, how string, err error) {
 	if f, err = os.Create(name); err != nil {
 		return nil, "", err
 	}

@@ -1,0 +1,24 @@
+// Package machine holds the limits of the benchmarks: the least code that encodes, stores, syncs and decodes records.
+// It also describes the host and reads its counters.
+package machine
+
+import "runtime"
+
+// An Environment holds what is needed to compare the figures of different runs.
+type Environment struct {
+	Go         string `json:"go"`
+	OS         string `json:"os"`
+	Arch       string `json:"arch"`
+	CPUs       int    `json:"cpus"`
+	GOMAXPROCS int    `json:"gomaxprocs"`
+	Dir        string `json:"dir"`
+	FileSystem string `json:"file_system,omitempty"` // of dir
+}
+
+func Describe(dir string) Environment {
+	return Environment{
+		Go: runtime.Version(), OS: runtime.GOOS, Arch: runtime.GOARCH,
+		CPUs: runtime.NumCPU(), GOMAXPROCS: runtime.GOMAXPROCS(0),
+		Dir: dir, FileSystem: fileSystem(dir),
+	}
+}
