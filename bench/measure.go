@@ -17,6 +17,7 @@ type sample struct {
 	read     int           // records that were read back and found to be what was sent
 	allocs   float64       // per record, of the whole process while the clock ran
 	p50, p99 time.Duration // of single calls, or of single records on their way; 0: not measured
+	perSync  float64       // bytes that the disk wrote for each sync; 0: not measured
 	how      string        // what a limit has been given to work with
 }
 
@@ -107,6 +108,7 @@ func summarize(label string, samples []sample, records int) figures {
 		Label:   label,
 		Seconds: of(func(s sample) float64 { return s.seconds }),
 		Allocs:  stats.Median(of(func(s sample) float64 { return s.allocs })),
+		PerSync: stats.Median(of(func(s sample) float64 { return s.perSync })),
 		P50:     stats.Median(of(func(s sample) float64 { return float64(s.p50) })),
 		P99:     stats.Median(of(func(s sample) float64 { return float64(s.p99) })),
 	}

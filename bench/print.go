@@ -71,6 +71,10 @@ func printLimits(b *strings.Builder, r *result, width int) {
 		}
 		fmt.Fprintln(b, ")")
 	}
+	if r.PerSync > 0 {
+		fmt.Fprintf(b, "%-*s  written to the disk per sync: Runnel %s, limit %s\n",
+			width, "", humanize.IBytes(uint64(r.PerSync)), humanize.IBytes(uint64(r.Limits[0].PerSync)))
+	}
 	if r.RatioTo != "" {
 		fmt.Fprintf(b, "%-*s  %s / %s: %.2f\n", width, "", r.Name, r.RatioTo, r.RateRatio)
 	}

@@ -56,6 +56,16 @@ func (p *syncWork) run(c *callers) (sample, error) {
 	return taken, err
 }
 
+// runCounted is run, with the bytes written per sync if the workload is synced.
+func (p *syncWork) runCounted(c *callers, syncs func() int64) (sample, error) {
+	written, before := machine.DiskWritten(p.e.dir), syncs()
+	taken, err := p.run(c)
+	if n := syncs() - before; n > 0 && p.w.acks == stream.AcksSynced {
+		taken.perSync = float64(machine.DiskWritten(p.e.dir)-written) / float64(n)
+	}
+	return taken, err
+}
+
 // perShard is how many records a shard has in all.
 func (p *syncWork) perShard() int { return p.w.perShard(p.e) + p.w.extra(p.e) }
 
@@ -79,7 +89,7 @@ func (p *syncWork) runnel(ctx context.Context) (_ sample, err error) {
 		}
 	}
 	c := newCallers(p.gen, calls, p.perShard())
-	taken, err := p.run(c)
+	taken, err := p.runCounted(c, s.syncs)
 	if err = errors.Join(err, producer.Close(ctx)); err != nil {
 		return sample{}, err
 	}
@@ -131,7 +141,7 @@ func (p *syncWork) limitSynced(context.Context) (_ sample, err error) {
 		calls[shard] = l.AppendOne
 	}
 	c := newCallers(p.gen, calls, p.perShard())
-	taken, err := p.run(c)
+	taken, err := p.runCounted(c, l.Syncs)
 	if err != nil {
 		return sample{}, err
 	}

@@ -17,6 +17,7 @@ type figures struct {
 	Allocs  float64   `json:"allocs_per_record"`
 	P50     float64   `json:"p50_ns,omitempty"`
 	P99     float64   `json:"p99_ns,omitempty"`
+	PerSync float64   `json:"bytes_per_sync,omitempty"` // written by the block device
 }
 
 // A result is one line of output. The figures at its top are Runnel's.

@@ -9,15 +9,19 @@ type Environment struct {
 	Go         string `json:"go"`
 	OS         string `json:"os"`
 	Arch       string `json:"arch"`
+	Kernel     string `json:"kernel,omitempty"`
+	CPU        string `json:"cpu,omitempty"`
 	CPUs       int    `json:"cpus"`
 	GOMAXPROCS int    `json:"gomaxprocs"`
 	Dir        string `json:"dir"`
 	FileSystem string `json:"file_system,omitempty"` // of dir
 }
 
+// Describe returns the environment of a run in dir.
 func Describe(dir string) Environment {
 	return Environment{
 		Go: runtime.Version(), OS: runtime.GOOS, Arch: runtime.GOARCH,
+		Kernel: kernel(), CPU: procField("/proc/cpuinfo", "model name"),
 		CPUs: runtime.NumCPU(), GOMAXPROCS: runtime.GOMAXPROCS(0),
 		Dir: dir, FileSystem: fileSystem(dir),
 	}
