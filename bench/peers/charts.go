@@ -1,0 +1,83 @@
+package main
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+
+	"github.com/runnelmq/runnel/bench/peers/store"
+)
+
+// charts returns the panels of each chart by its file name. Panels without data are left out.
+func (rep *report) charts() map[string][]panel {
+	size := func(r row) (float64, string) { return float64(r.Size), formatBytes(float64(r.Size)) }
+	partitions := func(r row) (float64, string) { return float64(r.Partitions), formatCount(float64(r.Partitions)) }
+	clients := func(r row) (float64, string) { return float64(r.Clients), formatCount(float64(r.Clients)) }
+	logSize := func(r row) (float64, string) {
+		n := float64(r.Records) * float64(r.Size+store.KeySize)
+		return n, scaled(n, 1000, " B", " kB", " MB", " GB")
+	}
+	all := map[string][]panel{
+		"synced.svg":     {rep.panel("Synced records per second", "callers", `^P5/\d+$`, rate, clients)},
+		"size.svg":       {rep.panel("Written records per second", "value size", `^(P1$|P3$|size/)`, rate, size)},
+		"partitions.svg": {rep.panel("Written records per second", "partitions", `^(P1$|partitions/)`, rate, partitions)},
+		"latency.svg":    {rep.tails("Synced append, 1 caller", "P5/1"), rep.tails("End to end, written", "P9")},
+		"growth.svg": {
+			rep.panel("Time per record", "partitions", "^growth/partitions/", perRecord, partitions),
+			rep.panel("Time per record", "value size", "^growth/size/", perRecord, size),
+			rep.panel("Time per delivery", "consumers of one partition", "^growth/consumers/", perRecord, clients),
+			rep.panel("Open after kill -9", "log size", "^growth/log/", openTime, logSize),
+		},
+	}
+	for name, panels := range all {
+		if all[name] = slices.DeleteFunc(panels, func(p panel) bool { return len(p.points) == 0 }); len(all[name]) == 0 {
+			delete(all, name)
+		}
+	}
+	return all
+}
+
+// panel plots a metric of the rows whose names match.
+func (rep *report) panel(title, axis, names string, m metric, x func(row) (float64, string)) panel {
+	p, re := panel{title: title, axis: axis, metric: m}, regexp.MustCompile(names)
+	for _, r := range rep.Results {
+		if at, label := x(r.row); re.MatchString(r.Name) {
+			p.add(r, m, at, label)
+		}
+	}
+	return p
+}
+
+// tails plots the percentiles of one row.
+func (rep *report) tails(title, name string) panel {
+	p := panel{title: title, axis: "percentile", metric: p50}
+	for _, r := range rep.Results {
+		if r.Name == name {
+			p.add(r, p50, 1, "p50")
+			p.add(r, p99, 10, "p99")
+			p.add(r, p999, 100, "p99.9")
+		}
+	}
+	return p
+}
+
+func (p *panel) add(r result, m metric, x float64, label string) {
+	for _, e := range r.Entries {
+		if y := e.Median[m]; x > 0 && y > 0 {
+			p.points = append(p.points, point{e.System, e.Role, x, y, label})
+		}
+	}
+}
+
+func (rep *report) writeCharts(dir string) error {
+	if err := os.MkdirAll(dir, 0o777); err != nil {
+		return err
+	}
+	for name, panels := range rep.charts() {
+		if err := os.WriteFile(filepath.Join(dir, name), drawSVG(panels), 0o666); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,211 @@
+// Package kafka adapts franz-go, with kfake in this process or with an Apache Kafka broker.
+package kafka
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/runnelmq/runnel/bench/peers/store"
+)
+
+type log struct {
+	ctx     context.Context
+	topic   string
+	options []kgo.Opt
+	client  *kgo.Client
+	closes  []func()
+}
+
+// Open is a store.Open of kfake, with its data on disk and pipes instead of sockets.
+func Open(ctx context.Context, c store.Config) (store.Log, error) {
+	var pipes kfake.VirtualNetwork
+	options := []kfake.Opt{kfake.NumBrokers(1), kfake.DataDir(c.Dir), kfake.ListenFn(pipes.Listen)}
+	if c.Synced {
+		options = append(options, kfake.SyncWrites())
+	}
+	cluster, err := kfake.NewCluster(options...)
+	if err != nil {
+		return nil, err
+	}
+	l := &log{ctx: ctx, topic: "bench", closes: []func(){cluster.Close}}
+	return l.open(c, nil, kgo.SeedBrokers(cluster.ListenAddrs()...), kgo.Dialer(pipes.DialContext))
+}
+
+// OpenRemote is a store.Open of a topic at Config.Address. Its name is derived from Config.Dir.
+func OpenRemote(ctx context.Context, c store.Config) (store.Log, error) {
+	settings := []kmsg.CreateTopicsRequestTopicConfig{{Name: "file.delete.delay.ms", Value: new("0")}}
+	if c.Synced {
+		settings = append(settings, kmsg.CreateTopicsRequestTopicConfig{Name: "flush.messages", Value: new("1")})
+	}
+	return (&log{ctx: ctx, topic: remoteTopic(c)}).open(c, settings, kgo.SeedBrokers(c.Address))
+}
+
+func remoteTopic(c store.Config) string {
+	return fmt.Sprintf("runnel-peers-%.8x", sha256.Sum256([]byte(c.Dir)))
+}
+
+// RemoveRemote deletes the topic of OpenRemote, if it exists.
+func RemoveRemote(ctx context.Context, c store.Config) error {
+	client, err := kgo.NewClient(kgo.SeedBrokers(c.Address))
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	topic, req := remoteTopic(c), kmsg.NewPtrDeleteTopicsRequest()
+	req.TopicNames, req.Topics = []string{topic}, []kmsg.DeleteTopicsRequestTopic{{Topic: &topic}}
+	resp, err := req.RequestWith(ctx, client)
+	if err != nil || resp.Topics[0].ErrorCode == kerr.UnknownTopicOrPartition.Code {
+		return err
+	}
+	return kerr.ErrorForCode(resp.Topics[0].ErrorCode)
+}
+
+func (l *log) open(
+	c store.Config, settings []kmsg.CreateTopicsRequestTopicConfig, options ...kgo.Opt,
+) (_ store.Log, err error) {
+	defer func() {
+		if err != nil {
+			l.Close()
+		}
+	}()
+	l.options = append(options, kgo.DefaultProduceTopic(l.topic), kgo.RecordPartitioner(kgo.ManualPartitioner()),
+		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.MetadataMinAge(50*time.Millisecond),
+		kgo.MaxBufferedRecords(50_000), kgo.MaxBufferedBytes(32<<20))
+	if c.Callers > 0 {
+		l.options = append(l.options, kgo.ProducerLinger(0))
+	}
+	if l.client, err = l.newClient(); err != nil {
+		return nil, err
+	}
+	req := kmsg.NewPtrCreateTopicsRequest()
+	req.Topics = []kmsg.CreateTopicsRequestTopic{
+		{Topic: l.topic, NumPartitions: int32(c.Partitions), ReplicationFactor: 1, Configs: settings},
+	}
+	resp, err := req.RequestWith(l.ctx, l.client)
+	if err != nil || resp.Topics[0].ErrorCode == kerr.TopicAlreadyExists.Code {
+		return l, err
+	}
+	return l, kerr.ErrorForCode(resp.Topics[0].ErrorCode)
+}
+
+// newClient returns a client that is closed with the log.
+func (l *log) newClient() (*kgo.Client, error) {
+	client, err := kgo.NewClient(l.options...)
+	if err == nil {
+		l.closes = append(l.closes, client.Close)
+	}
+	return client, err
+}
+
+func (l *log) Close() error {
+	for _, f := range slices.Backward(l.closes) {
+		f()
+	}
+	return nil
+}
+
+func (l *log) Append(key, value []byte) error {
+	return l.client.ProduceSync(l.ctx, &kgo.Record{Key: key, Value: value}).FirstErr()
+}
+
+type writer struct {
+	ctx     context.Context
+	client  *kgo.Client
+	keys    store.Copier
+	promise func(*kgo.Record, error)
+	err     error
+}
+
+func (l *log) Writer() (store.Writer, error) {
+	client, err := l.newClient()
+	w := &writer{ctx: l.ctx, client: client}
+	w.promise = func(_ *kgo.Record, err error) {
+		if err != nil {
+			w.err = err
+		}
+	}
+	return w, err
+}
+
+func (w *writer) Add(partition int, key, value []byte) error {
+	w.client.Produce(w.ctx, &kgo.Record{Partition: int32(partition), Key: w.keys.Copy(key), Value: value}, w.promise)
+	return nil
+}
+
+func (w *writer) Flush() error {
+	if err := w.client.Flush(w.ctx); err != nil {
+		return err
+	}
+	return w.err
+}
+
+// Scan needs a partition that has records: it learns the end from the first fetch.
+func (l *log) Scan(partition int, visit store.Visit) error {
+	return l.read(l.ctx, partition, false, visit)
+}
+
+func (l *log) Follow(ctx context.Context, visit store.Visit) error {
+	return l.read(ctx, 0, true, visit)
+}
+
+func (l *log) read(ctx context.Context, partition int, wait bool, visit store.Visit) error {
+	start := map[string]map[int32]kgo.Offset{l.topic: {int32(partition): kgo.NewOffset().At(0)}}
+	client, err := kgo.NewClient(append(slices.Clip(l.options), kgo.ConsumePartitions(start))...)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	for atEnd := false; err == nil && (wait || !atEnd); {
+		fetches := client.PollFetches(ctx)
+		err = fetches.Err()
+		fetches.EachPartition(func(p kgo.FetchTopicPartition) {
+			for i := 0; i < len(p.Records) && err == nil; i++ {
+				r := p.Records[i]
+				err, atEnd = visit(r.Key, r.Value, r.Offset), r.Offset+1 == p.HighWatermark
+			}
+		})
+	}
+	return err
+}
+
+// Getter sends a Fetch for one batch. A consumer that seeks would also read ahead.
+func (l *log) Getter() (store.Get, error) {
+	describe := kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: &l.topic}}}
+	metadata, err := describe.RequestWith(l.ctx, l.client)
+	if err != nil {
+		return nil, err
+	}
+	topic := metadata.Topics[0]
+	if err := kerr.ErrorForCode(topic.ErrorCode); err != nil {
+		return nil, err
+	}
+	leader, decompressor := l.client.Broker(int(topic.Partitions[0].Leader)), kgo.DefaultDecompressor()
+	return func(offset int64, visit store.Visit) error {
+		req, p := kmsg.NewPtrFetchRequest(), kmsg.NewFetchRequestTopicPartition()
+		p.FetchOffset, p.PartitionMaxBytes = offset, 1
+		req.Topics = []kmsg.FetchRequestTopic{
+			{Topic: l.topic, TopicID: topic.TopicID, Partitions: []kmsg.FetchRequestTopicPartition{p}},
+		}
+		resp, err := req.RequestWith(l.ctx, leader)
+		if err != nil {
+			return err
+		}
+		if len(resp.Topics) == 0 {
+			return kerr.ErrorForCode(resp.ErrorCode)
+		}
+		got, _ := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{Offset: offset},
+			&resp.Topics[0].Partitions[0], decompressor, nil)
+		if len(got.Records) == 0 {
+			return got.Err
+		}
+		return visit(got.Records[0].Key, got.Records[0].Value, got.Records[0].Offset)
+	}, nil
+}
