@@ -1,5 +1,7 @@
 package vfs
 
+import "io"
+
 // A store into a mapping dirties the whole folio around it, which may be 2 MiB, and the next sync writes all of that.
 // A pwrite dirties only its own blocks, but takes a system call. So a file that is synced often is written with pwrite,
 // and one that takes bulk writes through its mapping.
@@ -63,8 +65,14 @@ func (w *writePace) restart(syncs uint32) {
 
 // writeSynced is WriteAt for a file that is synced often.
 func (f *diskFile) writeSynced(p []byte, off int64) (int, error) {
-	n, err := f.pwrite(p, off)
 	w := &f.pace
+	if w.writes == 1 && f.high > 0 {
+		// If another program has truncated the file, a store would fault. A pwrite would fill the gap and hide the loss.
+		if size, err := f.osf.Seek(0, io.SeekEnd); err == nil && size < f.size.Load() {
+			return 0, &FaultError{File: f.name, Off: off}
+		}
+	}
+	n, err := f.pwrite(p, off)
 	if err != nil || !f.inPlace || w.small < zerosAfter || w.bytes > smallSync || off+int64(n) < w.blank {
 		return n, err
 	}

@@ -2,6 +2,7 @@ package vfs
 
 import (
 	"bytes"
+	"errors"
 	"os"
 	"testing"
 
@@ -70,4 +71,16 @@ func TestZerosAheadChangeNothing(t *testing.T) {
 		}
 	}
 	testkit.Check(t, f.Close())
+}
+
+// A synced write does not hide that another program has truncated the file.
+func TestSyncedWriteAfterForeignTruncate(t *testing.T) {
+	f := mapped(t, testDisk(t), 1<<20)
+	testkit.Check(t, f.Reserve(1<<20))
+	testkit.Must(f.WriteAt([]byte("one"), 0))(t)
+	testkit.Check(t, f.Sync())
+	testkit.Check(t, os.Truncate(f.name, 0))
+	if _, err := f.WriteAt([]byte("two"), 3); !errors.Is(err, ErrFault) {
+		t.Fatalf("the write returned %v", err)
+	}
 }

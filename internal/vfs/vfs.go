@@ -65,7 +65,7 @@ type FS interface {
 type File interface {
 	// ReadAt reads len(p) bytes at off, with io.EOF if the file ends before.
 	io.ReaderAt
-	// WriteAt writes p at off. Where the file is mapped this is a store into the writer's mapping, which is
+	// WriteAt writes p at off. On a disk this is a store into the writer's mapping or a pwrite; either is
 	// in the page cache (safe from a crash of the process) when WriteAt returns. Only space that Reserve or an
 	// earlier write has given the file may be written if an error is to leave nothing behind. A process that is
 	// killed during the call leaves the first 64 bytes whole, or nothing after them.
