@@ -38,7 +38,7 @@
 //
 // The caller may reuse a Record as soon as Produce, ProduceSync or ProduceAll returns. Consumed records belong to the
 // caller. They share memory with their neighbours (at most 64 KiB, or one record), so clone those that you keep for
-// long. With ConsumerConfig.Borrow they alias the log instead, and are valid until the next poll or until the consumer
+// long. With ConsumerConfig.Reuse or Borrow they are instead valid only until the next poll or until the consumer
 // or engine is closed.
 //
 // # Groups

@@ -34,7 +34,7 @@ type producerBatch struct {
 	maxRecords int     // record count at which it is full
 	bulk       bool    // one of a series of large, full batches
 	// Most records need only a callback and share the batch's clock and acks. While all do, they are stored in plain and
-	// entries is empty.
+	// entries is empty. With entries alone, bulk producing is an eighth slower.
 	plain      []func(Receipt, error)
 	acks       Acks
 	entries    []batchEntry
