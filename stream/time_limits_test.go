@@ -47,7 +47,8 @@ func TestExtremeTimestamps(t *testing.T) {
 		create(t, g.eng, "a", 1)
 		p := newProducer(t, g.eng, stream.ProducerConfig{})
 		for _, at := range append(latestTimes, earliestTimes...) {
-			if _, err := p.ProduceSync(ctx, &stream.Record{Topic: "a", Timestamp: at}); !errors.Is(err, stream.ErrInvalidRecord) {
+			_, err := p.ProduceSync(ctx, &stream.Record{Topic: "a", Timestamp: at})
+			if !errors.Is(err, stream.ErrInvalidRecord) {
 				t.Fatalf("second %d: %v", at.Unix(), err)
 			}
 		}

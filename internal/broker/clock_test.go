@@ -41,7 +41,8 @@ func TestSleepIsNoClockJump(t *testing.T) {
 		synctest.Wait()
 		before := c.b.clock.timeAsleep()
 		c.b.clock.asleep = func() time.Duration { return before + time.Duration(asleep.Load()) }
-		testkit.Check(c.T, c.b.AlterTopic("a", map[string]string{"cleanup.policy": "delete", "retention.ms": "604800000"}, nil))
+		week := map[string]string{"cleanup.policy": "delete", "retention.ms": "604800000"}
+		testkit.Check(c.T, c.b.AlterTopic("a", week, nil))
 		c.set("k", []byte("v"))
 		for day := 1; day <= 7; day++ {
 			advance(time.Second)
