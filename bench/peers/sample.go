@@ -92,6 +92,11 @@ func medians(samples []sample) sample {
 			result[m] = stats.Median(values(samples, m))
 		}
 	}
+	for _, tail := range []metric{p99, p999} {
+		if len(values(samples, tail)) < len(samples) { // the slow rounds would not count
+			delete(result, tail)
+		}
+	}
 	return result
 }
 

@@ -54,6 +54,7 @@ var systems = []system{
 		name: "Runnel", pkg: "runnel", role: roleSubject, open: runnel.Open,
 		how: "Default settings and polls of 500 records. Written: `AcksWritten`.",
 	},
+	consumerMode("Reuse"),
 	{
 		name: "machine", role: roleLimit, open: limit.Open,
 		only: func(r row) bool {
