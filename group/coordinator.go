@@ -38,6 +38,9 @@ type Options struct {
 	InitialDelay time.Duration
 	// MaxSize limits the members of a group; 0 means no limit (group.max.size).
 	MaxSize int
+	// CheckName, if set, is called with the group locked before a join, and before a commit without a member. Its error
+	// refuses them.
+	CheckName func(group string) error
 }
 
 // Coordinator manages consumer groups. Its methods are safe for concurrent use. Callbacks run with no lock held, on the

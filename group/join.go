@@ -99,7 +99,17 @@ func (g *group) evictIfEmpty() {
 	g.c.evict(g)
 }
 
+func (g *group) checkName() error {
+	if g.c.o.CheckName == nil {
+		return nil
+	}
+	return g.c.o.CheckName(g.name)
+}
+
 func (g *group) join(r *JoinRequest, done func(Joined)) (memberID string, err error) {
+	if err := g.checkName(); err != nil {
+		return "", err
+	}
 	if r.Notify == nil && (r.SessionTimeout < MinSessionTimeout || r.SessionTimeout > MaxSessionTimeout) {
 		return "", fmt.Errorf("%w: %v is not between %v and %v",
 			kafka.ErrSessionTimeout, r.SessionTimeout, MinSessionTimeout, MaxSessionTimeout)

@@ -204,6 +204,9 @@ func (c *Coordinator) fence(id Identity, remoteTxn bool, fn func() error) error 
 			return fmt.Errorf("%w: the group has members, and the caller is not one of them", kafka.ErrUnknownMember)
 		}
 		defer g.evictIfEmpty()
+		if err := g.checkName(); err != nil {
+			return err
+		}
 		return fn()
 	}
 	g, err := c.lockGroup(id.Group, false)
