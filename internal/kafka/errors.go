@@ -77,6 +77,7 @@ var (
 	ErrProducerIDMapping    = &Error{49, 0, "the transactional id has another producer id, or none"}
 	ErrUnknownTxnID         = &Error{105, 0, "unknown transactional id"}
 	ErrUnstableOffset       = &Error{88, retriable, "a transaction is about to commit an offset"}
+	ErrLeaseLost            = &Error{121, 0, "the lease has ended"}
 	ErrUnsupported          = &Error{35, 0, "not supported"}
 )
 

@@ -9,7 +9,7 @@
 //	    internal/installtest
 //	4   stream/wire  stream/cluster  stream/streamtest  internal/crashtest
 //	3   stream ─> internal/broker
-//	2   log  group  txn
+//	2   log  group  txn  internal/queue
 //	1   index  internal/meta
 //	0   internal/vfs  internal/batch  internal/wheel
 //	    internal/kafka  internal/testkit              base

@@ -41,6 +41,8 @@ var layers = map[string]int{
 	"group": 2,
 	"txn":   2,
 
+	"internal/queue": 2,
+
 	"internal/broker": 3,
 	"stream":          3,
 

@@ -5,9 +5,9 @@
 //
 //   - A synced write returns only after pebble's write-ahead log is on the disk; the others are visible
 //     at once and durable with the next synced write or flush, in order: if one is lost, so are all later ones.
-//   - Every key but those of the engine, of topics, of groups, of transactions and of producer names begins with a
-//     topic's id and a partition number, so that dropping a topic is one range deletion, and a topic recreated under
-//     the same name sees nothing of the old one.
+//   - Every key but those of the engine, of topics, of groups, of transactions and of the names of producers and queues
+//     begins with a topic's id and a partition number, so that dropping a topic is one range deletion in each key
+//     space, and a topic recreated under the same name sees nothing of the old one.
 //   - A partition's recovery point may lag behind what its log has made durable; it never leads. Nor does its log
 //     start.
 //   - A storage error ends the database, not the store and not the process: every call matches kafka.ErrMetaFailed
@@ -53,6 +53,12 @@
 //	| 0x07 | topic id                                 | pending deletion, JSON as for 0x01               |
 //	| 0x01 | (nothing)                                | JSON: damaged places and their lost key ranges   |
 //	| 0xfe | a key in a lost range                    | its last readable value                          |
+//	+------+------------------------------------------+--------------------------------------------------+
+//	| 0x08 | queue                                    | JSON: attempts, lease, dead-letter topic, topics |
+//	| 0x09 | topic id, partition i32, length u8,      | floor: all below it is finished, i64; cleaner    |
+//	|      | queue                                    | point when the queue began, i64                  |
+//	| 0x09 | the same, then the first offset i64      | run: end i64, state u8, crashes u8, attempts     |
+//	|      |                                          | i32, time i64 ms, delay i64 ms, reason           |
 //	+------+------------------------------------------+--------------------------------------------------+
 //
 // Crash behaviour is pebble's: after a crash the store holds every synced write and a prefix of the others. Close

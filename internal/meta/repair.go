@@ -98,10 +98,11 @@ func (r *Repair) Restore(incarnation int32, topics []Topic) error {
 // ExemptTopic records that a new topic id has lost no keys, even if it falls into a lost range. It counts as a Repair.
 func (s *Store) ExemptTopic(id TopicID) error {
 	r, keys := s.NewRepair(), prefixSpan(append([]byte{spacePartition}, id[:]...)...)
-	if r.damage.find(keys) == nil {
+	queues := prefixSpan(append([]byte{spaceQueueState}, id[:]...)...)
+	if r.damage.find(keys) == nil && r.damage.find(queues) == nil {
 		return nil
 	}
-	return r.commit(r.damage.without(keys))
+	return r.commit(r.damage.without(keys).without(queues))
 }
 
 // PartitionLoss says what damage has taken of a partition's keys.
@@ -199,6 +200,25 @@ func (r *Repair) Names(open map[string]ProducerIdentity) (lost bool, err error) 
 
 // Groups reports whether the state of groups may be lost. Older states are dropped: their members are gone.
 func (r *Repair) Groups() bool { return r.damage.find(prefixSpan(spaceGroup)) != nil }
+
+// Queues proposes values for the keys of queues, and reports whether any may be lost. Older settings are kept. So are
+// older floors and finished runs, which stay true. The records of all other lost runs are available again.
+func (r *Repair) Queues() (lost bool, err error) {
+	for _, space := range []byte{spaceQueue, spaceQueueState} {
+		lost = lost || r.damage.find(prefixSpan(space)) != nil
+		if err := r.s.scan(olderKey([]byte{space}), func(suffix, v []byte) error {
+			k := append([]byte{space}, suffix...)
+			e, err := decodeQueueEntry(k[min(len(k), partitionPrefix):], v)
+			if space == spaceQueue || err == nil && (e.isFloor || e.run.State == Finished) {
+				r.propose(k, v)
+			}
+			return nil
+		}); err != nil {
+			return lost, err
+		}
+	}
+	return lost, nil
+}
 
 // CommitExceptTxns durably gives up all lost keys but those of transactional ids.
 func (r *Repair) CommitExceptTxns() error {

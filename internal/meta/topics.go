@@ -119,7 +119,7 @@ func (s *Store) DropTopic(t Topic) error {
 
 func (s *Store) dropPartitions(id TopicID) *Batch {
 	b := s.NewBatch()
-	for _, space := range []byte{spacePartition, spaceDirty} {
+	for _, space := range []byte{spacePartition, spaceDirty, spaceQueueState} {
 		b.deletePrefix(append([]byte{space}, id[:]...))
 	}
 	return b

@@ -1,6 +1,7 @@
 package meta
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io/fs"
@@ -27,7 +28,7 @@ func (s *Store) Verify(ctx context.Context) (found []*kafka.CorruptError, err er
 		return s.isolate(db)
 	})
 	if err == nil {
-		err = s.scan(nil, func(_, _ []byte) error { return ctx.Err() })
+		err = s.scan(nil, func(k, v []byte) error { return cmp.Or(ctx.Err(), checkQueueKey(k, v)) })
 	}
 	for _, d := range s.knownDamage() {
 		found = append(found, s.damageError(&d))

@@ -37,10 +37,14 @@ const (
 	MarkerFirst Switch = "marker-before-decision"
 	// DecisionNoSync decides how a transaction ends without waiting for the disk.
 	DecisionNoSync Switch = "decision-without-sync"
+	// AttemptLate hands a queue's record to its handler before the attempt is stored.
+	AttemptLate Switch = "attempt-stored-after-handler"
+	// AcceptAhead lets a queue deliver and accept records that the log does not hold durably.
+	AcceptAhead Switch = "accept-ahead-of-durable"
 )
 
 // All are the switches.
 var All = []Switch{
 	NoSync, SyncBeforeWrite, NoDirSync, KeepTail, IgnoreCRC, TrustProducers, RetrySync, Unmap, SwapNoSync, DirSyncFirst,
-	AnyGeneration, CommitAhead, MarkerFirst, DecisionNoSync,
+	AnyGeneration, CommitAhead, MarkerFirst, DecisionNoSync, AttemptLate, AcceptAhead,
 }

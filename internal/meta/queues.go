@@ -1,0 +1,268 @@
+package meta
+
+import (
+	"bytes"
+	"encoding/binary"
+	"encoding/json"
+	"math"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+)
+
+// The state of queues has a key space of its own, so that scans of committed offsets do not walk over it.
+const (
+	spaceQueue      = 0x08
+	spaceQueueState = 0x09
+)
+
+// MaxQueueName is the greatest length of a queue's name in bytes.
+const MaxQueueName = math.MaxUint8
+
+// Queue holds the settings that belong to a queue's name.
+type Queue struct {
+	MaxAttempts int32         `json:"maxAttempts"` // negative: no limit
+	Lease       time.Duration `json:"leaseNs"`
+	DeadLetter  string        `json:"deadLetter,omitempty"`
+	Topics      []string      `json:"topics"` // all that it has been opened with, sorted
+}
+
+func queueKey(name string) []byte { return append([]byte{spaceQueue}, name...) }
+
+func decodeQueue(v []byte) (q Queue, err error) {
+	if json.Unmarshal(v, &q) != nil || q.MaxAttempts == 0 || q.Lease <= 0 {
+		return Queue{}, corrupt("queue", v)
+	}
+	return q, nil
+}
+
+// Queues returns all queues by name. One whose settings do not decode has zero settings; Verify reports it.
+func (s *Store) Queues() (map[string]Queue, error) {
+	all := map[string]Queue{}
+	err := s.scan([]byte{spaceQueue}, func(name, v []byte) error {
+		all[string(name)], _ = decodeQueue(v)
+		return nil
+	})
+	return all, err
+}
+
+// CheckQueue returns kafka.ErrCorrupt if damage may have taken a queue of this name.
+func (s *Store) CheckQueue(name string) error { return s.checkLost(nil, keySpan(queueKey(name))) }
+
+// SetQueue adds a queue's settings to the batch.
+func (b *Batch) SetQueue(name string, q Queue) {
+	v, _ := json.Marshal(q) // strings and numbers cannot fail
+	b.set(queueKey(name), v)
+}
+
+// DeleteQueue adds the removal of a queue and of its state in ps to the batch.
+func (b *Batch) DeleteQueue(name string, ps []PartitionID) {
+	damaged := b.s.Damaged() // a repair must not bring the keys back
+	b.delete(queueKey(name))
+	if damaged {
+		b.delete(olderKey(queueKey(name)))
+	}
+	for _, p := range ps {
+		b.deletePrefix(p.floorKey(name))
+		if damaged {
+			b.deletePrefix(olderKey(p.floorKey(name)))
+		}
+	}
+}
+
+// RecordState is the state of a record in a queue. The numbers are stored.
+type RecordState uint8
+
+const (
+	// Available records are delivered when they are due.
+	Available RecordState = iota
+	// InWork records have a lease. In a store that has just been opened, they had one at a crash.
+	InWork
+	// Finished records are accepted or gone. Offsets that hold nothing to deliver are finished too.
+	Finished
+	// Dying records are dead as soon as they have their copy in the dead-letter topic.
+	Dying
+	// Dead records are not delivered until they are redriven.
+	Dead
+)
+
+// RecordStatus is all that a queue stores of a record. The zero value is that of a record that was never delivered.
+type RecordStatus struct {
+	State    RecordState
+	Crashes  uint8 // in a row at which it was in work
+	Attempts int32
+	Time     int64 // wall clock in ms at which it was released or died
+	Delay    int64 // ms from Time until it is due
+	Reason   string
+}
+
+// QueueRun is the neighbouring offsets [From, To), which have the same status.
+type QueueRun struct {
+	From, To int64
+	RecordStatus
+}
+
+// QueueFloor is a queue's position in a partition.
+type QueueFloor struct {
+	Offset  int64 // everything below is finished
+	Cleaned int64 // the cleaner point when the queue began: gaps below it may be older than the queue
+}
+
+func (p PartitionID) queuePrefix(room int) []byte {
+	k := append(make([]byte, 0, partitionPrefix+room), spaceQueueState)
+	return binary.BigEndian.AppendUint32(append(k, p.Topic[:]...), uint32(p.Partition))
+}
+
+// floorKey is also the prefix of the keys of the runs.
+func (p PartitionID) floorKey(queue string) []byte {
+	return append(append(p.queuePrefix(1+len(queue)+8), byte(len(queue))), queue...)
+}
+
+func (p PartitionID) runKey(queue string, from int64) []byte {
+	return binary.BigEndian.AppendUint64(p.floorKey(queue), uint64(from))
+}
+
+func (f QueueFloor) encode() []byte {
+	return binary.BigEndian.AppendUint64(putInt64(f.Offset), uint64(f.Cleaned))
+}
+
+const runHeader = 30
+
+func (r QueueRun) encode() []byte {
+	v := binary.BigEndian.AppendUint64(make([]byte, 0, runHeader+len(r.Reason)), uint64(r.To))
+	v = binary.BigEndian.AppendUint32(append(v, byte(r.State), r.Crashes), uint32(r.Attempts))
+	v = binary.BigEndian.AppendUint64(v, uint64(r.Time))
+	return append(binary.BigEndian.AppendUint64(v, uint64(r.Delay)), r.Reason...)
+}
+
+// queueEntry is a decoded key of a queue in a partition: its floor or a run.
+type queueEntry struct {
+	queue   string
+	isFloor bool
+	floor   QueueFloor
+	run     QueueRun
+}
+
+// decodeQueueEntry decodes a value and the part of its key after the partition.
+func decodeQueueEntry(k, v []byte) (e queueEntry, err error) {
+	if len(k) == 0 || len(k) <= int(k[0]) {
+		return e, corrupt("queue state", k)
+	}
+	end := 1 + int(k[0])
+	e.queue, k = string(k[1:end]), k[end:]
+	i64 := func(b []byte) int64 { return int64(binary.BigEndian.Uint64(b)) }
+	valid := false
+	switch {
+	case len(k) == 0 && len(v) == 16:
+		e.isFloor, e.floor = true, QueueFloor{i64(v), i64(v[8:])}
+		valid = e.floor.Offset >= 0 && e.floor.Cleaned >= 0
+	case len(k) == 8 && len(v) >= runHeader:
+		r := QueueRun{i64(k), i64(v), RecordStatus{
+			State: RecordState(v[8]), Crashes: v[9], Attempts: int32(binary.BigEndian.Uint32(v[10:])),
+			Time: i64(v[14:]), Delay: i64(v[22:]), Reason: string(v[runHeader:]),
+		}}
+		e.run, valid = r, 0 <= r.From && r.From < r.To && r.State <= Dead && r.Attempts >= 0 && r.Delay >= 0
+	}
+	if !valid {
+		return e, corrupt("queue state", v)
+	}
+	return e, nil
+}
+
+// checkQueueKey returns an error if k is a key of a queue and does not decode.
+func checkQueueKey(k, v []byte) (err error) {
+	switch {
+	case len(k) == 0:
+	case k[0] == spaceQueue:
+		_, err = decodeQueue(v)
+	case k[0] == spaceQueueState:
+		_, err = decodeQueueEntry(k[min(len(k), partitionPrefix):], v)
+	}
+	return err
+}
+
+// QueueState returns a queue's floor in p, nil if it has none, and its runs by offset. After a Repair the runs may
+// overlap or leave gaps. It returns kafka.ErrCorrupt if some of the keys may be lost.
+func (s *Store) QueueState(p PartitionID, queue string) (floor *QueueFloor, runs []QueueRun, err error) {
+	before, prefix := s.knownDamage(), p.floorKey(queue)
+	name := p.floorKey(queue)[partitionPrefix:]
+	err = s.scan(prefix, func(suffix, v []byte) error {
+		e, err := decodeQueueEntry(append(name, suffix...), v)
+		if e.isFloor {
+			floor = new(e.floor)
+		} else {
+			runs = append(runs, e.run)
+		}
+		return err
+	})
+	if err == nil {
+		err = s.checkLost(before, prefixSpan(prefix...))
+	}
+	return floor, runs, err
+}
+
+// SetQueueFloor adds a queue's floor in p to the batch. It must not lead the durable end.
+func (b *Batch) SetQueueFloor(p PartitionID, queue string, f QueueFloor) {
+	b.set(p.floorKey(queue), f.encode())
+}
+
+// SetQueueRun adds a run to the batch. It must not lead the durable end.
+func (b *Batch) SetQueueRun(p PartitionID, queue string, r QueueRun) {
+	b.set(p.runKey(queue, r.From), r.encode())
+}
+
+// DeleteQueueRun adds the removal of the run that begins at from to the batch.
+func (b *Batch) DeleteQueueRun(p PartitionID, queue string, from int64) {
+	b.delete(p.runKey(queue, from))
+}
+
+// ClampQueues durably drops what queues know of p's offsets from end on. It returns the queues that it has changed,
+// with the offset that each had reached.
+func (s *Store) ClampQueues(p PartitionID, end int64) (reached map[string]int64, err error) {
+	b, reached := s.NewBatch(), map[string]int64{}
+	err = s.scan(p.queuePrefix(0), func(k, v []byte) error {
+		e, err := decodeQueueEntry(k, v)
+		to := max(e.floor.Offset, e.run.To)
+		switch {
+		case err != nil || to <= end: // a bad value stops its queue, not the partition
+			return nil
+		case e.isFloor:
+			b.SetQueueFloor(p, e.queue, QueueFloor{end, min(end, e.floor.Cleaned)})
+		case e.run.From < end:
+			b.SetQueueRun(p, e.queue, QueueRun{e.run.From, end, e.run.RecordStatus})
+		default:
+			b.DeleteQueueRun(p, e.queue, e.run.From)
+		}
+		reached[e.queue] = max(reached[e.queue], to)
+		return nil
+	})
+	if err != nil || len(reached) == 0 {
+		return nil, err
+	}
+	return reached, b.Commit(true)
+}
+
+// DropStrayQueueState removes the state of queues in topics that are not live. It is left by a release without queues
+// that deletes a topic, and by a write that races with a deletion. Not synced.
+func (s *Store) DropStrayQueueState(live func(TopicID) bool) error {
+	b := s.NewBatch()
+	err := s.readIsolating(func(db *pebble.DB) error {
+		all := prefixSpan(spaceQueueState)
+		it, err := db.NewIter(&pebble.IterOptions{LowerBound: all.From, UpperBound: all.To})
+		if err != nil {
+			return readError(err)
+		}
+		for ok := it.First(); ok && len(it.Key()) > partitionPrefix; {
+			topic := bytes.Clone(it.Key()[:1+len(TopicID{})])
+			if !live(TopicID(topic[1:])) {
+				b.deletePrefix(topic)
+			}
+			ok = it.SeekGE(prefixEnd(topic))
+		}
+		return readError(it.Close())
+	})
+	if err != nil || b.b.Empty() {
+		return err
+	}
+	return b.Commit(false)
+}

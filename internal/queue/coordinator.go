@@ -1,0 +1,255 @@
+package queue
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/wheel"
+)
+
+// Host is the engine around the queues.
+type Host interface {
+	// Topic returns the id and the number of partitions of a topic; zeros if there is none.
+	Topic(name string) (id meta.TopicID, partitions int)
+	// Log returns a new reader of a partition, or nil if the partition is gone. See Log.Watch for wake.
+	Log(id meta.PartitionID, wake func()) Log
+	// Claim calls register unless the name is a consumer group's. No group can take the name during the call.
+	Claim(name string, register func()) error
+	// Copy appends records to a topic, waits until they are durable, and returns a result for each.
+	Copy(topic string, cs []Copy) []error
+}
+
+// Log is a queue's view of one partition. Sync and Count may run at the same time as other calls.
+type Log interface {
+	// Bounds opens the log if needed, and returns its start, its durable end and its last stable offset.
+	Bounds() (start, durable, stable int64, err error)
+	// Read returns a checked and decompressed copy of the batch that holds offset, and the offset after it. The batch
+	// is nil if [offset, next) holds nothing to deliver. Bounds must have succeeded, and offset must be below limit.
+	Read(offset, limit int64, d *batch.Decompressor) (b batch.Batch, next int64, err error)
+	// Release frees the segment that Read holds.
+	Release()
+	// Watch turns on or off that wake is called, under any lock, when the bounds move.
+	Watch(on bool)
+	// Sync waits until the log is durable up to the offset.
+	Sync(upTo int64) error
+	// Count returns the number of committed records in [from, to) and the first one's timestamp in ms.
+	Count(from, to int64) (records, first int64, err error)
+}
+
+// Options configures a coordinator.
+type Options struct {
+	Store    *meta.Store
+	Host     Host
+	Wheel    *wheel.Wheel
+	Logger   *slog.Logger
+	Now      func() int64 // wall clock in ms
+	ReadOnly bool
+	// Removed, if set, is told of unfinished records that have left the log. It runs with the queue locked.
+	Removed func(queue string, tp kafka.TopicPartition, records int64)
+}
+
+// Coordinator holds the queues of an engine. All methods are safe for concurrent use.
+type Coordinator struct {
+	o     Options
+	began time.Time
+	admin chan struct{} // a lock, held to create, delete and close queues
+	mu    struct {
+		sync.Mutex
+		queues map[string]*Queue
+		closed bool
+	}
+}
+
+// New reads the settings of all queues. Their state is read on first use.
+func New(o Options) (*Coordinator, error) {
+	c := &Coordinator{o: o, began: time.Now(), admin: make(chan struct{}, 1)}
+	c.mu.queues = map[string]*Queue{}
+	return c, c.loadQueues()
+}
+
+// loadQueues adds the stored queues that are not known yet.
+func (c *Coordinator) loadQueues() error {
+	stored, err := c.o.Store.Queues()
+	for name, settings := range stored {
+		if !c.Has(name) {
+			c.add(name, settings)
+		}
+	}
+	return err
+}
+
+func (c *Coordinator) add(name string, settings meta.Queue) *Queue {
+	q := newQueue(c, name, settings)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.mu.queues[name] = q
+	return q
+}
+
+// elapsed is the monotonic clock in ms.
+func (c *Coordinator) elapsed() int64 { return time.Since(c.began).Milliseconds() }
+
+// Queue returns the queue of that name, or nil.
+func (c *Coordinator) Queue(name string) *Queue {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.mu.queues[name]
+}
+
+// Has reports whether the name is a queue's. It may be called under any lock.
+func (c *Coordinator) Has(name string) bool { return c.Queue(name) != nil }
+
+// Queues returns all queues, in no order.
+func (c *Coordinator) Queues() []*Queue {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.Collect(maps.Values(c.mu.queues))
+}
+
+// change runs fn with c.admin held, unless the coordinator is read-only or closed.
+func (c *Coordinator) change(ctx context.Context, fn func() error) error {
+	if c.o.ReadOnly {
+		return kafka.ErrReadOnly
+	}
+	select {
+	case c.admin <- struct{}{}:
+		defer func() { <-c.admin }()
+	case <-ctx.Done():
+		return kafka.ContextError(ctx)
+	}
+	if c.mu.closed { // it changes under both locks
+		return kafka.ErrClosed
+	}
+	if err := c.o.Store.Err(); err != nil {
+		return err
+	}
+	return fn()
+}
+
+// Join adds a member that works on settings.Topics. It creates the queue if needed, and stores the settings durably.
+func (c *Coordinator) Join(ctx context.Context, name string, settings meta.Queue) (m *Member, err error) {
+	if name == "" || len(name) > meta.MaxQueueName {
+		return nil, fmt.Errorf("%w: the name of a queue has 1 to %d bytes", kafka.ErrInvalidGroup, meta.MaxQueueName)
+	}
+	if err := c.change(ctx, func() error {
+		if !c.Has(name) {
+			if err := c.o.Host.Claim(name, func() { c.add(name, meta.Queue{}) }); err != nil {
+				return err
+			}
+		}
+		m = c.Queue(name).join(settings)
+		return nil
+	}); err != nil {
+		return nil, err
+	}
+	if err := m.q.Flush(ctx); err != nil {
+		m.Leave()
+		return nil, err
+	}
+	return m, nil
+}
+
+// Delete durably removes a queue and its state. Errors: kafka.ErrUnknownGroup, ErrGroupNotEmpty.
+func (c *Coordinator) Delete(ctx context.Context, name string) error {
+	return c.change(ctx, func() error {
+		q, unknown := c.Queue(name), fmt.Errorf("%w: %s", kafka.ErrUnknownGroup, name)
+		if q == nil {
+			return unknown
+		}
+		if q.hasMembers() {
+			return fmt.Errorf("%w: queue %s is open", kafka.ErrGroupNotEmpty, name)
+		}
+		if err := q.Flush(ctx); err != nil {
+			return kafka.Certain(err)
+		}
+		_ = q.stop(unknown) // a failed store fails the deletion too
+		var ps []meta.PartitionID
+		for _, topic := range q.settings.Topics {
+			id, n := c.o.Host.Topic(topic)
+			for i := range int32(n) {
+				ps = append(ps, meta.PartitionID{Topic: id, Partition: i})
+			}
+		}
+		b := c.o.Store.NewBatch()
+		b.DeleteQueue(name, ps)
+		if err := b.Commit(true); err != nil {
+			c.add(name, q.settings).rewrite() // it goes on with the state that the store turns out to have
+			return err
+		}
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		delete(c.mu.queues, name)
+		return nil
+	})
+}
+
+// TopicsChanged tells the queues that topics or partitions were created or deleted. It may be called under any lock.
+func (c *Coordinator) TopicsChanged() {
+	for _, q := range c.Queues() {
+		q.post(func(in *inbox) bool {
+			in.topicsChanged = true
+			return in.running
+		})
+	}
+}
+
+// LogChanged tells the queues that records have left a log: at its start, or below compacted if that is not 0. It may
+// be called under any lock.
+func (c *Coordinator) LogChanged(tp kafka.TopicPartition, compacted int64) {
+	for _, q := range c.Queues() {
+		q.post(func(in *inbox) bool {
+			_, reads := slices.BinarySearch(in.topics, tp.Topic)
+			if reads {
+				in.removals = append(in.removals, removal{tp, compacted})
+			}
+			return reads
+		})
+	}
+}
+
+// Repaired follows a repair of the store. Queues write again what they have in memory, and read the rest.
+func (c *Coordinator) Repaired(ctx context.Context) error {
+	return c.change(ctx, func() error {
+		errs := []error{c.loadQueues()}
+		for _, q := range c.Queues() {
+			q.rewrite()
+			errs = append(errs, q.Flush(ctx))
+		}
+		return errors.Join(errs...)
+	})
+}
+
+// Close returns all leases and ends the goroutines. Save must follow.
+func (c *Coordinator) Close() {
+	c.admin <- struct{}{}
+	defer func() { <-c.admin }()
+	c.mu.Lock()
+	closed := c.mu.closed
+	c.mu.closed = true
+	c.mu.Unlock()
+	if !closed {
+		for _, q := range c.Queues() {
+			_ = q.stop(kafka.ErrClosed) // Save tries again
+		}
+	}
+}
+
+// Save stores what Close could not, for a store that has recovered since.
+func (c *Coordinator) Save() error {
+	var errs []error
+	for _, q := range c.Queues() {
+		q.mu.Lock()
+		errs = append(errs, q.commit())
+		q.mu.Unlock()
+	}
+	return errors.Join(errs...)
+}

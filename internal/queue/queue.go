@@ -1,0 +1,271 @@
+package queue
+
+import (
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/wheel"
+)
+
+// Queue is the state that all members of one name share. Exported methods are safe for concurrent use. The others
+// need mu, unless they take it.
+type Queue struct {
+	c          *Coordinator
+	name       string
+	inbox      inbox
+	goroutines sync.WaitGroup
+	arrivals   atomic.Int64 // calls of Acquire; see gather
+
+	mu       sync.Mutex
+	stopped  error // why it takes no more calls
+	settings meta.Queue
+	topics   map[string]*topic
+	members  map[*Member]struct{}
+	requests []*request // waiting, oldest first
+	leases   int
+	alone    bool         // the only lease excludes all others
+	suspects []*partition // those that may have a record to deliver alone
+	counts   Counts
+
+	decompressor batch.Decompressor
+	reading      []*partition // those that hold a segment; empty while mu is free
+	heldBytes    int          // of the partitions' current batches
+	cache        batchCache
+
+	unsaved         []*partition
+	settingsUnsaved bool
+	next, running   *Commit   // nil: none is awaited, or running
+	commitAt        time.Time // when to commit even without a new lease; zero: no need
+	commitTimer     wheel.Timer
+	store           fault
+
+	dying   []*partition  // those that may have a record to copy
+	copying chan struct{} // closed after the copier's current step; nil: there is no copier
+}
+
+// topic is a topic name that the queue works on.
+type topic struct {
+	id         meta.TopicID
+	partitions []*partition
+	active     []*partition // those that may have a record to deliver, in the order of their turns
+}
+
+// inbox holds notifications for the dispatcher.
+type inbox struct {
+	sync.Mutex
+	signal           chan struct{} // capacity 1
+	running, stopped bool
+	topics           []string // copy of the settings'
+	topicsChanged    bool
+	woken            []*partition
+	removals         []removal
+}
+
+// removal is a call of Coordinator.LogChanged.
+type removal struct {
+	tp        kafka.TopicPartition
+	compacted int64
+}
+
+// fault is a failure that is retried after a pause, which doubles.
+type fault struct {
+	err     error
+	pause   int64 // ms
+	retryAt int64 // by Coordinator.elapsed
+}
+
+const minPause, maxPause = 100, 10_000 // ms
+
+// note records a failure at the time now, and reports whether it is the first in a row.
+func (f *fault) note(err error, now int64) (first bool) {
+	first, f.err = f.err == nil, err
+	if now >= f.retryAt {
+		f.pause = min(max(2*f.pause, minPause), maxPause)
+		f.retryAt = now + f.pause
+	}
+	return first
+}
+
+func newQueue(c *Coordinator, name string, settings meta.Queue) *Queue {
+	q := &Queue{c: c, name: name, settings: settings, topics: map[string]*topic{}, members: map[*Member]struct{}{}}
+	q.inbox = inbox{signal: make(chan struct{}, 1), topics: settings.Topics, topicsChanged: true, stopped: c.o.ReadOnly}
+	q.commitTimer.Init(q.wake)
+	return q
+}
+
+// Name is the queue's name.
+func (q *Queue) Name() string { return q.name }
+
+// post changes the inbox, and wakes or starts the dispatcher if fn returns true. It needs no lock.
+func (q *Queue) post(fn func(in *inbox) bool) {
+	in := &q.inbox
+	in.Lock()
+	defer in.Unlock()
+	if !fn(in) {
+		return
+	}
+	select {
+	case in.signal <- struct{}{}:
+	default:
+	}
+	if !in.running && !in.stopped {
+		in.running = true
+		q.goroutines.Go(q.dispatch)
+	}
+}
+
+// wake asks for a round. It needs no lock.
+func (q *Queue) wake() { q.post(func(*inbox) bool { return true }) }
+
+// lock takes mu and applies the inbox. After an error mu is not held.
+func (q *Queue) lock() error {
+	q.mu.Lock()
+	if err := q.stopped; err != nil {
+		q.mu.Unlock()
+		return err
+	}
+	q.applyInbox()
+	return nil
+}
+
+// unlock releases the segments that were read, and mu.
+func (q *Queue) unlock() {
+	for _, p := range q.reading {
+		p.log.Release()
+		p.reading = false
+	}
+	q.reading = slices.Delete(q.reading, 0, len(q.reading))
+	q.mu.Unlock()
+}
+
+func (q *Queue) applyInbox() {
+	in := &q.inbox
+	in.Lock()
+	changed, woken, removals := in.topicsChanged, in.woken, in.removals
+	in.topicsChanged, in.woken, in.removals = false, nil, nil
+	in.Unlock()
+	if changed {
+		q.resolveTopics()
+	}
+	for _, r := range removals {
+		if t := q.topics[r.tp.Topic]; t != nil && int(r.tp.Partition) < len(t.partitions) {
+			p := t.partitions[r.tp.Partition]
+			p.compacted = max(p.compacted, r.compacted)
+			woken = append(woken, p)
+		}
+	}
+	for _, p := range woken {
+		p.woken.Store(false)
+		p.resume()
+	}
+}
+
+// resolveTopics follows the creation and deletion of topics and partitions.
+func (q *Queue) resolveTopics() {
+	for _, name := range q.settings.Topics {
+		t := q.topics[name]
+		if t == nil {
+			t = new(topic)
+			q.topics[name] = t
+		}
+		id, n := q.c.o.Host.Topic(name)
+		if id != t.id {
+			for _, p := range t.partitions {
+				p.deleted = true
+				p.suspend()
+			}
+			*t = topic{id: id}
+		}
+		for i := int32(len(t.partitions)); int(i) < n; i++ {
+			p := newPartition(q, t, kafka.TopicPartition{Topic: name, Partition: i})
+			if p.log == nil {
+				break // deleted meanwhile
+			}
+			t.partitions = append(t.partitions, p)
+			p.resume()
+		}
+	}
+}
+
+// partitions returns all partitions, by topic and number.
+func (q *Queue) partitions() (ps []*partition) {
+	for _, name := range q.settings.Topics {
+		if t := q.topics[name]; t != nil {
+			ps = append(ps, t.partitions...)
+		}
+	}
+	return ps
+}
+
+func sortedSet(lists ...[]string) []string {
+	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(lists...))))
+}
+
+func (q *Queue) join(settings meta.Queue) *Member {
+	q.mu.Lock()
+	defer q.unlock()
+	m := &Member{q: q, names: sortedSet(settings.Topics), leases: map[*Lease]struct{}{}}
+	q.members[m] = struct{}{}
+	settings.Topics = sortedSet(q.settings.Topics, m.names)
+	q.settings, q.settingsUnsaved = settings, true
+	q.post(func(in *inbox) bool {
+		in.topics = settings.Topics
+		return true
+	})
+	q.resolveTopics()
+	for _, p := range q.partitions() {
+		p.resume()
+	}
+	for _, name := range m.names {
+		m.topics = append(m.topics, q.topics[name])
+	}
+	return m
+}
+
+func (q *Queue) hasMembers() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return len(q.members) > 0
+}
+
+// rewrite marks all that is in memory as unsaved, and retries the partitions that could not be loaded.
+func (q *Queue) rewrite() {
+	q.mu.Lock()
+	defer q.unlock()
+	q.settingsUnsaved = true
+	for _, p := range q.partitions() {
+		if p.runs != nil {
+			for r := range p.runs.from(0) {
+				p.runs.changed[r.from] = true
+			}
+			p.markUnsaved()
+		}
+		p.wake()
+	}
+}
+
+// stop ends all members and goroutines, and stores the state. Later calls return why.
+func (q *Queue) stop(why error) error {
+	q.mu.Lock()
+	for m := range q.members {
+		m.leave()
+	}
+	q.stopped = why
+	q.mu.Unlock()
+	q.post(func(in *inbox) bool {
+		in.stopped = true
+		return true
+	})
+	q.goroutines.Wait()
+	q.mu.Lock()
+	defer q.unlock()
+	for _, p := range q.partitions() {
+		p.suspend()
+	}
+	return q.commit()
+}

@@ -1,0 +1,231 @@
+package queue
+
+import (
+	"math"
+
+	"github.com/google/btree"
+
+	"github.com/runnelmq/runnel/internal/meta"
+)
+
+// status is what a queue knows of a record.
+type status struct {
+	meta.RecordStatus
+	due        int64 // of the next delivery or copy, by Coordinator.elapsed
+	unreadable bool  // due was put off because of damage
+}
+
+var finished = status{RecordStatus: meta.RecordStatus{State: meta.Finished}}
+
+// run is the offsets [from, to), which have the same status.
+type run struct {
+	from, to int64
+	status
+}
+
+func (r *run) stored() meta.QueueRun {
+	return meta.QueueRun{From: r.from, To: r.to, RecordStatus: r.RecordStatus}
+}
+
+// task is what a run waits for.
+type task int8
+
+const (
+	noTask task = iota
+	deliver
+	deliverAlone
+	copyDead
+)
+
+// aloneAfter is the number of crashes in a row after which a record is delivered alone.
+const aloneAfter = 2
+
+func (s *status) task() task {
+	switch {
+	case s.State == meta.Dying:
+		return copyDead
+	case s.State != meta.Available:
+		return noTask
+	case s.Crashes >= aloneAfter:
+		return deliverAlone
+	}
+	return deliver
+}
+
+// runSet is the state of a queue in one partition. Its runs cover [floor, next) without gaps. Offsets below floor are
+// finished, and those from next on have never been delivered.
+type runSet struct {
+	floor, next int64
+	byOffset    *btree.BTreeG[*run]
+	byDue       [copyDead + 1]*btree.BTreeG[*run] // by task; created on first use
+	// changed holds the first offsets of runs that the store does not have yet, or still has. The value says whether
+	// it may have that key: a run that comes and goes between two commits needs no tombstone.
+	changed map[int64]bool
+	pivot   run // for searches, which would allocate it
+}
+
+const treeDegree = 16
+
+func newRunSet(floor int64) *runSet {
+	return &runSet{
+		floor: floor, next: floor, changed: map[int64]bool{},
+		byOffset: btree.NewG(treeDegree, func(a, b *run) bool { return a.from < b.from }),
+	}
+}
+
+// loadRunSet builds the set from stored runs. restore gives each its status in this process.
+func loadRunSet(floor int64, stored []meta.QueueRun, restore func(meta.RecordStatus) status) *runSet {
+	s := newRunSet(floor)
+	for _, r := range stored {
+		s.set(s.next, r.From, status{})
+		s.set(s.next, r.To, restore(r.RecordStatus))
+	}
+	for _, r := range stored {
+		if now := s.at(r.From); now != nil && now.stored() == r {
+			delete(s.changed, r.From)
+		} else {
+			s.changed[r.From] = true
+		}
+	}
+	return s
+}
+
+// at returns the run that holds offset, or nil. Runs are valid until the next set.
+func (s *runSet) at(offset int64) (found *run) {
+	if offset < s.floor || offset >= s.next {
+		return nil
+	}
+	s.pivot.from = offset
+	s.byOffset.DescendLessOrEqual(&s.pivot, func(r *run) bool {
+		found = r
+		return false
+	})
+	return found
+}
+
+// from yields copies of the runs from offset on, cut to begin no earlier. The loop may change the set.
+func (s *runSet) from(offset int64) func(yield func(run) bool) {
+	return func(yield func(run) bool) {
+		for offset = max(offset, s.floor); offset < s.next; offset = max(offset, s.floor) {
+			r := *s.at(offset)
+			r.from, offset = offset, r.to
+			if !yield(r) {
+				return
+			}
+		}
+	}
+}
+
+// first returns the run that is due first for a task, or nil.
+func (s *runSet) first(t task) (r *run) {
+	if s.byDue[t] != nil {
+		r, _ = s.byDue[t].Min()
+	}
+	return r
+}
+
+// never is a time that does not come.
+const never = math.MaxInt64
+
+// due returns when a task is next due.
+func (s *runSet) due(t task) int64 {
+	if r := s.first(t); r != nil {
+		return r.due
+	}
+	return never
+}
+
+// set gives the offsets [from, to) a status, as far as they are not below the floor. from must not exceed s.next.
+func (s *runSet) set(from, to int64, st status) {
+	if from = max(from, s.floor); from >= to {
+		return
+	}
+	left := s.at(from - 1)
+	for at := from; at <= to && at < s.next; {
+		r := s.at(at)
+		end := r.to
+		if r.status == st {
+			to = max(to, end)
+		} else if at == to {
+			break
+		}
+		if r == left {
+			s.resize(r, from)
+		} else {
+			s.remove(r)
+		}
+		if end > to {
+			s.insert(&run{to, end, r.status})
+		}
+		at = end
+	}
+	s.next = max(s.next, to)
+	switch {
+	case left == nil && st.State == meta.Finished:
+		s.floor = to
+	case left != nil && left.status == st:
+		s.resize(left, to)
+	default:
+		s.insert(&run{from, to, st})
+	}
+}
+
+func (s *runSet) insert(r *run) {
+	s.touch(r.from, false)
+	s.byOffset.ReplaceOrInsert(r)
+	t := r.task()
+	if t == noTask {
+		return
+	}
+	if s.byDue[t] == nil {
+		s.byDue[t] = btree.NewG(treeDegree, func(a, b *run) bool {
+			return a.due < b.due || a.due == b.due && a.from < b.from
+		})
+	}
+	s.byDue[t].ReplaceOrInsert(r)
+}
+
+func (s *runSet) remove(r *run) {
+	if !s.touch(r.from, true) {
+		delete(s.changed, r.from)
+	}
+	s.byOffset.Delete(r)
+	if t := r.task(); t != noTask {
+		s.byDue[t].Delete(r)
+	}
+}
+
+func (s *runSet) resize(r *run, to int64) {
+	s.touch(r.from, true)
+	r.to = to
+}
+
+// touch notes a change of the key from, and reports whether the store may have that key.
+func (s *runSet) touch(from int64, existed bool) (stored bool) {
+	if stored, ok := s.changed[from]; ok {
+		return stored
+	}
+	s.changed[from] = existed
+	return existed
+}
+
+// takeChanges reports each changed key, and returns them all for markUnsaved.
+func (s *runSet) takeChanges(put func(meta.QueueRun), remove func(from int64)) map[int64]bool {
+	keys := s.changed
+	s.changed = map[int64]bool{}
+	for from := range keys {
+		if r := s.at(from); r != nil && r.from == from {
+			put(r.stored())
+		} else {
+			remove(from)
+		}
+	}
+	return keys
+}
+
+// markUnsaved notes that the store may or may not have these keys.
+func (s *runSet) markUnsaved(keys map[int64]bool) {
+	for from := range keys {
+		s.changed[from] = true
+	}
+}
