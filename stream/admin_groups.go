@@ -10,7 +10,8 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-func (a admin) Groups(ctx context.Context, names ...string) ([]GroupInfo, error) {
+// consumerGroups is Groups without queues.
+func (a admin) consumerGroups(ctx context.Context, names ...string) ([]GroupInfo, error) {
 	ds, err := a.e.b.DescribeGroups(names...)
 	if err != nil {
 		return nil, err
@@ -72,6 +73,9 @@ func memberAssignment(d group.Description, m group.MemberDescription) []TopicPar
 func (a admin) DeleteGroup(ctx context.Context, group string) error {
 	if err := ctx.Err(); err != nil {
 		return err
+	}
+	if queues := a.e.b.Queues(); queues.Has(group) {
+		return queues.Delete(ctx, group)
 	}
 	err := a.e.b.DeleteGroup(group)
 	if err == nil {

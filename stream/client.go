@@ -16,6 +16,8 @@ type Client interface {
 	NewProducer(ctx context.Context, c ProducerConfig) (Producer, error)
 	// NewConsumer returns a consumer. Consumers with the same Group share the partitions of what they subscribe to.
 	NewConsumer(ctx context.Context, c ConsumerConfig) (Consumer, error)
+	// NewQueue returns a queue. Queues with the same Group share the records of their topics, one by one.
+	NewQueue(ctx context.Context, c QueueConfig) (Queue, error)
 	// Process runs consume, transform, produce exactly once; see Engine.Process.
 	Process(ctx context.Context, c ProcessConfig, fn func(ctx context.Context, tx Txn, rs []Record) error) error
 	// Admin returns the interface that manages topics and groups.
@@ -202,10 +204,11 @@ type Admin interface {
 	// OffsetsForTime returns the first records at or after t, in offset order; a partition without one is absent.
 	// Without tps it covers all partitions.
 	OffsetsForTime(ctx context.Context, t time.Time, tps ...TopicPartition) (Offsets, error)
-	// Groups describes consumer groups. Without names it lists, sorted by name, all that have offsets or have ever had
-	// members. Errors: ErrUnknownGroup.
+	// Groups describes consumer groups and queues. Without names it lists, sorted by name, all queues and all groups
+	// that have offsets or have ever had members. Errors: ErrUnknownGroup.
 	Groups(ctx context.Context, names ...string) ([]GroupInfo, error)
 	// DeleteGroup removes a group without members, and its offsets, durably. Errors: ErrUnknownGroup, ErrGroupNotEmpty.
+	// It also removes a queue that is not open, with the state of all its records.
 	DeleteGroup(ctx context.Context, group string) error
 	// SetOffsets sets the committed offsets of a group without members, durably and atomically. They may move backwards.
 	// Errors: ErrGroupNotEmpty, ErrOffsetOutOfRange.
@@ -219,6 +222,13 @@ type Admin interface {
 	// with the relevant figure. A partition read by several consumers has one entry for each. A member's removal for
 	// exceeding MaxPollInterval is mentioned until it has polled or closed, and the group has committed its records.
 	Explain(ctx context.Context, group string) ([]Explanation, error)
+	// DeadLetters yields a queue's dead records by topic, partition and offset. It yields an error for records that it
+	// cannot read, and goes on. These errors end it: ErrUnknownGroup, ErrInconsistentProtocol, ErrClosed, ctx's.
+	DeadLetters(ctx context.Context, queue string) iter.Seq2[DeadLetter, error]
+	// Redrive durably makes the dead records for which only is true (nil: all) available to this queue again, with
+	// attempts from 0. It returns their number, also with an error. Errors: those of DeadLetters; ErrReadOnly;
+	// ErrOutcomeUnknown.
+	Redrive(ctx context.Context, queue string, only func(DeadLetter) bool) (int, error)
 	// Transactions describes the known transactional ids, sorted. A read-only engine returns ErrLocked if another engine
 	// has the directory open.
 	Transactions(ctx context.Context) ([]TxnInfo, error)
@@ -287,6 +297,9 @@ type GroupInfo struct {
 	// Lag is the distance from the committed offset, or the log start if there is none, to the log end. It covers
 	// partitions that are assigned or have an offset, and omits unreadable ones.
 	Lag map[TopicPartition]Lag
+	// Queue is set if the name is a queue's. State is then Stable while it is open, and there are no Members. All
+	// records below Offsets are finished, and Lag counts those that are neither finished nor dead.
+	Queue *QueueInfo
 }
 
 // MemberInfo describes a member of a group.

@@ -69,6 +69,9 @@ func (e *Engine) NewConsumer(ctx context.Context, c ConsumerConfig) (Consumer, e
 	if err := c.Validate(); err != nil {
 		return nil, err
 	}
+	if err := e.b.CheckNotQueue(c.Group); err != nil {
+		return nil, err
+	}
 	if e.o.ReadOnly && c.Isolation == ReadCommitted {
 		return nil, unsupported("ReadCommitted on a read-only engine")
 	}

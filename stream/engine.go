@@ -160,6 +160,8 @@ func (e *Engine) Broker() *broker.Broker { return e.b }
 // Close flushes producers for up to Options.CloseTimeout and fails the rest of their records with ErrClosed, aborts
 // open transactions, closes consumers, makes everything durable and unlocks the directory. It is idempotent and waits
 // for calls that are running. An error means that the next Open has to recover.
+//
+// Before all that it closes the queues, whose handlers get up to another CloseTimeout.
 func (e *Engine) Close() error {
 	e.mu.Lock()
 	if e.mu.closed {
@@ -172,6 +174,7 @@ func (e *Engine) Close() error {
 	clients := slices.Collect(maps.Keys(e.mu.clients))
 	e.mu.Unlock()
 
+	e.closeQueues(clients)
 	ctx, cancel := context.WithCancelCause(context.Background())
 	defer cancel(nil)
 	timeout := wheel.NewTimer(func() { cancel(fmt.Errorf("%w: Options.CloseTimeout has passed", kafka.ErrTimeout)) })

@@ -47,7 +47,8 @@ var (
 	ErrUnknownMember error = kafka.ErrUnknownMember
 	// ErrIllegalGeneration: the group has had a rebalance that the member has not taken part in.
 	ErrIllegalGeneration error = kafka.ErrIllegalGeneration
-	// ErrInconsistentProtocol: the member has no assignor that all other members support.
+	// ErrInconsistentProtocol: the member has no assignor that all other members support, or a consumer group's name
+	// is used for a queue, or a queue's for a consumer group.
 	ErrInconsistentProtocol error = kafka.ErrInconsistentProtocol
 	// ErrGroupNotEmpty: the group has members.
 	ErrGroupNotEmpty error = kafka.ErrGroupNotEmpty

@@ -18,6 +18,9 @@ func (a admin) Explain(ctx context.Context, name string) ([]Explanation, error) 
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
+	if q := a.e.b.Queues().Queue(name); q != nil {
+		return a.explainQueue(q)
+	}
 	x := explainer{
 		e: a.e, now: time.Now(), committed: map[TopicPartition]int64{}, snapshots: map[string]consumerSnapshot{},
 		owners: map[TopicPartition][]group.MemberDescription{}, standalone: map[TopicPartition][]consumerSnapshot{},

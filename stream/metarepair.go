@@ -29,6 +29,9 @@ type MetadataLoss struct {
 	NamedProducers bool
 	// Transactions is set if transactional ids may be forgotten. Each gets a new producer id when it is next used.
 	Transactions bool
+	// Queues is set if queues may have lost settings, or the state of records. Those records are delivered again with
+	// attempts from 0, even if they were accepted or dead. A queue that was in use when the damage came loses nothing.
+	Queues bool
 }
 
 // SkipCorruptMetadata durably gives up the keys of the metadata store that damage has made unreadable, and says what

@@ -26,6 +26,9 @@ type Metrics struct {
 	OffsetsClamped int64
 	// Producers is keyed by ProducerConfig.Name and includes closed producers. Unnamed ones are summed under "".
 	Producers map[string]ProducerMetrics
+	// Queues is keyed by QueueConfig.Group and includes queues that are not open. Counting their ready records costs
+	// what Consumer.Lag does.
+	Queues map[string]QueueMetrics
 }
 
 // ProducerMetrics holds a producer's counters from its creation until At. Counters never decrease; see Since.
@@ -108,7 +111,7 @@ func (e *Engine) Metrics() Metrics {
 	m := Metrics{
 		At: time.Now(), Topics: c.Topics, Partitions: c.Partitions,
 		AppendedBatches: c.Batches, AppendedRecords: c.Records, AppendedBytes: c.Bytes,
-		Syncs: c.Syncs, SyncTime: c.SyncTime, OffsetsClamped: c.Clamped,
+		Syncs: c.Syncs, SyncTime: c.SyncTime, OffsetsClamped: c.Clamped, Queues: e.queueMetrics(),
 	}
 	e.mu.Lock()
 	m.Producers = maps.Clone(e.mu.past)
@@ -130,7 +133,7 @@ func (e *Engine) Metrics() Metrics {
 
 // WritePrometheus writes the snapshot in Prometheus's text format, version 0.0.4. Names begin with runnel_, times are
 // in seconds; producers have the label producer, their name. A name that is not UTF-8, or has control characters other
-// than line feeds, appears as a quoted Go string.
+// than line feeds, appears as a quoted Go string. Queues have the label queue.
 func (m Metrics) WritePrometheus(w io.Writer) error {
 	out := bufio.NewWriter(w)
 	one := func(name, kind, help string, v float64) {
@@ -154,6 +157,7 @@ func (m Metrics) WritePrometheus(w io.Writer) error {
 			fmt.Fprintf(out, "%s{producer=\"%s\"} %s\n", row.name, labelValue(name), formatMetric(row.value(&p)))
 		}
 	}
+	writeQueueMetrics(out, m.Queues)
 	return out.Flush()
 }
 

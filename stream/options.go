@@ -107,6 +107,10 @@ type Events struct {
 	// ConsumerConfig.MaxPollInterval. tp and offset name its last record; offset is -1 if it had none. Its uncommitted
 	// records are delivered again, so a handler that is always too slow repeats them forever.
 	PollTimeout func(group, member string, tp TopicPartition, offset int64, elapsed time.Duration)
+	// QueueRecordsRemoved: retention, DeleteRecords or compaction has removed records that a queue had not accepted,
+	// dead ones included. They count as finished. Where the queue had not read yet, it counts offsets, so markers and
+	// aborted records too, and it reports compaction when it gets there.
+	QueueRecordsRemoved func(queue string, tp TopicPartition, records int64)
 }
 
 // Validate reports all invalid settings at once. The error matches ErrInvalidConfig.

@@ -38,6 +38,7 @@ import (
 	"github.com/runnelmq/runnel/group"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/queue"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/internal/wheel"
 	"github.com/runnelmq/runnel/log"
@@ -107,6 +108,7 @@ type Broker struct {
 	names   namedProducers
 	clamped atomic.Int64
 	groups  *group.Coordinator
+	queues  *queue.Coordinator
 	txns    *txn.Coordinator // nil in a read-only broker
 }
 
@@ -151,6 +153,9 @@ func Open(o Options) (_ *Broker, err error) {
 	}
 	b.epoch.Store(epoch)
 	b.ids = b.meta.ProducerIDs()
+	if err := b.openQueues(); err != nil {
+		return nil, err
+	}
 	b.flusher.start(b)
 	b.cleaner.start(b)
 	if err := b.loadTopics(); err != nil {
@@ -170,6 +175,7 @@ func Open(o Options) (_ *Broker, err error) {
 		return nil, err
 	}
 	b.reportMissingDirs()
+	b.dropStrayQueueState()
 	b.txns.Recover()
 	return b, nil
 }
@@ -209,6 +215,7 @@ func (b *Broker) stop() {
 // error means that something could not be made durable; the next Open then runs recovery.
 func (b *Broker) Close() error {
 	b.cleaner.stop() // first: it may be in a long compaction
+	b.queues.Close()
 	b.lifecycle.Lock()
 	if b.lifecycle.closed {
 		b.lifecycle.Unlock()
@@ -226,7 +233,7 @@ func (b *Broker) Close() error {
 	}
 	clean := map[meta.PartitionID]int64{}
 	all := true
-	errs := []error{b.restoreMeta()}
+	errs := []error{b.restoreMeta(), b.queues.Save()}
 	var mu sync.Mutex // guards clean, all and errs
 	var ps []*Partition
 	for _, t := range b.sortedTopics() {

@@ -93,6 +93,7 @@ func (c *cleaner) reportCompaction(w dirtyPartition, done log.Compacted) {
 	if done.Segments == 0 {
 		return
 	}
+	c.b.queues.LogChanged(w.p.tp, w.f.EndOffset())
 	c.b.o.Logger.Info("partition compacted", "partition", w.p.tp, "from", done.From, "to", done.To, "before", done.Read,
 		"after",
 		done.Written, "records", done.Records, "kept", done.Kept)

@@ -24,6 +24,8 @@ type Events struct {
 	ClockJumped    func(by time.Duration)
 	BatchesCut     func(tp kafka.TopicPartition, end, batches, records int64, quarantine string)
 	PollTimeout    func(group, member string, tp kafka.TopicPartition, offset int64, elapsed time.Duration)
+
+	QueueRecordsRemoved func(queue string, tp kafka.TopicPartition, records int64)
 }
 
 // logEvents returns the callbacks that all logs share. Partition.logEvents adds those of one partition.

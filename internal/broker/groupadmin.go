@@ -78,6 +78,9 @@ func (b *Broker) DescribeGroups(names ...string) ([]DescribedGroup, error) {
 
 // DescribeGroup is DescribeGroups for one.
 func (b *Broker) DescribeGroup(name string) (d DescribedGroup, err error) {
+	if err := b.CheckNotQueue(name); err != nil {
+		return d, err
+	}
 	ds, err := b.DescribeGroups(name)
 	if err == nil {
 		d = ds[0]

@@ -16,6 +16,7 @@ import (
 func (b *Broker) newCoordinator() (*group.Coordinator, error) {
 	return group.New(group.Options{
 		Store: b.meta, Wheel: b.wheel, Logger: b.o.Logger, Now: b.clock.millis, Since: b.Changes(), InitialDelay: initialDelay,
+		CheckName: b.CheckNotQueue,
 	})
 }
 

@@ -21,6 +21,7 @@ type MetadataLoss struct {
 	Groups         bool
 	NamedProducers bool
 	Transactions   bool
+	Queues         bool
 }
 
 // metaCorrupt reports damage of the metadata store.
@@ -60,6 +61,14 @@ func (b *Broker) restoreMetaLocked(r *meta.Repair) error {
 
 // SkipCorruptMetadata durably gives up the lost keys of the metadata store; see stream.Engine.SkipCorruptMetadata.
 func (b *Broker) SkipCorruptMetadata(ctx context.Context) (MetadataLoss, error) {
+	loss, err := b.repairMeta(ctx)
+	if len(loss.Damage) > 0 {
+		err = errors.Join(err, b.queues.Repaired(ctx))
+	}
+	return loss, err
+}
+
+func (b *Broker) repairMeta(ctx context.Context) (MetadataLoss, error) {
 	if err := b.beginWriteCall(); err != nil {
 		return MetadataLoss{}, err
 	}
@@ -89,12 +98,15 @@ func (b *Broker) SkipCorruptMetadata(ctx context.Context) (MetadataLoss, error) 
 		return MetadataLoss{}, err
 	}
 	loss.NamedProducers = loss.NamedProducers || names
+	if loss.Queues, err = r.Queues(); err != nil {
+		return MetadataLoss{}, err
+	}
 	// Transactions come last: checking them needs the logs, and opening those needs the other keys.
 	if err := r.CommitExceptTxns(); err != nil {
 		return MetadataLoss{}, err
 	}
 	b.o.Logger.Warn("damaged metadata given up", "offsets", loss.Offsets, "checkpoints", loss.Checkpoints,
-		"groups", loss.Groups, "namedProducers", loss.NamedProducers)
+		"groups", loss.Groups, "namedProducers", loss.NamedProducers, "queues", loss.Queues)
 	for _, p := range ps {
 		p.clearMetaDamage()
 	}

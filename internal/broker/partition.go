@@ -212,7 +212,7 @@ func (p *Partition) open(last *LogHandle) (*LogHandle, error) {
 		return nil, err
 	}
 	if !b.lockedByOther {
-		if err := p.clampOffsets(l.EndOffset()); err != nil {
+		if err := errors.Join(p.clampOffsets(l.EndOffset()), p.clampQueues(l.EndOffset())); err != nil {
 			l.Abandon()
 			return nil, err
 		}

@@ -59,6 +59,9 @@ func openReadOnly(o Options) (_ *Broker, err error) {
 		}
 	}
 	b.ids = b.meta.ProducerIDs()
+	if err := b.openQueues(); err != nil {
+		return nil, err
+	}
 	b.epoch.Store(anyEpoch)
 	b.flusher.start(b)
 	b.cleaner.start(b)

@@ -104,6 +104,7 @@ func (c *cleaner) expirePartition(p *Partition, now int64, doubt time.Duration) 
 		}
 	}
 	if gone.Segments > 0 {
+		c.b.queues.LogChanged(p.tp, 0)
 		c.b.o.Logger.Info("old segments removed", "partition", p.tp, "segments", gone.Segments, "bytes", gone.Bytes,
 			"start", gone.LogStart)
 		if c.b.o.Events.Expired != nil {
@@ -142,6 +143,7 @@ func (p *Partition) DeleteRecords(ctx context.Context, offset int64) error {
 	}
 	defer p.b.endCall()
 	err = f.explainClosed(f.l.TrimTo(ctx, offset))
+	p.b.queues.LogChanged(p.tp, 0)
 	p.clean.trimmed.Store(true)
 	p.clean.pending.Store(true)
 	p.b.cleaner.wake()

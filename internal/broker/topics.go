@@ -132,6 +132,7 @@ func (b *Broker) Changes() int64 { return b.topics.changes.Load() }
 func (b *Broker) notifyTopicsChanged() {
 	b.topics.changes.Add(1)
 	b.topics.watchers.wake()
+	b.queues.TopicsChanged()
 }
 
 // Watch makes w wake when topics or partitions are created or deleted; Unwatch undoes it.

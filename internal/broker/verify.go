@@ -33,6 +33,7 @@ func (p *Partition) SkipCorrupt(from, to int64) error {
 		return err
 	}
 	f.l.Skip(log.Range{From: from, To: to})
+	p.b.queues.LogChanged(p.tp, to)
 	p.watchers.wake()
 	return nil
 }

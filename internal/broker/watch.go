@@ -9,6 +9,8 @@ import (
 // Waiter lets a reader wait for partitions: watch them, check each once more, then receive from C. It can be reused.
 type Waiter struct {
 	C chan struct{} // capacity 1
+
+	notify func() // if set, Wake calls it instead
 }
 
 // NewWaiter returns a waiter that watches nothing.
@@ -16,6 +18,10 @@ func NewWaiter() *Waiter { return &Waiter{C: make(chan struct{}, 1)} }
 
 // Wake makes C ready, if it is not.
 func (w *Waiter) Wake() {
+	if w.notify != nil {
+		w.notify()
+		return
+	}
 	select {
 	case w.C <- struct{}{}:
 	default:

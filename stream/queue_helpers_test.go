@@ -1,0 +1,163 @@
+package stream_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// queueRig is an engine on a simulated disk in virtual time, with the topic "jobs" for the queue "q".
+type queueRig struct {
+	t       *testing.T
+	ctx     context.Context
+	sim     *vfs.Sim
+	o       stream.Options
+	eng     *stream.Engine
+	skew    atomic.Int64 // of the wall clock, in ns
+	removed atomic.Int64 // sum of Events.QueueRecordsRemoved
+}
+
+var jobs0 = tp("jobs", 0)
+
+// withQueueRig runs fn with this many records in the one partition of "jobs".
+func withQueueRig(t *testing.T, records int, fn func(t *testing.T, r *queueRig)) {
+	synctest.Test(t, func(t *testing.T) {
+		r := &queueRig{t: t, ctx: t.Context()}
+		r.o = stream.Options{
+			MinFree: -1, SyncInterval: time.Hour,
+			WallClock: func() time.Time { return time.Now().Add(time.Duration(r.skew.Load())) },
+		}
+		r.o.Events.QueueRecordsRemoved = func(_ string, _ stream.TopicPartition, n int64) { r.removed.Add(n) }
+		r.start(vfs.NewSim(1))
+		defer func() { report(t, r.eng.Close()) }()
+		create(t, r.eng, "jobs", 1)
+		r.fill(jobs0, 0, records)
+		fn(t, r)
+	})
+}
+
+func (r *queueRig) start(sim *vfs.Sim) {
+	r.t.Helper()
+	r.sim, r.o.FS = sim, sim
+	r.eng = testkit.Must(stream.Open("/data", &r.o))(r.t)
+}
+
+// restartOn closes the engine and opens one on this disk.
+func (r *queueRig) restartOn(sim *vfs.Sim) {
+	r.t.Helper()
+	testkit.Check(r.t, r.eng.Close())
+	r.start(sim)
+}
+
+// powerCut goes on with what is durable now.
+func (r *queueRig) powerCut() { r.restartOn(r.sim.Cut(vfs.Cut{})) }
+
+func (r *queueRig) queue(c stream.QueueConfig) stream.Queue {
+	r.t.Helper()
+	if c.Group == "" {
+		c.Group = "q"
+	}
+	if c.Topics == nil {
+		c.Topics = []string{"jobs"}
+	}
+	return testkit.Must(r.eng.NewQueue(r.ctx, c))(r.t)
+}
+
+// receive checks what one Receive returns within 10 ms, written as "value#attempt ...".
+func (r *queueRig) receive(q stream.Queue, max int, want string) []*stream.Delivery {
+	r.t.Helper()
+	return r.receiveWithin(10*time.Millisecond, q, max, want)
+}
+
+func (r *queueRig) receiveWithin(d time.Duration, q stream.Queue, max int, want string) []*stream.Delivery {
+	r.t.Helper()
+	ctx, cancel := context.WithTimeout(r.ctx, d)
+	defer cancel()
+	ds, err := q.Receive(ctx, max)
+	if !errors.Is(err, context.DeadlineExceeded) {
+		testkit.Check(r.t, err)
+	}
+	var got []string
+	for _, d := range ds {
+		got = append(got, fmt.Sprintf("%s#%d", d.Value, d.Attempt))
+	}
+	testkit.Eq(r.t, "deliveries", strings.Join(got, " "), want)
+	return ds
+}
+
+// run starts Run. stop ends its context and returns its result.
+func (r *queueRig) run(q stream.Queue, fn func(context.Context, *stream.Delivery) error) (stop func() error) {
+	ctx, cancel := context.WithCancel(r.ctx)
+	result := make(chan error, 1)
+	go func() { result <- q.Run(ctx, fn) }()
+	synctest.Wait()
+	return func() error {
+		cancel()
+		return <-result
+	}
+}
+
+func (r *queueRig) metrics() stream.QueueMetrics { return r.eng.Metrics().Queues["q"] }
+
+func (r *queueRig) counts(ready, inWork, waiting, dead int64) {
+	r.t.Helper()
+	m := r.metrics()
+	testkit.Eq(r.t, "ready, in work, waiting, dead",
+		[]int64{m.Ready, m.InWork, m.Waiting, m.Dead}, []int64{ready, inWork, waiting, dead})
+}
+
+// dead checks the dead letters, each written as "value#attempts reason".
+func (r *queueRig) dead(want ...string) {
+	r.t.Helper()
+	var got []string
+	for d, err := range r.eng.Admin().DeadLetters(r.ctx, "q") {
+		testkit.Check(r.t, err)
+		got = append(got, fmt.Sprintf("%s#%d %s", d.Value, d.Attempts, d.Reason))
+	}
+	testkit.Eq(r.t, "dead letters", got, want)
+}
+
+func (r *queueRig) explains(texts ...string) {
+	r.t.Helper()
+	containsAll(r.t, fmt.Errorf("%v", testkit.Must(r.eng.Admin().Explain(r.ctx, "q"))(r.t)), texts...)
+}
+
+func (r *queueRig) ok(err error) {
+	r.t.Helper()
+	testkit.Check(r.t, err)
+}
+
+func (r *queueRig) is(err, want error) {
+	r.t.Helper()
+	if !errors.Is(err, want) {
+		r.t.Fatalf("got %v, want %v", err, want)
+	}
+}
+
+// send produces one record for "jobs" in a batch of its own.
+func (r *queueRig) send(s stream.Sender, rec stream.Record) {
+	r.t.Helper()
+	rec.Topic = "jobs"
+	testkit.Must(s.ProduceSync(r.ctx, &rec))(r.t)
+}
+
+func (r *queueRig) producer() stream.Producer {
+	return newProducer(r.t, r.eng, stream.ProducerConfig{})
+}
+
+// fill appends the values [first, end) durably.
+func (r *queueRig) fill(to stream.TopicPartition, first, end int) {
+	r.t.Helper()
+	fill(r.t, r.eng, to, first, end)
+	f := testkit.Must(testkit.Must(r.eng.Broker().Partition(to))(r.t).Log())(r.t)
+	r.ok(f.WaitDurable(r.ctx, f.EndOffset()))
+}

@@ -1,0 +1,83 @@
+package stream
+
+import (
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+)
+
+// QueueMetrics holds a queue's state, and its counters since the engine was opened or the queue created.
+type QueueMetrics struct {
+	QueueStats
+	// Delivered counts attempts. Of those, Accepted have succeeded and Released have failed and are tried again.
+	Delivered, Accepted, Released int64
+	// Expired counts leases that ran out. Each also counts as Released or Died.
+	Expired int64
+	// Died counts records that became dead, and Redriven those that Admin.Redrive brought back.
+	Died, Redriven int64
+	// Removed counts records that left the log before they were accepted; see Events.QueueRecordsRemoved.
+	Removed int64
+	// Syncs counts the queue's syncs of the metadata store.
+	Syncs int64
+}
+
+// queueMetrics returns nil if there is no queue.
+func (e *Engine) queueMetrics() (all map[string]QueueMetrics) {
+	for _, q := range e.b.Queues().Queues() {
+		if all == nil {
+			all = map[string]QueueMetrics{}
+		}
+		d, _ := q.Describe() // a closed engine still has the counters
+		c := d.Counts
+		all[q.Name()] = QueueMetrics{
+			QueueStats: e.queueStats(d.Partitions...), Delivered: c.Delivered, Accepted: c.Accepted,
+			Released: c.Released, Expired: c.Expired, Died: c.Died, Redriven: c.Redriven, Removed: c.Removed,
+			Syncs: c.Syncs,
+		}
+	}
+	return all
+}
+
+// writeQueueMetrics writes the queues' part of Metrics.WritePrometheus.
+func writeQueueMetrics(w io.Writer, queues map[string]QueueMetrics) {
+	names := slices.Sorted(maps.Keys(queues))
+	rows := make([][]queueRow, len(names))
+	for i, name := range names {
+		rows[i] = queues[name].rows()
+	}
+	for n, row := range (QueueMetrics{}).rows() {
+		metric := "runnel_queue_" + row.name
+		for i, name := range names {
+			if i == 0 {
+				writeMetricHeader(w, metric, row.kind, row.help)
+			}
+			fmt.Fprintf(w, "%s{queue=\"%s\"} %s\n", metric, labelValue(name), formatMetric(rows[i][n].value))
+		}
+	}
+}
+
+type queueRow struct {
+	name, kind, help string
+	value            float64
+}
+
+func (m QueueMetrics) rows() []queueRow {
+	until := float64(max(m.WaitingUntil.UnixMilli(), 0)) / 1000
+	return []queueRow{
+		{"ready_records", "gauge", "Records that wait for a worker.", float64(m.Ready)},
+		{"in_work_records", "gauge", "Records with a lease.", float64(m.InWork)},
+		{"waiting_records", "gauge", "Records that are not due yet.", float64(m.Waiting)},
+		{"waiting_until_seconds", "gauge", "Unix time at which the first waiting record is due, or 0.", until},
+		{"dead_records", "gauge", "Dead records.", float64(m.Dead)},
+		{"oldest_seconds", "gauge", "Age of the oldest open record.", m.Oldest.Seconds()},
+		{"delivered_total", "counter", "Attempts.", float64(m.Delivered)},
+		{"accepted_total", "counter", "Records accepted.", float64(m.Accepted)},
+		{"released_total", "counter", "Attempts that failed and are repeated.", float64(m.Released)},
+		{"expired_total", "counter", "Leases that ran out.", float64(m.Expired)},
+		{"died_total", "counter", "Records that became dead.", float64(m.Died)},
+		{"redriven_total", "counter", "Dead records made available again.", float64(m.Redriven)},
+		{"removed_total", "counter", "Records that left the log before they were accepted.", float64(m.Removed)},
+		{"syncs_total", "counter", "Syncs of the metadata store.", float64(m.Syncs)},
+	}
+}

@@ -1,0 +1,295 @@
+package stream_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// A new queue begins at the log start, and each queue gets every record.
+func TestQueueBeginsAtLogStart(t *testing.T) {
+	withQueueRig(t, 4, func(t *testing.T, r *queueRig) {
+		r.ok(r.eng.Admin().DeleteRecords(r.ctx, map[stream.TopicPartition]int64{jobs0: 2}))
+		names := []string{"q", "q\x00", "\xff\xfe", "\xff\xfd", strings.Repeat("q", 255)}
+		for _, name := range names {
+			q := r.queue(stream.QueueConfig{Group: name})
+			r.ok(q.Accept(r.ctx, r.receive(q, 0, "2#1 3#1")[1]))
+		}
+		r.powerCut()
+		for _, name := range names {
+			r.receive(r.queue(stream.QueueConfig{Group: name}), 0, "2#2")
+		}
+		testkit.Eq(t, "removed", r.removed.Load(), 0)
+	})
+}
+
+// A name is either a consumer group or a queue, until it is deleted.
+func TestQueueNameIsNoGroupName(t *testing.T) {
+	withQueueRig(t, 1, func(t *testing.T, r *queueRig) {
+		offsets := stream.Offsets{jobs0: {Offset: 1}}
+		r.queue(stream.QueueConfig{})
+		r.ok(r.eng.Admin().SetOffsets(r.ctx, "offsets", offsets))
+		r.powerCut()
+		admin := r.eng.Admin()
+		newConsumer(t, r.eng, stream.ConsumerConfig{Group: "member", Topics: []string{"jobs"}})
+		for _, name := range []string{"offsets", "member"} {
+			_, err := r.eng.NewQueue(r.ctx, stream.QueueConfig{Group: name, Topics: []string{"jobs"}})
+			r.is(err, stream.ErrInconsistentProtocol)
+			_, err = admin.Redrive(r.ctx, name, nil)
+			r.is(err, stream.ErrInconsistentProtocol)
+		}
+		_, err := r.eng.NewConsumer(r.ctx, stream.ConsumerConfig{Group: "q"})
+		r.is(err, stream.ErrInconsistentProtocol)
+		r.is(admin.SetOffsets(r.ctx, "q", offsets), stream.ErrInconsistentProtocol)
+		r.is(admin.DeleteOffsets(r.ctx, "q", jobs0), stream.ErrInconsistentProtocol)
+		r.ok(admin.DeleteGroup(r.ctx, "q"))
+		r.ok(admin.SetOffsets(r.ctx, "q", offsets))
+	})
+}
+
+// An open transaction holds back what follows it. Aborted records and markers are never delivered and leave no state.
+func TestQueueDeliversCommittedRecords(t *testing.T) {
+	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+		q, p := r.queue(stream.QueueConfig{}), newProducer(t, r.eng, stream.ProducerConfig{TransactionalID: "x"})
+		tx := testkit.Must(p.Begin(r.ctx))(t)
+		r.send(tx, stream.Record{Value: []byte("aborted")})
+		r.fill(jobs0, 1, 2)
+		r.receive(q, 0, "")
+		r.explains("open transaction x")
+		r.ok(tx.Abort(r.ctx))
+		r.ok(q.Accept(r.ctx, r.receive(q, 0, "1#1")...))
+		tx = testkit.Must(p.Begin(r.ctx))(t)
+		r.send(tx, stream.Record{Value: []byte("committed")})
+		time.AfterFunc(time.Millisecond, func() { report(t, tx.Commit(r.ctx)) })
+		r.ok(q.Accept(r.ctx, r.receive(q, 0, "committed#1")...))
+		r.receive(q, 0, "")
+		testkit.Eq(t, "floor", testkit.Must(r.eng.Admin().Groups(r.ctx, "q"))(t)[0].Offsets[jobs0].Offset, 5)
+		testkit.Eq(t, "removed", r.removed.Load(), 0)
+	})
+}
+
+// A waiting worker starts the sync of a written record, and Accept is durable and never ahead of the log.
+func TestQueueAcceptFollowsTheLog(t *testing.T) {
+	withQueueRig(t, 1, func(t *testing.T, r *queueRig) {
+		q := r.queue(stream.QueueConfig{})
+		r.ok(q.Accept(r.ctx, r.receive(q, 1, "0#1")...))
+		r.send(r.producer(), stream.Record{Value: []byte("1"), Acks: stream.AcksWritten})
+		began := time.Now()
+		r.ok(q.Accept(r.ctx, r.receive(q, 1, "1#1")...))
+		testkit.Eq(t, "time", time.Since(began), 0)
+		r.powerCut()
+		testkit.Eq(t, "log end", endOf(t, r.eng, jobs0), 2)
+		r.receive(r.queue(stream.QueueConfig{}), 0, "")
+	})
+}
+
+// A lease can be renewed and runs out on time. A call with a late or foreign delivery changes nothing.
+func TestQueueLease(t *testing.T) {
+	withQueueRig(t, 2, func(t *testing.T, r *queueRig) {
+		q := r.queue(stream.QueueConfig{MaxAttempts: 2})
+		ds := r.receive(q, 0, "0#1 1#1")
+		time.Sleep(20 * time.Second)
+		r.skew.Store(int64(time.Hour))
+		r.ok(q.Renew(r.ctx, ds[1]))
+		testkit.Eq(t, "renewed for", time.Until(ds[1].Deadline), 30*time.Second)
+		r.receiveWithin(time.Minute, q, 0, "0#2")
+		testkit.Eq(t, "late by", time.Since(ds[0].Deadline), 0)
+		foreign := r.receive(r.queue(stream.QueueConfig{Group: "other"}), 1, "0#1")[0]
+		for _, d := range []*stream.Delivery{ds[0], foreign, {}, nil} {
+			r.is(q.Accept(r.ctx, ds[1], d), stream.ErrLeaseLost)
+			r.is(q.Release(r.ctx, -1, d), stream.ErrLeaseLost)
+			r.is(q.Reject(r.ctx, nil, d), stream.ErrLeaseLost)
+			r.is(q.Renew(r.ctx, d), stream.ErrLeaseLost)
+		}
+		r.counts(0, 2, 0, 0)
+		r.ok(q.Accept(r.ctx, ds[1], ds[1]))
+		r.is(q.Accept(r.ctx, ds[1]), stream.ErrLeaseLost)
+		time.Sleep(time.Minute)
+		r.dead("0#2 the lease ran out")
+	})
+}
+
+// An attempt is durable before the delivery. Closing the queue or the engine gives it back.
+func TestQueueAttemptsAreDurable(t *testing.T) {
+	withQueueRig(t, 1, func(t *testing.T, r *queueRig) {
+		r.receive(r.queue(stream.QueueConfig{}), 0, "0#1")
+		r.powerCut()
+		q := r.queue(stream.QueueConfig{})
+		ds := r.receive(q, 0, "0#2")
+		r.ok(q.Close(r.ctx))
+		r.is(q.Accept(r.ctx, ds...), stream.ErrClosed)
+		r.powerCut()
+		r.receive(r.queue(stream.QueueConfig{}), 0, "0#2")
+		r.restartOn(r.sim)
+		r.receive(r.queue(stream.QueueConfig{}), 0, "0#2")
+	})
+}
+
+// A record that kills the process becomes dead and its neighbours do not, however few attempts there are.
+func TestQueueIsolatesRecordThatKills(t *testing.T) {
+	for _, limit := range []int{1, 2, 3, 5} {
+		withQueueRig(t, 4, func(t *testing.T, r *queueRig) {
+			c := stream.QueueConfig{MaxAttempts: limit}
+			n := 1
+			for ; n <= min(limit, 2); n++ {
+				r.receive(r.queue(c), 3, fmt.Sprintf("0#%d 1#%[1]d 2#%[1]d", n))
+				r.powerCut()
+			}
+			q := r.queue(c)
+			ds := r.receive(q, 0, fmt.Sprint("0#", n))
+			r.receive(r.queue(c), 0, "")
+			r.explains("runs alone")
+			r.ok(q.Accept(r.ctx, ds...))
+			for attempt := n; attempt <= max(n, limit); attempt++ {
+				r.receive(r.queue(c), 0, fmt.Sprint("1#", attempt))
+				r.powerCut()
+			}
+			q = r.queue(c)
+			r.ok(q.Accept(r.ctx, r.receive(q, 0, fmt.Sprint("2#", n))...))
+			r.receive(q, 0, "3#1")
+			r.dead(fmt.Sprintf("1#%d the process crashed while only this record was in work", max(n, limit)))
+		})
+	}
+}
+
+// A step of the wall clock does not move a delay, and a restart keeps what is left of it.
+func TestQueueDelayAndClockSteps(t *testing.T) {
+	const year = 365 * 24 * time.Hour
+	for _, c := range []struct {
+		step, left time.Duration
+		restart    bool
+	}{
+		{year, 40 * time.Second, false}, {-year, 40 * time.Second, false},
+		{0, 40 * time.Second, true}, {year, 0, true}, {-year, time.Minute, true},
+	} {
+		withQueueRig(t, 2, func(t *testing.T, r *queueRig) {
+			q := r.queue(stream.QueueConfig{Lease: math.MaxInt64})
+			ds := r.receive(q, 0, "0#1 1#1")
+			r.ok(q.Release(r.ctx, time.Minute, ds[0]))
+			r.ok(q.Release(r.ctx, math.MaxInt64, ds[1]))
+			time.Sleep(20 * time.Second)
+			if r.skew.Store(int64(c.step)); c.restart {
+				r.powerCut()
+				q = r.queue(stream.QueueConfig{})
+			}
+			began := time.Now()
+			r.receiveWithin(time.Hour, q, 0, "0#2")
+			testkit.Eq(t, fmt.Sprint(c), time.Since(began), c.left)
+		})
+	}
+}
+
+// The last NewQueue sets attempts, lease and dead-letter topic for all values. Topics and backoff stay with each.
+func TestQueueSettingsOfNameAndValue(t *testing.T) {
+	withQueueRig(t, 1, func(t *testing.T, r *queueRig) {
+		create(t, r.eng, "more", 1)
+		create(t, r.eng, "dlq", 1)
+		r.fill(tp("more", 0), 7, 8)
+		first := r.queue(stream.QueueConfig{Backoff: func(int) time.Duration { return 0 }})
+		last := r.queue(stream.QueueConfig{Topics: []string{"more"}, MaxAttempts: 2, Lease: time.Hour, DeadLetter: "dlq"})
+		ds := r.receive(first, 0, "0#1")
+		testkit.Eq(t, "lease", time.Until(ds[0].Deadline), time.Hour)
+		r.ok(first.Release(r.ctx, -1, ds...))
+		r.receive(last, 0, "7#1")
+		r.ok(first.Release(r.ctx, -1, r.receive(first, 0, "0#2")...))
+		r.powerCut()
+		r.dead("0#2 released at its last attempt")
+		testkit.Eq(t, "copies", endOf(t, r.eng, tp("dlq", 0)), 1)
+		i := testkit.Must(r.eng.Admin().Groups(r.ctx))(t)[0].Queue
+		testkit.Eq(t, "stored", fmt.Sprintln(i.MaxAttempts, i.Lease, i.DeadLetter, i.Topics), "2 1h0m0s dlq [jobs more]\n")
+	})
+}
+
+// A queue follows added partitions and new topics. An answer for a deleted topic does not touch its successor.
+func TestQueueFollowsTopics(t *testing.T) {
+	withQueueRig(t, 1, func(t *testing.T, r *queueRig) {
+		q := r.queue(stream.QueueConfig{})
+		old := r.receive(q, 0, "0#1")
+		var later sync.WaitGroup
+		later.Go(func() { r.receive(q, 0, "5#1") })
+		synctest.Wait()
+		r.ok(r.eng.Admin().AddPartitions(r.ctx, "jobs", 2))
+		r.fill(tp("jobs", 1), 5, 6)
+		later.Wait()
+		r.ok(r.eng.Admin().DeleteTopic(r.ctx, "jobs"))
+		r.explains("no topic of this name")
+		create(t, r.eng, "jobs", 2)
+		r.fill(jobs0, 10, 12)
+		r.fill(tp("jobs", 1), 20, 22)
+		r.ok(q.Accept(r.ctx, old...))
+		r.receive(q, 0, "10#1 20#1 11#1 21#1")
+	})
+}
+
+// A caller that changes a delivery changes neither the next attempt nor what its answer is for.
+func TestQueueDeliveryOwnsItsBytes(t *testing.T) {
+	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+		rec := stream.Record{Topic: "jobs", Key: []byte{}, Value: []byte("v"), Headers: []stream.Header{{Key: "h"}}}
+		testkit.Must(r.producer().ProduceAll(r.ctx, []stream.Record{rec, rec}, nil))(t)
+		q := r.queue(stream.QueueConfig{})
+		d := r.receive(q, 1, "v#1")[0]
+		d.Value[0], d.Offset = 'x', 1
+		r.ok(q.Release(r.ctx, 0, d))
+		d = r.receive(q, 1, "v#2")[0]
+		testkit.Eq(t, "offset, nil key, nil header", fmt.Sprint(d.Offset, d.Key == nil, d.Headers[0].Value == nil),
+			"0 false true")
+	})
+}
+
+// NewQueue names every bad setting, and creates nothing.
+func TestQueueConfigIsChecked(t *testing.T) {
+	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+		_, err := r.eng.NewQueue(r.ctx, stream.QueueConfig{
+			Group: strings.Repeat("g", 256), Topics: []string{"a/b", "d"}, DeadLetter: "d", Workers: math.MaxInt,
+			Lease: -1, MaxRunTime: -1, DrainTimeout: -1, Interceptors: []stream.ConsumerInterceptor{nil},
+		})
+		r.is(err, stream.ErrInvalidConfig)
+		containsAll(t, err, "Group", "a/b", "DeadLetter", "Workers", "Lease", "MaxRunTime", "DrainTimeout", "Interceptors")
+		_, err = r.eng.NewQueue(r.ctx, stream.QueueConfig{Group: "q", Topics: []string{"jobs"}, DeadLetter: "none"})
+		r.is(err, stream.ErrUnknownTopic)
+		_, err = r.eng.Admin().Groups(r.ctx, "q")
+		r.is(err, stream.ErrUnknownGroup)
+	})
+}
+
+// Calls that are cancelled or closed at any moment lose no record and use no attempt.
+func TestQueueCancelledReceivesLoseNothing(t *testing.T) {
+	const n = 300
+	withQueueRig(t, n, func(t *testing.T, r *queueRig) {
+		var workers sync.WaitGroup
+		for range 4 {
+			workers.Go(func() {
+				for i := 0; r.metrics().Accepted < n && i < 100*n; i++ {
+					q := r.queue(stream.QueueConfig{})
+					ctx, cancel := context.WithCancel(r.ctx)
+					workers.Go(func() {
+						if r.metrics(); i%2 == 0 {
+							report(t, q.Close(r.ctx))
+						}
+						time.Sleep(time.Duration(i % 3))
+						cancel()
+					})
+					ds, _ := q.Receive(ctx, 7)
+					if len(ds) > 0 && ds[0].Attempt != 1 {
+						t.Errorf("attempt %d", ds[0].Attempt)
+					}
+					if err := q.Accept(r.ctx, ds...); !errors.Is(err, stream.ErrClosed) {
+						report(t, err)
+					}
+				}
+			})
+		}
+		workers.Wait()
+		r.counts(0, 0, 0, 0)
+		testkit.Eq(t, "accepted", r.metrics().Accepted, n)
+	})
+}
