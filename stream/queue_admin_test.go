@@ -1,0 +1,169 @@
+package stream_test
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+	"unicode/utf8"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// Dead records keep reason, time and attempts in place. Redrive brings back the chosen ones, from attempt 1.
+func TestQueueDeadLettersAndRedrive(t *testing.T) {
+	withQueueRig(t, 4, func(t *testing.T, r *queueRig) {
+		q, died := r.queue(stream.QueueConfig{}), time.Now()
+		ds := r.receive(q, 0, "0#1 1#1 2#1 3#1")
+		r.ok(q.Reject(r.ctx, errors.New("bad"), ds[:3]...))
+		r.ok(q.Reject(r.ctx, errors.New("\xff"+strings.Repeat("é", 1<<20)), ds[3]))
+		time.Sleep(time.Minute)
+		r.powerCut()
+		r.dead("0#1 bad", "1#1 bad", "2#1 bad", "3#1 \uFFFD"+strings.Repeat("é", 509)+"...")
+		testkit.Eq(t, "redriven", testkit.Must(r.eng.Admin().Redrive(r.ctx, "q", func(d stream.DeadLetter) bool {
+			r.metrics() // no lock is held
+			return d.Offset == 1 && d.Time.Equal(died)
+		}))(t), 1)
+		r.powerCut()
+		q = r.queue(stream.QueueConfig{})
+		r.receive(q, 0, "1#1")
+		r.receive(q, 0, "")
+		testkit.Eq(t, "redriven", testkit.Must(r.eng.Admin().Redrive(r.ctx, "q", nil))(t), 3)
+		r.receive(q, 0, "0#1 2#1 3#1")
+		testkit.Eq(t, "log end", endOf(t, r.eng, jobs0), 4)
+	})
+}
+
+// Wherever the power fails, a rejected record is delivered again or ends dead with its copy.
+func TestQueueDeadLetterCopyComesFirst(t *testing.T) {
+	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+		create(t, r.eng, "dlq", 1)
+		r.fill(tp("dlq", 0), 0, 1)
+		r.send(r.producer(), stream.Record{Key: []byte("k"), Value: []byte("v"), Headers: []stream.Header{
+			{Key: "h", Value: []byte("x")}, {Key: "__dlq.errors.group", Value: []byte("earlier")},
+		}})
+		q := r.queue(stream.QueueConfig{DeadLetter: "dlq"})
+		ds := r.receive(q, 0, "v#1")
+		var images []*vfs.Sim
+		r.sim.OnOp(func(vfs.Op) { images = append(images, r.sim.Cut(vfs.Cut{})) })
+		r.ok(q.Reject(r.ctx, errors.New("bad"), ds...))
+		r.sim.OnOp(nil)
+		for _, image := range images {
+			if r.restartOn(image); r.metrics().Ready == 1 {
+				continue
+			}
+			time.Sleep(time.Millisecond)
+			testkit.Eq(t, "copied", endOf(t, r.eng, tp("dlq", 0)) > 1, true)
+			c := readAll(t, r.eng, tp("dlq", 0))[1]
+			testkit.Eq(t, "copy", fmt.Sprintf("%s %s %s", c.Key, c.Value, c.Headers), strings.ReplaceAll(
+				"k v [{h x} {*topic jobs} {*partition 0} {*offset 0} {*group q} {*delivery.count 1} {*message bad}]",
+				"*", "__dlq.errors."))
+		}
+		r.dead("v#1 bad")
+	})
+}
+
+// A record whose copy fails is neither dead nor delivered, holds up no other, and is copied when that works.
+func TestQueueDeadLetterCopyIsRetried(t *testing.T) {
+	withQueueRig(t, 1, func(t *testing.T, r *queueRig) {
+		r.ok(r.eng.Admin().CreateTopic(r.ctx, "dlq", stream.TopicConfig{Cleanup: stream.CleanupCompact}))
+		r.send(r.producer(), stream.Record{Key: []byte("k"), Value: []byte("v")})
+		c := stream.QueueConfig{DeadLetter: "dlq"}
+		q := r.queue(c)
+		r.is(q.Reject(r.ctx, nil, r.receive(q, 0, "0#1 v#1")...), stream.ErrInvalidRecord)
+		r.powerCut()
+		r.receiveWithin(time.Minute, r.queue(c), 0, "")
+		r.counts(0, 0, 1, 1)
+		r.explains("dead-letter topic dlq", "no key")
+		r.ok(r.eng.Admin().DeleteTopic(r.ctx, "dlq"))
+		time.Sleep(time.Minute)
+		create(t, r.eng, "dlq", 1)
+		time.Sleep(11 * time.Second)
+		testkit.Eq(t, "copies", values(readAll(t, r.eng, tp("dlq", 0))), []string{"0"})
+		r.dead("0#1 rejected", "v#1 rejected")
+	})
+}
+
+// inEveryState leaves record 0 accepted, 1 dead, 2 waiting for an hour, and 3 in work.
+func (r *queueRig) inEveryState() (q stream.Queue, inWork *stream.Delivery) {
+	r.t.Helper()
+	q = r.queue(stream.QueueConfig{Lease: 24 * time.Hour})
+	ds := r.receive(q, 4, "0#1 1#1 2#1 3#1")
+	r.ok(errors.Join(q.Accept(r.ctx, ds[0]), q.Reject(r.ctx, nil, ds[1]), q.Release(r.ctx, time.Hour, ds[2])))
+	return q, ds[3]
+}
+
+// Groups, Explain and metrics show a queue, in a read-only engine too. DeleteGroup makes it begin again.
+func TestQueueIsDescribed(t *testing.T) {
+	withQueueRig(t, 6, func(t *testing.T, r *queueRig) {
+		r.inEveryState()
+		r.queue(stream.QueueConfig{Group: "\xff"})
+		r.ok(r.eng.Admin().SetOffsets(r.ctx, "z", stream.Offsets{jobs0: {}}))
+		time.Sleep(time.Minute)
+		for _, names := range [][]string{nil, {"q", "z", "\xff"}} {
+			gs := testkit.Must(r.eng.Admin().Groups(r.ctx, names...))(t)
+			testkit.Eq(t, "names", gs[0].Group+gs[1].Group+gs[2].Group, "qz\xff")
+			testkit.Eq(t, "lag", gs[0].Lag[jobs0], stream.Lag{Records: 4, Time: time.Minute})
+			testkit.Eq(t, "waiting", time.Until(gs[0].Queue.WaitingUntil), 59*time.Minute)
+		}
+		r.explains("no worker is free; 2 ready, 1 in work, 1 waiting until 2000-01-01T01:00:00", "1 dead", "1m0s old")
+		var page strings.Builder
+		r.ok(r.eng.Metrics().WritePrometheus(&page))
+		containsAll(t, errors.New(page.String()), `runnel_queue_ready_records{queue="q"} 2`,
+			`runnel_queue_oldest_seconds{queue="q"} 60`, `runnel_queue_delivered_total{queue="q"} 4`)
+		testkit.Eq(t, "UTF-8", utf8.ValidString(page.String()), true)
+		r.is(r.eng.Admin().DeleteGroup(r.ctx, "q"), stream.ErrGroupNotEmpty)
+
+		r.o.ReadOnly = true
+		beside := testkit.Must(stream.Open("/data", &r.o))(t)
+		_, err := beside.Admin().Redrive(r.ctx, "q", nil)
+		r.ok(beside.Close())
+		r.is(err, stream.ErrLocked)
+		r.powerCut()
+		r.counts(3, 0, 1, 1)
+		r.dead("1#1 rejected")
+		_, err = r.eng.Admin().Redrive(r.ctx, "q", nil)
+		r.is(err, stream.ErrReadOnly)
+		_, err = r.eng.NewQueue(r.ctx, stream.QueueConfig{Group: "q", Topics: []string{"jobs"}})
+		r.is(err, stream.ErrReadOnly)
+		r.is(r.eng.Admin().DeleteGroup(r.ctx, "q"), stream.ErrReadOnly)
+
+		r.o.ReadOnly = false
+		r.restartOn(r.sim)
+		r.ok(r.eng.Admin().DeleteGroup(r.ctx, "q"))
+		r.powerCut()
+		r.is(r.eng.Admin().DeleteGroup(r.ctx, "q"), stream.ErrUnknownGroup)
+		r.inEveryState()
+	})
+}
+
+// Records that leave the log count as finished in whatever state they were, and are reported once.
+func TestQueueRemovedRecords(t *testing.T) {
+	for _, how := range []string{"DeleteRecords", "retention", "compaction"} {
+		withQueueRig(t, 6, func(t *testing.T, r *queueRig) {
+			q, inWork := r.inEveryState()
+			switch admin := r.eng.Admin(); how {
+			case "DeleteRecords":
+				r.ok(admin.DeleteRecords(r.ctx, map[stream.TopicPartition]int64{jobs0: -1}))
+			case "retention":
+				r.ok(admin.AlterTopic(r.ctx, "jobs", map[string]string{"retention.ms": "60000"}))
+			case "compaction": // it removes records without a key
+				r.ok(admin.AlterTopic(r.ctx, "jobs", map[string]string{"cleanup.policy": "compact", "segment.ms": "1"}))
+			}
+			time.Sleep(10 * time.Minute)
+			testkit.Eq(t, how+" is reported unasked", r.removed.Load() >= 3, true)
+			r.ok(q.Release(r.ctx, 0, inWork))
+			r.counts(0, 0, 0, 0)
+			r.send(r.producer(), stream.Record{Key: []byte("k"), Value: []byte("new")})
+			r.receive(q, 0, "new#1")
+			testkit.Eq(t, how, r.metrics().Removed, 5)
+			r.receive(r.queue(stream.QueueConfig{Group: "later"}), 0, "new#1")
+			r.powerCut()
+			r.counts(1, 0, 0, 0)
+			testkit.Eq(t, how, r.removed.Load(), 5)
+		})
+	}
+}

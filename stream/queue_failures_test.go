@@ -1,0 +1,144 @@
+package stream_test
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// failOps makes operations of a kind fail on files whose path has part.
+func (r *queueRig) failOps(kind vfs.OpKind, part string, err error) {
+	r.sim.Inject(func(op vfs.Op) error {
+		if op.Kind == kind && strings.Contains(op.Name, part) {
+			return err
+		}
+		return nil
+	})
+}
+
+// While the store is down nothing is delivered and no attempt is used. Answers are stored when it is back.
+func TestQueueOutlastsFailedStore(t *testing.T) {
+	for kind, cause := range map[vfs.OpKind]error{vfs.OpSync: syscall.EIO, vfs.OpWrite: vfs.ErrNoSpace} {
+		for _, answerFirst := range []bool{true, false} {
+			withQueueRig(t, 3, func(t *testing.T, r *queueRig) {
+				q := r.queue(stream.QueueConfig{Lease: time.Hour})
+				ds := r.receive(q, 2, "0#1 1#1")
+				if r.failOps(kind, "/meta/", cause); !answerFirst {
+					r.receive(q, 0, "")
+				}
+				r.is(q.Reject(r.ctx, nil, ds[0]), stream.ErrOutcomeUnknown)
+				ctx, cancel := context.WithTimeout(r.ctx, time.Second)
+				defer cancel()
+				_, err := q.Receive(ctx, 0)
+				r.is(err, stream.ErrMetaFailed)
+				r.explains("metadata store failed")
+				r.sim.Inject(nil)
+				r.receiveWithin(time.Minute, q, 0, "2#1")
+				r.powerCut()
+				r.receive(r.queue(stream.QueueConfig{}), 0, "1#2 2#2")
+			})
+		}
+	}
+}
+
+// A partition that loses its end has not delivered that end, and the offsets' new records are delivered.
+func TestQueueOutlastsFailedPartition(t *testing.T) {
+	withQueueRig(t, 1, func(t *testing.T, r *queueRig) {
+		q := r.queue(stream.QueueConfig{Lease: time.Hour})
+		ds := r.receive(q, 1, "0#1")
+		r.failOps(vfs.OpSync, "/jobs-0/", syscall.EIO)
+		r.send(r.producer(), stream.Record{Value: []byte("lost"), Acks: stream.AcksWritten})
+		r.receiveWithin(time.Second, q, 0, "")
+		r.explains("offline")
+		r.sim.Inject(nil)
+		time.Sleep(time.Minute)
+		r.fill(jobs0, 1, 2)
+		r.ok(q.Release(r.ctx, 0, ds...))
+		r.receive(q, 0, "0#2 1#1")
+	})
+}
+
+// Damaged records stay open and hold up no others, until SkipCorrupt gives them up.
+func TestQueuePassesOverDamage(t *testing.T) {
+	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+		const batchSize = 69
+		for i := range 5 {
+			r.fill(jobs0, i, i+1)
+		}
+		q := r.queue(stream.QueueConfig{})
+		r.ok(q.Reject(r.ctx, nil, r.receive(q, 2, "0#1 1#1")...))
+		r.ok(r.eng.Close())
+		f := testkit.Must(r.sim.Open("/data/topics/jobs-0/00000000000000000000.log", 0))(t)
+		for _, offset := range []int64{0, 3} {
+			testkit.Must(f.WriteAt([]byte("x"), (offset+1)*batchSize-2))(t)
+		}
+		r.ok(errors.Join(f.Sync(), f.Close()))
+		r.start(r.sim)
+		q = r.queue(stream.QueueConfig{})
+		r.ok(q.Accept(r.ctx, r.receive(q, 0, "2#1 4#1")...))
+		r.receiveWithin(time.Minute, q, 0, "")
+		r.counts(0, 0, 1, 2)
+		r.explains("offsets [3,4) are corrupt")
+		n, err := r.eng.Admin().Redrive(r.ctx, "q", func(stream.DeadLetter) bool { return true })
+		r.is(err, stream.ErrCorrupt)
+		testkit.Eq(t, "redriven", n, 1)
+		r.ok(r.eng.SkipCorrupt(r.ctx, jobs0, 0, 5))
+		r.counts(1, 0, 0, 0)
+		r.ok(q.Accept(r.ctx, r.receive(q, 0, "1#1")...))
+		r.explains("caught up")
+	})
+}
+
+// Lost keys stop a queue until they are given up. Then it repeats work and skips none.
+func TestQueueWithLostKeys(t *testing.T) {
+	withMetaFixture(t, func(f *metaFixture) {
+		r, c := &queueRig{t: f.T, ctx: f.Context(), eng: f.eng}, stream.QueueConfig{Topics: []string{f.a.Topic}}
+		q := r.queue(c)
+		ds := r.receive(q, 3, "0#1 1#1 2#1")
+		r.ok(errors.Join(q.Accept(r.ctx, ds[0], ds[2]), q.Reject(r.ctx, nil, ds[1])))
+		f.lose("\x08", "\x09\xff\xff\xff\xff\xff")
+		f.open()
+		r.eng = f.eng
+		testkit.Eq(f, "damaged places", len(f.verify()), 1)
+		f.wantCorrupt(f.eng.Admin().Redrive(r.ctx, "q", nil))
+		q = r.queue(c)
+		r.receive(q, 0, "")
+		r.explains("metadata is corrupt")
+		create(f, f.eng, "jobs", 1)
+		r.fill(jobs0, 0, 1)
+		r.receive(r.queue(stream.QueueConfig{Group: "new topic"}), 0, "0#1")
+		testkit.Eq(f, "queues", f.skip().Queues, true)
+		r.receive(q, 2, "1#1 3#1")
+	})
+}
+
+// State past the log end hides no new record. Verify reports a value that does not decode; DeleteGroup removes it.
+func TestQueueWithForeignState(t *testing.T) {
+	withMetaFixture(t, func(f *metaFixture) {
+		r, c := &queueRig{t: f.T, ctx: f.Context(), eng: f.eng}, stream.QueueConfig{Topics: []string{f.a.Topic}}
+		r.queue(c)
+		setFloor := func(v []byte) {
+			f.withStore(func(db *pebble.DB) { r.ok(db.Set([]byte("\x09"+f.prefix[f.a][1:]+"\x01q"), v, nil)) })
+			f.open()
+			r.eng = f.eng
+		}
+		setFloor([]byte{7: 99, 15: 0})
+		r.fill(f.a, 20, 21)
+		r.receive(r.queue(c), 0, "20#1")
+		testkit.Eq(f, "clamped", f.eng.Metrics().OffsetsClamped, 1)
+		setFloor([]byte("short"))
+		testkit.Eq(f, "reports", len(f.verify()), 1)
+		r.explains("corrupt")
+		r.ok(f.eng.Admin().DeleteGroup(r.ctx, "q"))
+		testkit.Eq(f, "reports", len(f.verify()), 0)
+	})
+}

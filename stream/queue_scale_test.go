@@ -1,0 +1,174 @@
+package stream_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"runtime"
+	"slices"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// Memory, keys, tombstones and the work of a restart follow the open records, however many are finished behind a
+// poison record at the head of each partition.
+func TestQueueCostFollowsOpenRecords(t *testing.T) {
+	const partitions, holes = 4, 250 // in each partition
+	each := testkit.Size(2500, 2_500_000)
+	g := &testDir{t: t, fs: vfs.NewMemory(), dir: "/data"}
+	if testkit.Long() {
+		g.fs, g.disk, g.dir = vfs.NewDisk(), true, t.TempDir()
+	}
+	g.stand(func(t *testing.T, g *testDir) {
+		r, rng := &queueRig{t: t, ctx: t.Context(), eng: g.open()}, testkit.Rand(t)
+		create(t, r.eng, "jobs", partitions)
+		for i := range partitions * 10 {
+			r.fill(tp("jobs", int32(i%partitions)), 0, each/10)
+		}
+		heap := func() int64 {
+			var m runtime.MemStats
+			runtime.GC()
+			runtime.ReadMemStats(&m)
+			return int64(m.HeapAlloc)
+		}
+		q, before, began := r.queue(stream.QueueConfig{Lease: time.Hour}), heap(), time.Now()
+		var quarters []time.Duration
+		for done := 0; done < partitions*each; {
+			ds := testkit.Must(q.Receive(r.ctx, 2500))(t)
+			done += len(ds)
+			var dead, waiting []*stream.Delivery
+			ds = slices.DeleteFunc(ds, func(d *stream.Delivery) bool {
+				switch step := int64(each / holes); d.Offset % (2 * step) {
+				case 0:
+					waiting = append(waiting, d)
+				case step:
+					dead = append(dead, d)
+				default:
+					return false
+				}
+				return true
+			})
+			// A tenth finishes out of order. Each of those leaves two keys, which the rest deletes.
+			rng.Shuffle(len(ds), func(i, j int) { ds[i], ds[j] = ds[j], ds[i] })
+			r.ok(errors.Join(q.Release(r.ctx, 24*time.Hour, waiting...), q.Reject(r.ctx, nil, dead...),
+				q.Accept(r.ctx, ds[:len(ds)/10]...), q.Accept(r.ctx, ds[len(ds)/10:]...)))
+			if done%each == 0 {
+				quarters, began = append(quarters, time.Since(began)), time.Now()
+			}
+		}
+		grown := heap() - before
+		g.close()
+
+		db := testkit.Must(pebble.Open(g.dir+"/meta",
+			&pebble.Options{FS: g.fs.Pebble(), ReadOnly: true, Logger: quietPebble{}}))(t)
+		it := testkit.Must(db.NewIter(&pebble.IterOptions{LowerBound: []byte{9}, UpperBound: []byte{10}}))(t)
+		keys := 0
+		for ok := it.First(); ok; ok = it.Next() {
+			keys++
+		}
+		entries := it.Stats().InternalStats.PointCount // with tombstones and older values
+		r.ok(errors.Join(it.Close(), db.Close()))
+
+		began = time.Now()
+		r.eng = g.open()
+		r.counts(0, 0, partitions*holes/2, partitions*holes/2)
+		t.Logf("%d records: quarters %v, heap %+d kB, %d keys in %d entries, restart %v",
+			partitions*each, quarters, grown/1000, keys, entries, time.Since(began))
+		testkit.Eq(t, "keys", keys, partitions*(1+2*holes))
+		if grown > 8<<20 || entries > 100_000 {
+			t.Error("the heap or the store has grown with the finished records")
+		}
+	})
+}
+
+// A large compressed batch is not decompressed again for each record, nor for retries in any order.
+func TestQueueDecodesBatchOnce(t *testing.T) {
+	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+		const n, size = 300, 2000
+		p := newProducer(t, r.eng, stream.ProducerConfig{
+			Compression: stream.CompressionSnappy, BatchSize: 1 << 20, Linger: time.Second,
+		})
+		for i := range n {
+			rec := stream.Record{Topic: "jobs", Key: make([]byte, size), Value: []byte(strconv.Itoa(i))}
+			p.Produce(r.ctx, &rec, nil)
+		}
+		r.ok(p.Flush(r.ctx))
+		testkit.Eq(t, "batches", p.Metrics().Batches, 1)
+		q, rng := r.queue(stream.QueueConfig{}), testkit.Rand(t)
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		for range 2 * n {
+			d := testkit.Must(q.Receive(r.ctx, 1))(t)[0]
+			testkit.Eq(t, "value", string(d.Value), fmt.Sprint(d.Offset))
+			r.ok(q.Release(r.ctx, time.Duration(1+rng.IntN(1000))*time.Millisecond, d))
+		}
+		runtime.ReadMemStats(&after)
+		if each := (after.TotalAlloc - before.TotalAlloc) / (2 * n); each > n*size/10 {
+			t.Errorf("%d bytes allocated for each delivery", each)
+		}
+	})
+}
+
+// BenchmarkQueue works off jobs on a real disk: from a backlog, with a tenth of them failing, and from as many
+// producers as there are workers.
+func BenchmarkQueue(b *testing.B) {
+	for _, load := range []string{"backlog", "failing", "live"} {
+		for _, workers := range []int{1, 16, 64} {
+			b.Run(fmt.Sprintf("%s/%d", load, workers), func(b *testing.B) { benchmarkQueue(b, load, workers) })
+		}
+	}
+}
+
+func benchmarkQueue(b *testing.B, load string, workers int) {
+	eng := testkit.Must(stream.Open(b.TempDir(), nil))(b)
+	defer eng.Close()
+	create(b, eng, "jobs", 1)
+	create(b, eng, "dlq", 1)
+	ctx, cancel := context.WithCancel(b.Context())
+	defer cancel()
+	q := testkit.Must(eng.NewQueue(ctx, stream.QueueConfig{
+		Group: "q", Topics: []string{"jobs"}, Workers: workers, MaxAttempts: 2, DeadLetter: "dlq",
+		Backoff: func(int) time.Duration { return 10 * time.Millisecond },
+	}))(b)
+	var sent, handled atomic.Int64
+	var producers sync.WaitGroup
+	if load != "live" {
+		fill(b, eng, jobs0, 0, b.N)
+		sent.Store(int64(b.N))
+	}
+	p := newProducer(b, eng, stream.ProducerConfig{})
+	b.ResetTimer()
+	for range workers {
+		producers.Go(func() {
+			for rec := (stream.Record{Topic: "jobs", Value: make([]byte, 100)}); sent.Add(1) <= int64(b.N); {
+				_, err := p.ProduceSync(b.Context(), &rec)
+				report(b, err)
+			}
+		})
+	}
+	_ = q.Run(ctx, func(context.Context, *stream.Delivery) error {
+		if handled.Add(1) == int64(b.N) {
+			cancel()
+		}
+		if load == "failing" && rand.N(10) == 0 {
+			return errors.New("failed")
+		}
+		return nil
+	})
+	b.StopTimer()
+	producers.Wait()
+	m := eng.Metrics()
+	b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "jobs/s")
+	b.ReportMetric(float64(b.N)/float64(m.Queues["q"].Syncs), "jobs/store-sync")
+	b.ReportMetric(float64(b.N)/float64(m.Syncs), "jobs/log-sync")
+}
