@@ -67,6 +67,24 @@ func TestQueueOutlastsFailedPartition(t *testing.T) {
 	})
 }
 
+// A read error passes without a further call or append, for new records, retries and those that run alone.
+func TestQueueRetriesFailedReads(t *testing.T) {
+	withQueueRig(t, 1, func(t *testing.T, r *queueRig) {
+		for _, want := range []string{"0#1", "0#2", "0#3"} {
+			r.powerCut()
+			q := r.queue(stream.QueueConfig{})
+			r.failOps(vfs.OpWindow, "/jobs-0/", syscall.EIO)
+			r.receive(q, 0, "")
+			r.explains("held back")
+			time.AfterFunc(time.Minute, func() { r.sim.Inject(nil) })
+			r.receiveWithin(2*time.Minute, q, 0, want)
+			if text := testkit.Must(r.eng.Admin().Explain(r.ctx, "q"))(t)[0].Text; strings.Contains(text, "held back") {
+				t.Error(text)
+			}
+		}
+	})
+}
+
 // Damaged records stay open and hold up no others, until SkipCorrupt gives them up.
 func TestQueuePassesOverDamage(t *testing.T) {
 	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {

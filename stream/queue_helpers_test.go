@@ -49,6 +49,7 @@ func (r *queueRig) start(sim *vfs.Sim) {
 	r.t.Helper()
 	r.sim, r.o.FS = sim, sim
 	r.eng = testkit.Must(stream.Open("/data", &r.o))(r.t)
+	synctest.Wait() // recovered records count as durable after a sync in the background
 }
 
 // restartOn closes the engine and opens one on this disk.

@@ -38,6 +38,7 @@ func TestQueueCostFollowsOpenRecords(t *testing.T) {
 		heap := func() int64 {
 			var m runtime.MemStats
 			runtime.GC()
+			runtime.GC() // empties the pools
 			runtime.ReadMemStats(&m)
 			return int64(m.HeapAlloc)
 		}

@@ -182,6 +182,9 @@ func Open(o Options) (_ *Broker, err error) {
 
 // undoOpen releases what Open has acquired, without recording a clean shutdown.
 func (b *Broker) undoOpen() error {
+	if b.queues != nil {
+		b.queues.Close()
+	}
 	for _, t := range b.topics.byName {
 		for _, p := range t.Partitions() {
 			p.abandon()

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
@@ -48,10 +49,28 @@ func (q *Queue) copyFrom(p *partition) {
 	p.enlist(&q.dying, &p.dying)
 	if q.copying == nil && q.stopped == nil && !q.c.o.ReadOnly {
 		q.copying = make(chan struct{})
-		q.goroutines.Go(func() {
-			for q.copyStep() {
-			}
-		})
+		q.goroutines.Go(q.runCopier)
+	}
+}
+
+// copyPause follows a step that has copied all there was. Without it, a steady trickle of dead records would keep the
+// disk busy with syncs, and slow down those of the deliveries.
+const copyPause = 20 * time.Millisecond
+
+func (q *Queue) runCopier() {
+	for q.copyStep() {
+		select {
+		case <-q.copyNow:
+		case <-time.After(copyPause):
+		}
+	}
+}
+
+// hurryCopier ends the copier's current or next pause. It needs no lock.
+func (q *Queue) hurryCopier() {
+	select {
+	case q.copyNow <- struct{}{}:
+	default:
 	}
 }
 
@@ -61,6 +80,9 @@ func (q *Queue) copyStep() (more bool) {
 	defer q.unlock()
 	defer close(q.copying)
 	ds, topic := q.takeDying(), q.settings.DeadLetter
+	if len(q.dying) > 0 {
+		q.hurryCopier()
+	}
 	errs := make([]error, len(ds))
 	if topic != "" && len(ds) > 0 {
 		q.unlock()
@@ -87,7 +109,7 @@ func (q *Queue) copyStep() (more bool) {
 	if q.hasUnsaved() {
 		q.commitWithin(commitDelay)
 	}
-	if q.copying = nil; len(q.dying) > 0 && q.stopped == nil {
+	if q.copying = nil; len(ds) > 0 && q.stopped == nil {
 		q.copying = make(chan struct{})
 	}
 	return q.copying != nil
@@ -121,11 +143,7 @@ func (q *Queue) takeDying() (ds []DeadRecord) {
 				continue
 			}
 		}
-		// Setting the timer may replace a wake-up for a delivery that has just become due.
-		if p.arm(now); min(p.runs.due(deliver), p.runs.due(deliverAlone)) <= now {
-			p.enlist(&p.topic.active, &p.active)
-			q.wake()
-		}
+		p.arm(now)
 	}
 	return ds
 }
@@ -170,6 +188,7 @@ func (q *Queue) Drain(ctx context.Context) error {
 // awaitCopyStep releases mu until the copier has ended its current step.
 func (q *Queue) awaitCopyStep(ctx context.Context) error {
 	step := q.copying
+	q.hurryCopier()
 	q.mu.Unlock()
 	defer q.mu.Lock()
 	select {

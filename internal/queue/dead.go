@@ -65,11 +65,13 @@ func (q *Queue) DeadRecords(ctx context.Context) iter.Seq2[DeadRecord, error] {
 			return
 		}
 		ps := q.partitions()
+		q.listings++
 		q.unlock()
 		defer func() {
 			q.mu.Lock()
 			defer q.mu.Unlock()
-			q.cache = nil
+			q.listings--
+			q.trimCache()
 		}()
 		for _, p := range ps {
 			for at := int64(0); at != never; {

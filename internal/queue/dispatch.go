@@ -48,6 +48,7 @@ func (q *Queue) round() (members bool) {
 	for _, r := range served {
 		r.handOut(now)
 	}
+	q.trimCache()
 	members, crowded := len(q.members) > 0, len(served)+len(q.requests) > 1
 	q.unlock()
 	if crowded {

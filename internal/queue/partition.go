@@ -21,7 +21,8 @@ type partition struct {
 	id    meta.PartitionID
 	log   Log
 	timer wheel.Timer
-	woken atomic.Bool // it is in the inbox
+	armed atomic.Int64 // when the timer fires, by Coordinator.elapsed; 0: it is not set
+	woken atomic.Bool  // it is in the inbox
 
 	runs          *runSet // nil until it is loaded
 	limit, stable int64   // the end of what may be delivered, and the last stable offset, as of refresh
@@ -32,6 +33,7 @@ type partition struct {
 	retried       bool // the last delivery was not of a new record
 
 	failure, damage, copyFailure fault
+	failedAt                     int64 // the offset of failure, which ends when that is read
 
 	deleted, watching, syncing               bool
 	active, suspect, dying, unsaved, reading bool // it is in that list of its topic or queue
@@ -40,7 +42,10 @@ type partition struct {
 func newPartition(q *Queue, t *topic, tp kafka.TopicPartition) *partition {
 	p := &partition{q: q, topic: t, tp: tp, id: meta.PartitionID{Topic: t.id, Partition: tp.Partition}}
 	p.log = q.c.o.Host.Log(p.id, p.wake)
-	p.timer.Init(p.wake)
+	p.timer.Init(func() {
+		p.armed.Store(0)
+		p.wake()
+	})
 	return p
 }
 
@@ -105,15 +110,11 @@ func (p *partition) watch(on bool) {
 func (p *partition) park(now int64) {
 	p.active = false
 	p.watch(true)
-	if p.failure.err == nil {
-		// The log may have moved before it was watched.
-		if limit := p.limit; p.refresh() && p.limit > limit {
+	if limit := p.limit; p.refresh() { // the log may have moved before it was watched
+		if p.limit > limit {
 			p.schedule()
 		} else if p.limit < p.stable {
 			p.startSync()
-		}
-		if p.runs.first(deliver) == nil {
-			p.q.cache.drop(p)
 		}
 	}
 	p.arm(now)
@@ -122,17 +123,20 @@ func (p *partition) park(now int64) {
 // arm sets the timer for the first thing that is due after now.
 func (p *partition) arm(now int64) {
 	at := int64(never)
-	if p.failure.err != nil {
-		at = max(p.failure.retryAt, now+1)
-	}
 	for t := deliver; t <= copyDead && p.runs != nil; t++ {
 		if due := p.runs.due(t); due > now {
 			at = min(at, due)
 		}
 	}
-	c := p.q.c
 	if at != never {
-		at = min(at, now+maxDelay.Milliseconds())
+		p.wakeAt(at)
+	}
+}
+
+// wakeAt has the partition woken by that time. It never puts the timer off, since another task may depend on it.
+func (p *partition) wakeAt(at int64) {
+	if c, armed := p.q.c, p.armed.Load(); armed == 0 || at < armed {
+		p.armed.Store(at)
 		c.o.Wheel.Schedule(&p.timer, time.Duration(at)*time.Millisecond-time.Since(c.began))
 	}
 }
@@ -159,16 +163,27 @@ func (p *partition) startSync() {
 			p.wake()
 		} else {
 			// The partition reports its failure itself, and may have been reopened already.
-			p.q.c.o.Wheel.Schedule(&p.timer, minPause*time.Millisecond)
+			p.wakeAt(p.q.c.elapsed() + minPause)
 		}
 	})
 }
 
-// fail notes that the partition cannot be read for now.
-func (p *partition) fail(err error) {
+// fail notes that the partition cannot be read at an offset for now; -1: not at all.
+func (p *partition) fail(offset int64, err error) {
+	p.failedAt = offset
 	if p.failure.note(err, p.q.c.elapsed()) && !errors.Is(err, kafka.ErrUnknownTopic) {
 		p.q.c.o.Logger.Error("queue cannot read partition; will retry", "queue", p.q.name, "partition", p.tp,
 			"error", err)
+	}
+	if len(p.q.members) > 0 {
+		p.wakeAt(p.failure.retryAt)
+	}
+}
+
+// endFailure notes that the offsets [from, to) have been read.
+func (p *partition) endFailure(from, to int64) {
+	if from <= p.failedAt && p.failedAt < to {
+		p.failure = fault{}
 	}
 }
 
@@ -180,7 +195,7 @@ func (p *partition) refresh() bool {
 		err = p.load(start)
 	}
 	if err != nil {
-		p.fail(err)
+		p.fail(-1, err)
 		return false
 	}
 	p.limit, p.stable = min(durable, stable), stable
@@ -189,6 +204,9 @@ func (p *partition) refresh() bool {
 	}
 	if start > p.runs.floor {
 		p.trim(start)
+	}
+	if p.failedAt < p.runs.floor {
+		p.failure = fault{}
 	}
 	if p.compacted > 0 {
 		p.dropCompacted()
@@ -212,7 +230,7 @@ func (p *partition) load(start int64) error {
 	}
 	wall, now := c.o.Now(), c.elapsed()
 	p.runs = loadRunSet(floor.Offset, stored, func(s meta.RecordStatus) status { return p.q.restore(s, wall, now) })
-	p.cleanedBefore, p.compacted, p.failure = floor.Cleaned, max(p.compacted, known.Cleaned), fault{}
+	p.cleanedBefore, p.compacted = floor.Cleaned, max(p.compacted, known.Cleaned)
 	p.schedule()
 	return nil
 }
@@ -244,7 +262,6 @@ func (q *Queue) exhausted(attempts int32) bool {
 // nextRecord finds the record to deliver next. Records that are due again come first. One that keeps failing takes
 // turns with new records, so that it cannot starve them.
 func (p *partition) nextRecord(now int64) (rec Record, st status, ok bool) {
-	before := p.failure.err
 	if !p.refresh() {
 		return rec, st, false
 	}
@@ -257,9 +274,6 @@ func (p *partition) nextRecord(now int64) (rec Record, st status, ok bool) {
 	}
 	if !ok {
 		rec, ok = p.nextNew()
-	}
-	if before != nil && p.runs.due(deliver) > now && (ok || p.runs.next >= p.limit) {
-		p.failure = fault{}
 	}
 	p.reportRemoved()
 	return rec, st, ok
@@ -316,9 +330,10 @@ func (p *partition) passOver(r run, err error) bool {
 	}
 	end := damageEnd(r, err)
 	if end == r.from {
-		p.fail(err)
+		p.fail(r.from, err)
 		return false
 	}
+	p.endFailure(r.from, end)
 	p.damage.note(err, p.q.c.elapsed())
 	r.due, r.unreadable = p.damage.retryAt, true
 	p.set(r.from, end, r.status)

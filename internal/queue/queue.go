@@ -36,6 +36,7 @@ type Queue struct {
 	reading      []*partition // those that hold a segment; empty while mu is free
 	heldBytes    int          // of the partitions' current batches
 	cache        batchCache
+	listings     int // running calls of DeadRecords
 
 	unsaved         []*partition
 	settingsUnsaved bool
@@ -46,6 +47,7 @@ type Queue struct {
 
 	dying   []*partition  // those that may have a record to copy
 	copying chan struct{} // closed after the copier's current step; nil: there is no copier
+	copyNow chan struct{} // capacity 1; see hurryCopier
 }
 
 // topic is a topic name that the queue works on.
@@ -94,6 +96,7 @@ func (f *fault) note(err error, now int64) (first bool) {
 func newQueue(c *Coordinator, name string, settings meta.Queue) *Queue {
 	q := &Queue{c: c, name: name, settings: settings, topics: map[string]*topic{}, members: map[*Member]struct{}{}}
 	q.inbox = inbox{signal: make(chan struct{}, 1), topics: settings.Topics, topicsChanged: true, stopped: c.o.ReadOnly}
+	q.copyNow = make(chan struct{}, 1)
 	q.commitTimer.Init(q.wake)
 	return q
 }
@@ -261,6 +264,7 @@ func (q *Queue) stop(why error) error {
 		in.stopped = true
 		return true
 	})
+	q.hurryCopier()
 	q.goroutines.Wait()
 	q.mu.Lock()
 	defer q.unlock()

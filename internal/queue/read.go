@@ -23,6 +23,7 @@ func (p *partition) seek(from, to int64) (rec Record, ok bool, next int64, err e
 	if err != nil {
 		return rec, false, from, err
 	}
+	p.endFailure(from, next)
 	next = min(next, to)
 	if b != nil {
 		rec = Record{TopicPartition: p.tp, Batch: b.Batch}
@@ -151,6 +152,13 @@ func (c *batchCache) add(b *indexedBatch) {
 		}
 	}
 	*c = append(*c, b)
+}
+
+// trimCache drops the batches of partitions without retries, if the queue is idle.
+func (q *Queue) trimCache() {
+	if q.leases == 0 && q.listings == 0 && len(q.dying) == 0 {
+		q.cache = slices.DeleteFunc(q.cache, func(b *indexedBatch) bool { return b.p.runs.first(deliver) == nil })
+	}
 }
 
 func (c *batchCache) drop(p *partition) {
