@@ -77,7 +77,10 @@ func TestQueueCostFollowsOpenRecords(t *testing.T) {
 		for ok := it.First(); ok; ok = it.Next() {
 			keys++
 		}
-		entries := it.Stats().InternalStats.PointCount // with tombstones and older values
+		var entries uint64 // of the whole store, with tombstones and older values
+		for _, table := range slices.Concat(testkit.Must(db.SSTables(pebble.WithProperties()))(t)...) {
+			entries += table.Properties.NumEntries
+		}
 		r.ok(errors.Join(it.Close(), db.Close()))
 
 		began = time.Now()

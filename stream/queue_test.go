@@ -2,7 +2,6 @@ package stream_test
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"math"
 	"strings"
@@ -12,6 +11,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -261,35 +261,28 @@ func TestQueueConfigIsChecked(t *testing.T) {
 	})
 }
 
-// Calls that are cancelled or closed at any moment lose no record and use no attempt.
-func TestQueueCancelledReceivesLoseNothing(t *testing.T) {
-	const n = 300
-	withQueueRig(t, n, func(t *testing.T, r *queueRig) {
-		var workers sync.WaitGroup
-		for range 4 {
-			workers.Go(func() {
-				for i := 0; r.metrics().Accepted < n && i < 100*n; i++ {
-					q := r.queue(stream.QueueConfig{})
-					ctx, cancel := context.WithCancel(r.ctx)
-					workers.Go(func() {
-						if r.metrics(); i%2 == 0 {
-							report(t, q.Close(r.ctx))
-						}
-						time.Sleep(time.Duration(i % 3))
-						cancel()
-					})
-					ds, _ := q.Receive(ctx, 7)
-					if len(ds) > 0 && ds[0].Attempt != 1 {
-						t.Errorf("attempt %d", ds[0].Attempt)
-					}
-					if err := q.Accept(r.ctx, ds...); !errors.Is(err, stream.ErrClosed) {
-						report(t, err)
-					}
+// A Receive that is cancelled or closed while its attempt is being stored loses no record and uses no attempt.
+func TestQueueReceiveEndsDuringSync(t *testing.T) {
+	for _, want := range []error{context.Canceled, stream.ErrClosed} {
+		withQueueRig(t, 1, func(t *testing.T, r *queueRig) {
+			q, returned := r.queue(stream.QueueConfig{}), make(chan struct{})
+			ctx, cancel := context.WithCancel(r.ctx)
+			defer cancel()
+			interrupt := sync.OnceFunc(func() {
+				if want == stream.ErrClosed {
+					go func() { report(t, q.Close(r.ctx)) }()
+				} else {
+					cancel()
 				}
+				<-returned
 			})
-		}
-		workers.Wait()
-		r.counts(0, 0, 0, 0)
-		testkit.Eq(t, "accepted", r.metrics().Accepted, n)
-	})
+			r.sim.OnOp(func(vfs.Op) { interrupt() })
+			_, err := q.Receive(ctx, 0)
+			close(returned)
+			r.is(err, want)
+			time.Sleep(time.Second)
+			r.powerCut()
+			r.receive(r.queue(stream.QueueConfig{}), 0, "0#1")
+		})
+	}
 }
