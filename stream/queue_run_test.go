@@ -150,8 +150,8 @@ func TestQueueSyncsOncePerJob(t *testing.T) {
 func TestQueueTypedHandler(t *testing.T) {
 	withQueueRig(t, 3, func(t *testing.T, r *queueRig) {
 		r.send(r.producer(), stream.Record{Value: []byte("{")})
-		sum := 0
-		stop := r.run(r.queue(stream.QueueConfig{}), stream.TypedHandler(stream.JSONCodec[int](), stream.JSONCodec[int](),
+		sum, codec := 0, stream.JSONCodec[int]()
+		stop := r.run(r.queue(stream.QueueConfig{}), stream.TypedHandler(codec, codec,
 			func(_ context.Context, _ *stream.Delivery, job stream.TypedRecord[int, int]) error {
 				sum += job.Value
 				return nil

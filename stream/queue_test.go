@@ -195,7 +195,9 @@ func TestQueueSettingsOfNameAndValue(t *testing.T) {
 		create(t, r.eng, "dlq", 1)
 		r.fill(tp("more", 0), 7, 8)
 		first := r.queue(stream.QueueConfig{Backoff: func(int) time.Duration { return 0 }})
-		last := r.queue(stream.QueueConfig{Topics: []string{"more"}, MaxAttempts: 2, Lease: time.Hour, DeadLetter: "dlq"})
+		last := r.queue(stream.QueueConfig{
+			Topics: []string{"more"}, MaxAttempts: 2, Lease: time.Hour, DeadLetter: "dlq",
+		})
 		ds := r.receive(first, 0, "0#1")
 		testkit.Eq(t, "lease", time.Until(ds[0].Deadline), time.Hour)
 		r.ok(first.Release(r.ctx, -1, ds...))
@@ -205,7 +207,8 @@ func TestQueueSettingsOfNameAndValue(t *testing.T) {
 		r.dead("0#2 released at its last attempt")
 		testkit.Eq(t, "copies", endOf(t, r.eng, tp("dlq", 0)), 1)
 		i := testkit.Must(r.eng.Admin().Groups(r.ctx))(t)[0].Queue
-		testkit.Eq(t, "stored", fmt.Sprintln(i.MaxAttempts, i.Lease, i.DeadLetter, i.Topics), "2 1h0m0s dlq [jobs more]\n")
+		testkit.Eq(t, "stored", fmt.Sprintln(i.MaxAttempts, i.Lease, i.DeadLetter, i.Topics),
+			"2 1h0m0s dlq [jobs more]\n")
 	})
 }
 
@@ -253,7 +256,8 @@ func TestQueueConfigIsChecked(t *testing.T) {
 			Lease: -1, MaxRunTime: -1, DrainTimeout: -1, Interceptors: []stream.ConsumerInterceptor{nil},
 		})
 		r.is(err, stream.ErrInvalidConfig)
-		containsAll(t, err, "Group", "a/b", "DeadLetter", "Workers", "Lease", "MaxRunTime", "DrainTimeout", "Interceptors")
+		containsAll(t, err, "Group", "a/b", "DeadLetter", "Workers", "Lease", "MaxRunTime", "DrainTimeout",
+			"Interceptors")
 		_, err = r.eng.NewQueue(r.ctx, stream.QueueConfig{Group: "q", Topics: []string{"jobs"}, DeadLetter: "none"})
 		r.is(err, stream.ErrUnknownTopic)
 		_, err = r.eng.Admin().Groups(r.ctx, "q")

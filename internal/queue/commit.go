@@ -92,7 +92,7 @@ func (q *Queue) commit() (err error) {
 		q.store = fault{}
 		return nil
 	}
-	err = fmt.Errorf("cannot store the state of queue %s: %w", q.name, kafka.Certain(err))
+	err = fmt.Errorf("cannot store the state of queue %q: %w", q.name, kafka.Certain(err))
 	c.err = kafka.OutcomeUnknown(err)
 	now := q.c.elapsed()
 	if q.store.note(err, now) {

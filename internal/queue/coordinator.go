@@ -161,12 +161,12 @@ func (c *Coordinator) Join(ctx context.Context, name string, settings meta.Queue
 // Delete durably removes a queue and its state. Errors: kafka.ErrUnknownGroup, ErrGroupNotEmpty.
 func (c *Coordinator) Delete(ctx context.Context, name string) error {
 	return c.change(ctx, func() error {
-		q, unknown := c.Queue(name), fmt.Errorf("%w: %s", kafka.ErrUnknownGroup, name)
+		q, unknown := c.Queue(name), fmt.Errorf("%w: %q", kafka.ErrUnknownGroup, name)
 		if q == nil {
 			return unknown
 		}
 		if q.hasMembers() {
-			return fmt.Errorf("%w: queue %s is open", kafka.ErrGroupNotEmpty, name)
+			return fmt.Errorf("%w: queue %q is open", kafka.ErrGroupNotEmpty, name)
 		}
 		if err := q.Flush(ctx); err != nil {
 			return kafka.Certain(err)

@@ -27,7 +27,7 @@ type PartitionDescription struct {
 	kafka.TopicPartition
 	Floor                        int64 // -1 if the state cannot be read
 	Ready, InWork, Waiting, Dead int64 // records; dying and unreadable ones are waiting
-	Due                          int64 // wall clock in ms at which the first waiting record is due, or kafka.NoTimestamp
+	Due                          int64 // wall clock in ms when the first waiting record is due, or kafka.NoTimestamp
 	Oldest                       int64 // timestamp in ms of the first open record, or kafka.NoTimestamp
 	Members, Requests            int   // for its topic
 	Err                          error // what holds records back

@@ -104,7 +104,7 @@ func (m *Member) Renew(ls ...*Lease) ([]time.Time, error) {
 func (m *Member) check(l *Lease, now time.Time) error {
 	switch {
 	case l == nil || l.p.q != m.q:
-		return fmt.Errorf("%w: the delivery is not from queue %s", kafka.ErrLeaseLost, m.q.name)
+		return fmt.Errorf("%w: the delivery is not from queue %q", kafka.ErrLeaseLost, m.q.name)
 	case l.ended || !now.Before(l.deadline):
 		return fmt.Errorf("%w: %s offset %d, attempt %d", kafka.ErrLeaseLost, l.TopicPartition, l.Offset, l.Attempt)
 	}
