@@ -19,10 +19,13 @@ func (rep *report) charts() map[string][]panel {
 		return n, scaled(n, 1000, " B", " kB", " MB", " GB")
 	}
 	all := map[string][]panel{
-		"synced.svg":     {rep.panel("Synced records per second", "callers", `^P5/\d+$`, rate, clients)},
-		"size.svg":       {rep.panel("Written records per second", "value size", `^(P1$|P3$|size/)`, rate, size)},
-		"partitions.svg": {rep.panel("Written records per second", "partitions", `^(P1$|partitions/)`, rate, partitions)},
-		"latency.svg":    {rep.tails("Synced append, 1 caller", "P5/1"), rep.tails("End to end, written", "P9")},
+		"synced.svg": {rep.panel("Synced records per second", "callers", `^P5/\d+$`, rate, clients)},
+		"jobs.svg":   {rep.panel("Jobs per second", "workers", `^jobs/\d+$`, rate, clients)},
+		"size.svg":   {rep.panel("Written records per second", "value size", `^(P1$|P3$|size/)`, rate, size)},
+		"partitions.svg": {
+			rep.panel("Written records per second", "partitions", `^(P1$|partitions/)`, rate, partitions),
+		},
+		"latency.svg": {rep.tails("Synced append, 1 caller", "P5/1"), rep.tails("End to end, written", "P9")},
 		"growth.svg": {
 			rep.panel("Time per record", "partitions", "^growth/partitions/", perRecord, partitions),
 			rep.panel("Time per record", "value size", "^growth/size/", perRecord, size),
@@ -31,7 +34,8 @@ func (rep *report) charts() map[string][]panel {
 		},
 	}
 	for name, panels := range all {
-		if all[name] = slices.DeleteFunc(panels, func(p panel) bool { return len(p.points) == 0 }); len(all[name]) == 0 {
+		all[name] = slices.DeleteFunc(panels, func(p panel) bool { return len(p.points) == 0 })
+		if len(all[name]) == 0 {
 			delete(all, name)
 		}
 	}

@@ -28,7 +28,8 @@ const legend = `- Keys have 16 bytes, and values 100 unless stated. Reads come f
 - P9 sends a burst of 50 records each millisecond, and times each record from the start of its burst.
 - A tail is left out if a round has too few calls for it.
 - Disk is what the block device wrote, for all processes. Per sync needs one caller or a system that counts its syncs.
-- Open lasts until the last record is read. Setup lasts until each partition has its first record.
+- Open lasts until the last record is read. Setup is opening, creating the files and warming up.
+- Jobs come from as many producers as there are workers. Each producer waits for each enqueue.
 - Memory is resident memory without mapped files.
 `
 

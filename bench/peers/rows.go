@@ -20,6 +20,8 @@ const (
 	kindReopen  kind = "reopen"  // open after kill -9
 	kindFanOut  kind = "fanout"  // consumers that each read everything
 	kindGroup   kind = "group"   // consumers that share the partitions
+	kindJobs    kind = "jobs"    // from enqueue to accept
+	kindIdle    kind = "idle"    // from enqueue to an idle worker
 	kindEmbed   kind = "embed"   // build and start a minimal program
 	kindFill    kind = "fill"    // not a row: write the log of kindScan and kindRandom
 )
@@ -56,6 +58,10 @@ func allRows(o *options) []row {
 		{Name: "P5/64", Work: "64 callers", Kind: kindCalls, Synced: true, Clients: 64, short: true},
 		{Name: "P5/4KiB", Work: "1 caller, 4 KiB", Kind: kindCalls, Synced: true, Size: 4 << 10},
 		{Name: "P6", Work: "produce in bulk", Kind: kindBulk, Synced: true, short: true},
+		{Name: "jobs/1", Work: "enqueue to accept, 1 worker", Kind: kindJobs, Synced: true},
+		{Name: "jobs/16", Work: "enqueue to accept, 16 workers", Kind: kindJobs, Synced: true, Clients: 16},
+		{Name: "jobs/64", Work: "enqueue to accept, 64 workers", Kind: kindJobs, Synced: true, Clients: 64},
+		{Name: "jobs/idle", Work: "enqueue to an idle worker, p50", Kind: kindIdle, Synced: true, stretch: 2},
 		{Name: "P1", Work: "produce in bulk", Kind: kindBulk, short: true},
 		{Name: "P2", Work: "4 producers, a partition each", Kind: kindBulk, Clients: 4, Partitions: 4},
 		{Name: "P3", Work: "produce in bulk, 1 KiB", Kind: kindBulk, Size: 1 << 10},
@@ -117,7 +123,10 @@ func (r row) takes(s system) bool {
 	if r.growth() {
 		return s.role == roleSubject
 	}
-	return s.only == nil || s.only(r)
+	if r.Kind == kindJobs || r.Kind == kindIdle {
+		return s.queue != nil || s.role == roleLimit && s.only(r)
+	}
+	return s.open != nil && (s.only == nil || s.only(r))
 }
 
 func (r row) durability() string {
@@ -133,7 +142,7 @@ func (r row) durability() string {
 // headline returns the figure by which systems are ranked.
 func (r row) headline() metric {
 	switch r.Kind {
-	case kindTransit:
+	case kindTransit, kindIdle:
 		return p50
 	case kindReopen:
 		return openTime

@@ -7,6 +7,7 @@ import (
 	"github.com/runnelmq/runnel/bench/peers/store"
 	"github.com/runnelmq/runnel/bench/peers/systems/bbolt"
 	"github.com/runnelmq/runnel/bench/peers/systems/channel"
+	"github.com/runnelmq/runnel/bench/peers/systems/goqite"
 	"github.com/runnelmq/runnel/bench/peers/systems/jetstream"
 	"github.com/runnelmq/runnel/bench/peers/systems/kafka"
 	"github.com/runnelmq/runnel/bench/peers/systems/limit"
@@ -34,6 +35,7 @@ type system struct {
 	role      role
 	how       string // its settings, in sentences
 	open      store.Open
+	queue     store.OpenQueue
 	remove    func(context.Context, store.Config) error // deletes what open left on a server
 	only      func(row) bool                            // nil: all rows
 	written   string                                    // its durability in written rows, if that differs
@@ -58,10 +60,12 @@ var systems = []system{
 	{
 		name: "machine", role: roleLimit, open: limit.Open,
 		only: func(r row) bool {
-			return r.reads() || r.Kind == kindCalls || r.Kind == kindBulk && r.Partitions == r.Clients
+			return r.reads() || r.Kind == kindCalls || r.Kind == kindIdle ||
+				r.Kind == kindBulk && r.Partitions == r.Clients
 		},
 		how: "Not a usable log. It encodes and checksums batches into a mapped file, and in P6 syncs once. In P5 it " +
-			"does group commit on blocks that were written before. A random read is a lookup and a copy.",
+			"does group commit on blocks that were written before. A random read is a lookup and a copy. " +
+			"In jobs/idle it is one sync.",
 	},
 	{
 		name: "Go channel", pkg: "channel", role: roleLimit, open: channel.Open, written: "memory only",
@@ -70,8 +74,10 @@ var systems = []system{
 	},
 	{
 		name: "bbolt", pkg: "bbolt", module: "go.etcd.io/bbolt", role: rolePeer, open: bbolt.Open,
+		queue: bbolt.OpenQueue,
 		how: "Transactions of 1 MiB, `FillPercent` 1. Concurrent callers use `Batch`, sized to their number. " +
-			"Written: `NoSync`. It has no checksums on records.",
+			"Written: `NoSync`. It has no checksums on records. " +
+			"Jobs: one put and one delete each, handed over in memory, with no count of attempts.",
 	},
 	{
 		name: "pebble", pkg: "pebble", module: "github.com/cockroachdb/pebble/v2", role: rolePeer, open: pebble.Open,
@@ -81,9 +87,10 @@ var systems = []system{
 	},
 	{
 		name: "JetStream", pkg: "jetstream", module: "github.com/nats-io/nats-server/v2", role: rolePeer,
-		open: jetstream.Open,
+		open: jetstream.Open, queue: jetstream.OpenQueue,
 		how: "Embedded, in-process connection, file store, ordered consumers, direct get. Written: fast-ingest " +
-			"batches. Synced: `SyncAlways`, and in bulk atomic batches of 1000.",
+			"batches. Synced: `SyncAlways`, and in bulk atomic batches of 1000. " +
+			"Jobs: a work-queue stream and `DoubleAck`, which waits until the job is removed.",
 	},
 	{
 		name: "tidwall/wal", pkg: "tidwall", module: "github.com/tidwall/wal", role: rolePeer, open: tidwall.Open,
@@ -104,6 +111,10 @@ var systems = []system{
 		name: "SQLite", pkg: "sqlite", module: "modernc.org/sqlite", role: rolePeer, open: sqlite.Open,
 		how: "Pure Go, WAL mode, mapped reads, prepared statements, transactions of 1 MiB. Callers take turns. " +
 			"Written: `synchronous=off`. Synced: `full`.",
+	},
+	{
+		name: "goqite", module: "maragu.dev/goqite", role: rolePeer, queue: goqite.OpenQueue,
+		how: "On the same SQLite, with one connection. Workers poll an empty queue every 10 ms.",
 	},
 	{
 		name: "Kafka", role: rolePeer, open: kafka.OpenRemote, remove: kafka.RemoveRemote,

@@ -39,6 +39,8 @@ func (t *trial) run(ctx context.Context, s system) (err error) {
 	t.system, t.gen, t.sample = s, dataset.NewGenerator(t.Size), sample{}
 	t.begun = time.Now()
 	switch t.Kind {
+	case kindJobs, kindIdle:
+		return t.jobs(ctx)
 	case kindFanOut, kindGroup:
 		return t.consumers(ctx)
 	}

@@ -38,7 +38,8 @@ func runHere(t *testing.T, tr *trial, s system) error {
 
 // Every embedded system does every workload that it takes part in, and passes the verifier.
 func TestEverySystem(t *testing.T) {
-	names := strings.Fields("P5/16 P6 P2 P4 P7 P8 P9 P10 P11 partitions/10 growth/consumers/100 growth/group/100")
+	names := strings.Fields("P5/16 P6 P2 P4 P7 P8 P9 P10 P11 partitions/10 growth/consumers/100 growth/group/100 " +
+		"jobs/16 jobs/idle")
 	for _, s := range append(slices.Clip(systems), consumerMode("Borrow")) {
 		for _, name := range names {
 			tr := tiny(t, name)

@@ -1,0 +1,46 @@
+package store
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"sync"
+)
+
+// OpenQueue opens or creates a queue for Config.Callers producers and as many workers.
+type OpenQueue func(ctx context.Context, c Config) (Queue, error)
+
+// Queue is a job queue whose enqueues and accepts are synced.
+type Queue interface {
+	// Enqueue returns when the job is durable. It is safe for concurrent use.
+	Enqueue(job []byte) error
+	// Work runs the workers until ctx ends, which is not an error. It accepts each job after handle has returned, and
+	// returns when those accepts are durable.
+	Work(ctx context.Context, handle func(job []byte)) error
+	// Pending returns the number of jobs that are not accepted.
+	Pending() (int, error)
+	Close() error
+}
+
+// Workers calls step in a loop on n goroutines, until ctx ends or a step fails.
+func Workers(ctx context.Context, n int, step func(ctx context.Context) error) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	errs := make([]error, n)
+	var wg sync.WaitGroup
+	for i := range n {
+		wg.Go(func() {
+			for ctx.Err() == nil {
+				if err := step(ctx); err != nil && !errors.Is(err, ctx.Err()) {
+					errs[i] = err
+					cancel()
+				}
+			}
+		})
+	}
+	wg.Wait()
+	return cmp.Or(errs...)
+}
+
+// MaxBacklog is the most jobs that a workload lets wait for a worker.
+const MaxBacklog = 256
