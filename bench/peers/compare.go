@@ -30,12 +30,18 @@ func (r *runner) addCommits(ctx context.Context) error {
 			return err
 		}
 		source, program := filepath.Join(tree, "bench", "peers"), tree+".exe"
-		if _, err := command(ctx, source, "go", "build", "-mod=mod", "-buildvcs=false", "-o", program); err != nil {
+		tags := ""
+		if _, err := command(ctx, repo, "git", "grep", "-q", "NewQueue(", hash, "--", "stream"); err != nil {
+			tags = "noqueue"
+		}
+		_, err = command(ctx, source, "go", "build", "-tags", tags, "-mod=mod", "-buildvcs=false", "-o", program)
+		if err != nil {
 			return err
 		}
 		for _, s := range r.systems {
 			c := &contender{
-				system: s, label: s.name + " " + age + " " + hash, rank: s.role, program: program, source: source,
+				system: s, label: s.name + " " + age + " " + hash, rank: s.role,
+				program: program, tags: tags, source: source,
 			}
 			if i == 0 && s.role == roleSubject {
 				c.rank = rolePeer

@@ -22,6 +22,7 @@ type contender struct {
 	rank    role   // in this run; the old commit of a comparison is a peer
 	program string // runs its trials
 	source  string // the directory of this module; "": the current one
+	tags    string // for builds in source
 	filled  string // the directory of the log that it reads, once that is written
 }
 

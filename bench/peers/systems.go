@@ -53,8 +53,9 @@ func consumerMode(field string) system {
 
 var systems = []system{
 	{
-		name: "Runnel", pkg: "runnel", role: roleSubject, open: runnel.Open,
-		how: "Default settings and polls of 500 records. Written: `AcksWritten`.",
+		name: "Runnel", pkg: "runnel", role: roleSubject, open: runnel.Open, queue: runnel.OpenQueue,
+		how: "Default settings and polls of 500 records. Written: `AcksWritten`. Jobs: `Queue.Run`, which syncs " +
+			"each attempt before the handler. Unlike the others, a worker does not wait for the sync of its accept.",
 	},
 	consumerMode("Reuse"),
 	{
