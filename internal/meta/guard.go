@@ -6,6 +6,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"strings"
 	"sync/atomic"
 
 	pebblevfs "github.com/cockroachdb/pebble/v2/vfs"
@@ -94,7 +95,13 @@ func (g *guardFS) openForWrite(op func() (pebblevfs.File, error)) (pebblevfs.Fil
 }
 
 func (g *guardFS) Create(name string, c pebblevfs.DiskWriteCategory) (pebblevfs.File, error) {
-	return g.openForWrite(func() (pebblevfs.File, error) { return g.FS.Create(name, c) })
+	return g.openForWrite(func() (pebblevfs.File, error) {
+		f, err := g.FS.Create(name, c)
+		if err == nil && strings.HasSuffix(name, ".log") {
+			f = &walFile{File: f}
+		}
+		return f, err
+	})
 }
 
 func (g *guardFS) ReuseForWrite(old, name string, c pebblevfs.DiskWriteCategory) (pebblevfs.File, error) {
