@@ -36,6 +36,7 @@ func check(error) {}
 
 var (
 	codeBlock   = regexp.MustCompile("(?s)```(\\w*)\n(.*?)```")
+	excerptMark = regexp.MustCompile(`<!-- from (\S+) -->\n$`)
 	link        = regexp.MustCompile(`\]\(([^)\s]+)\)`)
 	headingLine = regexp.MustCompile(`(?m)^#+ (.+)$`)
 	notInAnchor = regexp.MustCompile(`[^\w -]`)
@@ -46,13 +47,19 @@ var (
 )
 
 // Every Go example of the manual compiles as the body of a function. Errors name the page and its line.
+// An example after the line "<!-- from FILE -->" must instead be part of that file, which has tests of its own.
 func TestManualExamplesCompile(t *testing.T) {
 	program := readReadme(t).program // TestReadmeProgram builds it
 	var examples strings.Builder
 	for _, page := range pages(t) {
 		text := readFile(t, page)
 		for _, m := range codeBlock.FindAllStringSubmatchIndex(text, -1) {
-			if language, code := text[m[2]:m[3]], text[m[4]:m[5]]; language == "go" && code != program {
+			language, code := text[m[2]:m[3]], text[m[4]:m[5]]
+			if from := excerptMark.FindStringSubmatch(text[:m[0]]); from != nil {
+				if !strings.Contains(withoutTabs(readFile(t, from[1])), withoutTabs(code)) {
+					t.Errorf("%s: this excerpt is not in %s:\n%s", page, from[1], code)
+				}
+			} else if language == "go" && code != program {
 				fmt.Fprintf(&examples, "func _(ctx context.Context, eng *stream.Engine) {\n//line %s:%d\n%s}\n",
 					page, 1+strings.Count(text[:m[4]], "\n"), code)
 			}
@@ -112,6 +119,8 @@ func TestManualCitesExistingTests(t *testing.T) {
 		}
 	}
 }
+
+func withoutTabs(code string) string { return strings.ReplaceAll(code, "\t", "") }
 
 // pages lists the manual's files, relative to the module's root.
 func pages(t *testing.T) []string { return append(findFiles(t, "docs", ".md"), "README.md") }
