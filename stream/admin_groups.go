@@ -110,7 +110,11 @@ func (a admin) DeleteOffsets(ctx context.Context, group string, tps ...TopicPart
 		}
 		ps = append(ps, p)
 	}
-	return a.e.b.DeleteOffsets(group, ps)
+	err := a.e.b.DeleteOffsets(group, ps)
+	if err == nil {
+		a.e.pollTimeouts.forget(group)
+	}
+	return err
 }
 
 func (a admin) ResetOffsets(ctx context.Context, group string, to OffsetSpec, tps ...TopicPartition) (Offsets, error) {

@@ -199,6 +199,9 @@ func (c *consumer) sendCommit(ctx context.Context, id committer, cs []broker.Com
 	if errors.Is(err, kafka.ErrIllegalGeneration) && c.advanceGeneration(&id.Identity, cs) {
 		err = c.e.b.CommitOffsets(ctx, id.Identity, cs)
 	}
+	if err == nil {
+		c.e.pollTimeouts.onCommit(c.c.Group, cs)
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if isCommitRejected(err) && c.mu.closed {

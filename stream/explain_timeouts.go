@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
@@ -22,7 +23,7 @@ type pollTimeout struct {
 	err       PollTimeoutError
 	at        time.Time
 	topicID   [16]byte
-	delivered int64 // the offset after the last delivered record; 0: none
+	delivered int64 // the offset after the last delivered record; 0: none, or committed since
 	count     int   // consecutive timeouts at this offset
 }
 
@@ -54,6 +55,20 @@ func (ts *pollTimeouts) forget(group string) {
 	ts.Lock()
 	defer ts.Unlock()
 	delete(ts.byGroup, group)
+}
+
+// onCommit resolves the timeouts whose records cs covers, so that they are not blamed for a later rewind.
+func (ts *pollTimeouts) onCommit(group string, cs []broker.Commit) {
+	ts.Lock()
+	defer ts.Unlock()
+	last := ts.byGroup[group]
+	for _, o := range cs {
+		tp := o.Partition.TopicPartition()
+		if t, ok := last[tp]; ok && o.Offset >= t.delivered {
+			t.delivered = 0
+			last[tp] = t
+		}
+	}
 }
 
 // unresolved returns the timeouts whose records are still uncommitted, or whose member is in evicted.

@@ -57,3 +57,35 @@ func TestSlowHandlerIsVisible(t *testing.T) {
 		},
 	}}))
 }
+
+// Explain does not blame an old poll timeout when the group's offset goes back for another reason.
+func TestOldPollTimeoutIsNotBlamed(t *testing.T) {
+	for _, how := range []string{"CommitOffsets", "DeleteOffsets"} {
+		t.Run(how, func(t *testing.T) {
+			streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+				ctx, a := t.Context(), tp("a", 0)
+				create(t, eng, "a", 1)
+				fill(t, eng, a, 0, 1)
+				m := newMember(t, eng, stream.ConsumerConfig{MaxPollInterval: time.Second})
+				m.pollOnce(t)
+				if how == "DeleteOffsets" {
+					testkit.Check(t, m.Commit(ctx))
+				}
+				time.Sleep(2 * time.Second)
+				testkit.Check(t, m.Close(ctx))
+				if how == "DeleteOffsets" {
+					testkit.Check(t, eng.Admin().DeleteOffsets(ctx, "g", a))
+				}
+				m = newMember(t, eng, stream.ConsumerConfig{})
+				m.pollOnce(t)
+				if how == "CommitOffsets" {
+					testkit.Check(t, m.Commit(ctx))
+					testkit.Check(t, m.CommitOffsets(ctx, stream.Offsets{a: {LeaderEpoch: -1}}))
+				}
+				if s := explained(t, eng, a, nil); strings.Contains(s, "MaxPollInterval") {
+					t.Error(s)
+				}
+			})
+		})
+	}
+}
