@@ -48,6 +48,8 @@ type membership struct {
 	lost            []TopicPartition // lost, and not yet reported to the listener
 	fatal           error            // set once another instance has fenced this one
 	evicted         *PollTimeoutError
+	// unreadEnds holds the assigned ends of the partitions in previouslyOwned that no poll has read.
+	unreadEnds map[*broker.Partition]assignedEnd
 }
 
 // advanceGeneration moves id to the generation that has just begun and reports whether it did. That is safe while the
@@ -162,6 +164,7 @@ func (c *consumer) rejoin(ctx context.Context) error {
 	for _, pc := range c.mu.partitions {
 		if !c.cooperative || !slices.Contains(topics, pc.tp.Topic) {
 			revoked = append(revoked, pc.tp)
+			c.keepAssignedEnd(pc)
 		}
 	}
 	if len(revoked) > 0 { // otherwise keep the list from an unfinished rebalance
@@ -352,6 +355,7 @@ func (c *consumer) onSynced(ctx context.Context) error {
 		ps = append(ps, p)
 	}
 	c.setAssignment(ps)
+	m.unreadEnds = nil
 	for tp, pc := range c.mu.byTP {
 		since, wanted := m.since[tp.Topic]
 		pc.fromStart = pc.fromStart || old[tp] != pc && wanted && pc.p.CreatedAtChange() > since
@@ -594,6 +598,7 @@ func (c *consumer) resetMembership() {
 	m := &c.mu.member
 	c.startRequest(memberUnjoined) // makes outstanding responses stale
 	m.id, m.generation, m.joinedGeneration, m.isLeader, m.needsRejoin, m.previouslyOwned = "", -1, -1, false, false, nil
+	m.unreadEnds = nil
 	c.stopPollTimer()
 }
 

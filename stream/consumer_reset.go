@@ -14,9 +14,24 @@ func (c *consumer) markAssignedEnd(pc *partitionConsumer) {
 	if c.c.Reset != ResetLatest {
 		return
 	}
-	if handle, err := pc.p.Log(); err == nil {
+	if end, ok := c.mu.member.unreadEnds[pc.p]; ok {
+		pc.assignedEnd = end
+	} else if handle, err := pc.p.Log(); err == nil {
 		pc.assignedEnd = assignedEnd{handle, c.visibleEndOf(handle)}
 	}
+}
+
+// keepAssignedEnd saves the end of an unread partition in case the rebalance gives it back; c.mu is held. With
+// ManualCommit, no commit carries it over.
+func (c *consumer) keepAssignedEnd(pc *partitionConsumer) {
+	if pc.position >= 0 || pc.assignedEnd.handle == nil || pc.unsubscribed {
+		return
+	}
+	m := &c.mu.member
+	if m.unreadEnds == nil {
+		m.unreadEnds = map[*broker.Partition]assignedEnd{}
+	}
+	m.unreadEnds[pc.p] = pc.assignedEnd
 }
 
 // startAtAssignedEnd sets the first position by ResetLatest; c.mu is held. The log may have lost records at either end

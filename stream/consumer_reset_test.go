@@ -49,3 +49,17 @@ func TestResetLatestSurvivesARebalance(t *testing.T) {
 		})
 	}
 }
+
+// Without automatic commits, a member keeps its start in the partitions that an eager rebalance gives back to it.
+func TestResetLatestSurvivesARebalanceWithoutCommits(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		create(t, eng, "a", 1)
+		fill(t, eng, tp("a", 0), 0, 1)
+		c := newConsumer(t, eng, stream.ConsumerConfig{
+			Group: "g", Topics: []string{"a"}, ManualCommit: true, Assignors: []stream.Assignor{stream.RangeAssignor()},
+		})
+		fill(t, eng, tp("a", 0), 1, 3)
+		testkit.Check(t, eng.Admin().AddPartitions(t.Context(), "a", 2))
+		testkit.Eq(t, "records", poll(t, c, 0), numbers(1, 3))
+	})
+}
