@@ -1,6 +1,7 @@
 package stream_test
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/testkit"
@@ -61,5 +62,19 @@ func TestResetLatestSurvivesARebalanceWithoutCommits(t *testing.T) {
 		fill(t, eng, tp("a", 0), 1, 3)
 		testkit.Check(t, eng.Admin().AddPartitions(t.Context(), "a", 2))
 		testkit.Eq(t, "records", poll(t, c, 0), numbers(1, 3))
+	})
+}
+
+// Before the first poll, Explain counts only the records that ResetLatest will deliver.
+func TestExplainCountsFromTheAssignment(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		a := tp("a", 0)
+		create(t, eng, "a", 1)
+		fill(t, eng, a, 0, 5)
+		newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}})
+		fill(t, eng, a, 5, 7)
+		if s := explained(t, eng, a, nil); !strings.Contains(s, "at offset 5") || !strings.Contains(s, "2 records") {
+			t.Error(s)
+		}
 	})
 }

@@ -95,6 +95,7 @@ type consumerSnapshot struct {
 }
 
 type partitionSnapshot struct {
+	start         int64 // where it begins without a position or a committed offset
 	p             *broker.Partition
 	position      int64
 	paused        bool
@@ -116,8 +117,13 @@ func (c *consumer) explainSnapshot() (memberID string, v consumerSnapshot) {
 		v.lastPoll = c.mu.activity.last
 	}
 	for _, t := range c.mu.partitions {
+		start := t.assignedEnd.offset
+		if t.fromStart {
+			start = 0
+		}
 		v.partitions[t.tp] = partitionSnapshot{
-			t.p, t.position, t.paused, t.pausedAt, t.failure, c.c.Visibility == Durable, c.c.Isolation == ReadCommitted,
+			start, t.p, t.position, t.paused, t.pausedAt, t.failure,
+			c.c.Visibility == Durable, c.c.Isolation == ReadCommitted,
 		}
 	}
 	return c.mu.member.id, v
@@ -202,6 +208,9 @@ func (x *explainer) explainConsumer(p *broker.Partition, subject string, v consu
 	at := t.position
 	if at < 0 {
 		at = x.committedOrZero(p)
+		if _, ok := x.committed[p.TopicPartition()]; !ok {
+			at = max(at, t.start)
+		}
 	}
 	switch {
 	case t.failure != nil:
