@@ -162,7 +162,7 @@ type TopicConfig struct {
 	// (retention.ms).
 	Retention time.Duration
 	// DeleteRetention is how long compaction keeps tombstones, from the pass that first meets them; 0: 24 h
-	// (delete.retention.ms). "0" in Config: not at all.
+	// (delete.retention.ms). "0" in Config: not at all. It also applies to transaction markers whose records are gone.
 	DeleteRetention time.Duration
 	// Cleanup says what is done with old records.
 	Cleanup Cleanup
