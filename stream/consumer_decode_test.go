@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"math/rand/v2"
+	"os"
 	"reflect"
 	"testing"
 	"time"
@@ -114,4 +115,20 @@ func TestReuseKeepsItsMemory(t *testing.T) {
 		config.Borrow = true
 		testkit.Eq(t, "Borrow is refused", errors.Is(config.Validate(), stream.ErrInvalidConfig), true)
 	})
+}
+
+// A poll inside a borrowed batch survives that another program has truncated the file.
+func TestBorrowingPollAfterForeignTruncate(t *testing.T) {
+	w, a := newDamagedDir(t), tp("a", 0)
+	create(t, w.open(), "a", 1)
+	fill(t, w.eng, a, 0, 10)
+	c := newConsumer(t, w.reopen(), stream.ConsumerConfig{Reset: stream.ResetEarliest, Borrow: true})
+	testkit.Check(t, c.Assign(a))
+	testkit.Eq(t, "first poll", poll(t, c, 1), numbers(0, 1))
+	if err := os.Truncate(w.files(a, ".log")[0], 0); err != nil {
+		t.Skipf("this system protects the file: %v", err)
+	}
+	if rs, err := c.Poll(t.Context(), 1); err == nil { // the file is not mapped
+		testkit.Eq(t, "second poll", values(rs), numbers(1, 2))
+	}
 }

@@ -232,7 +232,8 @@ func (c *consumer) readPartition(pc *partitionConsumer, dst []Record, room *int,
 				return n, nil
 			}
 		}
-		inRuns = len(pc.batch) < smallBatch && !pc.batch.Transactional() && !c.c.Borrow && !pc.checkAlways
+		// Borrow comes first: its batch is mapped, and a fault here would not be caught.
+		inRuns = !c.c.Borrow && !pc.checkAlways && len(pc.batch) < smallBatch && !pc.batch.Transactional()
 		k, err := c.decodeRecords(pc, dst[n:], room)
 		n += k
 		if err != nil {
