@@ -2,7 +2,9 @@ package stream_test
 
 import (
 	"bytes"
+	"encoding/binary"
 	"errors"
+	"hash/crc32"
 	"math/rand/v2"
 	"os"
 	"reflect"
@@ -131,4 +133,24 @@ func TestBorrowingPollAfterForeignTruncate(t *testing.T) {
 	if rs, err := c.Poll(t.Context(), 1); err == nil { // the file is not mapped
 		testkit.Eq(t, "second poll", values(rs), numbers(1, 2))
 	}
+}
+
+// A batch that cannot be loaded is reported by the next poll if this one has records already. It is never skipped.
+func TestUnreadableBatchAfterRecordsIsReported(t *testing.T) {
+	w, a := newDamagedDir(t), tp("a", 0)
+	create(t, w.open(), "a", 1)
+	w.write(a, 0, 4)
+	w.close()
+	at := w.batch(a, 2)
+	w.change(at.file, func(file []byte) []byte {
+		const crc, attributes, gzip = 17, 21, 1
+		b := file[at.pos:][:at.size]
+		binary.BigEndian.PutUint16(b[attributes:], gzip)
+		binary.BigEndian.PutUint32(b[crc:], crc32.Checksum(b[attributes:], crc32.MakeTable(crc32.Castagnoli)))
+		return file
+	})
+	w.open()
+	got := w.read(a)
+	testkit.Eq(t, "records", got.values, []string{"0", "1", "3"})
+	testkit.Eq(t, "errors", len(got.errs), 1)
 }

@@ -226,6 +226,7 @@ func (c *consumer) readPartition(pc *partitionConsumer, dst []Record, room *int,
 				continue
 			}
 			if err := c.nextBatch(pc); err != nil {
+				pc.closeCursor() // it may be past the batch that failed
 				return n, err
 			}
 			if pc.batch == nil {
