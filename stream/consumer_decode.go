@@ -199,8 +199,8 @@ const arenaSize = 64 << 10
 func (c *consumer) copyBytes(b []byte) []byte {
 	switch {
 	case len(b) <= cap(c.arena)-len(c.arena):
-	case c.c.Reuse: // it grows until it holds a whole poll
-		c.arena = make([]byte, 0, max(2*cap(c.arena), len(b)))
+	case c.c.Reuse: // it keeps its length, which tells reuseArena what the whole poll took
+		c.arena = make([]byte, len(c.arena), max(2*cap(c.arena), len(c.arena)+len(b)))
 	case len(b) > arenaSize/16:
 		return append([]byte(nil), b...)
 	default:

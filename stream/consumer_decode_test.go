@@ -154,3 +154,24 @@ func TestUnreadableBatchAfterRecordsIsReported(t *testing.T) {
 	testkit.Eq(t, "records", got.values, []string{"0", "1", "3"})
 	testkit.Eq(t, "errors", len(got.errs), 1)
 }
+
+// With Reuse, large polls of one size soon stop allocating, even if their last record is what outgrew the memory.
+func TestReuseKeepsItsMemoryForLargePolls(t *testing.T) {
+	onSim(t, func(t *testing.T, g *testDir) {
+		const records = 16 // one more than 1+2+4+8
+		eng := g.open()
+		create(t, eng, "a", 1)
+		p := newProducer(t, eng, stream.ProducerConfig{Acks: stream.AcksWritten})
+		for range records {
+			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: make([]byte, 20<<10)}))(t)
+		}
+		c := newConsumer(t, eng, stream.ConsumerConfig{Reuse: true})
+		testkit.Check(t, c.Assign(tp("a", 0)))
+		var first [3]*byte
+		for i := range first {
+			testkit.Check(t, c.Seek(tp("a", 0), 0))
+			first[i] = &testkit.Must(c.Poll(t.Context(), records))(t)[0].Value[0]
+		}
+		testkit.Eq(t, "the third poll has the memory of the second", first[2] == first[1], true)
+	})
+}
