@@ -9,16 +9,20 @@ type checkedSet struct {
 	// scanned is a range of bytes, which serves readers that go in order. The positions, below 2 GiB, are packed as
 	// from<<32 | to.
 	scanned atomic.Uint64
-	// blocks serves random reads. It has a bit for each checkedBlock bytes, for the one batch of at least that size that
-	// can begin there: 32 KiB for 1 GiB. Smaller batches are quick to verify.
+	// blocks serves random reads. It has a byte for each checkedBlock bytes, for the one batch of at least that size
+	// that can begin there: 256 KiB for 1 GiB. Smaller batches are quick to verify.
 	blocks atomic.Pointer[[]atomic.Uint64]
 }
 
 const checkedBlock = 4 << 10
 
-// blockBit returns the word and the bit for the batch at pos.
-func blockBit(pos int64) (word int, bit uint64) {
-	return int(pos / checkedBlock / 64), 1 << (pos / checkedBlock % 64)
+// blockTag returns the word and the mask of the byte for the batch at pos, and what it holds once that is verified: its
+// place in the block, in steps smaller than any batch. One bit would also vouch for a neighbour with a damaged length.
+func blockTag(pos int64) (word int, mask, tag uint64) {
+	const step = 32
+	block, place := uint64(pos)/checkedBlock, uint64(pos)%checkedBlock/step
+	shift := block % 8 * 8
+	return int(block / 8), 0xff << shift, (place + 1) << shift
 }
 
 // has reports whether the batch of n bytes at pos has been verified.
@@ -27,8 +31,8 @@ func (c *checkedSet) has(pos, n int64) bool {
 		return true
 	}
 	blocks := c.blocks.Load()
-	word, bit := blockBit(pos)
-	return n >= checkedBlock && blocks != nil && word < len(*blocks) && (*blocks)[word].Load()&bit != 0
+	word, mask, tag := blockTag(pos)
+	return n >= checkedBlock && blocks != nil && word < len(*blocks) && (*blocks)[word].Load()&mask == tag
 }
 
 // add notes that the batch of n bytes at pos, in a segment of size bytes, has been verified.
@@ -51,12 +55,13 @@ func (c *checkedSet) add(pos, n, size int64) {
 
 func (c *checkedSet) addBlock(pos, size int64) {
 	blocks := c.blocks.Load()
-	word, bit := blockBit(pos)
+	word, mask, tag := blockTag(pos)
 	if blocks == nil || word >= len(*blocks) { // start over, with room for the segment to double
-		last, _ := blockBit(2 * size)
+		last, _, _ := blockTag(2 * size)
 		larger := make([]atomic.Uint64, last+1)
 		blocks = &larger
 		c.blocks.Store(blocks)
 	}
-	(*blocks)[word].Or(bit)
+	w := &(*blocks)[word]
+	w.Store(w.Load()&^mask | tag)
 }

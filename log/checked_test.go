@@ -3,6 +3,7 @@ package log
 import (
 	"testing"
 
+	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/testkit"
 )
 
@@ -23,5 +24,17 @@ func TestCheckedSet(t *testing.T) {
 		}
 		c.add(pos, n, starts[len(starts)-1])
 		added[i] = true
+	}
+}
+
+// A small batch whose damaged length makes it look large is not taken for the verified batch after it.
+func TestCheckedSetTellsNeighboursApart(t *testing.T) {
+	for small := int64(checkedBlock); small < 2*checkedBlock; small++ {
+		var c checkedSet
+		c.add(0, 100, 1<<20)
+		c.add(small+batch.HeaderSize, checkedBlock, 1<<20)
+		if c.has(small, batch.HeaderSize|checkedBlock) {
+			t.Fatalf("the batch at %d counts as verified", small)
+		}
 	}
 }
