@@ -175,3 +175,29 @@ func TestReuseKeepsItsMemoryForLargePolls(t *testing.T) {
 		testkit.Eq(t, "the third poll has the memory of the second", first[2] == first[1], true)
 	})
 }
+
+// A run of small batches ends before damage, also in the fields that no checksum covers, and before a transaction.
+func TestSmallBatchesStopAtDamageAndTransactions(t *testing.T) {
+	w, a := newDamagedDir(t), tp("a", 0)
+	create(t, w.open(), "a", 1)
+	w.write(a, 0, 12)
+	p := newProducer(t, w.eng, stream.ProducerConfig{TransactionalID: "x"})
+	tx := testkit.Must(p.Begin(t.Context()))(t)
+	testkit.Must(tx.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: []byte("aborted")}))(t)
+	testkit.Check(t, tx.Abort(t.Context()))
+	c := newConsumer(t, w.eng, stream.ConsumerConfig{Reset: stream.ResetEarliest, Isolation: stream.ReadCommitted})
+	testkit.Check(t, c.Assign(a))
+	testkit.Eq(t, "committed records", poll(t, c, 100), numbers(0, 12))
+	w.close()
+	bs := w.batches(a)
+	w.change(bs[0].file, func(file []byte) []byte {
+		file[bs[2].pos+7]++  // base offset
+		file[bs[5].pos+13]++ // leader epoch
+		file[bs[9].pos-2]++  // the value before
+		return file
+	})
+	w.open()
+	got := w.read(a)
+	testkit.Eq(t, "records", got.values, []string{"0", "1", "3", "4", "6", "7", "9", "10", "11", "aborted"})
+	testkit.Eq(t, "errors", len(got.errs), 3)
+}
