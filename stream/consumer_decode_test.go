@@ -38,7 +38,8 @@ func writeMixed(t *testing.T, r *rand.Rand, eng *stream.Engine) (all []stream.Re
 			}
 		}
 		for i, res := range testkit.Must(p.ProduceAll(t.Context(), rs, nil))(t) {
-			rs[i].Offset, rs[i].LeaderEpoch, rs[i].Timestamp = res.Receipt.Offset, res.Receipt.LeaderEpoch, res.Receipt.Timestamp
+			rec := res.Receipt
+			rs[i].Offset, rs[i].LeaderEpoch, rs[i].Timestamp = rec.Offset, rec.LeaderEpoch, rec.Timestamp
 		}
 		all = append(all, rs...)
 	}

@@ -131,8 +131,8 @@ func (p *producer) putFast(ctx context.Context, pp *partitionProducer, r *Record
 	}
 	b := a.open
 	switch {
-	case len(b.plain) >= b.maxRecords, r.Key == nil && pp.p.Topic().Compacted(), len(r.Headers) > 0, !r.Timestamp.IsZero(), r.Sequence != 0,
-		p.acks(r) != b.acks, len(b.entries) > 0,
+	case len(b.plain) >= b.maxRecords, r.Key == nil && pp.p.Topic().Compacted(),
+		len(r.Headers) > 0, !r.Timestamp.IsZero(), r.Sequence != 0, p.acks(r) != b.acks, len(b.entries) > 0,
 		p.named != nil, len(b.contexts.each) > 0, p.closed.Load(), pp.p.Topic().Deleted():
 		return false
 	}

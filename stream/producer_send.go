@@ -197,7 +197,9 @@ type appendResult struct {
 
 // sealAndAppend seals, compresses and appends a batch, between beginAppend and endAppend. first and last are the lowest
 // and highest Record.Sequence in it, or 0.
-func (p *producer) sealAndAppend(pp *partitionProducer, records *batch.Builder, first, last int64) (appendResult, error) {
+func (p *producer) sealAndAppend(
+	pp *partitionProducer, records *batch.Builder, first, last int64,
+) (appendResult, error) {
 	m := &pp.mu
 	count := int32(records.Count())
 	id := p.identity()

@@ -91,8 +91,8 @@ func (b *Builder) Append(ts int64, key, value []byte, headers []kafka.Header) {
 	b.buf = p
 }
 
-// AppendShort is the fast path of Append, for a record without headers that has the timestamp of the first. It reports
-// false, and adds nothing, if the record is large or Len might exceed limit.
+// AppendShort is the fast path of Append, for a record without headers that has the timestamp of the first. The first
+// must come through Append. It reports false, and adds nothing, if the record is large or Len might exceed limit.
 func (b *Builder) AppendShort(key, value []byte, limit int) bool {
 	const widest = 2 + 1 + 1 + 2 + 1 + 2 + 1 // all fields but the bytes of key and value
 	i, n := len(b.buf), len(key)+len(value)+widest

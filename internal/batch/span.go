@@ -69,8 +69,8 @@ func (it *Iter) Spans(dst []Span, room int) (n int) {
 	}
 }
 
-// RunSpans checks the consecutive batches in p and locates all their records, by positions in p. It returns their number,
-// or 0 if a batch is invalid or compressed, or if dst is too short.
+// RunSpans checks the consecutive batches in p and locates all their records, by positions in p. It returns their
+// number, or 0 if a batch is invalid or compressed, or if dst is too short.
 func RunSpans(dst []Span, p []byte) (n int) {
 	var it Iter
 	for at := 0; at < len(p); at = it.pos {
@@ -89,8 +89,8 @@ func RunSpans(dst []Span, p []byte) (n int) {
 	return n
 }
 
-// shortSpans locates records that begin before stop, as long as each of their varints takes one or two bytes. That holds
-// for most records below 8 KiB. Whatever is different in any way is left to nextSlow.
+// shortSpans locates records that begin before stop, as long as each of their varints takes one or two bytes. That
+// holds for most records below 8 KiB. Whatever is different in any way is left to nextSlow.
 func (it *Iter) shortSpans(dst []Span, stop int) (n int) {
 	b, next := it.b, it.pos
 	stop = min(stop, len(b)-10) // room for a length and a word

@@ -57,7 +57,7 @@ const (
 	negativeOrWide = wide | 1
 )
 
-// takeShort takes a varint of one or two bytes off the low end of w, before its zigzag is undone, and moves pos past it.
+// takeShort takes a varint of one or two bytes off the low end of w, before its zigzag is undone, and advances pos.
 func takeShort(w uint64, pos int) (u, rest uint64, next int) {
 	if w&0x80 == 0 {
 		return w & 0x7f, w >> 8, pos + 1

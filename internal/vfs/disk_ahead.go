@@ -33,8 +33,8 @@ type aheadState struct {
 // window returns how far ahead of the writer pages are populated.
 func (w *writePace) window() int64 { return min(max(w.bytes/8, w.before/8, minWindow), maxWindow) }
 
-// repopulate is called by the writer after a sync, which has made all pages read-only again. For a bulk writer the pages
-// ahead are made writable at once; for a slow one that would only enlarge the next sync.
+// repopulate is called by the writer after a sync, which has made all pages read-only again. For a bulk writer the
+// pages ahead are made writable at once; for a slow one that would only enlarge the next sync.
 func (f *diskFile) repopulate(end int64) {
 	if f.pace.window() > minWindow {
 		f.next = 0
