@@ -37,9 +37,9 @@
 // # Ownership
 //
 // The caller may reuse a Record as soon as Produce, ProduceSync or ProduceAll returns. Consumed records belong to the
-// caller. They share memory with their neighbours (at most 64 KiB, or one record), so clone those that you keep for
-// long. With ConsumerConfig.Reuse or Borrow they are instead valid only until the next poll or until the consumer
-// or engine is closed.
+// caller. They share memory with their neighbours (at most 64 KiB plus one record), so clone those that you keep for
+// long. With ConsumerConfig.Reuse or Borrow they are instead valid only until the next poll, which may be the next step
+// of Records or Batches. Closing the consumer or the engine also invalidates borrowed records.
 //
 // # Groups
 //

@@ -35,7 +35,7 @@ type Options struct {
 	// SyncInterval is the time from the first unsynced append to the background sync that covers it; 0: 1 s (flush.ms).
 	SyncInterval time.Duration
 	// SyncBytes is how many unsynced bytes of a partition start the background sync earlier. 0: 64 MiB, but
-	// only if the last background sync covered as much, so that no sync slows a burst shorter than SyncInterval.
+	// only if the last background sync covered as much. So a burst after light traffic waits for SyncInterval.
 	SyncBytes int64
 	// MinFree is how many bytes appends must leave free on the file system, or fail with ErrDiskFull. 0: the lesser of 64
 	// MiB and 5 % of the file system; negative: no minimum.
