@@ -192,13 +192,14 @@ func TestSmallBatchesStopAtDamageAndTransactions(t *testing.T) {
 	w.close()
 	bs := w.batches(a)
 	w.change(bs[0].file, func(file []byte) []byte {
-		file[bs[2].pos+7]++  // base offset
-		file[bs[5].pos+13]++ // leader epoch
-		file[bs[9].pos-2]++  // the value before
+		file[bs[2].pos+13]++ // leader epoch
+		file[bs[5].pos+7]++  // base offset
+		file[bs[7].pos+13]++ // keeps the bad checksum out of the runs before
+		file[bs[11].pos-2]++ // the value of record 10
 		return file
 	})
 	w.open()
 	got := w.read(a)
-	testkit.Eq(t, "records", got.values, []string{"0", "1", "3", "4", "6", "7", "9", "10", "11", "aborted"})
-	testkit.Eq(t, "errors", len(got.errs), 3)
+	testkit.Eq(t, "records", got.values, []string{"0", "1", "3", "4", "6", "8", "9", "11", "aborted"})
+	testkit.Eq(t, "errors", len(got.errs), 4)
 }

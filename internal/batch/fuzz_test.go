@@ -192,6 +192,15 @@ func FuzzIter(f *testing.F) {
 // FuzzRunSpans reads a batch with a good checksum twice in a row. The run has the records that Iter finds, or none.
 func FuzzRunSpans(f *testing.F) {
 	addVectors(f)
+	for _, count := range []byte{1, 3} { // of two records
+		var b Builder
+		b.Reset(nil)
+		b.Append(1, nil, nil, nil)
+		b.Append(1, nil, nil, nil)
+		p := []byte(b.Seal(NoProducer()))
+		p[posCount+3] = count
+		f.Add(p)
+	}
 	f.Fuzz(func(t *testing.T, p []byte) {
 		spans := make([]Span, len(p))
 		if RunSpans(spans, p); len(p) < HeaderSize {
@@ -212,6 +221,9 @@ func FuzzRunSpans(f *testing.F) {
 			if g := (got{r.Offset, rec{r.Timestamp, r.Key, r.Value, r.AppendHeaders(nil)}}); !sameGot(g, want[i%len(want)]) {
 				t.Fatalf("record %d is %v, want %v", i, g, want[i%len(want)])
 			}
+		}
+		if len(want) > 0 && RunSpans(spans[:2*len(want)-1], run) != 0 {
+			t.Fatal("more records than spans")
 		}
 		if run[len(run)-1] ^= 1; RunSpans(spans, run) != 0 {
 			t.Fatal("the second batch was not checked")

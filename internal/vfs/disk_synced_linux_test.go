@@ -60,6 +60,7 @@ func TestZerosAheadChangeNothing(t *testing.T) {
 		case n == 6:
 			testkit.Check(t, f.Close())
 			f = testkit.Must(d.Open(f.name, 64<<20))(t).(*diskFile)
+			f.pace.small = zerosAfter // before random writes have reached the end
 		default:
 			p, off := bytes.Repeat([]byte{byte(n)}, 1+r.IntN(500)), r.IntN(len(model)-500)
 			copy(model[off:], p)
