@@ -167,3 +167,15 @@ func TestQueueRemovedRecords(t *testing.T) {
 		})
 	}
 }
+
+// A queue cannot read its own dead letters through a second Queue value: one bad record would fill the disk.
+func TestQueueRefusesDeadLetterLoop(t *testing.T) {
+	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+		first, c := r.queue(stream.QueueConfig{}), stream.QueueConfig{Group: "q", Topics: []string{"other"}}
+		c.DeadLetter = "jobs"
+		_, err := r.eng.NewQueue(r.ctx, c)
+		r.is(err, stream.ErrInvalidConfig)
+		r.ok(first.Close(r.ctx))
+		r.queue(c)
+	})
+}

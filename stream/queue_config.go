@@ -38,7 +38,8 @@ type QueueConfig struct {
 	// DeadLetter is a topic that gets a copy of each dead record (errors.deadletterqueue.topic.name); "": none. The
 	// copy has the key, value and headers, and the headers __dlq.errors.topic, .partition, .offset, .group,
 	// .delivery.count and .message. A record is dead once its copy is durable; a crash can repeat the copy. A copy that
-	// fails is tried again, and the record counts as waiting meanwhile.
+	// fails is tried again, and the record counts as waiting meanwhile. It must not be among the Topics of any open
+	// Queue value of this name.
 	DeadLetter string
 	// Lease is how long a delivery of Receive stays with its caller (share.record.lock.duration.ms); 0: 30 s. Then the
 	// attempt has failed, and the record is available at once.

@@ -146,8 +146,8 @@ func (c *Coordinator) Join(ctx context.Context, name string, settings meta.Queue
 				return err
 			}
 		}
-		m = c.Queue(name).join(settings)
-		return nil
+		m, err = c.Queue(name).join(settings)
+		return err
 	}); err != nil {
 		return nil, err
 	}

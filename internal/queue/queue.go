@@ -1,6 +1,7 @@
 package queue
 
 import (
+	"fmt"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -209,9 +210,15 @@ func sortedSet(lists ...[]string) []string {
 	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(lists...))))
 }
 
-func (q *Queue) join(settings meta.Queue) *Member {
+func (q *Queue) join(settings meta.Queue) (*Member, error) {
 	q.mu.Lock()
 	defer q.unlock()
+	for m := range q.members {
+		if slices.Contains(m.names, settings.DeadLetter) { // each copy could die and be copied again
+			return nil, fmt.Errorf("%w: queue %q is open on its DeadLetter %q", kafka.ErrInvalidConfig, q.name,
+				settings.DeadLetter)
+		}
+	}
 	m := &Member{q: q, names: sortedSet(settings.Topics), leases: map[*Lease]struct{}{}}
 	q.members[m] = struct{}{}
 	settings.Topics = sortedSet(q.settings.Topics, m.names)
@@ -227,7 +234,7 @@ func (q *Queue) join(settings meta.Queue) *Member {
 	for _, name := range m.names {
 		m.topics = append(m.topics, q.topics[name])
 	}
-	return m
+	return m, nil
 }
 
 func (q *Queue) hasMembers() bool {
