@@ -179,3 +179,17 @@ func TestQueueRefusesDeadLetterLoop(t *testing.T) {
 		r.queue(c)
 	})
 }
+
+// Removed records are also reported for topics and partitions that were created while the queue was not open.
+func TestQueueReportsRemovalsInUnseenPartitions(t *testing.T) {
+	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+		r.queue(stream.QueueConfig{Topics: []string{"later"}})
+		r.restartOn(r.sim)
+		create(t, r.eng, "later", 1)
+		r.fill(tp("later", 0), 0, 5)
+		r.ok(r.eng.Admin().DeleteRecords(r.ctx, map[stream.TopicPartition]int64{tp("later", 0): 3}))
+		r.counts(2, 0, 0, 0)
+		r.receive(r.queue(stream.QueueConfig{Group: "new", Topics: []string{"later"}}), 0, "3#1 4#1")
+		testkit.Eq(t, "removed", r.removed.Load(), 3)
+	})
+}

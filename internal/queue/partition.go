@@ -30,6 +30,7 @@ type partition struct {
 	compacted     int64   // if not 0, runs below it may have lost records
 	removed       int64   // unfinished records that have left the log and are not reported yet
 	current       *indexedBatch
+	older         bool // it existed when this process added its topic to the queue
 	retried       bool // the last delivery was not of a new record
 
 	failure, damage, copyFailure fault
@@ -215,7 +216,8 @@ func (p *partition) refresh() bool {
 	return true
 }
 
-// load reads the stored state. Without one the queue begins at start.
+// load reads the stored state. Without one the queue begins at start, or at 0 in a partition that is younger than
+// the queue: what has left that log was the queue's work.
 func (p *partition) load(start int64) error {
 	c := p.q.c
 	floor, stored, err := c.o.Store.QueueState(p.id, p.q.name)
@@ -225,7 +227,9 @@ func (p *partition) load(start int64) error {
 	// The cleaner point only refines the count of removed records, so the queue does without it.
 	known, _ := c.o.Store.Partition(p.id)
 	if floor == nil {
-		floor = &meta.QueueFloor{Offset: start, Cleaned: known.Cleaned}
+		if floor = new(meta.QueueFloor); p.older {
+			floor.Offset, floor.Cleaned = start, known.Cleaned
+		}
 		p.markUnsaved()
 	}
 	wall, now := c.o.Now(), c.elapsed()

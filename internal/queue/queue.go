@@ -154,7 +154,7 @@ func (q *Queue) applyInbox() {
 	in.topicsChanged, in.woken, in.removals = false, nil, nil
 	in.Unlock()
 	if changed {
-		q.resolveTopics()
+		q.resolveTopics(q.settings.Topics)
 	}
 	for _, r := range removals {
 		if t := q.topics[r.tp.Topic]; t != nil && int(r.tp.Partition) < len(t.partitions) {
@@ -169,8 +169,9 @@ func (q *Queue) applyInbox() {
 	}
 }
 
-// resolveTopics follows the creation and deletion of topics and partitions.
-func (q *Queue) resolveTopics() {
+// resolveTopics follows the creation and deletion of topics and partitions. Topics that are not in known, which is
+// sorted, have just been added to the queue.
+func (q *Queue) resolveTopics(known []string) {
 	for _, name := range q.settings.Topics {
 		t := q.topics[name]
 		if t == nil {
@@ -190,7 +191,8 @@ func (q *Queue) resolveTopics() {
 			if p.log == nil {
 				break // deleted meanwhile
 			}
-			t.partitions = append(t.partitions, p)
+			_, isKnown := slices.BinarySearch(known, name)
+			t.partitions, p.older = append(t.partitions, p), !isKnown
 			p.resume()
 		}
 	}
@@ -221,13 +223,14 @@ func (q *Queue) join(settings meta.Queue) (*Member, error) {
 	}
 	m := &Member{q: q, names: sortedSet(settings.Topics), leases: map[*Lease]struct{}{}}
 	q.members[m] = struct{}{}
-	settings.Topics = sortedSet(q.settings.Topics, m.names)
+	known := q.settings.Topics
+	settings.Topics = sortedSet(known, m.names)
 	q.settings, q.settingsUnsaved = settings, true
 	q.post(func(in *inbox) bool {
 		in.topics = settings.Topics
 		return true
 	})
-	q.resolveTopics()
+	q.resolveTopics(known)
 	for _, p := range q.partitions() {
 		p.resume()
 	}
