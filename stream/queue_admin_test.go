@@ -193,3 +193,14 @@ func TestQueueReportsRemovalsInUnseenPartitions(t *testing.T) {
 		testkit.Eq(t, "removed", r.removed.Load(), 3)
 	})
 }
+
+// A panic in the event neither ends the process nor leaves the queue locked.
+func TestQueueOutlastsPanicInEvent(t *testing.T) {
+	withQueueRig(t, 2, func(t *testing.T, r *queueRig) {
+		r.o.Events.QueueRecordsRemoved = func(string, stream.TopicPartition, int64) { panic("event") }
+		r.restartOn(r.sim)
+		q := r.queue(stream.QueueConfig{})
+		r.ok(r.eng.Admin().DeleteRecords(r.ctx, map[stream.TopicPartition]int64{jobs0: 1}))
+		r.receive(q, 0, "1#1")
+	})
+}
