@@ -160,3 +160,20 @@ func TestQueueWithForeignState(t *testing.T) {
 		testkit.Eq(f, "reports", len(f.verify()), 0)
 	})
 }
+
+// DeleteGroup removes a queue's state even if its list of topics is lost. A new queue of that name skips nothing.
+func TestQueueIsDeletedWithoutItsSettings(t *testing.T) {
+	withMetaFixture(t, func(f *metaFixture) {
+		r, c := &queueRig{t: f.T, ctx: f.Context(), eng: f.eng}, stream.QueueConfig{Topics: []string{f.a.Topic}}
+		other := stream.QueueConfig{Group: "qq", Topics: c.Topics}
+		for _, q := range []stream.Queue{r.queue(c), r.queue(other)} {
+			r.ok(q.Accept(r.ctx, r.receive(q, 1, "0#1")...))
+		}
+		f.withStore(func(db *pebble.DB) { r.ok(db.Set([]byte("\x08q"), []byte("{"), nil)) })
+		f.open()
+		r.eng = f.eng
+		r.ok(f.eng.Admin().DeleteGroup(r.ctx, "q"))
+		r.receive(r.queue(c), 1, "0#1")
+		r.receive(r.queue(other), 1, "1#1")
+	})
+}

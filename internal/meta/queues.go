@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"encoding/json"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -55,19 +56,43 @@ func (b *Batch) SetQueue(name string, q Queue) {
 	b.set(queueKey(name), v)
 }
 
-// DeleteQueue adds the removal of a queue and of its state in ps to the batch.
-func (b *Batch) DeleteQueue(name string, ps []PartitionID) {
-	damaged := b.s.Damaged() // a repair must not bring the keys back
-	b.delete(queueKey(name))
-	if damaged {
-		b.delete(olderKey(queueKey(name)))
-	}
-	for _, p := range ps {
-		b.deletePrefix(p.floorKey(name))
-		if damaged {
-			b.deletePrefix(olderKey(p.floorKey(name)))
+// DeleteQueue durably removes a queue and its state. It finds the state by its keys, since damage may have taken the
+// queue's list of topics.
+func (s *Store) DeleteQueue(name string) error {
+	b := s.NewBatch()
+	for _, root := range [][]byte{nil, olderKey(nil)} { // a repair must not bring the keys back
+		b.delete(slices.Concat(root, queueKey(name)))
+		space := slices.Concat(root, []byte{spaceQueueState})
+		if err := s.eachPrefix(space, len(root)+partitionPrefix, func(it *pebble.Iterator, partition []byte) {
+			keys := slices.Concat(partition, []byte{byte(len(name))}, []byte(name))
+			if it.SeekGE(keys) && bytes.HasPrefix(it.Key(), keys) {
+				b.deletePrefix(keys)
+			}
+		}); err != nil {
+			return err
 		}
 	}
+	return b.Commit(true)
+}
+
+// eachPrefix calls fn with each distinct prefix of n bytes among the keys of a space. fn may move the iterator.
+func (s *Store) eachPrefix(space []byte, n int, fn func(it *pebble.Iterator, prefix []byte)) error {
+	return s.readIsolating(func(db *pebble.DB) error {
+		it, err := db.NewIter(&pebble.IterOptions{LowerBound: space, UpperBound: prefixEnd(space)})
+		if err != nil {
+			return readError(err)
+		}
+		for ok := it.First(); ok; {
+			if len(it.Key()) < n {
+				ok = it.Next()
+				continue
+			}
+			prefix := bytes.Clone(it.Key()[:n])
+			fn(it, prefix)
+			ok = it.Error() == nil && it.SeekGE(prefixEnd(prefix))
+		}
+		return readError(it.Close())
+	})
 }
 
 // RecordState is the state of a record in a queue. The numbers are stored.
@@ -246,20 +271,10 @@ func (s *Store) ClampQueues(p PartitionID, end int64) (reached map[string]int64,
 // that deletes a topic, and by a write that races with a deletion. Not synced.
 func (s *Store) DropStrayQueueState(live func(TopicID) bool) error {
 	b := s.NewBatch()
-	err := s.readIsolating(func(db *pebble.DB) error {
-		all := prefixSpan(spaceQueueState)
-		it, err := db.NewIter(&pebble.IterOptions{LowerBound: all.From, UpperBound: all.To})
-		if err != nil {
-			return readError(err)
+	err := s.eachPrefix([]byte{spaceQueueState}, 1+len(TopicID{}), func(_ *pebble.Iterator, topic []byte) {
+		if !live(TopicID(topic[1:])) {
+			b.deletePrefix(topic)
 		}
-		for ok := it.First(); ok && len(it.Key()) > partitionPrefix; {
-			topic := bytes.Clone(it.Key()[:1+len(TopicID{})])
-			if !live(TopicID(topic[1:])) {
-				b.deletePrefix(topic)
-			}
-			ok = it.SeekGE(prefixEnd(topic))
-		}
-		return readError(it.Close())
 	})
 	if err != nil || b.b.Empty() {
 		return err

@@ -172,16 +172,7 @@ func (c *Coordinator) Delete(ctx context.Context, name string) error {
 			return kafka.Certain(err)
 		}
 		_ = q.stop(unknown) // a failed store fails the deletion too
-		var ps []meta.PartitionID
-		for _, topic := range q.settings.Topics {
-			id, n := c.o.Host.Topic(topic)
-			for i := range int32(n) {
-				ps = append(ps, meta.PartitionID{Topic: id, Partition: i})
-			}
-		}
-		b := c.o.Store.NewBatch()
-		b.DeleteQueue(name, ps)
-		if err := b.Commit(true); err != nil {
+		if err := c.o.Store.DeleteQueue(name); err != nil {
 			c.add(name, q.settings).rewrite() // it goes on with the state that the store turns out to have
 			return err
 		}
