@@ -151,7 +151,7 @@ func (q *queueClient) Receive(ctx context.Context, max int) ([]*Delivery, error)
 }
 
 func newDelivery(l *queue.Lease) *Delivery {
-	return &Delivery{ownRecord(&l.Record), int(l.Attempt), l.FirstDeadline, l}
+	return &Delivery{ownRecord(new(l.TakeRecord())), int(l.Attempt), l.FirstDeadline, l}
 }
 
 // ownRecord copies a record out of its batch, which later attempts read again.

@@ -56,7 +56,7 @@ func (q *queueClient) interceptEnd(ends []func(error), err error) {
 
 func (q *queueClient) interceptAccept(l *queue.Lease) {
 	for _, i := range q.c.Interceptors {
-		o := Offsets{l.TopicPartition: {Offset: l.Offset + 1, LeaderEpoch: l.Batch.LeaderEpoch()}}
+		o := Offsets{l.TopicPartition: {Offset: l.Offset + 1, LeaderEpoch: l.LeaderEpoch}}
 		q.e.callRecovering(func() { i.OnCommit(o) })
 	}
 }

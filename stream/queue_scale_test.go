@@ -35,14 +35,7 @@ func TestQueueCostFollowsOpenRecords(t *testing.T) {
 		for i := range partitions * 10 {
 			r.fill(tp("jobs", int32(i%partitions)), 0, each/10)
 		}
-		heap := func() int64 {
-			var m runtime.MemStats
-			runtime.GC()
-			runtime.GC() // empties the pools
-			runtime.ReadMemStats(&m)
-			return int64(m.HeapAlloc)
-		}
-		q, before, began := r.queue(stream.QueueConfig{Lease: time.Hour}), heap(), time.Now()
+		q, before, began := r.queue(stream.QueueConfig{Lease: time.Hour}), liveHeap(), time.Now()
 		var quarters []time.Duration
 		for done := 0; done < partitions*each; {
 			ds := testkit.Must(q.Receive(r.ctx, 2500))(t)
@@ -67,7 +60,7 @@ func TestQueueCostFollowsOpenRecords(t *testing.T) {
 				quarters, began = append(quarters, time.Since(began)), time.Now()
 			}
 		}
-		grown := heap() - before
+		grown := liveHeap() - before
 		g.close()
 
 		db := testkit.Must(pebble.Open(g.dir+"/meta",
@@ -120,6 +113,42 @@ func TestQueueDecodesBatchOnce(t *testing.T) {
 		if each := (after.TotalAlloc - before.TotalAlloc) / (2 * n); each > n*size/10 {
 			t.Errorf("%d bytes allocated for each delivery", each)
 		}
+	})
+}
+
+func liveHeap() int64 {
+	var m runtime.MemStats
+	runtime.GC()
+	runtime.GC() // empties the pools
+	runtime.ReadMemStats(&m)
+	return int64(m.HeapAlloc)
+}
+
+// One Receive reads a bounded number of bytes, whichever part of a batch holds them. Its deliveries keep no batch in
+// memory.
+func TestQueueDeliveriesHoldNoBatches(t *testing.T) {
+	testkit.Slow(t)
+	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+		const n, size = 40, 1_000_000
+		p := newProducer(t, r.eng, stream.ProducerConfig{Compression: stream.CompressionLZ4})
+		rec := stream.Record{Headers: []stream.Header{{Key: "h", Value: make([]byte, size)}}}
+		for range n {
+			r.send(p, rec)
+		}
+		q, before := r.queue(stream.QueueConfig{}), liveHeap()
+		ds := testkit.Must(q.Receive(r.ctx, n))(t)
+		if len(ds) == n {
+			t.Errorf("one Receive has read %d bytes", n*size)
+		} else {
+			testkit.Eq(t, "the rest", len(testkit.Must(q.Receive(r.ctx, n))(t)), n-len(ds))
+		}
+		for _, d := range ds {
+			d.Headers = nil
+		}
+		if grown := liveHeap() - before; grown > n*size/2 {
+			t.Errorf("the deliveries hold %d bytes", grown)
+		}
+		r.ok(q.Accept(r.ctx, ds...))
 	})
 }
 

@@ -128,7 +128,8 @@ func (d *DeadRecord) retryCopy(err error) {
 func (q *Queue) takeDying() (ds []DeadRecord) {
 	const maxRecords, maxBytes = 1024, 4 << 20
 	now, bytes := q.c.elapsed(), 0
-	for len(q.dying) > 0 && len(ds) < maxRecords && bytes < maxBytes {
+	q.readBytes = 0
+	for len(q.dying) > 0 && len(ds) < maxRecords && bytes < maxBytes && (len(ds) == 0 || q.readBytes < maxReadBytes) {
 		p := q.dying[0]
 		q.dying, p.dying = q.dying[1:], false
 		if p.deleted {

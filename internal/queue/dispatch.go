@@ -77,9 +77,10 @@ func (q *Queue) assign() (served []*request) {
 	}
 	now := q.c.elapsed()
 	exclusive := q.assignAlone(now)
+	q.readBytes = 0
 	var drained *Member
 	q.requests = slices.DeleteFunc(q.requests, func(r *request) bool {
-		if !exclusive && r.m != drained && r.ctx.Err() == nil {
+		if !exclusive && r.m != drained && r.ctx.Err() == nil && (len(served) == 0 || q.readBytes < maxReadBytes) {
 			if r.fill(now); len(r.leases) == 0 {
 				drained = r.m
 			}
@@ -89,6 +90,9 @@ func (q *Queue) assign() (served []*request) {
 		}
 		return len(r.leases) > 0
 	})
+	if q.readBytes >= maxReadBytes && len(served) > 0 {
+		q.wake() // for the other requests
+	}
 	return served
 }
 
@@ -115,8 +119,8 @@ func (q *Queue) assignAlone(now int64) bool {
 }
 
 const (
-	// maxRequestBytes ends a request that has not reached its number of records.
-	maxRequestBytes = 32 << 20
+	// maxReadBytes ends a round or a copy step. It counts whole batches, since a small record keeps its batch in memory.
+	maxReadBytes = 32 << 20
 	// maxHeldBytes bounds the half-read batches of a queue. Above it, a partition keeps its turn to its batch's end.
 	maxHeldBytes = 32 << 20
 )
@@ -124,7 +128,10 @@ const (
 // fill leases records to the request. Topics take turns, and so do the partitions of each.
 func (r *request) fill(now int64) {
 	m := r.m
-	for empty, bytes := 0, 0; empty < len(m.topics) && len(r.leases) < r.Max && bytes < maxRequestBytes; {
+	for empty := 0; empty < len(m.topics) && len(r.leases) < r.Max; {
+		if len(r.leases) > 0 && m.q.readBytes >= maxReadBytes {
+			return
+		}
 		t := m.topics[m.turn]
 		m.turn = (m.turn + 1) % len(m.topics)
 		empty++
@@ -137,7 +144,7 @@ func (r *request) fill(now int64) {
 				continue
 			}
 			r.lease(p, rec, st)
-			empty, bytes = 0, bytes+len(rec.Key)+len(rec.Value)
+			empty = 0
 			if len(t.active) > 1 && (p.current == nil || m.q.heldBytes <= maxHeldBytes) {
 				t.active = append(t.active[1:], p)
 			}

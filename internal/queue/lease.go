@@ -14,16 +14,25 @@ const maxDelay = 100 * 365 * 24 * time.Hour
 
 // Lease is the right to answer for one delivery of a record. Its exported fields do not change.
 type Lease struct {
-	Record
+	kafka.TopicPartition
+	Offset        int64
+	LeaderEpoch   int32
 	Attempt       int32
 	FirstDeadline time.Time // its end unless it is renewed
 
+	record   Record // until TakeRecord
 	r        *request
 	p        *partition
 	was      status // before the delivery
 	deadline time.Time
 	timer    wheel.Timer
 	ended    bool
+}
+
+// TakeRecord returns the record, once. From then on the lease does not keep the record's batch in memory.
+func (l *Lease) TakeRecord() (r Record) {
+	r, l.record = l.record, Record{}
+	return r
 }
 
 // Verdict says what becomes of a leased record.

@@ -95,7 +95,10 @@ func (m *Member) obstacle() error {
 // lease puts a record into work for the request. was is its status so far.
 func (r *request) lease(p *partition, rec Record, was status) {
 	attempt := min(was.Attempts, math.MaxInt32-1) + 1
-	l := &Lease{Record: rec, Attempt: attempt, r: r, p: p, was: was}
+	l := &Lease{
+		TopicPartition: p.tp, Offset: rec.Offset, LeaderEpoch: rec.Batch.LeaderEpoch(), Attempt: attempt,
+		record: rec, r: r, p: p, was: was,
+	}
 	p.set(rec.Offset, rec.Offset+1, status{RecordStatus: meta.RecordStatus{
 		State: meta.InWork, Attempts: attempt, Crashes: was.Crashes,
 	}})

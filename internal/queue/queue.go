@@ -36,6 +36,7 @@ type Queue struct {
 	decompressor batch.Decompressor
 	reading      []*partition // those that hold a segment; empty while mu is free
 	heldBytes    int          // of the partitions' current batches
+	readBytes    int          // of the batches that the current round or copy step has read
 	cache        batchCache
 	listings     int // running calls of DeadRecords
 

@@ -60,6 +60,7 @@ func (p *partition) batchAt(offset int64, isNew bool) (b *indexedBatch, next int
 	if raw == nil || err != nil {
 		return nil, next, err
 	}
+	q.readBytes += len(raw)
 	b = &indexedBatch{Batch: raw, p: p, at: position{raw.BaseOffset(), raw.Iter()}}
 	if isNew {
 		p.hold(b)
