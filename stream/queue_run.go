@@ -53,6 +53,7 @@ type queueRun struct {
 	handling context.Context // ends when the drain is over
 	busy     atomic.Int64    // goroutines, and one for Run until it drains
 	idle     chan struct{}   // closed when busy reaches 0
+	commits  chan struct{}   // a semaphore for the accepts whose OnCommit has not returned
 }
 
 func (q *queueClient) Run(ctx context.Context, fn func(ctx context.Context, d *Delivery) error) error {
@@ -71,6 +72,7 @@ func (q *queueClient) Run(ctx context.Context, fn func(ctx context.Context, d *D
 	handling, stopHandlers := context.WithCancel(context.WithoutCancel(ctx))
 	defer stopHandlers()
 	r := &queueRun{queueClient: q, fn: fn, taking: ctx, handling: handling, idle: make(chan struct{})}
+	r.commits = make(chan struct{}, 2*q.c.Workers) // one that is durable, and one that waits for the next attempt
 	r.busy.Add(1)
 	for range q.c.Workers {
 		r.spawn(r.work)
@@ -181,7 +183,9 @@ func (r *queueRun) report(a queue.Answer) {
 	commit, err := r.m.Answer(a)
 	if err == nil && a.Verdict == queue.Accept && len(r.c.Interceptors) > 0 {
 		l := a.Lease
+		r.commits <- struct{}{}
 		r.spawn(func() {
+			defer func() { <-r.commits }()
 			if commit.Wait(r.aborted) == nil {
 				r.interceptAccept(l)
 			}

@@ -206,3 +206,25 @@ func TestQueueInterceptors(t *testing.T) {
 			[]string{"commit 1", "seen1", "end the handler panicked: boom", "seen2", "end <nil>", "commit 2"})
 	})
 }
+
+// blockedCommits is an interceptor whose OnCommit waits until the channel is closed.
+type blockedCommits chan struct{}
+
+func (blockedCommits) OnConsume([]stream.Record) {}
+func (c blockedCommits) OnCommit(stream.Offsets) { <-c }
+
+// A slow OnCommit slows the workers down. It does not pile up a goroutine for each record.
+func TestQueueWaitsForSlowInterceptor(t *testing.T) {
+	withQueueRig(t, 20, func(t *testing.T, r *queueRig) {
+		blocked := make(blockedCommits)
+		q := r.queue(stream.QueueConfig{Interceptors: []stream.ConsumerInterceptor{blocked}})
+		defer r.run(q, func(context.Context, *stream.Delivery) error { return nil })()
+		time.Sleep(time.Second)
+		if n := r.metrics().Accepted; n > 3 {
+			t.Errorf("%d calls of OnCommit are waiting", n)
+		}
+		close(blocked)
+		time.Sleep(time.Second)
+		r.counts(0, 0, 0, 0)
+	})
+}
