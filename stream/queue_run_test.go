@@ -228,3 +228,16 @@ func TestQueueWaitsForSlowInterceptor(t *testing.T) {
 		r.counts(0, 0, 0, 0)
 	})
 }
+
+// A lease ends even if Backoff ends its goroutine, as testing.T.Fatal does.
+func TestQueueOutlastsGoexitInBackoff(t *testing.T) {
+	withQueueRig(t, 1, func(t *testing.T, r *queueRig) {
+		q := r.queue(stream.QueueConfig{MaxAttempts: 2, MaxRunTime: time.Second, Backoff: func(int) time.Duration {
+			runtime.Goexit()
+			return 0
+		}})
+		defer r.run(q, func(context.Context, *stream.Delivery) error { return errors.New("failed") })()
+		time.Sleep(time.Minute)
+		r.counts(0, 0, 0, 1)
+	})
+}

@@ -129,13 +129,15 @@ func (l *Lease) extend(now time.Time, d time.Duration) {
 // expire runs on the lease's timer.
 func (l *Lease) expire() {
 	var delay time.Duration
+	defer func() { // even if Backoff calls runtime.Goexit
+		q := l.p.q
+		q.mu.Lock()
+		defer q.mu.Unlock()
+		l.endIfLate(delay)
+	}()
 	if l.r.Backoff != nil {
 		delay = l.r.Backoff(int(l.Attempt))
 	}
-	q := l.p.q
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	l.endIfLate(delay)
 }
 
 // endIfLate fails the attempt if the lease has run out.
