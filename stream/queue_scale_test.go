@@ -205,3 +205,24 @@ func benchmarkQueue(b *testing.B, load string, workers int) {
 	b.ReportMetric(float64(b.N)/float64(m.Queues["q"].Syncs), "jobs/store-sync")
 	b.ReportMetric(float64(b.N)/float64(m.Syncs), "jobs/log-sync")
 }
+
+// BenchmarkQueueStop stops a Run that has the greatest number of workers, all idle.
+func BenchmarkQueueStop(b *testing.B) {
+	eng := testkit.Must(stream.Open("/data", &stream.Options{FS: vfs.NewSim(1), MinFree: -1}))(b)
+	defer eng.Close()
+	create(b, eng, "jobs", 1)
+	c := stream.QueueConfig{Group: "q", Topics: []string{"jobs"}, Workers: 100_000}
+	q := testkit.Must(eng.NewQueue(b.Context(), c))(b)
+	for b.Loop() {
+		b.StopTimer()
+		ctx, cancel := context.WithCancel(b.Context())
+		var run sync.WaitGroup
+		run.Go(func() { _ = q.Run(ctx, func(context.Context, *stream.Delivery) error { return nil }) })
+		for testkit.Must(eng.Broker().Queues().Queue("q").Describe())(b).Partitions[0].Requests < c.Workers {
+			runtime.Gosched()
+		}
+		b.StartTimer()
+		cancel()
+		run.Wait()
+	}
+}

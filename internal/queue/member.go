@@ -42,6 +42,8 @@ type request struct {
 	leases []*Lease
 	ended  bool
 	done   chan struct{} // closed when it ends
+
+	unlisted bool // see unlist
 }
 
 // Queue returns the member's queue.
@@ -66,6 +68,7 @@ func (m *Member) Acquire(ctx context.Context, want Request) ([]*Lease, error) {
 		q.mu.Lock()
 		defer q.mu.Unlock()
 		if !r.ended {
+			r.unlist()
 			r.cancel()
 			if err := m.obstacle(); err != nil {
 				return nil, fmt.Errorf("%w; records are held back: %w", kafka.ContextError(ctx), err)
@@ -128,12 +131,20 @@ func (r *request) returnLeases() {
 	r.leases = nil
 }
 
-// cancel ends the request without records.
+// unlist takes a request whose context has ended out of the waiting ones. Those that share the context go with it, so
+// that stopping n workers does not take n passes.
+func (r *request) unlist() {
+	if q := r.m.q; !r.unlisted {
+		q.requests = slices.DeleteFunc(q.requests, func(o *request) bool {
+			o.unlisted = o.ctx.Done() == r.ctx.Done()
+			return o.unlisted
+		})
+	}
+}
+
+// cancel ends the request without records. The caller takes it out of Queue.requests.
 func (r *request) cancel() {
 	q := r.m.q
-	if i := slices.Index(q.requests, r); i >= 0 {
-		q.requests = slices.Delete(q.requests, i, i+1)
-	}
 	if len(q.suspects) > 0 {
 		q.wake() // other members may have waited for this request to run alone
 	}
@@ -151,10 +162,8 @@ func (m *Member) StopAcquiring() {
 
 func (m *Member) stopAcquiring() {
 	m.draining = true
-	waiting := m.q.requests
-	m.q.requests = nil
 	var others []*request
-	for _, r := range waiting {
+	for _, r := range m.q.requests {
 		if r.m == m {
 			r.cancel()
 		} else {
