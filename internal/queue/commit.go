@@ -89,6 +89,9 @@ func (q *Queue) commit() (err error) {
 	}
 	q.running = nil
 	if err == nil {
+		if q.store.err != nil {
+			q.wake() // the store may have recovered after this round had passed over the requests
+		}
 		q.store = fault{}
 		return nil
 	}
