@@ -33,7 +33,8 @@ type QueueConfig struct {
 	MaxAttempts int
 	// Backoff returns the delay after a failed attempt, the first of which is 1. nil: 1 s, tripling up to 1 h, ± 20 %.
 	// It is called concurrently. Steps of the wall clock do not affect a delay while the engine runs. After a restart
-	// the wall clock says how much of it is left, which is at most all of it.
+	// the wall clock says how much of it is left, which is at most all of it. Like leases, delays stand still where Go's
+	// monotonic clock does, as on a suspended Linux host. A negative result means 0; after a panic the default applies.
 	Backoff func(attempt int) time.Duration
 	// DeadLetter is a topic that gets a copy of each dead record (errors.deadletterqueue.topic.name); "": none. The
 	// copy has the key, value and headers, and the headers __dlq.errors.topic, .partition, .offset, .group,
