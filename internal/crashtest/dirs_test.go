@@ -73,7 +73,7 @@ func oldTPs() []stream.TopicPartition {
 }
 
 // Directories of earlier versions open read-only and for writing, after any kind of shutdown. Records, log starts,
-// committed offsets and sequences are unchanged, and writing continues after them. (F15)
+// committed offsets, sequences, static members and queues are unchanged, and writing continues after them. (F15)
 func TestOldDirectories(t *testing.T) {
 	if *newDirs != "" {
 		makeOldDirs(t, filepath.Join(oldDirs, *newDirs+archiveExt))
@@ -95,15 +95,16 @@ func TestOldDirectories(t *testing.T) {
 		if err != nil || len(want) == 0 {
 			t.Fatalf("%s: %v", name, err)
 		}
+		version := strings.TrimSuffix(filepath.Base(name), archiveExt)
 		for _, how := range slices.Sorted(maps.Keys(want)) {
-			t.Run(strings.TrimSuffix(filepath.Base(name), archiveExt)+"/"+how, func(t *testing.T) {
-				openOld(t, filepath.Join(home, how), want[how])
+			t.Run(version+"/"+how, func(t *testing.T) {
+				openOld(t, filepath.Join(home, how), want[how], !slices.Contains(beforeQueues, version))
 			})
 		}
 	}
 }
 
-func openOld(t *testing.T, dir string, want map[string]oldPart) {
+func openOld(t *testing.T, dir string, want map[string]oldPart, queues bool) {
 	for _, o := range []stream.Options{{ReadOnly: true}, {MinFree: -1}, {MinFree: -1}} {
 		o.Events.Corrupt = func(err *stream.CorruptError) { t.Errorf("F15: %v", err) }
 		eng, err := stream.Open(dir, &o)
@@ -124,12 +125,19 @@ func openOld(t *testing.T, dir string, want map[string]oldPart) {
 			t.Errorf("F15: %d partitions, want %d", len(got), len(want))
 		}
 		wantCommit(t, eng)
+		if queues {
+			wantOldMember(t, eng)
+			wantOldQueue(t, eng)
+		}
 		if err := eng.Close(); err != nil {
 			t.Error(err)
 		}
 	}
 	eng := openAt(t, dir, stream.Options{MinFree: -1})
 	appendToOld(t, eng, want)
+	if queues {
+		resumeOldQueue(t, eng, filepath.Base(dir) != "closed")
+	}
 	if err := eng.Close(); err != nil {
 		t.Error(err)
 	}
@@ -235,7 +243,7 @@ func oldParts(ctx context.Context, eng *stream.Engine) (map[string]oldPart, erro
 func makeOldDirs(t *testing.T, archive string) {
 	home := t.TempDir()
 	want := map[string]map[string]oldPart{}
-	for how, dir := range viewDirs(t, home, fillOld) {
+	for how, dir := range viewDirs(t, home, fillOld, fillOldMember, fillOldQueue) {
 		if how == "short" { // not created by an engine
 			if err := os.RemoveAll(dir); err != nil {
 				t.Fatal(err)
