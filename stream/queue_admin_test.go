@@ -204,3 +204,35 @@ func TestQueueOutlastsPanicInEvent(t *testing.T) {
 		r.receive(q, 0, "1#1")
 	})
 }
+
+// When compaction has removed aborted records and their markers, committed records keep their state and no aborted one
+// is delivered.
+func TestQueueOutlastsMarkerRemoval(t *testing.T) {
+	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+		q, p := r.queue(stream.QueueConfig{}), newProducer(t, r.eng, stream.ProducerConfig{TransactionalID: "x"})
+		for i := range 6 {
+			tx, v := testkit.Must(p.Begin(r.ctx))(t), fmt.Append(nil, i)
+			if r.send(tx, stream.Record{Key: v, Value: v}); i%2 == 0 {
+				r.ok(tx.Abort(r.ctx))
+			} else {
+				r.ok(tx.Commit(r.ctx))
+			}
+		}
+		r.ok(q.Reject(r.ctx, nil, r.receive(q, 2, "1#1 3#1")...))
+		r.ok(r.eng.Admin().AlterTopic(r.ctx, "jobs", map[string]string{
+			"cleanup.policy": "compact", "segment.ms": "1", "delete.retention.ms": "1", "min.cleanable.dirty.ratio": "0",
+		}))
+		for range 3 {
+			r.send(r.producer(), stream.Record{Key: []byte("k"), Value: []byte("last")})
+			time.Sleep(10 * time.Minute)
+		}
+		f := testkit.Must(testkit.Must(r.eng.Broker().Partition(jobs0))(t).Log())(t)
+		marker := f.NewCursor(1)
+		testkit.Eq(t, "the first marker is gone", testkit.Must(marker.Next(2))(t).Empty(), true)
+		marker.Close()
+		r.dead("1#1 rejected", "3#1 rejected")
+		testkit.Eq(t, "removed", r.removed.Load(), 0)
+		testkit.Must(r.eng.Admin().Redrive(r.ctx, "q", nil))(t)
+		r.receive(q, 0, "1#1 3#1 5#1 last#1")
+	})
+}
