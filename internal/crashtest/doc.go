@@ -13,6 +13,8 @@
 //     (image.go) and recovers from each (*_recovery.go). The two workloads with an engine share driver.go.
 //   - Loop (loop.go) kills a child process (child.go) or cuts its power. The child runs KillWorkload, PowerCutWorkload
 //     or BankWorkload.
+//   - The queue's tests (queue_*_test.go) use both. Their campaign runs in virtual time, continues on each image, and
+//     reports the history of the record that failed in place of an image.
 //   - MutationCampaign and HintCampaign (mutate*.go) damage the directory of an engine or a log.
 //   - Separate tests interrupt recovery, inject faults, clean under readers, run concurrent histories across crashes,
 //     and compare disk operations with golden traces. The soak test combines all features.
@@ -59,6 +61,7 @@
 //	F12 few mappings                                                     budget
 //	F13 a limit on the size of files is a full disk                      environment
 //	F15 directories of earlier versions open                             directories
+//	G   a queue loses no record, and keeps leases, attempts and answers  queue
 //
 // # How an image is checked
 //

@@ -36,10 +36,13 @@ var catches = map[sabotage.Switch]struct {
 	sabotage.CommitAhead:     {"TestEngineSurvivesEveryCut", []string{"-seed", "1"}, "A1/A2"},
 	sabotage.MarkerFirst:     {"TestTransactionsSurviveEveryCut", []string{"-seed", "1"}, "D"},
 	sabotage.DecisionNoSync:  {"TestTransactionsSurviveEveryCut", []string{"-seed", "1"}, "D"},
+	sabotage.AttemptLate:     {"TestQueueAsAModel", []string{"-seed", "1"}, "G4"},
+	sabotage.AcceptAhead:     {"TestQueueAsAModel", []string{"-seed", "1"}, "G2"},
 }
 
 // sabotageSizes are large enough for the seeds above to detect each switch.
-var sabotageSizes = strings.Fields("-cuts 10000 -enginecuts 1000 -logfaults 8 -txnseeds 2 -txnshare 0.1")
+var sabotageSizes = strings.Fields(
+	"-cuts 10000 -enginecuts 1000 -logfaults 8 -txnseeds 2 -txnshare 0.1 -queuehistories 30")
 
 // detectTimeout is the time limit for detecting a switch.
 const detectTimeout = time.Minute
