@@ -1,6 +1,9 @@
 package vfs
 
-import "io"
+import (
+	"io"
+	"time"
+)
 
 // A store into a mapping dirties the whole folio around it, which may be 2 MiB, and the next sync writes all of that.
 // A pwrite dirties only its own blocks, but takes a system call. So a file that is synced often is written with pwrite,
@@ -16,6 +19,9 @@ const (
 	bulkWrites = 2048
 	// A writer that adds this many bytes while a sync runs does not wait for it, and is in bulk too.
 	bulkOverlap = 128 << 10
+	// So is one that makes some writes between rare syncs: it may be spreading its records over many files.
+	rareSync   = 500 * time.Millisecond
+	rareWrites = 8
 
 	smallSync  = 32 << 10  // bytes up to which a sync gains more from zeros than they cost
 	zerosAfter = 8         // small syncs in a row
@@ -27,13 +33,14 @@ var zeros [32 << 10]byte
 
 // writePace is what a file's writer knows about its own traffic.
 type writePace struct {
-	syncs         uint32 // diskFile.syncs at the last write
-	bytes, writes int64  // since the last sync
-	overlap       int64  // bytes of those, written while a sync ran
-	before        int64  // bytes between the last two syncs
-	small         int    // syncs in a row of at most smallSync bytes
-	synced        bool   // syncs come before the writes amount to bulk
-	blank         int64  // from here on the file has never been written
+	syncs         uint32    // diskFile.syncs at the last write
+	since         time.Time // when the writer saw that number first
+	bytes, writes int64     // since the last sync
+	overlap       int64     // bytes of those, written while a sync ran
+	before        int64     // bytes between the last two syncs
+	small         int       // syncs in a row of at most smallSync bytes
+	synced        bool      // syncs come before the writes amount to bulk
+	blank         int64     // from here on the file has never been written
 }
 
 func (w *writePace) bulk() bool {
@@ -59,7 +66,9 @@ func (w *writePace) restart(syncs uint32) {
 	if w.bytes > smallSync {
 		w.small = 0
 	}
-	w.synced = w.writes > 0 && !w.bulk()
+	now := time.Now()
+	rare := w.writes >= rareWrites && now.Sub(w.since) >= rareSync
+	w.synced, w.since = w.writes > 0 && !w.bulk() && !rare, now
 	w.syncs, w.before, w.bytes, w.writes, w.overlap = syncs, w.bytes, 0, 0, 0
 }
 

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"os"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/runnelmq/runnel/internal/testkit"
 )
@@ -84,4 +86,22 @@ func TestSyncedWriteAfterForeignTruncate(t *testing.T) {
 	if _, err := f.WriteAt([]byte("two"), 3); !errors.Is(err, ErrFault) {
 		t.Fatalf("the write returned %v", err)
 	}
+}
+
+// A file that only the background syncs keeps its mapping, unless it gets next to no writes.
+func TestRareSyncsKeepTheMapping(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var w writePace
+		pwriteAfter := func(writes int, d time.Duration) bool {
+			for range writes {
+				w.count(100, 0, false)
+			}
+			time.Sleep(d)
+			w.restart(w.syncs + 1)
+			return w.synced
+		}
+		testkit.Eq(t, "pwrite after 1 write a second", pwriteAfter(1, time.Second), true)
+		testkit.Eq(t, "pwrite after 64 writes a second", pwriteAfter(64, time.Second), false)
+		testkit.Eq(t, "pwrite after 64 writes a millisecond", pwriteAfter(64, time.Millisecond), true)
+	})
 }
