@@ -28,7 +28,8 @@ var ErrLeaseLost error = kafka.ErrLeaseLost
 type Queue interface {
 	// Run calls fn for each record, on QueueConfig.Workers goroutines. If fn returns nil the record is accepted; Run
 	// does not wait until that is durable. An error made by Reject makes the record dead. Any other error, a panic or
-	// runtime.Goexit releases it with the backoff. fn's context has the values of ctx.
+	// runtime.Goexit releases it with the backoff. fn's context has the values of ctx. fn may also answer for its
+	// delivery, such as by Release with a delay; what it returns is then ignored.
 	//
 	// Run stops when ctx ends or the queue is closed, and returns ctx's error or ErrClosed. It first gives running
 	// handlers DrainTimeout to finish. Then it ends their contexts, waits up to 100 ms for them, and returns their

@@ -89,6 +89,9 @@ func (q *queueClient) Run(ctx context.Context, fn func(ctx context.Context, d *D
 	r.awaitIdle(handlerGrace, nil)
 	q.m.ReturnAll(r)
 	if err := q.m.Queue().Drain(q.aborted); err != nil {
+		if why != kafka.ErrClosed {
+			return err // without ctx's error, which callers take for a clean stop
+		}
 		return errors.Join(why, err)
 	}
 	return why
