@@ -133,7 +133,7 @@ const maxIdleYields = 256
 // gather yields while the last round's callers, which have just been woken, append again and join r. Otherwise they
 // would split into two groups that take turns, and each would wait for two syncs.
 //
-// A single caller never yields. That would wake a second thread for each sync, which costs context switches and, under
+// After a round of one, none yields. That would wake a second thread for each sync, which costs context switches and, under
 // a CPU quota, stalls of 10 ms.
 func (fl *groupCommit) gather(r *round) {
 	began := time.Now()

@@ -127,8 +127,9 @@ func open(o Options, dir string, own vfs.FS) (_ *Engine, err error) {
 	}
 	b, err := broker.Open(broker.Options{
 		FS: o.FS, Dir: dir, Logger: o.Logger, LockTimeout: o.LockTimeout,
-		SyncInterval: o.SyncInterval, SyncBytes: cmp.Or(o.SyncBytes, defaultSyncBytes), SpareBursts: o.SyncBytes == 0,
-		MinFree: max(o.MinFree, 0), WallClock: o.WallClock,
+		SyncInterval: o.SyncInterval, SyncBytes: cmp.Or(o.SyncBytes, defaultSyncBytes),
+		SpareBursts: o.SyncBytes == 0 && o.SyncInterval <= defaultSyncInterval,
+		MinFree:     max(o.MinFree, 0), WallClock: o.WallClock,
 		Clean:  broker.CleanOptions{Interval: o.CleanInterval, Rate: max(o.CleanRate, 0), Memory: o.CleanMemory},
 		Events: broker.Events(o.Events), ReadOnly: o.ReadOnly, OffsetRetention: o.OffsetRetention,
 	})

@@ -17,7 +17,8 @@ import (
 type Options struct {
 	// FS is the file system; nil: the operating system's. Usable only inside this module.
 	FS vfs.FS
-	// Logger gets state transitions, never a line per record; nil: silent. Its handler must not call the engine.
+	// Logger gets state transitions, and a queue's dead records and panics; nil: silent. Its handler
+	// must not call the engine.
 	Logger *slog.Logger
 	// Events are called when something happened that an operator should know.
 	Events Events
@@ -35,7 +36,8 @@ type Options struct {
 	// SyncInterval is the time from the first unsynced append to the background sync that covers it; 0: 1 s (flush.ms).
 	SyncInterval time.Duration
 	// SyncBytes is how many unsynced bytes of a partition start the background sync earlier. 0: 64 MiB, but
-	// only if the last background sync covered as much. So a burst after light traffic waits for SyncInterval.
+	// only if the last background sync covered as much. So a burst after light traffic waits for SyncInterval, unless
+	// that is above 1 s.
 	SyncBytes int64
 	// MinFree is how many bytes appends must leave free on the file system, or fail with ErrDiskFull. 0: the lesser of 64
 	// MiB and 5 % of the file system; negative: no minimum.
@@ -54,7 +56,7 @@ type Options struct {
 	// bytes, and a quarter as much memory again is used for offsets. If the keys do not fit, compaction makes several
 	// passes.
 	CleanMemory int64
-	// CloseTimeout is how long Close waits for producers to flush; 0: 30 s.
+	// CloseTimeout is how long Close waits for producers to flush and queues to drain; 0: 30 s.
 	CloseTimeout time.Duration
 	// LockTimeout is how long Open waits for another engine to close the directory before it returns ErrLocked; 0: it
 	// does not wait. It lets a new process start while the old one shuts down. ReadOnly never waits.
