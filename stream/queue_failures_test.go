@@ -177,3 +177,20 @@ func TestQueueIsDeletedWithoutItsSettings(t *testing.T) {
 		r.receive(r.queue(other), 1, "1#1")
 	})
 }
+
+// A Run whose last outcomes cannot be stored does not look like one that has stopped cleanly.
+func TestQueueRunReportsFailedLastStore(t *testing.T) {
+	withQueueRig(t, 1, func(t *testing.T, r *queueRig) {
+		ctx, cancel := context.WithCancel(r.ctx)
+		defer cancel()
+		err := r.queue(stream.QueueConfig{}).Run(ctx, func(context.Context, *stream.Delivery) error {
+			r.failOps(vfs.OpSync, "/meta/", syscall.EIO)
+			cancel()
+			return nil
+		})
+		r.sim.Inject(nil)
+		time.Sleep(time.Minute)
+		r.is(err, stream.ErrOutcomeUnknown)
+		testkit.Eq(t, "matches context.Canceled", errors.Is(err, context.Canceled), false)
+	})
+}
