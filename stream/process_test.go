@@ -218,6 +218,7 @@ func TestProcessThroughTrouble(t *testing.T) {
 					})
 					close(ready)
 					time.Sleep(time.Hour)
+					synctest.Wait()
 					if c.want != nil {
 						select {
 						case err := <-r.ended:
