@@ -44,6 +44,11 @@ func (t *trial) run(ctx context.Context, s system) (err error) {
 	case kindFanOut, kindGroup:
 		return t.consumers(ctx)
 	}
+	if t.reads() && !s.remote() {
+		if err := cacheFiles(t.Dir); err != nil {
+			return err
+		}
+	}
 	log, err := s.open(ctx, t.config())
 	if err != nil {
 		return fmt.Errorf("open: %w", err)

@@ -5,7 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"io/fs"
 	"math/rand/v2"
+	"os"
+	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -13,6 +17,21 @@ import (
 	"github.com/runnelmq/runnel/bench/internal/dataset"
 	"github.com/runnelmq/runnel/bench/peers/store"
 )
+
+// cacheFiles reads all files below dir. Some kernels evict idle pages while the other systems have their turn.
+func cacheFiles(dir string) error {
+	return filepath.WalkDir(dir, func(name string, e fs.DirEntry, err error) error {
+		if err != nil || !e.Type().IsRegular() {
+			return err
+		}
+		f, err := os.Open(name)
+		if err != nil {
+			return err
+		}
+		_, err = io.Copy(io.Discard, f)
+		return errors.Join(err, f.Close())
+	})
+}
 
 // scan times the first pass over a log that was just opened and is in the page cache. That pass keeps only a tally. A
 // second one compares every byte.
