@@ -127,14 +127,14 @@ func (l *Log) lead(r *round) {
 	<-fl.running
 }
 
-// maxIdleYields ends gather if no caller joins. They take some 50 µs, and no virtual time.
+// maxIdleYields ends gather if no caller joins. A time limit alone would never be reached in virtual time.
 const maxIdleYields = 256
 
 // gather yields while the last round's callers, which have just been woken, append again and join r. Otherwise they
 // would split into two groups that take turns, and each would wait for two syncs.
 //
-// After a round of one, none yields. That would wake a second thread for each sync, which costs context switches and, under
-// a CPU quota, stalls of 10 ms.
+// After a round of one, it does not yield. That would wake a second thread for each sync, which costs context switches
+// and, under a CPU quota, stalls of 10 ms.
 func (fl *groupCommit) gather(r *round) {
 	began := time.Now()
 	for n, idle := r.callers.Load(), 0; n < fl.expected && idle < maxIdleYields; idle++ {

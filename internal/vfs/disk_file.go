@@ -13,7 +13,7 @@ import (
 const mapAfter = 256 << 10
 
 // diskFile is an open file. Fields above the line belong to the writer: WriteAt, Reserve and Truncate come from one
-// goroutine at a time, so they need no lock, and the copy in WriteAt is all that an append costs.
+// goroutine at a time, so they need no lock.
 type diskFile struct {
 	low, high int64 // what may be stored through the writer's mapping: mapped, and its blocks allocated
 	fs        *disk

@@ -11,8 +11,7 @@ import (
 //
 // The first write to a reserved block also changes the file's extents, which the sync must then write too. So the
 // blocks ahead of small synced writes are filled with zeros, many at once. The writer does that itself, through the
-// page cache. O_DIRECT in the background would save it some microseconds, but could overwrite its records, and fails
-// the next sync if it meets a dirty folio.
+// page cache. O_DIRECT in the background would race with its records, and with the dirty folios that hold them.
 const (
 	// From this many bytes or writes between two syncs, the system calls cost more than the folios.
 	bulkBytes  = 4 << 20
