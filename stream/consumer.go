@@ -1,6 +1,7 @@
 package stream
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -196,7 +197,7 @@ func (c *consumer) Close(ctx context.Context) error {
 		if c.inCallback() { // the first Close waits for this callback
 			return nil
 		}
-		return waitFor(ctx, c.ended)
+		return cmp.Or(waitFor(ctx, c.ended), c.e.errIfKilled())
 	}
 	defer close(c.ended)
 	c.mu.closing = true

@@ -36,7 +36,8 @@ func (c *consumer) notifyLost(context.Context) error {
 // callListener calls a method of the listener. No lock is held except c.polling, and not even that if Close timed out
 // waiting for it. Nested calls, caused by the listener itself, do nothing.
 func (c *consumer) callListener(method func(l RebalanceListener, tps []TopicPartition), tps []TopicPartition) {
-	if c.c.Listener == nil || len(tps) == 0 || !c.listenerGoroutine.CompareAndSwap(0, goroutineID()) {
+	if c.c.Listener == nil || len(tps) == 0 || c.e.killed.Load() ||
+		!c.listenerGoroutine.CompareAndSwap(0, goroutineID()) {
 		return
 	}
 	defer c.listenerGoroutine.Store(0)

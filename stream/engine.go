@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/broker"
@@ -38,6 +39,7 @@ type Engine struct {
 	fs vfs.FS // to be closed with the engine; nil if it is the caller's
 
 	pollTimeouts pollTimeouts
+	killed       atomic.Bool // see harness.Kill
 
 	mu struct {
 		sync.Mutex
@@ -50,6 +52,7 @@ type Engine struct {
 
 type closer interface {
 	Close(ctx context.Context) error
+	kill()
 }
 
 var _ Client = (*Engine)(nil)
@@ -138,6 +141,7 @@ func open(o Options, dir string, own vfs.FS) (_ *Engine, err error) {
 	}
 	e := &Engine{o: o, b: b, fs: own, ended: make(chan struct{})}
 	e.mu.clients, e.mu.past = map[closer]struct{}{}, map[string]ProducerMetrics{}
+	b.Harness.Clients = harness{e}
 	return e, nil
 }
 
@@ -168,7 +172,7 @@ func (e *Engine) Close() error {
 	if e.mu.closed {
 		e.mu.Unlock()
 		<-e.ended
-		return nil
+		return e.errIfKilled()
 	}
 	defer close(e.ended)
 	e.mu.closed = true

@@ -1,6 +1,7 @@
 package stream
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -135,7 +136,7 @@ func (p *producer) Flush(ctx context.Context) error {
 			return err
 		}
 	}
-	return p.flush(ctx)
+	return cmp.Or(p.flush(ctx), p.e.errIfKilled())
 }
 
 func (p *producer) flush(ctx context.Context) error {
@@ -170,7 +171,7 @@ func (p *producer) flushPartition(pp *partitionProducer, c *syncCall) {
 
 func (p *producer) Close(ctx context.Context) error {
 	if p.closed.Swap(true) {
-		return waitFor(ctx, p.ended)
+		return cmp.Or(waitFor(ctx, p.ended), p.e.errIfKilled())
 	}
 	defer close(p.ended)
 	p.pool.disable(kafka.ErrClosed)
@@ -192,7 +193,7 @@ func (p *producer) Close(ctx context.Context) error {
 	p.callbacks.wait()
 	p.cancel(nil)
 	p.e.unregister(p)
-	return errors.Join(err, terr)
+	return errors.Join(err, terr, p.e.errIfKilled())
 }
 
 // failAll fails the partition's batches with kafka.ErrClosed. Close calls it when its context has ended.

@@ -44,7 +44,8 @@ func (q *callbacks) enqueue(p callback) {
 	q.mu.queue = append(q.mu.queue, p)
 	switch {
 	case q.mu.running:
-	case p.b == nil || !p.b.bulk || len(q.mu.queue) >= bulkBatches || q.p.pool.numWaiters.Load() > 0:
+	case p.b == nil || !p.b.bulk || len(q.mu.queue) >= bulkBatches || q.p.pool.numWaiters.Load() > 0,
+		q.p.forceClose.Load(): // the wheel may have stopped
 		q.startLocked()
 	case !q.mu.armed:
 		q.mu.armed = true

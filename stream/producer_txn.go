@@ -65,6 +65,8 @@ func (tx *transaction) beginSend() error {
 	switch {
 	case tx.mu.done:
 		return kafka.ErrTxnDone
+	case tx.p.e.killed.Load():
+		return kafka.ErrClosed
 	case tx.mu.stopped:
 		return fmt.Errorf("%w: Commit or Abort is in progress", kafka.ErrInvalidTxnState)
 	}
@@ -84,6 +86,9 @@ func (tx *transaction) endSend() {
 // blockSends refuses new sends and waits for running ones, before Commit or Abort. interrupt, if not nil, makes them
 // return early. After success, unblockSends must follow.
 func (tx *transaction) blockSends(ctx context.Context, interrupt func()) error {
+	if err := tx.p.e.errIfKilled(); err != nil {
+		return err
+	}
 	select {
 	case tx.ending <- struct{}{}:
 	case <-ctx.Done():

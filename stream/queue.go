@@ -269,7 +269,7 @@ func (q *queueClient) Close(ctx context.Context) error {
 	if err := q.m.Queue().Drain(ctx); first {
 		return err
 	}
-	return nil
+	return q.e.errIfKilled()
 }
 
 // closeQueues closes the queues among clients, all at once. It comes first in Engine.Close, because handlers may still

@@ -110,6 +110,8 @@ type Broker struct {
 	groups  *group.Coordinator
 	queues  *queue.Coordinator
 	txns    *txn.Coordinator // nil in a read-only broker
+
+	Harness Harness
 }
 
 func newBroker(o Options) *Broker {

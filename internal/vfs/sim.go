@@ -34,6 +34,7 @@ type Sim struct {
 		locked    map[string]bool
 		rng       *rand.PCG // for write-back
 		writeBack float64
+		halted    error // see Halt
 	}
 }
 
@@ -126,6 +127,14 @@ func (s *Sim) Inject(rule func(Op) error) {
 	s.rule.Store(&rule)
 }
 
+// Halt makes every later change fail with err and without any effect, so that Cut and Crash show this moment from now
+// on. Reads go on. It may be called by Inject's rule, whose operation then fails, and by OnOp's function.
+func (s *Sim) Halt(err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.mu.halted = err
+}
+
 // SetFree limits the disk to bytes more than what it holds now; growing a file beyond fails with ErrNoSpace. A negative
 // number lifts the limit. Sizes are counted, as if nothing were sparse.
 func (s *Sim) SetFree(bytes int64) {
@@ -187,7 +196,11 @@ func (s *Sim) mutate(describe func() Op, do func() error, fail func(error) error
 		injected = (*rule)(op)
 		s.mu.Lock()
 	}
-	var err error
+	err := s.mu.halted
+	if err != nil {
+		s.mu.Unlock()
+		return err
+	}
 	switch {
 	case injected == nil:
 		err = do()

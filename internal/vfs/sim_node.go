@@ -77,6 +77,9 @@ func setPage(t []*simPage, shared *bool, i int32, p *simPage) []*simPage {
 		if p == nil {
 			return t
 		}
+		if !*shared && int(i) < cap(t) {
+			return append(t[:i], p)
+		}
 		grown := make([]*simPage, int(i)+1, max(int(i)+1, 2*len(t)))
 		copy(grown, t)
 		t, *shared = grown, false

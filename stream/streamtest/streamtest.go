@@ -14,6 +14,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -30,23 +31,30 @@ func WithOptions(o stream.Options) Option { return func(c *config) { c.o = o } }
 // unless Options.Logger is set.
 func New(t testing.TB, opts ...Option) *stream.Engine {
 	t.Helper()
-	var c config
-	for _, o := range opts {
-		o(&c)
+	o := engineOptions(opts)
+	if o.Logger == nil {
+		o.Logger = slog.New(slog.NewTextHandler(t.Output(), nil))
 	}
-	if c.o.Logger == nil {
-		c.o.Logger = slog.New(slog.NewTextHandler(t.Output(), nil))
-	}
-	eng, err := stream.OpenMemory(&c.o)
+	m := &machine{o: o}
+	eng, err := m.boot(vfs.NewSim(0))
 	if err != nil {
 		t.Fatalf("open an engine in memory: %v", err)
 	}
 	t.Cleanup(func() {
-		if err := eng.Close(); err != nil {
+		if err := m.shutDown(); err != nil {
 			t.Errorf("close the engine: %v", err)
 		}
 	})
 	return eng
+}
+
+// engineOptions applies opts.
+func engineOptions(opts []Option) stream.Options {
+	var c config
+	for _, o := range opts {
+		o(&c)
+	}
+	return c.o
 }
 
 // Run calls fn in a testing/synctest bubble with a new engine. It returns after fn has returned, the engine is closed

@@ -1,0 +1,93 @@
+package streamtest
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"reflect"
+	"sync/atomic"
+
+	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// dataDir is the engine's directory on its simulated disk.
+const dataDir = "/runnel"
+
+var errKilled = fmt.Errorf("%w: the test has stopped the engine", stream.ErrClosed)
+
+// instance is one engine on a simulated disk, from its Open to its Close or kill.
+type instance struct {
+	eng     *stream.Engine
+	disk    *vfs.Sim
+	machine *machine // nil unless the engine is from New, Restart or PowerCut
+	halted  atomic.Bool
+}
+
+// openInstance opens an engine on disk. The caller closes or kills it. Faults use disk.Inject; disk.OnOp is free.
+func openInstance(disk *vfs.Sim, o stream.Options) (*instance, error) {
+	in := &instance{disk: disk}
+	o.FS = disk
+	if o.MinFree == 0 {
+		o.MinFree = -1
+	}
+	if o.Logger != nil {
+		o.Logger = slog.New(mutedHandler{o.Logger.Handler(), &in.halted})
+	}
+	muteEvents(&o.Events, &in.halted)
+	var err error
+	if in.eng, err = stream.Open(dataDir, &o); err != nil {
+		return nil, err
+	}
+	in.eng.Broker().Harness.Owner = in
+	return in, nil
+}
+
+// halt is the moment of a crash: nothing more reaches the disk, the logger or the events. It does not block, and may
+// be called inside a storage operation. kill must follow, outside of one.
+func (in *instance) halt() {
+	in.halted.Store(true)
+	in.disk.Halt(errKilled)
+}
+
+// kill halts the engine and ends its calls and goroutines. disk.Crash and disk.Cut then give what is left.
+func (in *instance) kill() {
+	in.halt()
+	in.eng.Broker().Harness.Clients.Kill()
+}
+
+// mutedHandler drops records while muted is set.
+type mutedHandler struct {
+	slog.Handler
+	muted *atomic.Bool
+}
+
+func (h mutedHandler) Enabled(ctx context.Context, l slog.Level) bool {
+	return !h.muted.Load() && h.Handler.Enabled(ctx, l)
+}
+
+func (h mutedHandler) WithAttrs(as []slog.Attr) slog.Handler {
+	return mutedHandler{h.Handler.WithAttrs(as), h.muted}
+}
+
+func (h mutedHandler) WithGroup(name string) slog.Handler {
+	return mutedHandler{h.Handler.WithGroup(name), h.muted}
+}
+
+// muteEvents makes all events do nothing while muted is set.
+func muteEvents(ev *stream.Events, muted *atomic.Bool) {
+	all := reflect.ValueOf(ev).Elem()
+	for i := range all.NumField() {
+		field := all.Field(i)
+		if field.IsZero() {
+			continue
+		}
+		event := reflect.ValueOf(field.Interface())
+		field.Set(reflect.MakeFunc(field.Type(), func(args []reflect.Value) []reflect.Value {
+			if muted.Load() {
+				return nil
+			}
+			return event.Call(args)
+		}))
+	}
+}
