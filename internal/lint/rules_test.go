@@ -51,6 +51,8 @@ var layers = map[string]int{
 	"stream/streamtest":  4,
 	"internal/crashtest": 4,
 
+	"stream/watermill": 4,
+
 	"cmd/…":         program,
 	"bench/…":       program,
 	"examples/…":    program,

@@ -1,0 +1,69 @@
+// Package watermill is a Pub/Sub for Watermill (watermill.io) on any stream.Client. It is persistent, supports consumer
+// groups, keeps order within a partition, and delivers at least once.
+//
+// A message's payload is the record's value, and its UUID and metadata are headers. That is the layout of
+// watermill-kafka's default marshaler.
+package watermill
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/runnelmq/runnel/stream"
+)
+
+const uuidHeader = "_watermill_message_uuid"
+
+func toRecord(topic string, m *message.Message) (*stream.Record, error) {
+	if _, ok := m.Metadata[uuidHeader]; ok {
+		return nil, fmt.Errorf("%w: the metadata key %s is reserved", stream.ErrInvalidRecord, uuidHeader)
+	}
+	r := &stream.Record{Topic: topic, Value: m.Payload, Headers: make([]stream.Header, 0, len(m.Metadata)+1)}
+	r.Headers = append(r.Headers, stream.Header{Key: uuidHeader, Value: []byte(m.UUID)})
+	for _, k := range slices.Sorted(maps.Keys(m.Metadata)) {
+		r.Headers = append(r.Headers, stream.Header{Key: k, Value: []byte(m.Metadata[k])})
+	}
+	return r, nil
+}
+
+func toMessage(ctx context.Context, r stream.Record) *message.Message {
+	m := message.NewMessageWithContext(context.WithValue(ctx, recordKey{}, r), "", r.Value)
+	for _, h := range r.Headers {
+		if h.Key == uuidHeader {
+			m.UUID = string(h.Value)
+		} else {
+			m.Metadata[h.Key] = string(h.Value)
+		}
+	}
+	return m
+}
+
+type recordKey struct{}
+
+// RecordOf returns the record of a message that a Subscriber delivered, for its key, partition, offset and timestamp.
+// The value shares its bytes with the payload. It reports false if the message's context is not from a Subscriber.
+func RecordOf(m *message.Message) (stream.Record, bool) {
+	r, ok := m.Context().Value(recordKey{}).(stream.Record)
+	return r, ok
+}
+
+// createMissing creates a topic unless it exists. It looks first, because the client may be allowed only to read.
+func createMissing(ctx context.Context, a stream.Admin, topic string, c stream.TopicConfig) error {
+	_, err := a.Topics(ctx, topic)
+	if !errors.Is(err, stream.ErrUnknownTopic) {
+		return err
+	}
+	err = a.CreateTopic(ctx, topic, c)
+	if errors.Is(err, stream.ErrTopicExists) {
+		// Either another caller was faster, or a topic's name differs only in case.
+		if _, missing := a.Topics(ctx, topic); missing == nil {
+			return nil
+		}
+	}
+	return err
+}

@@ -1,0 +1,156 @@
+package watermill_test
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/ThreeDotsLabs/watermill/pubsub/tests"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/streamtest"
+	"github.com/runnelmq/runnel/stream/watermill"
+)
+
+var (
+	_ message.Publisher            = (*watermill.Publisher)(nil)
+	_ message.Subscriber           = (*watermill.Subscriber)(nil)
+	_ message.SubscribeInitializer = (*watermill.Subscriber)(nil)
+)
+
+func inGroup(group string) watermill.SubscriberConfig {
+	return watermill.SubscriberConfig{Consumer: stream.ConsumerConfig{Group: group, Reset: stream.ResetEarliest}}
+}
+
+func subscriber(t *testing.T, eng *stream.Engine, c watermill.SubscriberConfig) *watermill.Subscriber {
+	s, err := watermill.NewSubscriber(eng, c)
+	testkit.Check(t, err)
+	t.Cleanup(func() { _ = s.Close() })
+	return s
+}
+
+func subscribe(t *testing.T, s *watermill.Subscriber) <-chan *message.Message {
+	ms, err := s.Subscribe(t.Context(), "t")
+	testkit.Check(t, err)
+	return ms
+}
+
+// publisher uses payloads as keys.
+func publisher(t *testing.T, eng *stream.Engine) *watermill.Publisher {
+	p, err := watermill.NewPublisher(eng, watermill.PublisherConfig{
+		Key: func(_ string, m *message.Message) ([]byte, error) { return m.Payload, nil },
+	})
+	testkit.Check(t, err)
+	return p
+}
+
+func msg(s string) *message.Message { return message.NewMessage(s, []byte(s)) }
+
+// The adapter passes Watermill's conformance suite at its full size.
+func TestConformance(t *testing.T) {
+	eng := streamtest.New(t)
+	grouped := func(t *testing.T, group string) (message.Publisher, message.Subscriber) {
+		c := inGroup(group)
+		c.NackDelay, c.Topic.Partitions = -1, 4
+		return publisher(t, eng), subscriber(t, eng, c)
+	}
+	features := tests.Features{ConsumerGroups: true, GuaranteedOrder: true, Persistent: true}
+	tests.TestPubSub(t, features, func(t *testing.T) (message.Publisher, message.Subscriber) {
+		return grouped(t, t.Name())
+	}, grouped)
+
+	t.Run("WithoutGroup", func(t *testing.T) {
+		features.NewSubscriberReceivesOldMessages = true
+		tests.TestNewSubscriberReceivesOldMessages(t, tests.TestContext{TestID: tests.NewTestID(), Features: features},
+			func(t *testing.T) (message.Publisher, message.Subscriber) { return grouped(t, "") })
+	})
+}
+
+// However a subscription ends, the group resumes at the first message that was not acknowledged.
+func TestOnlyAcknowledgedMessagesAreCommitted(t *testing.T) {
+	for _, how := range []string{"unanswered", "nacked", "acked", "engine closed"} {
+		t.Run(how, func(t *testing.T) {
+			dir, want := t.TempDir(), "b"
+			eng, err := stream.Open(dir, nil)
+			testkit.Check(t, err)
+			testkit.Check(t, publisher(t, eng).Publish("t", msg("a"), msg("b"), msg("c")))
+			s := subscriber(t, eng, inGroup("g"))
+			ms := subscribe(t, s)
+			(<-ms).Ack()
+			switch m := <-ms; how {
+			case "nacked":
+				m.Nack()
+			case "acked":
+				m.Ack()
+				want = "c"
+			case "engine closed":
+				testkit.Check(t, eng.Close())
+			}
+			testkit.Check(t, errors.Join(s.Close(), eng.Close()))
+
+			eng, err = stream.Open(dir, nil)
+			testkit.Check(t, err)
+			defer eng.Close()
+			testkit.Eq(t, "first message after the restart", (<-subscribe(t, subscriber(t, eng, inGroup("g")))).UUID, want)
+		})
+	}
+}
+
+// A message that keeps failing comes back unchanged after each NackDelay, also once its member has been evicted.
+func TestNackRepeats(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		testkit.Check(t, publisher(t, eng).Publish("t", msg("a"), msg("b")))
+		c := inGroup("g")
+		c.NackDelay = time.Minute
+		ms, start := subscribe(t, subscriber(t, eng, c)), time.Now()
+		for i := range 20 {
+			m := <-ms
+			testkit.Eq(t, "payload", string(m.Payload), "a")
+			testkit.Eq(t, "time", time.Since(start), time.Duration(i)*time.Minute)
+			m.Payload[0] = 'x'
+			m.Nack()
+		}
+		m := <-ms
+		time.Sleep(time.Hour)
+		m.Nack()
+		testkit.Eq(t, "message after the eviction", (<-ms).UUID, "a")
+	})
+}
+
+// Publish stops at the first message that fails, and can forward a message that is already acknowledged.
+func TestPublish(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		p, bad := publisher(t, eng), msg("bad")
+		bad.Metadata.Set("_watermill_message_uuid", "x")
+		err := p.Publish("t", msg("a"), bad, msg("c"))
+		testkit.Eq(t, "the error names the message", errors.Is(err, stream.ErrInvalidRecord) && strings.Contains(err.Error(), `"bad"`), true)
+		testkit.Eq(t, "a name that differs in case is refused", errors.Is(p.Publish("T", msg("a")), stream.ErrTopicExists), true)
+
+		ms := subscribe(t, subscriber(t, eng, inGroup("")))
+		m := <-ms
+		m.Ack()
+		synctest.Wait()
+		testkit.Check(t, p.Publish("t", m))
+		r, _ := watermill.RecordOf(<-ms)
+		testkit.Eq(t, "key", string(r.Key), "a")
+		testkit.Eq(t, "offset", r.Offset, 1)
+	})
+}
+
+// An idle subscription ends with the engine, and a closed subscriber starts no more.
+func TestClosed(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		s := subscriber(t, eng, inGroup("g"))
+		testkit.Check(t, s.Close())
+		_, err := s.Subscribe(t.Context(), "t")
+		testkit.Eq(t, "Subscribe is refused", errors.Is(err, stream.ErrClosed), true)
+
+		ms := subscribe(t, subscriber(t, eng, inGroup("g")))
+		testkit.Check(t, eng.Close())
+		testkit.Eq(t, "message", <-ms, nil)
+	})
+}
