@@ -21,6 +21,9 @@ func (c *consumer) Seek(tp TopicPartition, offset int64) error {
 	if err != nil {
 		return err
 	}
+	if c.c.Borrow {
+		pc.retainCursor() // TypedConsumer.Poll seeks before its caller has seen the records
+	}
 	pc.seek(offset)
 	c.waiter.Wake()
 	return nil

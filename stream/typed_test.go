@@ -177,3 +177,37 @@ func TestTypedPollGoesOnBehindWhatItCannotDecode(t *testing.T) {
 	rs = testkit.Must(c.Poll(t.Context(), 10))(t)
 	testkit.Eq(t, "rest", len(rs), 2)
 }
+
+// deletingCodec runs a function and then fails to decode.
+type deletingCodec struct {
+	text
+	delete func()
+}
+
+func (c deletingCodec) Decode([]byte) (string, error) {
+	c.delete()
+	return "", errors.New("cannot decode")
+}
+
+// The borrowed record of a DecodeError stays mapped until the next poll, even if its segment is deleted meanwhile.
+func TestDecodeErrorKeepsBorrowedRecord(t *testing.T) {
+	ctx := t.Context()
+	eng := testkit.Must(stream.Open(t.TempDir(), nil))(t)
+	defer eng.Close()
+	testkit.Check(t, eng.Admin().CreateTopic(ctx, "t", stream.TopicConfig{}))
+	p := testkit.Must(eng.NewProducer(ctx, stream.ProducerConfig{Linger: time.Hour}))(t)
+	for range 2 {
+		p.Produce(ctx, &stream.Record{Topic: "t", Value: []byte("value")}, nil)
+	}
+	testkit.Check(t, p.Flush(ctx))
+	c := testkit.Must(eng.NewConsumer(ctx, stream.ConsumerConfig{
+		Topics: []string{"t"}, Reset: stream.ResetEarliest, Borrow: true,
+	}))(t)
+	codec := deletingCodec{delete: func() { testkit.Check(t, eng.Admin().DeleteTopic(ctx, "t")) }}
+	_, err := stream.NewTypedConsumer(c, text{}, codec).Poll(ctx, 2)
+	bad, ok := errors.AsType[*stream.DecodeError](err)
+	if !ok {
+		t.Fatalf("got %v, want a DecodeError", err)
+	}
+	testkit.Eq(t, "value", string(bad.Record.Value), "value")
+}
