@@ -136,7 +136,7 @@ func (c *consumer) reportPollTimeout(elapsed time.Duration) *PollTimeoutError {
 	c.e.o.Logger.Warn("member removed from consumer group: MaxPollInterval exceeded", "group", c.c.Group, "error", e)
 	c.e.pollTimeouts.add(c, e)
 	if event := c.e.o.Events.PollTimeout; event != nil {
-		c.e.callRecovering(func() { event(c.c.Group, e.Member, e.TopicPartition, e.Offset, e.Elapsed) })
+		event(c.c.Group, e.Member, e.TopicPartition, e.Offset, e.Elapsed)
 	}
 	return e
 }

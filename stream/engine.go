@@ -110,6 +110,7 @@ func open(o Options, dir string, own vfs.FS) (_ *Engine, err error) {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
 	o.Logger = slog.New(escapingHandler{o.Logger.Handler()})
+	o.Events.recoverPanics(o.Logger)
 	if o.SyncInterval == 0 {
 		o.SyncInterval = defaultSyncInterval
 	}

@@ -398,11 +398,6 @@ func (p *partition) reportRemoved() {
 	q.c.o.Logger.Warn("unfinished records of a queue were removed from the log", "queue", q.name, "partition", p.tp,
 		"records", n)
 	if q.c.o.Removed != nil {
-		defer func() {
-			if v := recover(); v != nil {
-				q.c.o.Logger.Error("event callback panicked", "queue", q.name, "panic", v)
-			}
-		}()
 		q.c.o.Removed(q.name, p.tp, n)
 	}
 }

@@ -1,0 +1,77 @@
+package stream
+
+import (
+	"log/slog"
+	"reflect"
+	"time"
+)
+
+// Events tells the program what happened to its data. Nil funcs are skipped. The funcs must return quickly and must not
+// call the engine. A panic in one is recovered and logged.
+type Events struct {
+	// TailCut: after an unclean shutdown or a failed sync, recovery found the log's end at offset end. The n bytes after
+	// it, including reserved space, were moved to the file quarantine, which is "" if a failing disk prevented the copy.
+	// If they include whole batches, the file name ("….12-batches.tail") and BatchesCut say how many.
+	TailCut func(tp TopicPartition, end, n int64, quarantine string)
+	// IndexRebuilt: a missing or invalid index was rebuilt from the log.
+	IndexRebuilt func(tp TopicPartition, baseOffset int64, reason error)
+	// PartitionState: a partition's state has changed. err is the cause, nil with PartitionOK. See Admin.Health.
+	PartitionState func(tp TopicPartition, s PartitionState, err error)
+	// MetaFailed: a storage error has stopped the metadata store. Until MetaRecovered, commits, topic changes, first
+	// appends, new segments and new producers fail with ErrMetaFailed. Other appends and reads still work. The engine
+	// reopens the store when the disk works again.
+	MetaFailed    func(err error)
+	MetaRecovered func()
+	// StrayDirectory: a partition directory that belongs to no topic has been renamed. If that fails, to equals from
+	// and the engine retries.
+	StrayDirectory func(from, to string)
+	// OffsetClamped: an offset was past the log's end and was moved to the end. This happens to a committed offset if the
+	// directory was assembled from copies of different ages, and to a consumer's position if a failed partition was
+	// reopened without its last records.
+	OffsetClamped func(group string, tp TopicPartition, from, to int64)
+	// Corrupt: damage has been found, by a reader or in the background; once for each place. See Engine.SkipCorrupt.
+	Corrupt func(err *CorruptError)
+	// Quarantined: a file that cannot be used has been moved to the quarantine directory.
+	Quarantined func(tp TopicPartition, file, to string, reason error)
+	// Expired: retention has removed the oldest segments of a partition; logStart is its log start offset now.
+	Expired func(tp TopicPartition, segments int, bytes, logStart int64)
+	// Compacted: the records between offsets from and to were compacted together with the earlier ones. before and after
+	// are the old and new size in bytes of the replaced segments.
+	Compacted func(tp TopicPartition, from, to, before, after int64)
+	// ClockJumped: the wall clock has jumped ahead of elapsed time, or the directory was closed for more than a week,
+	// which looks the same. Until the engine has run for a day with the new time, segments that expire only because of
+	// the jump are deleted slowly: a tenth of a partition's segments every five minutes.
+	ClockJumped func(by time.Duration)
+	// BatchesCut follows a TailCut that has cut whole batches, with their number and that of their records. A loss of
+	// power leaves such batches when it keeps a later page and loses an earlier one. So does damage to records that
+	// were synced just before it. Engine.Verify reports the file quarantine until it is removed.
+	BatchesCut func(tp TopicPartition, end, batches, records int64, quarantine string)
+	// PollTimeout: a member was removed from its group because it had not polled for elapsed; see
+	// ConsumerConfig.MaxPollInterval. tp and offset name its last record; offset is -1 if it had none. Its uncommitted
+	// records are delivered again, so a handler that is always too slow repeats them forever.
+	PollTimeout func(group, member string, tp TopicPartition, offset int64, elapsed time.Duration)
+	// QueueRecordsRemoved: retention, DeleteRecords or compaction has removed records that a queue had not accepted,
+	// dead ones included. They count as finished. Where the queue had not read yet, it counts offsets, so markers and
+	// aborted records too, and it reports compaction when it gets there.
+	QueueRecordsRemoved func(queue string, tp TopicPartition, records int64)
+}
+
+// recoverPanics wraps each function so that it logs a panic. Most of them run on the engine's goroutines, under locks.
+func (e *Events) recoverPanics(logger *slog.Logger) {
+	fields := reflect.ValueOf(e).Elem()
+	for i := range fields.NumField() {
+		field := fields.Field(i)
+		if field.IsNil() {
+			continue
+		}
+		fn := reflect.ValueOf(field.Interface())
+		field.Set(reflect.MakeFunc(fn.Type(), func(args []reflect.Value) []reflect.Value {
+			defer func() {
+				if v := recover(); v != nil {
+					logger.Error("event callback panicked", "event", fields.Type().Field(i).Name, "panic", v)
+				}
+			}()
+			return fn.Call(args)
+		}))
+	}
+}
