@@ -91,6 +91,8 @@ func (s *Store) open(create bool) (err error) {
 	}()
 	files := pebble.NewFileCache(1, maxOpenFiles) // with pebble's own cache, a failed Open leaks a goroutine
 	defer files.Unref()
+	blocks := newBlockCache()
+	defer blocks.Unref()
 	compactions := newScheduler()
 	o := &pebble.Options{
 		FS:                    g,
@@ -99,6 +101,7 @@ func (s *Store) open(create bool) (err error) {
 		Logger:                l,
 		EventListener:         s.listener(g, compactions),
 		MemTableSize:          memTableSize,
+		Cache:                 blocks,
 		FileCache:             files,
 		MaxOpenFiles:          maxOpenFiles,
 		DisableTableStats:     true,
@@ -120,6 +123,14 @@ func (s *Store) open(create bool) (err error) {
 	s.current.db, s.current.compactions = db, compactions
 	s.guard.Store(g)
 	return nil
+}
+
+// newBlockCache returns a cache of pebble's default size. Pebble formats its creator's stack trace, which for the
+// caller's deep stack would be a fifth of the time to open an engine in memory.
+func newBlockCache() *pebble.Cache {
+	created := make(chan *pebble.Cache, 1)
+	go func() { created <- pebble.NewCache(8 << 20) }()
+	return <-created
 }
 
 // listener tells damage from a failing disk in pebble's background work. Only the latter stops the store.

@@ -9,11 +9,16 @@ import (
 // split gives the elements of a name for the file systems that keep their own tree. There is one root, and every name,
 // with a leading slash or without, is looked up from it.
 func split(name string) []string {
-	name = path.Clean("/" + filepath.ToSlash(name))
-	if name == "/" {
+	if name = cleanName(name); name == "" {
 		return nil
 	}
-	return strings.Split(name[1:], "/")
+	return strings.Split(name, "/")
 }
 
-func cleanName(name string) string { return strings.Join(split(name), "/") }
+// cleanName returns the elements of a name joined by slashes.
+func cleanName(name string) string {
+	if name = filepath.ToSlash(name); !path.IsAbs(name) {
+		name = "/" + name
+	}
+	return path.Clean(name)[1:]
+}
