@@ -7,7 +7,7 @@
 //
 //	5   cmd/…  bench/…  examples/…  internal/lint     programs; packages of one program may import each other
 //	    internal/installtest
-//	4   stream/wire  stream/cluster  stream/streamtest  internal/crashtest
+//	4   stream/wire  stream/cluster  stream/streamtest ─> internal/history  internal/crashtest
 //	3   stream ─> internal/broker
 //	2   log  group  txn  internal/queue
 //	1   index  internal/meta
@@ -26,7 +26,7 @@
 // The rules for all files:
 //
 //	the module's log is imported without an alias
-//	a test that reaches time.Sleep also reaches synctest.Test or streamtest.Run, so that its time is virtual
+//	a test that reaches time.Sleep also reaches synctest.Test, streamtest.Run or Torture, so that its time is virtual
 //	in stream, the files producer*.go and consumer*.go use nothing of each other
 //	comments and messages use no words for persons
 //	testing.Short is not used; every package with tests imports internal/testkit, which defines -long

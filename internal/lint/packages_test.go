@@ -87,7 +87,8 @@ func (p *pkg) checkSleeps() (findings []string) {
 	}
 	for _, test := range tests {
 		used := p.importedNames(test.Pos(), bodies)
-		if used["time.Sleep"] && !used["synctest.Test"] && !used["streamtest.Run"] {
+		tortures := used["streamtest.Torture"] || used["streamtest.TortureReport"]
+		if used["time.Sleep"] && !used["synctest.Test"] && !used["streamtest.Run"] && !tortures {
 			findings = append(findings, fmt.Sprintf("%v: %s sleeps: wait for the event, or use virtual time",
 				p.fset.Position(test.Pos()), test.Name))
 		}

@@ -50,6 +50,7 @@ var layers = map[string]int{
 	"stream/cluster":     4,
 	"stream/streamtest":  4,
 	"internal/crashtest": 4,
+	"internal/history":   4,
 
 	"stream/watermill": 4,
 
@@ -64,6 +65,8 @@ var layers = map[string]int{
 // sameLayer are the imports between packages on one layer.
 var sameLayer = map[string][]string{
 	"stream": {"internal/broker"},
+
+	"stream/streamtest": {"internal/history"},
 }
 
 // helpers are packages that test files import from any layer.

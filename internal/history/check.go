@@ -1,0 +1,122 @@
+package history
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// The kinds of findings.
+const (
+	loss        = "loss"
+	order       = "order"
+	duplication = "duplication"
+	atomicity   = "transaction"
+	ownership   = "ownership"
+	phantom     = "wrong record"
+	exactlyOnce = "exactly once"
+	atLeastOnce = "at least once"
+)
+
+// findings keeps the first finding of each form, and counts the others.
+type findings []finding
+
+type finding struct {
+	format, text string
+	more         int
+}
+
+func (fs *findings) add(kind, format string, args ...any) {
+	if i := slices.IndexFunc(*fs, func(f finding) bool { return f.format == format }); i >= 0 {
+		(*fs)[i].more++
+		return
+	}
+	*fs = append(*fs, finding{format: format, text: kind + ": " + fmt.Sprintf(format, args...)})
+}
+
+func (fs findings) lines() (lines []string) {
+	for _, f := range fs {
+		if f.more > 0 {
+			f.text += fmt.Sprintf(" (and %d more)", f.more)
+		}
+		lines = append(lines, f.text)
+	}
+	return lines
+}
+
+// checker compares a history with a snapshot. The history's lock is held.
+type checker struct {
+	*History
+	findings
+	log        *Snapshot
+	origin     map[position]*send // of the records in the log, where it is known
+	lastOfKey  map[partitionKey]int64
+	tombstones map[topicContent]bool // that were sent; only the key is set
+}
+
+// Check returns what the client has done wrong, and which rules the program has broken, one finding a line.
+func (h *History) Check(s *Snapshot, rules ...Rule) error {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	c := h.newChecker(s)
+	c.findings = slices.Clone(h.found)
+	c.checkLoss()
+	c.checkSendOrder()
+	c.checkSurplus()
+	c.checkTransactions()
+	c.checkDeliveries()
+	c.checkOwners()
+	c.checkCommits()
+	for _, r := range rules {
+		if r.check != nil {
+			r.check(c)
+		}
+	}
+	if len(c.findings) == 0 {
+		return nil
+	}
+	return errors.New(strings.Join(c.lines(), "\n"))
+}
+
+func (h *History) newChecker(s *Snapshot) *checker {
+	c := &checker{History: h, log: s}
+	for r := range s.all {
+		if r.visible && s.partitions[r.TopicPartition].compacted {
+			put(&c.lastOfKey, partitionKey{r.TopicPartition, r.content.key}, r.offset)
+		}
+	}
+	for _, x := range h.sends {
+		if x.content.tombstone {
+			put(&c.tombstones, topicContent{x.topic, content{key: x.content.key}}, true)
+		}
+		r := s.at(x.position())
+		if !c.placed(x) || r == nil || !x.opaque() && r.content != x.content {
+			continue
+		}
+		if !c.volatile(x) || r.epoch == x.receipt.LeaderEpoch { // an equal record may have taken the offset
+			put(&c.origin, r.position, x)
+		}
+	}
+	return c
+}
+
+// removed reports whether retention, DeleteRecords or compaction may have removed a record. A nil x is not known.
+func (c *checker) removed(p position, x *content) bool {
+	log := c.log.partitions[p.TopicPartition]
+	switch {
+	case log == nil || p.offset >= log.end:
+		return false
+	case p.offset < log.start:
+		return true
+	case !log.compacted || c.log.at(p) != nil:
+		return false
+	}
+	return x == nil || x.tombstone || x.noKey || c.lastOfKey[partitionKey{p.TopicPartition, x.key}] > p.offset ||
+		c.tombstones[topicContent{p.Topic, content{key: x.key}}]
+}
+
+// undecided reports whether an open transaction keeps ReadCommitted from r.
+func (c *checker) undecided(r *stored) bool {
+	return !r.visible && r.offset >= c.log.partitions[r.TopicPartition].stable
+}

@@ -1,0 +1,70 @@
+package streamtest
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/runnelmq/runnel/internal/history"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// History records what clients send, deliver and commit, and checks it against the log. It uses only the interfaces of
+// package stream, so it works on an engine, on a cluster and across restarts. It keeps a copy of every record in memory.
+// The zero value is ready to use. It is safe for concurrent use and must not be copied.
+type History struct{ h history.History }
+
+// Wrap returns a client that passes all calls to c and records them. It changes no record. Wrap every client that writes
+// to the test's topics, deletes them or moves their offsets; after a restart, wrap the new engine.
+func (h *History) Wrap(c stream.Client) stream.Client {
+	if s, ok := c.(*history.Session); ok && s.RecordsInto(&h.h) {
+		return c
+	}
+	return h.h.Wrap(c)
+}
+
+// AllowUnsyncedLoss tells Check that the records sent so far may be lost, unless they were acknowledged as AcksSynced
+// or committed in a transaction. Call it after a power cut, a failed sync or the loss of a broker.
+func (h *History) AllowUnsyncedLoss() { h.h.AllowUnsyncedLoss() }
+
+// Check reads the recorded topics and groups through c, which may be wrapped or not. It writes nothing. It checks the
+// rules, and these promises of every client:
+//
+//   - loss: acknowledged records and commits are there, and no consumer has passed over a record;
+//   - order: a producer's records are stored in call order, and delivered in offset order;
+//   - duplication: no record is stored more often than it was sent, and no accepted job is delivered again;
+//   - wrong record: delivered records are those of the log;
+//   - transaction: each is visible whole or not at all, in line with the result of Commit or Abort;
+//   - ownership: a partition has one member in each generation, and a job one worker while its lease holds.
+//
+// The error has a line for each kind of finding, or says why the log cannot be read. Check may be called repeatedly.
+func (h *History) Check(ctx context.Context, c stream.Client, rules ...Rule) error {
+	_, err := h.check(ctx, c, rules)
+	return err
+}
+
+// check also returns what it has read, or nil.
+func (h *History) check(ctx context.Context, c stream.Client, rules []Rule) (*history.Snapshot, error) {
+	var inner []history.Rule
+	for _, r := range rules {
+		inner = append(inner, r.rule)
+	}
+	s, err := h.h.Read(ctx, c, inner...)
+	if err != nil {
+		return nil, fmt.Errorf("cannot check the history: %w", err)
+	}
+	return s, h.h.Check(s, inner...)
+}
+
+// Rule is a promise that a program makes, for History.Check and Trial.Expect. Check it when the program has caught up.
+// A rule fails if its topic does not exist, or no recorded client has used its group.
+type Rule struct{ rule history.Rule }
+
+// NoDuplicates promises that no two committed records of a topic have the same key, value and headers.
+func NoDuplicates(topic string) Rule { return Rule{history.NoDuplicates(topic)} }
+
+// AtLeastOnce promises that every committed record of its topics was delivered to a consumer group or queue.
+func AtLeastOnce(group string) Rule { return Rule{history.AtLeastOnce(group)} }
+
+// ExactlyOnce promises that every committed record of its topics was delivered to a group, and that exactly one
+// committed transaction has moved the group past it, in Client.Process or by Txn.SendOffsets.
+func ExactlyOnce(group string) Rule { return Rule{history.ExactlyOnce(group)} }

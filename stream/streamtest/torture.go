@@ -1,0 +1,184 @@
+package streamtest
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"regexp"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/stream"
+)
+
+// Torture crashes a program runs times, and fails the test at the first run that goes wrong. Each run has a new engine,
+// a zero S and its own testing/synctest bubble, so Torture cannot be called inside Run. A run goes like this:
+//
+//  1. workload starts. It ends by returning, or serves until its t.Context ends: see Trial.SetIdleTimeout.
+//  2. At a random step it is killed, or the power is cut, or the disk starts to fail and the kill follows a second
+//     later. A step is a storage operation, or the moment before or after a Trial.Do. From then on its errors, panics
+//     and failures do not count. After the crash its context has ended and its calls return ErrClosed.
+//  3. The engine is opened again, and History.Check judges all that the workload did.
+//  4. check, which may be nil, judges the engine and the state s. It may call Trial.Resume. History.Check follows again.
+//
+// The first run counts the steps, and crashes only after the workload has ended. No run has more than 5000 steps.
+//
+// A failure names the crash, the likely cause and a seed. With that seed in the environment variable
+// RUNNEL_TORTURE_SEED, all runs repeat that crash. The seed does not fix the order in which goroutines run.
+func Torture[S any](
+	t *testing.T, runs int,
+	workload func(t *Trial[S], c stream.Client) error, check func(t *Trial[S], c stream.Client, s *S), opts ...Option,
+) {
+	t.Helper()
+	if runs < 1 || workload == nil {
+		t.Fatalf("streamtest: Torture needs a workload and at least 1 run; runs is %d", runs)
+	}
+	c := newCampaign(workload, check, opts)
+	if text := os.Getenv(seedVariable); text != "" {
+		var err error
+		if c.replay, err = strconv.ParseUint(text, 10, 64); err != nil || c.replay == 0 {
+			t.Fatalf("streamtest: %s is %q; it must be the number that a failure has printed", seedVariable, text)
+		}
+	}
+	if failure := c.run(t, runs); failure != "" {
+		t.Fatal(failure)
+	}
+}
+
+// Trial is what one call of a workload or check gets. S is the program's state outside the engine, such as its database.
+// As a testing.TB it works with this package's helpers and with assertion libraries: its log is printed only if the run
+// fails, Skip ends only the run, and Fatal may be called on any goroutine. It is safe for concurrent use.
+type Trial[S any] struct {
+	testing.TB
+	p     *program
+	state *S
+}
+
+// Do changes the state in one atomic, durable step, as a database transaction does. A crash may come just before or
+// after it. After the crash it returns ErrClosed without calling fn. fn must not keep s, or use t or the client.
+func (t *Trial[S]) Do(fn func(s *S)) error { return t.p.useState(true, func() { fn(t.state) }) }
+
+// View is like Do, but fn only reads. It is no step, and does not keep the workload from being idle.
+func (t *Trial[S]) View(fn func(s *S)) error { return t.p.useState(false, func() { fn(t.state) }) }
+
+// Go runs fn on a new goroutine, as part of the workload or check, which ends when all its parts have returned.
+// Errors and panics count as those of the workload do. A panic on any other goroutine ends the test binary.
+func (t *Trial[S]) Go(fn func() error) { t.p.start(fn) }
+
+// Rand returns a new generator. All generators of a run give the same numbers, which follow from its seed.
+func (t *Trial[S]) Rand() *rand.Rand { return rand.New(rand.NewPCG(t.p.run.seed, 1)) }
+
+// Engine returns the engine under the client, for faults and metrics. Calls on it are not recorded.
+func (t *Trial[S]) Engine() *stream.Engine { return t.p.instance.Load().eng }
+
+// SetIdleTimeout sets the virtual time after which t.Context ends if no record is acknowledged or delivered, and Do is
+// not called. The default is 2 minutes in a workload and 1 hour in a check; the minimum is 1 ms. The workload may then
+// return the context's error. If it is still running an hour later, it hangs, and the run fails.
+func (t *Trial[S]) SetIdleTimeout(d time.Duration) { t.p.setIdleTimeout(max(d, time.Millisecond)) }
+
+// LostPower reports whether the run's crash is a power cut. Otherwise all written records survive it.
+func (t *Trial[S]) LostPower() bool { return t.p.run.crash == powerCut }
+
+// Resume runs the workload again, on the recovered engine and the same state, as the restarted program would. It has no
+// crash, and returns when the workload has ended. If that fails, Resume ends the check. Only a check may call it.
+func (t *Trial[S]) Resume() {
+	t.Helper()
+	if t.p.role != roleCheck {
+		t.Fatal("only the check may call Resume")
+	}
+	t.p.run.resume(t.p)
+}
+
+// Expect fails the run unless the rules hold now. Only a check may call it, usually after Resume.
+func (t *Trial[S]) Expect(rules ...Rule) {
+	t.Helper()
+	if t.p.role != roleCheck {
+		t.Fatal("only the check may call Expect")
+	}
+	t.p.run.checkHistory(rules...)
+}
+
+const (
+	seedVariable = "RUNNEL_TORTURE_SEED"
+	maxSteps     = 5000
+	// A seed modulo stepModulus is the step of the crash; 0: after the workload. So a replay needs no count of steps,
+	// which varies from run to run.
+	stepModulus = 10_000
+)
+
+// campaign is one call of Torture.
+type campaign struct {
+	options stream.Options
+	bind    func() (workload, check func(*program) error) // to a new state
+	replay  uint64                                        // the seed of all runs; 0: random ones
+
+	steps, busySteps int // the most of any run: all, and those up to its last progress
+}
+
+func newCampaign[S any](
+	workload func(*Trial[S], stream.Client) error, check func(*Trial[S], stream.Client, *S), opts []Option,
+) *campaign {
+	return &campaign{options: engineOptions(opts), bind: func() (_, _ func(*program) error) {
+		s := new(S)
+		trial := func(p *program) *Trial[S] { return &Trial[S]{p.tb, p, s} }
+		return func(p *program) error { return workload(trial(p), p.client) }, func(p *program) error {
+			if check != nil {
+				check(trial(p), p.client, s)
+			}
+			return nil
+		}
+	}}
+}
+
+// nextSeed prefers the busy steps, because a workload may commit for a long time while it is idle. It goes a little
+// beyond the known steps, because other runs may be longer.
+func (c *campaign) nextSeed(first bool) uint64 {
+	seed, steps := (1+uint64(rand.Uint32()))*stepModulus, c.steps
+	switch {
+	case c.replay != 0:
+		return c.replay
+	case first || rand.N(50) == 0:
+		return seed
+	case rand.N(4) > 0:
+		steps = min(steps, c.busySteps+10)
+	}
+	return seed + uint64(1+rand.N(min(steps+1, maxSteps)))
+}
+
+// run returns the report of the first run that fails, or "".
+func (c *campaign) run(t *testing.T, runs int) string {
+	t.Helper()
+	leaks, skips := 0, 0
+	for i := range runs {
+		r := newTortureRun(c, c.nextSeed(i == 0))
+		r.inBubble(t)
+		if r.failed() {
+			return fmt.Sprintf("Torture: run %d of %d failed\n%s%s", i+1, runs, r.report(), replayLine(t, r.seed))
+		}
+		c.steps, c.busySteps = max(c.steps, r.first.steps), max(c.busySteps, r.first.busySteps)
+		if r.leaked {
+			leaks++
+		}
+		if r.skipped.Load() {
+			skips++
+		}
+	}
+	t.Logf("Torture: %d runs passed and %d were skipped, with crashes among %d steps", runs-skips, skips, c.steps)
+	if c.steps >= maxSteps {
+		t.Logf("Torture: no crash came after step %d; a shorter workload is tested better", maxSteps)
+	}
+	if leaks > 0 {
+		t.Logf("Torture: %d runs left goroutines that ignore t.Context; they stay blocked", leaks)
+	}
+	if skips == runs {
+		t.SkipNow()
+	}
+	return ""
+}
+
+func replayLine(t *testing.T, seed uint64) string {
+	pattern := strings.NewReplacer("/", "$/^", "'", ".").Replace(regexp.QuoteMeta(t.Name()))
+	return fmt.Sprintf("replay: %s=%d go test -run '^%s$'", seedVariable, seed, pattern)
+}

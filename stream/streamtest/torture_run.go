@@ -1,0 +1,227 @@
+package streamtest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"os"
+	"runtime"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/history"
+	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/stream"
+)
+
+type crashKind string
+
+const (
+	processKill crashKind = "kill"
+	powerCut    crashKind = "power cut"
+	diskFailure crashKind = "failing disk, then kill"
+)
+
+const (
+	stuckAfter  = time.Minute // of real time, after which a run prints its seed
+	exitGrace   = time.Minute // of virtual time, for goroutines to end after their engine
+	maxFailures = 10          // in a report
+	maxLogLines = 30
+)
+
+// tortureRun is one run of Torture.
+type tortureRun struct {
+	seed            uint64
+	crash           crashKind
+	options         stream.Options
+	workload, check func(*program) error
+
+	t         *testing.T // of the bubble
+	history   History
+	stateLock chan struct{}            // a channel, so that virtual time passes while a goroutine waits for it
+	current   atomic.Pointer[instance] // the last engine
+	first     *program                 // the workload that crashes
+	causes    []string
+	leaked    bool
+	skipped   atomic.Bool
+
+	mu            sync.Mutex
+	failures, log []string
+}
+
+func newTortureRun(c *campaign, seed uint64) *tortureRun {
+	kinds := []crashKind{processKill, processKill, powerCut, powerCut, diskFailure}
+	r := &tortureRun{seed: seed, crash: kinds[rand.New(rand.NewPCG(seed, 0)).IntN(len(kinds))], options: c.options}
+	r.workload, r.check = c.bind()
+	r.history.h.KeepsOffsets = r.options.OffsetRetention == 0
+	if r.options.Logger == nil {
+		r.options.Logger = slog.New(slog.NewTextHandler(r, &slog.HandlerOptions{Level: slog.LevelWarn}))
+	}
+	return r
+}
+
+// inBubble performs the run. It prints the seed itself in the cases in which it does not return.
+func (r *tortureRun) inBubble(t *testing.T) {
+	watchdog := time.AfterFunc(stuckAfter, func() {
+		fmt.Fprintf(os.Stderr, "Torture: a run has taken %v. Virtual time stands still while a goroutine spins, "+
+			"or waits for a mutex or for I/O.\n%s\n", stuckAfter, replayLine(t, r.seed))
+	})
+	defer watchdog.Stop()
+	returned := false
+	defer func() {
+		v := recover()
+		if r.leaked = strings.Contains(fmt.Sprint(v), "blocked goroutines remain"); returned || r.leaked {
+			return
+		}
+		if strings.Contains(fmt.Sprint(v), "within a synctest bubble") {
+			t.Fatal("streamtest: Torture makes its own bubbles; call it outside of Run and synctest.Test")
+		}
+		if t.Log(replayLine(t, r.seed)); v != nil { // otherwise the race detector has failed the test
+			panic(v)
+		}
+	}()
+	synctest.Test(t, func(t *testing.T) {
+		r.t, r.stateLock = t, make(chan struct{}, 1)
+		r.perform()
+		time.Sleep(exitGrace)
+	})
+	returned = true
+}
+
+func (r *tortureRun) perform() {
+	if !r.open(vfs.NewSim(r.seed), "open the engine") {
+		return
+	}
+	image := r.runAndCrash()
+	if r.failed() || r.skipped.Load() || !r.open(image, "open the engine after the crash") {
+		return
+	}
+	defer func() { r.current.Load().kill() }()
+	recovered := r.checkHistory()
+	if r.failed() {
+		return
+	}
+	check := r.newProgram(roleCheck)
+	check.supervise(r.check)
+	check.finish()
+	if !r.reopenIfClosed() {
+		return
+	}
+	if final := r.checkHistory(); r.failed() && final != nil {
+		r.causes = r.history.h.Diagnose(r.first.client, recovered, final)
+	}
+}
+
+func (r *tortureRun) open(disk *vfs.Sim, what string) bool {
+	in, err := openInstance(disk, r.options)
+	if err != nil {
+		r.fail(fmt.Sprintf("cannot %s: %v", what, err))
+		return false
+	}
+	r.current.Store(in)
+	return true
+}
+
+// reopenIfClosed makes up for a program that closes its client when it is done.
+func (r *tortureRun) reopenIfClosed() bool {
+	in := r.current.Load()
+	if _, err := in.eng.Admin().Topics(context.Background()); !errors.Is(err, stream.ErrClosed) {
+		return true
+	}
+	in.kill()
+	return r.open(in.disk.Crash(), "open the engine that the program has closed")
+}
+
+// runAndCrash runs the workload up to its crash, and returns what is left of the disk.
+func (r *tortureRun) runAndCrash() *vfs.Sim {
+	in, p := r.current.Load(), r.newProgram(roleWorkload)
+	r.first = p
+	synctest.Wait() // for the operations that follow Open, which would shift the steps
+	in.disk.OnOp(func(op vfs.Op) { p.step(func() string { return "after " + op.String() }) })
+	p.supervise(r.workload)
+	p.stop()
+	in.kill()
+	p.finish()
+	if r.crash != powerCut {
+		return in.disk.Crash()
+	}
+	r.history.AllowUnsyncedLoss()
+	return in.disk.Cut(vfs.Cut{Seed: r.seed, Keep: -1})
+}
+
+// resume runs on a goroutine of the check.
+func (r *tortureRun) resume(check *program) {
+	check.resuming.Add(1)
+	defer check.resuming.Add(-1)
+	p := r.newProgram(roleResumed)
+	p.supervise(r.workload)
+	p.finish()
+	if p.failed.Load() || r.skipped.Load() || !r.reopenIfClosed() {
+		runtime.Goexit()
+	}
+	if in := r.current.Load(); check.instance.Swap(in) != in {
+		check.client.Client = in.eng
+	}
+}
+
+// checkHistory returns nil if it cannot read the log.
+func (r *tortureRun) checkHistory(rules ...Rule) *history.Snapshot {
+	s, err := r.history.check(context.Background(), r.current.Load().eng, rules)
+	if err != nil {
+		for line := range strings.SplitSeq(err.Error(), "\n") {
+			r.fail(line)
+		}
+	}
+	return s
+}
+
+func (r *tortureRun) fail(text string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if len(r.failures) < maxFailures && !slices.Contains(r.failures, text) {
+		r.failures = append(r.failures, text)
+	}
+}
+
+func (r *tortureRun) failed() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return len(r.failures) > 0
+}
+
+// Write adds a line to the run's log.
+func (r *tortureRun) Write(line []byte) (int, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.log = append(r.log[max(0, len(r.log)+1-maxLogLines):], string(line))
+	return len(line), nil
+}
+
+// report describes a run that has failed and ended.
+func (r *tortureRun) report() string {
+	var b strings.Builder
+	list := func(label string, items ...string) {
+		for _, item := range items {
+			fmt.Fprintf(&b, "%s: %s\n", label, strings.ReplaceAll(strings.TrimSpace(item), "\n", "\n    "))
+		}
+	}
+	switch p := r.first; {
+	case p == nil || p.failed.Load():
+		list("crash", "none yet")
+	case p.place != "":
+		list("crash", fmt.Sprintf("%s at step %d, %s", r.crash, p.steps, p.place))
+	default:
+		list("crash", fmt.Sprintf("%s after the workload had ended", r.crash))
+	}
+	list("failure", r.failures...)
+	list("likely cause", r.causes...)
+	list("log", r.log...)
+	return b.String()
+}
