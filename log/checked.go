@@ -65,3 +65,11 @@ func (c *checkedSet) addBlock(pos, size int64) {
 	w := &(*blocks)[word]
 	w.Store(w.Load()&^mask | tag)
 }
+
+// ForgetChecks has every batch verified again at its next read.
+func (l *Log) ForgetChecks() {
+	l.segments.Load().each(func(s *segment) {
+		s.checked.scanned.Store(0)
+		s.checked.blocks.Store(nil)
+	})
+}

@@ -195,6 +195,13 @@ func (l *Log) ProbeSync() error {
 	return nil
 }
 
+// Fail fails the log as a failed write does.
+func (l *Log) Fail(cause error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	_ = l.fail(cause)
+}
+
 // advance moves the durable end, which never goes back.
 func (l *Log) advance(end int64) {
 	if storeMax(&l.durable, end) && l.o.Advanced != nil {

@@ -35,6 +35,7 @@ type membership struct {
 	since            map[string]int64 // by topic: partitions created after this change are read from the start
 	attempt          int              // number of the last request; see groupResponses
 	needsRejoin      bool             // the member must send another JoinGroup
+	revokeAll        bool             // the member must give up all partitions and rejoin; see harness.Rebalance
 	isLeader         bool
 	// topics is the subscription sent to the coordinator. counts, on the leader, holds the partition counts of all
 	// members' topics in the assignment. Both were last checked when the broker's topic change counter was changes.
@@ -142,7 +143,7 @@ func (c *consumer) nextStep() (step func(context.Context) error, err error) {
 		return c.heartbeat, nil
 	case m.changes != c.e.b.Changes():
 		return c.onTopicsChanged, nil
-	case m.needsRejoin:
+	case m.needsRejoin || m.revokeAll:
 		return c.rejoin, nil
 	}
 	return nil, nil
@@ -162,7 +163,7 @@ func (c *consumer) rejoin(ctx context.Context) error {
 	topics := c.subscribedTopics()
 	var revoked []TopicPartition
 	for _, pc := range c.mu.partitions {
-		if !c.cooperative || !slices.Contains(topics, pc.tp.Topic) {
+		if !c.cooperative || c.mu.member.revokeAll || !slices.Contains(topics, pc.tp.Topic) {
 			revoked = append(revoked, pc.tp)
 			c.keepAssignedEnd(pc)
 		}
@@ -170,6 +171,7 @@ func (c *consumer) rejoin(ctx context.Context) error {
 	if len(revoked) > 0 { // otherwise keep the list from an unfinished rebalance
 		c.mu.member.previouslyOwned = revoked
 	}
+	c.mu.member.revokeAll = false
 	attempt := c.mu.member.attempt
 	c.mu.Unlock()
 	if ended, err := c.revoke(ctx, revoked, attempt); ended || err != nil {

@@ -4,6 +4,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
@@ -66,4 +67,64 @@ func (q *queueClient) kill() {
 	q.mu.Unlock()
 	q.abort()
 	q.m.StopAcquiring()
+}
+
+func (h harness) Rebalance(group string) int {
+	return h.eachMember(group, nil, func(c *consumer) {
+		c.mu.member.revokeAll = true
+		c.notifyRebalance()
+	})
+}
+
+func (h harness) Evict(group string, ids []string) int {
+	return h.eachMember(group, ids, func(c *consumer) {
+		c.mu.member.evicted = c.reportPollTimeout(c.c.MaxPollInterval)
+		c.loseAndLeaveGroup()
+		c.waiter.Wake()
+	})
+}
+
+// eachMember calls fn, with c.mu held, for the members with these ids, or for all. It returns their number.
+func (h harness) eachMember(group string, ids []string, fn func(c *consumer)) (n int) {
+	for _, c := range h.e.consumers(group) {
+		c.mu.Lock()
+		if id := c.mu.member.id; id != "" && !c.mu.closing && (len(ids) == 0 || slices.Contains(ids, id)) {
+			fn(c)
+			n++
+		}
+		c.unlockAndSendLeaves()
+	}
+	return n
+}
+
+func (h harness) Topics(group string) (topics []string) {
+	for _, c := range h.e.consumers(group) {
+		c.mu.Lock()
+		topics = append(topics, c.subscribedTopics()...)
+		c.mu.Unlock()
+	}
+	return topics
+}
+
+func (h harness) ResumeDamaged(tp TopicPartition) { h.e.resumeDamaged(tp) }
+
+// Broker lets streamtest find the engine behind a Client that wraps it.
+func (a admin) Broker() *broker.Broker { return a.e.b }
+
+// mayHold reports whether ProduceSync must go through the buffer, where holdBack sees its record.
+func (p *producer) mayHold(pp *partitionProducer) bool {
+	return p.e.b.Harness.Faults.MayHold(pp.p.TopicPartition().Topic)
+}
+
+// holdBack reports whether a fault delays the next batch. It then waits as before a retry: no lock is held meanwhile,
+// so virtual time advances. pp.mu is held.
+func (p *producer) holdBack(pp *partitionProducer) bool {
+	a := pp.mu.acc
+	b := a.closed.all()[0]
+	if b.offered || !p.mayHold(pp) {
+		return false
+	}
+	b.offered = true
+	a.backingOff = p.e.b.Harness.Faults.Hold(pp.p.TopicPartition().Topic, int(b.b.Count()), func() { p.retryNow(pp) })
+	return a.backingOff
 }

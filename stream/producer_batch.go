@@ -45,6 +45,7 @@ type producerBatch struct {
 	held       int64     // bytes of buffer memory
 	dropped    int       // dropped entries whose bytes are still in the builder
 	needsSync  bool      // a record has AcksSynced
+	offered    bool      // Faults.Hold has seen it
 	hasCall    bool      // some entry has a call
 	tries      int
 	watched    bool        // watchNewBatches has seen it

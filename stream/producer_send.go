@@ -31,6 +31,9 @@ func (p *producer) drain(pp *partitionProducer, limit int) {
 	left := limit
 	for n := p.readyBatches(a); n > 0 && left > 0; n = p.readyBatches(a) {
 		for n = min(n, left); n > 0 && a.closed.len() > 0 && !a.backingOff; n-- {
+			if p.e.b.Harness.Faults != nil && p.holdBack(pp) {
+				break
+			}
 			left--
 			p.appendBatch(pp, a.closed.pop())
 		}

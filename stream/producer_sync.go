@@ -40,7 +40,7 @@ func (p *producer) sendSync(ctx context.Context, r *Record, rec *Receipt) error 
 		return p.rejectRecord(err)
 	}
 	pp.mu.Lock()
-	if a := pp.mu.acc; a != nil && !a.idle() {
+	if a := pp.mu.acc; a != nil && !a.idle() || p.e.b.Harness.Faults != nil && p.mayHold(pp) {
 		pp.mu.Unlock()
 		*rec, err = p.sendBuffered(ctx, pp, r)
 		return err

@@ -70,6 +70,16 @@ func (c *Coordinator) End(ctx context.Context, r EndRequest) (next Producer, err
 	return next, err
 }
 
+// AwaitCalls waits for the calls that are working on a transaction now.
+func (c *Coordinator) AwaitCalls(ctx context.Context) error {
+	for _, t := range c.all() {
+		if err := t.exclusive(ctx, func() error { return nil }); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // end decides the open transaction and writes its markers.
 func (t *txn) end(ctx context.Context, commit, bump bool) error {
 	if commit {

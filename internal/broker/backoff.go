@@ -15,10 +15,11 @@ const (
 
 // retrier runs a repair until it succeeds. The first attempt starts at once. Create one with newRetrier.
 type retrier struct {
-	wheel  *wheel.Wheel
-	repair func() error
-	timer  wheel.Timer
-	mu     struct {
+	wheel   *wheel.Wheel
+	repair  func() error
+	timer   wheel.Timer
+	running sync.Mutex // held during repair
+	mu      struct {
 		sync.Mutex
 		requested bool // if set while repair runs, it runs again
 		busy      bool // armed or running
@@ -60,7 +61,7 @@ func (h *retrier) run() {
 	h.mu.Lock()
 	h.mu.requested = false
 	h.mu.Unlock()
-	err := h.repair()
+	err := h.attempt()
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if err == nil && !h.mu.requested {
@@ -69,4 +70,11 @@ func (h *retrier) run() {
 		return
 	}
 	h.schedule()
+}
+
+// attempt runs the repair once.
+func (h *retrier) attempt() error {
+	h.running.Lock()
+	defer h.running.Unlock()
+	return h.repair()
 }

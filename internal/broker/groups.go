@@ -97,7 +97,7 @@ func (b *Broker) CommitOffsets(ctx context.Context, id group.Identity, cs []Comm
 		}
 		batch.SetOffset(c.Partition.id, id.Group, c.toMeta(now))
 	}
-	return b.commitFenced(id, batch)
+	return b.Harness.commit("", func() error { return b.commitFenced(id, batch) })
 }
 
 // toMeta returns the stored form of the offset.

@@ -150,6 +150,9 @@ func (p *Partition) reopen() error {
 	if old == nil || p.mu.closed || p.t.Deleted() || old.l.Err() == nil {
 		return nil
 	}
+	if p.mu.offline > 0 {
+		return old.l.Err()
+	}
 	if err := p.b.raiseEpoch(); err != nil {
 		return err
 	}

@@ -34,8 +34,9 @@ type Partition struct {
 
 	mu struct {
 		sync.Mutex
-		err    error // why the log cannot be opened
-		closed bool
+		err     error // why the log cannot be opened
+		closed  bool
+		offline int // calls of TakeOffline that are not released
 		// epochStarts is that of the last handle. It outlives a handle that has no successor until SkipCorrupt.
 		epochStarts []epochStart
 	}

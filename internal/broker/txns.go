@@ -157,6 +157,17 @@ func (b *Broker) CommitOffsetsInTxn(
 
 // EndTxn is txn.Coordinator.End.
 func (b *Broker) EndTxn(ctx context.Context, r txn.EndRequest) (next txn.Producer, err error) {
+	if !r.Commit {
+		return b.endTxn(ctx, r)
+	}
+	err = b.Harness.commit(r.ID, func() (err error) {
+		next, err = b.endTxn(ctx, r)
+		return err
+	})
+	return next, err
+}
+
+func (b *Broker) endTxn(ctx context.Context, r txn.EndRequest) (next txn.Producer, err error) {
 	if err := b.beginWriteCall(); err != nil {
 		return txn.Producer{}, err
 	}

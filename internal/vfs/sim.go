@@ -34,7 +34,8 @@ type Sim struct {
 		locked    map[string]bool
 		rng       *rand.PCG // for write-back
 		writeBack float64
-		halted    error // see Halt
+		halted    error  // see Halt
+		reported  *int64 // see ReportFree
 	}
 }
 
@@ -71,6 +72,7 @@ type Op struct {
 	To   string
 	Off  int64
 	Len  int
+	Data []byte // of OpWrite; valid only during the call
 }
 
 // String is the form of Trace: "write dir/x 0+512", "rename a b", "syncdir dir".
@@ -142,6 +144,15 @@ func (s *Sim) SetFree(bytes int64) {
 	defer s.mu.Unlock()
 	if s.mu.limit = -1; bytes >= 0 {
 		s.mu.limit = s.mu.used + bytes
+	}
+}
+
+// ReportFree makes Free return bytes, without limiting anything. A negative number ends that.
+func (s *Sim) ReportFree(bytes int64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.mu.reported = nil; bytes >= 0 {
+		s.mu.reported = &bytes
 	}
 }
 
@@ -245,6 +256,9 @@ func (s *Sim) Pebble() pebblevfs.FS { return pebbleFS{s} }
 func (s *Sim) Free(string) (free, total int64, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if r := s.mu.reported; r != nil {
+		return *r, s.mu.used + *r, nil
+	}
 	if s.mu.limit < 0 {
 		return Unlimited, Unlimited, nil
 	}

@@ -118,3 +118,24 @@ func TestSimFullDisk(t *testing.T) {
 		t.Fatalf("free %d after the last close", free)
 	}
 }
+
+// Halt inside an operation fails it without effect. A flipped bit is on the disk, and not in an earlier image.
+func TestSimHaltAndFlipBit(t *testing.T) {
+	s, halted := NewSim(1), errors.New("halted")
+	f := testkit.Must(s.Create("f", 0))(t)
+	defer f.Close()
+	testkit.Must(f.WriteAt([]byte("b"), 0))(t)
+	testkit.Check(t, errors.Join(f.Sync(), s.SyncDir("/")))
+	before := s.Crash()
+	testkit.Check(t, s.FlipBit("f", 0))
+	s.Inject(func(Op) error {
+		s.Halt(halted)
+		return nil
+	})
+	_, err := f.WriteAt([]byte("x"), 0)
+	testkit.Eq(t, "error", err, halted)
+	for image, want := range map[*Sim]string{before: "b", s.Crash(): "c", s.Cut(Cut{}): "c"} {
+		got := testkit.Must(testkit.Must(image.OpenRead("f"))(t).Window(0, 1, new([]byte)))(t)
+		testkit.Eq(t, "byte", string(got), want)
+	}
+}

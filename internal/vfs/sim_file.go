@@ -30,7 +30,7 @@ func (h *simHandle) check(op string, write bool) error {
 }
 
 // mutate is Sim.mutate for an operation on this file.
-func (h *simHandle) mutate(kind OpKind, off int64, n int, do func() error, fail func(error) error) error {
+func (h *simHandle) mutate(kind OpKind, off int64, p []byte, do func() error, fail func(error) error) error {
 	checked := func() error {
 		err := h.check(kind.String(), true)
 		if err == nil && off < 0 {
@@ -42,7 +42,7 @@ func (h *simHandle) mutate(kind OpKind, off int64, n int, do func() error, fail 
 		return do()
 	}
 	return h.fs.mutate(func() Op {
-		return Op{Kind: kind, Name: h.node.path(), Off: off, Len: n}
+		return Op{Kind: kind, Name: h.node.path(), Off: off, Len: len(p), Data: p}
 	}, checked, fail)
 }
 
@@ -84,7 +84,7 @@ func (h *simHandle) WriteAt(p []byte, off int64) (n int, err error) {
 		n = len(p)
 		return nil
 	}
-	err = h.mutate(OpWrite, off, len(p), func() error { return store(p) }, func(injected error) error {
+	err = h.mutate(OpWrite, off, p, func() error { return store(p) }, func(injected error) error {
 		if t := (Torn{}); errors.As(injected, &t) && h.check("write", true) == nil {
 			_ = store(p[:min(max(t.N, 0), len(p))])
 		}
@@ -119,11 +119,11 @@ func (h *simHandle) Size() int64 {
 }
 
 func (h *simHandle) Reserve(size int64) error {
-	return h.mutate(OpReserve, size, 0, func() error { return h.fs.mu.grow("reserve", h.node, size) }, nil)
+	return h.mutate(OpReserve, size, nil, func() error { return h.fs.mu.grow("reserve", h.node, size) }, nil)
 }
 
 func (h *simHandle) Truncate(size int64) error {
-	return h.mutate(OpTruncate, size, 0, func() error {
+	return h.mutate(OpTruncate, size, nil, func() error {
 		st := h.fs.mu.simState
 		if size > h.node.size {
 			return st.grow("truncate", h.node, size)
@@ -135,7 +135,7 @@ func (h *simHandle) Truncate(size int64) error {
 }
 
 func (h *simHandle) Sync() error {
-	return h.mutate(OpSync, 0, 0, func() error {
+	return h.mutate(OpSync, 0, nil, func() error {
 		h.node.sync()
 		return nil
 	}, func(injected error) error {

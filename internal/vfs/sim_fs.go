@@ -112,6 +112,32 @@ func (s *Sim) SetModTime(name string, t time.Time) error {
 	}, nil)
 }
 
+// FlipBit inverts the lowest bit of a byte, in the cache and on the disk. It is not an operation: no rule or hook sees
+// it, and nothing becomes pending or durable.
+func (s *Sim) FlipBit(name string, off int64) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	n, err := s.mu.find("flip", name)
+	if err != nil {
+		return err
+	}
+	if off < 0 || off >= n.size {
+		return errOutOfRange(name, off, 1, n.size)
+	}
+	i := int32(off / simPageSize)
+	flipped := func(t []*simPage) *simPage {
+		p := new(simPage)
+		if old := pageAt(t, i); old != nil {
+			p.data = old.data
+		}
+		p.data[off%simPageSize] ^= 1
+		return p
+	}
+	n.pages = setPage(n.pages, &n.shared, i, flipped(n.pages))
+	n.durablePages = setPage(n.durablePages, &n.durableShared, i, flipped(n.durablePages))
+	return nil
+}
+
 // Stat describes a file or a directory.
 func (s *Sim) Stat(name string) (Info, error) {
 	s.mu.Lock()

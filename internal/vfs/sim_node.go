@@ -226,8 +226,12 @@ func mix(base, over *simPage, mask uint8) *simPage {
 
 // sync makes everything that is dirty durable.
 func (n *simNode) sync() {
+	large := len(n.dirty) > 8
 	for i, mask := range n.dirty {
 		n.flush(i, mask)
+	}
+	if large { // a map never shrinks, and each sync would walk all of it
+		n.dirty = nil
 	}
 	n.durableSize = n.size
 }

@@ -10,7 +10,8 @@ import (
 
 // Restart stops the engine as kill -9 does, and opens what is left with the same options. Written records survive,
 // synced or not. Buffered records, uncommitted offsets and open transactions are lost. The new engine is closed when
-// the test that called New finishes. If eng has been closed, Restart only opens it again.
+// the test that called New finishes. If eng has been closed, Restart only opens it again. Faults stay set, but
+// do not affect the opening.
 //
 // Other goroutines may be inside calls, and a handler may call Restart itself. It waits for no handler or callback. The
 // old engine and its producers, transactions, consumers and queues return ErrClosed, also from Close. Pending produce
@@ -66,6 +67,7 @@ func instanceOf(t testing.TB, eng *stream.Engine) *instance {
 type machine struct {
 	o       stream.Options
 	mu      sync.Mutex
+	faults  faults
 	current *instance // nil after shutDown, or if the engine did not open
 }
 
@@ -76,10 +78,11 @@ func (m *machine) boot(disk *vfs.Sim) (*stream.Engine, error) {
 		return nil, err
 	}
 	in.machine, m.current = m, in
+	m.faults.attach(in)
 	return in.eng, nil
 }
 
-// shutDown closes the current engine.
+// shutDown lifts all faults and closes the current engine.
 func (m *machine) shutDown() error {
 	m.mu.Lock()
 	in := m.current
@@ -88,5 +91,6 @@ func (m *machine) shutDown() error {
 	if in == nil {
 		return nil
 	}
+	m.faults.liftAll()
 	return in.eng.Close()
 }

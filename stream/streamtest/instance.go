@@ -22,11 +22,13 @@ type instance struct {
 	disk    *vfs.Sim
 	machine *machine // nil unless the engine is from New, Restart or PowerCut
 	halted  atomic.Bool
+	faults  *faults
+	minFree int64 // Options.MinFree; 0: none
 }
 
 // openInstance opens an engine on disk. The caller closes or kills it. Faults use disk.Inject; disk.OnOp is free.
 func openInstance(disk *vfs.Sim, o stream.Options) (*instance, error) {
-	in := &instance{disk: disk}
+	in := &instance{disk: disk, minFree: max(o.MinFree, 0)}
 	o.FS = disk
 	if o.MinFree == 0 {
 		o.MinFree = -1
@@ -40,6 +42,7 @@ func openInstance(disk *vfs.Sim, o stream.Options) (*instance, error) {
 		return nil, err
 	}
 	in.eng.Broker().Harness.Owner = in
+	new(faults).attach(in)
 	return in, nil
 }
 

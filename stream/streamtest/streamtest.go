@@ -1,12 +1,27 @@
-// Package streamtest gives tests an engine: in memory, opened in a millisecond, closed when the test ends, and in
-// virtual time if the test wants that.
+// Package streamtest gives tests an engine: in memory, closed when the test ends, and in virtual time if the test
+// wants that. It also has helpers, faults and crashes. docs/testing.md shows them in use.
 //
 // New is for ordinary tests. Run is for tests about time: fn runs in a testing/synctest bubble, in which waiting costs
 // nothing, so a test of an hour's timeout takes a microsecond and is exact. In a bubble use t.Context, channels and
 // time.Sleep freely; t.Run, t.Parallel and goroutines that outlive fn are not possible (see package synctest).
 //
-// It is the engine that programs open with stream.Open, with another file system below it: what passes here behaves the
-// same on a disk, except that nothing survives and that a sync costs nothing.
+// It is the engine that programs open with stream.Open, on a simulated disk: what passes here behaves the same on a
+// real one, except that a sync costs nothing.
+//
+// # Helpers
+//
+// CreateTopic, Produce, ProduceRecords, ReadAll and WaitCaughtUp take any stream.Client. Go runs the code under test.
+// RequireValues and RequireRecords compare. Rebalance and Evict disturb a group. They all report through t.Fatal. Those
+// that wait give up after one minute, or after 24 hours of virtual time.
+//
+// # Faults and crashes
+//
+// FailNextCommit, UnknownNextCommit, FenceNextTxn, SlowRecord, FillDisk, FailNextSync, FailMetadata, TakeOffline and
+// FlipBit each set a fault and return the function that lifts it. When that returns, the engine has recovered, as far
+// as other faults allow. It may be called more than once and from any goroutine, but not by an event or a logger.
+// Faults that are left are lifted before the engine is closed at the end of the test.
+//
+// Restart and PowerCut crash an engine and return its successor.
 package streamtest
 
 import (

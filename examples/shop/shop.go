@@ -1,0 +1,58 @@
+// Package shop is a small program with the tests of docs/testing.md. It turns orders into invoices.
+package shop
+
+import (
+	"context"
+	"errors"
+	"strconv"
+
+	"github.com/runnelmq/runnel/stream"
+)
+
+// Order stores an order. If it returns nil, the order is durable.
+func Order(ctx context.Context, c stream.Client, id string) error {
+	p, err := c.NewProducer(ctx, stream.ProducerConfig{})
+	if err != nil {
+		return err
+	}
+	_, err = p.ProduceSync(ctx, &stream.Record{Topic: "orders", Value: []byte(id)})
+	return errors.Join(err, p.Close(ctx))
+}
+
+// Billing returns a service that writes exactly one invoice for each order. It calls notify, which may be nil, after
+// it has produced an invoice and before it commits.
+func Billing(c stream.Client, notify func()) func(context.Context) error {
+	config := stream.ProcessConfig{
+		Consumer:   stream.ConsumerConfig{Group: "billing", Topics: []string{"orders"}, Reset: stream.ResetEarliest},
+		Producer:   stream.ProducerConfig{TransactionalID: "billing"},
+		MaxRecords: 1,
+	}
+	return func(ctx context.Context) error {
+		if _, err := c.Admin().EnsureTopic(ctx, "invoices", stream.TopicConfig{}); err != nil {
+			return err
+		}
+		return c.Process(ctx, config, func(ctx context.Context, tx stream.Txn, orders []stream.Record) error {
+			invoice := "invoice " + string(orders[0].Value)
+			_, err := tx.ProduceSync(ctx, &stream.Record{Topic: "invoices", Value: []byte(invoice)})
+			if err == nil && notify != nil {
+				notify()
+			}
+			return err
+		})
+	}
+}
+
+// Shipping returns a service that works through the orders as a queue. It fails on an id that is not a number.
+func Shipping(c stream.Client) func(context.Context) error {
+	return func(ctx context.Context) error {
+		q, err := c.NewQueue(ctx, stream.QueueConfig{Group: "shipping", Topics: []string{"orders"}, DeadLetter: "dead"})
+		if err != nil {
+			return err
+		}
+		defer q.Close(context.WithoutCancel(ctx))
+		return q.Run(ctx, func(_ context.Context, d *stream.Delivery) error {
+			_, err := strconv.Atoi(string(d.Value))
+			return err
+		})
+	}
+}

@@ -1,0 +1,66 @@
+package streamtest
+
+import (
+	"context"
+	"fmt"
+	"sync/atomic"
+	"testing"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// FailNextCommit makes the next commit fail with ErrMetaFailed, which is retriable. The commit has no effect, and a
+// transaction stays open. No other call fails, and there is no event; for an outage see FailMetadata.
+//
+// It hits a commit of offsets, even an automatic one or Admin.SetOffsets, or of a transaction. One with nothing to
+// commit does not count, nor does a queue's answer. Several faults for the next commit take one each, in order.
+func FailNextCommit(t testing.TB, eng *stream.Engine) (lift func()) {
+	t.Helper()
+	return setFault(t, eng, &fault{commit: &commitFault{err: errStoreFailed}})
+}
+
+// UnknownNextCommit is like FailNextCommit, but the error also matches ErrOutcomeUnknown. applied says whether the
+// commit takes effect all the same. A program has to be right in both cases.
+func UnknownNextCommit(t testing.TB, eng *stream.Engine, applied bool) (lift func()) {
+	t.Helper()
+	return setFault(t, eng, &fault{commit: &commitFault{run: applied, err: kafka.OutcomeUnknown(errStoreFailed)}})
+}
+
+// FenceNextTxn has another producer take the transactional id of the next transaction, just before it commits. The
+// transaction is aborted, and its producer gets ErrFenced from then on, also after lift. A new producer works.
+func FenceNextTxn(t testing.TB, eng *stream.Engine) (lift func()) {
+	t.Helper()
+	return setFault(t, eng, &fault{commit: &commitFault{fence: true}})
+}
+
+var errStoreFailed = fmt.Errorf("%w: %w", stream.ErrMetaFailed, errDisk)
+
+// commitFault acts on one commit.
+type commitFault struct {
+	run   bool
+	err   error
+	fence bool
+	used  atomic.Bool
+}
+
+func (fs *faults) Commit(txnID string) (run bool, err error) {
+	for _, f := range fs.all() {
+		c := f.commit
+		if c == nil || c.fence && txnID == "" || c.used.Swap(true) {
+			continue
+		}
+		if !c.fence {
+			return c.run, c.err
+		}
+		ctx := context.Background()
+		rival, err := fs.in.Load().eng.NewProducer(ctx, stream.ProducerConfig{TransactionalID: txnID})
+		if err != nil { // another fault is in the way
+			c.used.Store(false)
+			return false, err
+		}
+		_ = rival.Close(ctx) // it has sent nothing
+		break
+	}
+	return true, nil
+}

@@ -1,0 +1,180 @@
+package streamtest
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"path"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/stream"
+)
+
+const (
+	topicsDir = dataDir + "/topics/"
+	metaDir   = dataDir + "/meta/"
+)
+
+var errDisk = errors.New("input/output error (injected by streamtest)")
+
+// FillDisk fills the disk up to the reserve of Options.MinFree. Every record fails with ErrDiskFull and is not written.
+// Reads, commits, the ends of transactions and changes of topics still work.
+func FillDisk(t testing.TB, eng *stream.Engine) (lift func()) {
+	t.Helper()
+	return setFault(t, eng, &fault{full: true, rule: func(op vfs.Op) error {
+		if op.Len < batch.HeaderSize || op.Kind != vfs.OpWrite || topicOf(op) == "" || batch.Batch(op.Data).Control() {
+			return nil
+		}
+		return fmt.Errorf("%w (injected by streamtest)", vfs.ErrNoSpace)
+	}})
+}
+
+// FailNextSync makes the next sync of one of the topic's partitions fail. That partition loses its unsynced records,
+// even those acknowledged with AcksWritten. Records that wait for the sync get ErrPartitionFailed and
+// ErrOutcomeUnknown. The engine reopens the partition by itself shortly afterwards; lift does so at once.
+func FailNextSync(t testing.TB, eng *stream.Engine, topic string) (lift func()) {
+	t.Helper()
+	if topic == "" {
+		t.Fatalf("streamtest: FailNextSync needs a topic")
+	}
+	var used atomic.Bool
+	return setFault(t, eng, &fault{rule: func(op vfs.Op) error {
+		if op.Kind == vfs.OpSync && topicOf(op) == topic && !used.Swap(true) {
+			return errDisk
+		}
+		return nil
+	}})
+}
+
+// topicOf returns the topic whose segment op works on, or "" for any other file.
+func topicOf(op vfs.Op) string {
+	name, ok := strings.CutPrefix("/"+op.Name, topicsDir)
+	if !ok || path.Ext(name) != ".log" {
+		return ""
+	}
+	return name[:max(strings.LastIndexByte(name, '-'), 0)]
+}
+
+// FailMetadata makes all writes of the metadata store fail. The first one stops the store, and its outcome is unknown.
+// From then on commits, a queue's answers, changes of topics and a partition's first use get ErrMetaFailed, and queues
+// deliver nothing. Other appends and reads still work.
+func FailMetadata(t testing.TB, eng *stream.Engine) (lift func()) {
+	t.Helper()
+	return setFault(t, eng, &fault{rule: func(op vfs.Op) error {
+		if op.Kind != vfs.OpRead && op.Kind != vfs.OpWindow && strings.HasPrefix("/"+op.Name, metaDir) {
+			return errDisk
+		}
+		return nil
+	}})
+}
+
+// TakeOffline puts a partition into the state PartitionFailed, as a failed write does. Appends get ErrPartitionFailed.
+// Reads and commits work up to the durable end. Other partitions are not affected. After lift the partition has
+// recovered, with a higher leader epoch. A consumer that has got its PartitionError must Resume it.
+func TakeOffline(t testing.TB, eng *stream.Engine, topic string, partition int32) (lift func()) {
+	t.Helper()
+	var release func()
+	return setFault(t, eng, &fault{
+		begin: func(in *instance) error {
+			p, err := in.eng.Broker().Partition(stream.TopicPartition{Topic: topic, Partition: partition})
+			if err == nil {
+				release, err = p.TakeOffline(errDisk)
+			}
+			return err
+		},
+		end: func(*instance) {
+			if release != nil {
+				release()
+			}
+		},
+	})
+}
+
+// FlipBit syncs a partition, and then flips a stored bit of the batch that holds offset. Readers get the records before
+// that batch, and then a CorruptError. Produce writes each record as a batch of its own. A reader that has already
+// fetched the batch notices nothing. lift flips the bit back, and resumes the consumers that the damage has paused.
+func FlipBit(t testing.TB, eng *stream.Engine, topic string, partition int32, offset int64) (lift func()) {
+	t.Helper()
+	f := &flippedBit{tp: stream.TopicPartition{Topic: topic, Partition: partition}, offset: offset}
+	return setFault(t, eng, &fault{begin: f.flip, end: f.restore})
+}
+
+// flippedBit is the state of one FlipBit. The bit is in the last byte of the batch.
+type flippedBit struct {
+	tp      stream.TopicPartition
+	offset  int64
+	damaged []byte // the batch after the flip
+}
+
+func (f *flippedBit) flip(in *instance) error {
+	if f.damaged != nil {
+		return nil // the disk has kept it
+	}
+	p, err := in.eng.Broker().Partition(f.tp)
+	if err != nil {
+		return err
+	}
+	if err := p.Checkpoint(); err != nil {
+		return err
+	}
+	name, end, b := f.find(in.disk)
+	switch {
+	case b == nil:
+		return fmt.Errorf("%s has no record at offset %d", f.tp, f.offset)
+	case batch.Check(b) != nil:
+		return fmt.Errorf("the batch at offset %d of %s is already damaged", f.offset, f.tp)
+	}
+	b[len(b)-1] ^= 1
+	f.damaged = b
+	defer p.ForgetChecks()
+	return in.disk.FlipBit(name, end-1)
+}
+
+func (f *flippedBit) restore(in *instance) {
+	name, end, b := f.find(in.disk)
+	if b == nil || !bytes.Equal(b, f.damaged) || in.disk.FlipBit(name, end-1) != nil {
+		return // the batch has been removed
+	}
+	if p, err := in.eng.Broker().Partition(f.tp); err == nil {
+		p.Mended()
+	}
+}
+
+// find returns the batch's file, the position after it, and a copy of it; nil if there is none.
+func (f *flippedBit) find(disk *vfs.Sim) (name string, end int64, b batch.Batch) {
+	dir := topicsDir + f.tp.String()
+	files, _ := disk.List(dir) // an empty partition has no directory
+	for _, file := range files {
+		if name = path.Join(dir, file.Name); path.Ext(name) == ".log" {
+			if end, b = findBatch(disk, name, f.offset); b != nil {
+				break
+			}
+		}
+	}
+	return name, end, b
+}
+
+func findBatch(disk *vfs.Sim, name string, offset int64) (end int64, b batch.Batch) {
+	file, err := disk.OpenRead(name)
+	if err != nil {
+		return 0, nil
+	}
+	defer file.Close()
+	h := make(batch.Batch, batch.HeaderSize)
+	for pos := int64(0); ; pos = end {
+		if _, err := file.ReadAt(h, pos); err != nil || h.Size() < len(h) || h.BaseOffset() > offset {
+			return 0, nil
+		}
+		if end = pos + int64(h.Size()); h.LastOffset() >= offset {
+			b = make(batch.Batch, h.Size())
+			if _, err := file.ReadAt(b, pos); err != nil {
+				return 0, nil
+			}
+			return end, b
+		}
+	}
+}

@@ -1,0 +1,111 @@
+package streamtest
+
+import (
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// fault is one fault that is set. All its functions are optional.
+type fault struct {
+	// begin is called when the fault is set, and for each later engine. end is called when it is lifted.
+	begin func(in *instance) error
+	end   func(in *instance)
+
+	rule   func(op vfs.Op) error // see vfs.Sim.Inject
+	full   bool                  // the disk reports no free space
+	commit *commitFault
+	slow   *slowRecord
+}
+
+// faults are the faults of an engine and its successors. It implements broker.Faults.
+type faults struct {
+	mu   sync.Mutex // held to change the fields; the engine never takes it
+	in   atomic.Pointer[instance]
+	list atomic.Pointer[[]*fault] // oldest first; replaced, never changed
+}
+
+// setFault sets f on eng, and returns the function that lifts it.
+func setFault(t testing.TB, eng *stream.Engine, f *fault) (lift func()) {
+	t.Helper()
+	in := instanceOf(t, eng)
+	fs := in.faults
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	if fs.in.Load() != in {
+		t.Fatalf("streamtest: %s", staleEngine)
+	}
+	if f.begin != nil {
+		if err := f.begin(in); err != nil && !in.halted.Load() {
+			t.Fatalf("streamtest: cannot set the fault: %v", err)
+		}
+	}
+	fs.publish(append(slices.Clone(fs.all()), f))
+	return func() { fs.lift(f) }
+}
+
+func (fs *faults) all() []*fault {
+	if list := fs.list.Load(); list != nil {
+		return *list
+	}
+	return nil
+}
+
+// attach moves the faults to an engine that has no clients yet.
+func (fs *faults) attach(in *instance) {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	fs.in.Store(in)
+	in.faults, in.eng.Broker().Harness.Faults = fs, fs
+	list := fs.all()
+	for _, f := range list {
+		if f.begin != nil {
+			_ = f.begin(in) // its topic may be gone
+		}
+	}
+	if len(list) > 0 {
+		fs.publish(list)
+	}
+}
+
+// publish puts list into effect. mu is held.
+func (fs *faults) publish(list []*fault) {
+	fs.list.Store(&list)
+	in, free := fs.in.Load(), int64(-1)
+	if slices.ContainsFunc(list, func(f *fault) bool { return f.full }) {
+		free = in.minFree
+	}
+	in.disk.ReportFree(free)
+	in.disk.Inject(func(op vfs.Op) error {
+		for _, f := range list {
+			if f.rule != nil && !in.halted.Load() {
+				if err := f.rule(op); err != nil {
+					return err
+				}
+			}
+		}
+		return nil
+	})
+}
+
+// lift removes the faults that are still set, and has the engine recover.
+func (fs *faults) lift(lifted ...*fault) {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	in := fs.in.Load()
+	for _, f := range lifted {
+		if i := slices.Index(fs.all(), f); i >= 0 {
+			fs.publish(slices.Delete(slices.Clone(fs.all()), i, i+1))
+			if f.end != nil {
+				f.end(in)
+			}
+			in.eng.Broker().RepairNow()
+		}
+	}
+}
+
+func (fs *faults) liftAll() { fs.lift(fs.all()...) }
