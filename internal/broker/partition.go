@@ -2,7 +2,6 @@ package broker
 
 import (
 	"errors"
-	"fmt"
 	"path"
 	"sync"
 	"sync/atomic"
@@ -291,12 +290,7 @@ func (p *Partition) txnIndexes() (map[int64]log.TxnIndex, error) {
 
 // asDefiniteFailure removes kafka.ErrOutcomeUnknown from an error of meta. The operation that needed the write has
 // failed, whether or not that write became durable.
-func asDefiniteFailure(err error) error {
-	if errors.Is(err, kafka.ErrOutcomeUnknown) {
-		return fmt.Errorf("%w: %s", kafka.ErrMetaFailed, err)
-	}
-	return err
-}
+func asDefiniteFailure(err error) error { return kafka.Certain(err) }
 
 // Log returns the partition's current handle, and opens the log if needed.
 func (p *Partition) Log() (*LogHandle, error) {

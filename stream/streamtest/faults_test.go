@@ -167,6 +167,16 @@ func TestFailMetadata(t *testing.T) {
 	})
 }
 
+// A first append that meets the store's failure has written nothing, and its error must not say otherwise.
+func TestFirstAppendMeetsAFailingStore(t *testing.T) {
+	virtually(t, func(f *fixture) {
+		p := f.producer(stream.ProducerConfig{})
+		streamtest.FailMetadata(f, f.eng)
+		testkit.Eq(f, "error", f.send(p, "in", "x").Error(),
+			"metadata store failed: input/output error (injected by streamtest)")
+	})
+}
+
 // An offline partition is readable, affects no other, and stays offline until all its faults are lifted.
 func TestTakeOffline(t *testing.T) {
 	inBothTimes(t, func(f *fixture) {
