@@ -49,10 +49,12 @@ func (fs findings) lines() (lines []string) {
 type checker struct {
 	*History
 	findings
-	log        *Snapshot
-	origin     map[position]*send // of the records in the log, where it is known
-	lastOfKey  map[partitionKey]int64
-	tombstones map[topicContent]bool // that were sent; only the key is set
+	log       *Snapshot
+	origin    map[position]*send // of the records in the log, where it is known
+	lastOfKey map[partitionKey]int64
+	// hiddenKeys may have a later record that the snapshot does not show: a tombstone, or one that is too new.
+	hiddenKeys map[topicContent]bool
+	anyKey     bool // an interceptor may have made such a record
 }
 
 // Check returns what the client has done wrong, and which rules the program has broken, one finding a line.
@@ -87,8 +89,8 @@ func (h *History) newChecker(s *Snapshot) *checker {
 		}
 	}
 	for _, x := range h.sends {
-		if x.content.tombstone {
-			put(&c.tombstones, topicContent{x.topic, content{key: x.content.key}}, true)
+		if c.anyKey = c.anyKey || x.opaque(); x.content.tombstone || x.ended > s.began {
+			put(&c.hiddenKeys, topicContent{x.topic, content{key: x.content.key}}, true)
 		}
 		r := s.at(x.position())
 		if !c.placed(x) || r == nil || !x.opaque() && r.content != x.content {
@@ -113,7 +115,7 @@ func (c *checker) removed(p position, x *content) bool {
 		return false
 	}
 	return x == nil || x.tombstone || x.noKey || c.lastOfKey[partitionKey{p.TopicPartition, x.key}] > p.offset ||
-		c.tombstones[topicContent{p.Topic, content{key: x.key}}]
+		c.anyKey || c.hiddenKeys[topicContent{p.Topic, content{key: x.key}}]
 }
 
 // undecided reports whether an open transaction keeps ReadCommitted from r.

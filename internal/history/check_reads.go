@@ -99,8 +99,9 @@ func (c *checker) checkOwners() {
 // offsetLost reports whether a group is behind an offset that it committed after since, for no known reason.
 func (c *checker) offsetLost(p groupPartition, offset int64, since tick) bool {
 	stored, ok := c.log.offsets[p.group][p.TopicPartition]
-	return (ok || c.KeepsOffsets) && stored.Offset < offset &&
-		!entry(&c.groups, p.group).rewound && !c.deletedSince(p.Topic, since)
+	g := entry(&c.groups, p.group)
+	excused := g.rewound || g.inTxns && g.direct || c.deletedSince(p.Topic, since)
+	return (ok || c.KeepsOffsets) && stored.Offset < offset && !excused
 }
 
 func (c *checker) checkCommits() {

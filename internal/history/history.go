@@ -61,8 +61,10 @@ type group struct {
 	highest map[stream.TopicPartition]int64       // of all offsets that it has tried to commit
 	rewound bool                                  // the program may have moved its offsets back
 	deleted bool
-	jobs    map[position]*job
-	leases  map[*stream.Delivery]*lease
+	// inTxns and direct say how it commits. Nothing orders the two kinds.
+	inTxns, direct bool
+	jobs           map[position]*job
+	leases         map[*stream.Delivery]*lease
 }
 
 type ackedOffset struct {

@@ -101,6 +101,7 @@ func (r *reader) OnConsume(rs []stream.Record) {
 func (r *reader) OnCommit(o stream.Offsets) {
 	r.session.noteAlive(func(now tick) {
 		g := r.group()
+		g.direct = true
 		for tp, at := range o {
 			if r.queue {
 				entry(&g.jobs, position{tp, at.Offset - 1}).acceptedBy = r
@@ -146,6 +147,7 @@ func (s *Session) beginCommit(c call, name string, r *reader, o stream.Offsets) 
 		c.began = now
 		s.h.commits = append(s.h.commits, commitCall{c, name, r, maps.Clone(o)})
 		g := entry(&s.h.groups, name)
+		g.inTxns, g.direct = g.inTxns || r == nil, g.direct || r != nil
 		for tp, at := range o {
 			g.rewound = g.rewound || at.Offset < g.highest[tp]
 			put(&g.highest, tp, max(g.highest[tp], at.Offset))
@@ -161,6 +163,7 @@ type consumer struct {
 	stretch    tick
 	busy       int // running calls that move positions
 	committing int
+	async      bool // it has committed its positions without waiting
 }
 
 func (s *Session) NewConsumer(ctx context.Context, c stream.ConsumerConfig) (stream.Consumer, error) {
@@ -307,7 +310,8 @@ func (c *consumer) commit(name string, o stream.Offsets) (end func()) {
 	s.beginCommit(newCall(name), c.r.config.Group, c.r, o)
 	s.noteAlive(func(tick) {
 		g := c.r.group()
-		g.rewound = g.rewound || c.committing > 0 || c.busy > 0
+		g.rewound = g.rewound || c.committing > 0 || c.busy > 0 || c.async && o != nil
+		c.async = c.async || name == "CommitAsync" && o == nil
 		for tp, at := range o {
 			g.rewound = g.rewound || at.Offset > c.next[tp]
 		}

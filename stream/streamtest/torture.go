@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -52,8 +53,9 @@ func Torture[S any](
 // fails, Skip ends only the run, and Fatal may be called on any goroutine. It is safe for concurrent use.
 type Trial[S any] struct {
 	testing.TB
-	p     *program
-	state *S
+	p      *program
+	state  *S
+	source *lockedSource
 }
 
 // Do changes the state in one atomic, durable step, as a database transaction does. A crash may come just before or
@@ -67,8 +69,20 @@ func (t *Trial[S]) View(fn func(s *S)) error { return t.p.useState(false, func()
 // Errors and panics count as those of the workload do. A panic on any other goroutine ends the test binary.
 func (t *Trial[S]) Go(fn func() error) { t.p.start(fn) }
 
-// Rand returns a new generator. All generators of a run give the same numbers, which follow from its seed.
-func (t *Trial[S]) Rand() *rand.Rand { return rand.New(rand.NewPCG(t.p.run.seed, 1)) }
+// Rand returns a generator that is safe for concurrent use. It starts from the run's seed, so the workload, the resumed
+// workload and the check all draw the same numbers.
+func (t *Trial[S]) Rand() *rand.Rand { return rand.New(t.source) }
+
+type lockedSource struct {
+	mu sync.Mutex
+	rand.Source
+}
+
+func (s *lockedSource) Uint64() uint64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.Source.Uint64()
+}
 
 // Engine returns the engine under the client, for faults and metrics. Calls on it are not recorded.
 func (t *Trial[S]) Engine() *stream.Engine { return t.p.instance.Load().eng }
@@ -122,7 +136,9 @@ func newCampaign[S any](
 ) *campaign {
 	return &campaign{options: engineOptions(opts), bind: func() (_, _ func(*program) error) {
 		s := new(S)
-		trial := func(p *program) *Trial[S] { return &Trial[S]{p.tb, p, s} }
+		trial := func(p *program) *Trial[S] {
+			return &Trial[S]{p.tb, p, s, &lockedSource{Source: rand.NewPCG(p.run.seed, 1)}}
+		}
 		return func(p *program) error { return workload(trial(p), p.client) }, func(p *program) error {
 			if check != nil {
 				check(trial(p), p.client, s)

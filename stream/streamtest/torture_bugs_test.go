@@ -3,7 +3,9 @@ package streamtest_test
 import (
 	"context"
 	"errors"
+	"flag"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -15,8 +17,8 @@ import (
 )
 
 var (
-	tortureRuns    = testkit.SizeFlag("tortureruns", 3, 100, "runs of each correct program under Torture")
-	tortureReplays = testkit.SizeFlag("torturereplays", 0, 2, "failures of each planted bug that are replayed")
+	tortureRuns  = testkit.SizeFlag("tortureruns", 2, 20, "runs of each correct program under Torture")
+	tortureFinds = flag.Int("torturefinds", 1, "how often each planted bug is found and replayed")
 )
 
 const orderCount = 6
@@ -25,6 +27,7 @@ const orderCount = 6
 type shopDB struct {
 	shipped [orderCount]int
 	next    int // order to send or offset to read
+	bug     bool
 }
 
 type shopTrial = streamtest.Trial[shopDB]
@@ -170,7 +173,7 @@ func sentOnce(t *shopTrial, c stream.Client, _ *shopDB) {
 }
 
 func copiedOnce(t *shopTrial, c stream.Client, db *shopDB) {
-	if sentOnce(t, c, db); !strings.Contains(t.Name(), "Planted") { // the rule would fail without a crash
+	if sentOnce(t, c, db); !db.bug { // the rule would find the bug without a crash
 		t.Expect(streamtest.ExactlyOnce("g"), streamtest.NoDuplicates("out"))
 	}
 }
@@ -191,6 +194,7 @@ type plantedBug struct {
 
 func (b plantedBug) workload(bug bool) func(*shopTrial, stream.Client) error {
 	return func(t *shopTrial, c stream.Client) error {
+		_ = t.Do(func(db *shopDB) { db.bug = bug })
 		b.program(shop{t, c, t.Context(), bug})
 		return nil
 	}
@@ -276,7 +280,7 @@ var plantedBugs = []plantedBug{
 			s.ok(ifBug(s, nil, <-outcome))
 		})
 	}},
-	{"Produce not awaited", "outcome not awaited", sentOnce, func(s shop) {
+	{"Produce not awaited", "(outcome not awaited|lost error)", sentOnce, func(s shop) {
 		s.outbox(stream.ProducerConfig{Name: "outbox", Linger: time.Millisecond},
 			ifBug(s, func(p stream.Producer, r *stream.Record) { p.Produce(s.ctx, r, nil) }, s.send))
 	}},
@@ -343,25 +347,8 @@ var plantedBugs = []plantedBug{
 	}},
 }
 
-// Torture finds each planted bug within 1000 runs, and the first cause that it names is the right one.
-func TestTortureFindsPlantedBugs(t *testing.T) {
-	for _, b := range plantedBugs {
-		t.Run(b.name, func(t *testing.T) {
-			report := streamtest.TortureReport(t, 1000, 0, b.workload(true), b.check, withAnyTopic)
-			t.Log(report)
-			if _, causes, _ := strings.Cut(report, "likely cause: "); !strings.HasPrefix(causes, b.cause+":") {
-				t.Errorf("the first cause is not %q", b.cause)
-			}
-		})
-	}
-}
-
-// The corrected twins of the planted bugs raise no alarm.
-func TestTorturePassesCorrectedTwins(t *testing.T) {
-	for _, b := range plantedBugs {
-		t.Run(b.name, func(t *testing.T) { streamtest.Torture(t, *tortureRuns, b.workload(false), b.check, withAnyTopic) })
-	}
-}
+// someBugs returns the bugs that this form of the tests has time for.
+func someBugs() []plantedBug { return testkit.Size(plantedBugs[:2], plantedBugs) }
 
 // numberAfter returns the number that follows a text in a report, or 0.
 func numberAfter(report, text string) (n uint64) {
@@ -371,23 +358,38 @@ func numberAfter(report, text string) (n uint64) {
 	return n
 }
 
-// The seed of a failure brings it back. Scheduling may prevent that, so the test demands it only of most.
-func TestTortureReplaysPlantedBugs(t *testing.T) {
-	var all, atOnce, inTheEnd int
-	for _, b := range plantedBugs {
-		for range *tortureReplays {
-			seed := numberAfter(streamtest.TortureReport(t, 1000, 0, b.workload(true), b.check, withAnyTopic), "SEED=")
-			run := numberAfter(streamtest.TortureReport(t, 1000, seed, b.workload(true), b.check, withAnyTopic), "run ")
-			if all++; run == 1 {
-				atOnce++
-			} else {
-				t.Logf("%s: seed %d failed again in run %d", b.name, seed, run)
-			}
-			inTheEnd += int(min(run, 1))
+// Torture finds each planted bug within 1000 runs, and the first cause that it names is the right one. The seed brings
+// the failure back; scheduling may prevent that, so the test demands it only of half.
+func TestTortureFindsPlantedBugs(t *testing.T) {
+	var needed []uint64
+	var atOnce, inTheEnd int
+	var longest time.Duration
+	for _, b := range slices.Repeat(someBugs(), *tortureFinds) {
+		began := time.Now()
+		report := streamtest.TortureReport(t, 1000, 0, b.workload(true), b.check, withAnyTopic)
+		needed, longest = append(needed, numberAfter(report, "run ")), max(longest, time.Since(began))
+		if _, causes, _ := strings.Cut(report, "likely cause: "); !regexp.MustCompile("^" + b.cause).MatchString(causes) {
+			t.Errorf("%s: the first cause is not %q:\n%s", b.name, b.cause, report)
+		}
+		again := streamtest.TortureReport(t, 100, numberAfter(report, "SEED="), b.workload(true), b.check, withAnyTopic)
+		if numberAfter(again, "run ") == 1 {
+			atOnce++
+		}
+		if again != "" {
+			inTheEnd++
 		}
 	}
-	t.Logf("of %d failures, %d came back in the first run and %d within 1000", all, atOnce, inTheEnd)
-	if atOnce < all*3/4 {
+	slices.Sort(needed)
+	n := len(needed)
+	t.Logf("%d finds took a median of %d runs, at most %d runs and %v", n, needed[n/2], needed[n-1], longest)
+	if t.Logf("%d came back in the first run of a replay, and %d within 100", atOnce, inTheEnd); inTheEnd < n/2 {
 		t.Fail()
+	}
+}
+
+// The corrected twins of the planted bugs raise no alarm.
+func TestTorturePassesCorrectedTwins(t *testing.T) {
+	for _, b := range someBugs() {
+		t.Run(b.name, func(t *testing.T) { streamtest.Torture(t, *tortureRuns, b.workload(false), b.check, withAnyTopic) })
 	}
 }

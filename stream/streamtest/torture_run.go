@@ -26,7 +26,7 @@ type crashKind string
 const (
 	processKill crashKind = "kill"
 	powerCut    crashKind = "power cut"
-	diskFailure crashKind = "failing disk, then kill"
+	diskFailure crashKind = "disk failure"
 )
 
 const (
@@ -63,6 +63,14 @@ func newTortureRun(c *campaign, seed uint64) *tortureRun {
 	r.history.h.KeepsOffsets = r.options.OffsetRetention == 0
 	if r.options.Logger == nil {
 		r.options.Logger = slog.New(slog.NewTextHandler(r, &slog.HandlerOptions{Level: slog.LevelWarn}))
+	}
+	r.options.Events.PartitionState = func(tp stream.TopicPartition, s stream.PartitionState, err error) {
+		if s == stream.PartitionFailed { // a fault may hit a background sync, and so no call
+			r.history.AllowUnsyncedLoss()
+		}
+		if event := c.options.Events.PartitionState; event != nil {
+			event(tp, s, err)
+		}
 	}
 	return r
 }
@@ -217,6 +225,8 @@ func (r *tortureRun) report() string {
 		list("crash", "none yet")
 	case p.place != "":
 		list("crash", fmt.Sprintf("%s at step %d, %s", r.crash, p.steps, p.place))
+	case r.crash == diskFailure:
+		list("crash", "kill after the workload had ended")
 	default:
 		list("crash", fmt.Sprintf("%s after the workload had ended", r.crash))
 	}

@@ -1,0 +1,94 @@
+package streamtest_test
+
+import (
+	"context"
+	"testing"
+
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/streamtest"
+)
+
+// placeOrders sends three orders. Their sequences make it safe to call again after a crash.
+func placeOrders(ctx context.Context, c stream.Client) error {
+	p, err := c.NewProducer(ctx, stream.ProducerConfig{Name: "shop"})
+	if err != nil {
+		return err
+	}
+	defer p.Close(ctx)
+	_, err = p.ProduceAll(ctx, []stream.Record{
+		{Topic: "orders", Value: []byte("tea"), Sequence: 1},
+		{Topic: "orders", Value: []byte("jam"), Sequence: 2},
+		{Topic: "orders", Value: []byte("oil"), Sequence: 3},
+	}, nil)
+	return err
+}
+
+// writeInvoices turns orders into invoices until ctx ends.
+func writeInvoices(ctx context.Context, c stream.Client) error {
+	return c.Process(ctx, stream.ProcessConfig{
+		Producer: stream.ProducerConfig{TransactionalID: "billing"},
+		Consumer: stream.ConsumerConfig{Group: "billing", Topics: []string{"orders"}, Reset: stream.ResetEarliest},
+	}, func(ctx context.Context, tx stream.Txn, rs []stream.Record) error {
+		for _, r := range rs {
+			tx.Produce(ctx, &stream.Record{Topic: "invoices", Value: r.Value}, nil)
+		}
+		return nil
+	})
+}
+
+// The manual's first example of Torture passes.
+func TestTortureExampleOfAConsumer(t *testing.T) {
+	runs := *tortureRuns
+	type database struct{ shipped [3]bool }
+	streamtest.Torture(t, runs, func(t *streamtest.Trial[database], c stream.Client) error {
+		ctx := t.Context()
+		t.Go(func() error { return placeOrders(ctx, c) })
+		co, err := c.NewConsumer(ctx, stream.ConsumerConfig{
+			Group: "shipping", Topics: []string{"orders"}, Reset: stream.ResetEarliest,
+		})
+		if err != nil {
+			return err
+		}
+		for r, err := range co.Records(ctx) {
+			if err != nil {
+				return err
+			}
+			t.Do(func(db *database) { db.shipped[r.Offset] = true })
+			co.Commit(ctx) // move this line up, and the test fails
+		}
+		return nil
+	}, func(t *streamtest.Trial[database], c stream.Client, db *database) {
+		t.Resume() // the program starts again
+		if db.shipped != [3]bool{true, true, true} {
+			t.Errorf("shipped: %v", db.shipped)
+		}
+	}, streamtest.WithOptions(stream.Options{AutoCreate: &stream.TopicConfig{}}))
+}
+
+// The manual's example of rules passes.
+func TestTortureExampleOfRules(t *testing.T) {
+	runs := *tortureRuns
+	streamtest.Torture(t, runs, func(t *streamtest.Trial[any], c stream.Client) error {
+		t.Go(func() error { return placeOrders(t.Context(), c) })
+		return writeInvoices(t.Context(), c)
+	}, func(t *streamtest.Trial[any], c stream.Client, _ *any) {
+		t.Resume()
+		t.Expect(streamtest.ExactlyOnce("billing"), streamtest.NoDuplicates("invoices"))
+		streamtest.RequireValues(t, streamtest.ReadAll(t, c, "invoices"), "tea", "jam", "oil")
+	}, streamtest.WithOptions(stream.Options{AutoCreate: &stream.TopicConfig{}}))
+}
+
+// The manual's example of History passes.
+func TestHistoryExample(t *testing.T) {
+	eng := streamtest.New(t, withAnyTopic)
+	var h streamtest.History
+	for range 2 {
+		if err := placeOrders(t.Context(), h.Wrap(eng)); err != nil {
+			t.Fatal(err)
+		}
+		eng = streamtest.Restart(t, eng)
+	}
+	if err := h.Check(t.Context(), eng, streamtest.NoDuplicates("orders")); err != nil {
+		t.Fatal(err)
+	}
+}
