@@ -188,7 +188,7 @@ func (d *diagnosis) repeatedWork() {
 	before := map[groupPosition]*delivery{}
 	for _, x := range d.deliveries {
 		if x.poll.ended < d.crash {
-			before[x.key()] = x
+			before[x.key()] = cmp.Or(before[x.key()], x)
 		} else if old := before[x.key()]; old != nil && !x.reader.session.Observer && old.content == x.content {
 			d.explainRepeat(old, x.reader)
 		}
