@@ -21,7 +21,8 @@
 // as other faults allow. It may be called more than once and from any goroutine, but not by an event or a logger.
 // Faults that are left are lifted before the engine is closed at the end of the test.
 //
-// Restart and PowerCut crash an engine and return its successor.
+// Restart and PowerCut crash an engine and return its successor. Torture crashes a whole program at random moments, and
+// History checks the calls on any client against the log; see docs/torture.md.
 package streamtest
 
 import (

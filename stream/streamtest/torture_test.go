@@ -146,7 +146,7 @@ func tortureChild(test, env string, args ...string) string {
 
 // Misuse, and goroutines that never end, give a message and no panic. They need a process of their own.
 func TestTortureSurvivesMisuse(t *testing.T) {
-	testkit.Slow(t)
+	testkit.LongOnly(t, "starts several processes")
 	const variable = "RUNNEL_TEST_MISUSE"
 	run := func(t *testing.T, runs int, fn func(shop)) {
 		streamtest.Torture(t, runs, plantedBug{program: fn}.workload(true), resumeOnly)
