@@ -107,7 +107,8 @@ func (c *checker) offsetLost(p groupPartition, offset int64, since tick) bool {
 func (c *checker) checkCommits() {
 	for name, g := range c.groups {
 		for tp, a := range g.acked {
-			if a.at < c.log.began && !a.reader.shares && c.offsetLost(groupPartition{name, tp}, a.offset, a.reader.opened.began) {
+			lost := c.offsetLost(groupPartition{name, tp}, a.offset, a.reader.opened.began)
+			if lost && a.at < c.log.began && !a.reader.shares {
 				c.add(loss, "group %q has committed offset %d of %v, but is at %d",
 					name, a.offset, tp, c.log.offsets[name][tp].Offset)
 			}

@@ -9,12 +9,12 @@ import (
 )
 
 // History records what clients send, deliver and commit, and checks it against the log. It uses only the interfaces of
-// package stream, so it works on an engine, on a cluster and across restarts. It keeps a copy of every record in memory.
+// package stream, so it works on an engine, on a cluster and across restarts. It keeps every record in memory.
 // The zero value is ready to use. It is safe for concurrent use and must not be copied.
 type History struct{ h history.History }
 
-// Wrap returns a client that passes all calls to c and records them. It changes no record. Wrap every client that writes
-// to the test's topics, deletes them or moves their offsets; after a restart, wrap the new engine.
+// Wrap returns a client that passes all calls to c and records them. It changes no record. Wrap every client that
+// writes to the test's topics, deletes them or moves their offsets; after a restart, wrap the new engine.
 func (h *History) Wrap(c stream.Client) stream.Client {
 	if s, ok := c.(*history.Session); ok && s.RecordsInto(&h.h) {
 		return c

@@ -78,7 +78,8 @@ func (u randomUser) send(s stream.Sender, sequence int64) {
 }
 
 func (u randomUser) produce() {
-	config := oneOf(u, stream.ProducerConfig{}, stream.ProducerConfig{Name: "n"}, stream.ProducerConfig{Linger: time.Second},
+	config := oneOf(u, stream.ProducerConfig{}, stream.ProducerConfig{Name: "n"},
+		stream.ProducerConfig{Linger: time.Second},
 		stream.ProducerConfig{Interceptors: []stream.ProducerInterceptor{rewriter{u.unruly}}})
 	p, err := u.c.NewProducer(u.ctx, config)
 	for i := 1; err == nil && u.again(); i++ {

@@ -77,7 +77,9 @@ func (p lyingProducer) ProduceSync(ctx context.Context, r *stream.Record) (strea
 	return p.Producer.ProduceSync(ctx, r)
 }
 
-func (p lyingProducer) ProduceAll(ctx context.Context, rs []stream.Record, _ []stream.Result) (out []stream.Result, _ error) {
+func (p lyingProducer) ProduceAll(
+	ctx context.Context, rs []stream.Record, _ []stream.Result,
+) (out []stream.Result, _ error) {
 	if p.l.lie == "writes backwards" {
 		slices.Reverse(rs)
 		defer func() { slices.Reverse(out) }()
@@ -192,7 +194,8 @@ func useEverything(t *testing.T, c stream.Client) {
 
 		config.Group = "copy"
 		limited, cancel := context.WithTimeout(ctx, time.Second)
-		err := c.Process(limited, stream.ProcessConfig{Producer: stream.ProducerConfig{TransactionalID: "t"}, Consumer: config},
+		err := c.Process(limited,
+			stream.ProcessConfig{Producer: stream.ProducerConfig{TransactionalID: "t"}, Consumer: config},
 			func(ctx context.Context, tx stream.Txn, rs []stream.Record) error {
 				tx.Produce(ctx, orderRecord("out", len(rs)), nil)
 				return nil

@@ -22,7 +22,7 @@ import (
 //     later. A step is a storage operation, or the moment before or after a Trial.Do. From then on its errors, panics
 //     and failures do not count. After the crash its context has ended and its calls return ErrClosed.
 //  3. The engine is opened again, and History.Check judges all that the workload did.
-//  4. check, which may be nil, judges the engine and the state s. It may call Trial.Resume. History.Check follows again.
+//  4. check, which may be nil, judges the engine and the state s. It may call Trial.Resume. History.Check follows.
 //
 // The first run counts the steps, and crashes only after the workload has ended. No run has more than 5000 steps.
 //
@@ -48,7 +48,7 @@ func Torture[S any](
 	}
 }
 
-// Trial is what one call of a workload or check gets. S is the program's state outside the engine, such as its database.
+// Trial is what one call of a workload or check gets. S is the program's state outside the engine, such as a database.
 // As a testing.TB it works with this package's helpers and with assertion libraries: its log is printed only if the run
 // fails, Skip ends only the run, and Fatal may be called on any goroutine. It is safe for concurrent use.
 type Trial[S any] struct {

@@ -11,7 +11,7 @@ import (
 
 // The built-in checks of Torture notice an engine that breaks its promises.
 func TestSabotageUnderTorture(t *testing.T) {
-	finding := regexp.MustCompile(`(?s)run \d+ of.*?failure: (loss|transaction|wrong record|duplication|cannot check)[^\n]*`)
+	finding := regexp.MustCompile(`(?s)run \d+ of.*?failure: (loss|transaction|wrong|duplication|cannot check)[^\n]*`)
 	for _, s := range []sabotage.Switch{sabotage.NoSync, sabotage.NoDirSync, sabotage.MarkerFirst, sabotage.AcceptAhead} {
 		out := tortureChild("TestTorturePassesRandomPrograms", sabotage.Variable+"="+string(s), "-tortureruns", "5000")
 		if t.Logf("%s: %s", s, finding.FindString(out)); !finding.MatchString(out) {

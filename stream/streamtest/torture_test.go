@@ -58,7 +58,9 @@ func TestTortureReportsFailingPrograms(t *testing.T) {
 				_ = s.View(func(*shopDB) {})
 			}
 		}},
-		"the check panicked: boom": {program: func(shop) {}, check: func(*shopTrial, stream.Client, *shopDB) { panic("boom") }},
+		"the check panicked: boom": {program: func(shop) {}, check: func(*shopTrial, stream.Client, *shopDB) {
+			panic("boom")
+		}},
 		"the resumed workload returned": {check: resumeOnly, program: func(s shop) {
 			s.Go(func() error { return s.c.Admin().CreateTopic(s.ctx, "a", stream.TopicConfig{}) })
 		}},
@@ -69,7 +71,8 @@ func TestTortureReportsFailingPrograms(t *testing.T) {
 		"has committed, but not its offset": {program: func(s shop) {
 			s.feed()
 			tx := testkit.Must(s.producer(stream.ProducerConfig{TransactionalID: "t"}).Begin(s.ctx))(s)
-			s.ok(tx.SendOffsets(s.ctx, stream.GroupMetadata{Group: "g", Generation: -1}, stream.Offsets{{Topic: "in"}: {Offset: 1}}))
+			s.ok(tx.SendOffsets(s.ctx, stream.GroupMetadata{Group: "g", Generation: -1},
+				stream.Offsets{{Topic: "in"}: {Offset: 1}}))
 			s.ok(errors.Join(tx.Commit(s.ctx), s.Engine().Admin().DeleteGroup(s.ctx, "g")))
 		}},
 	} {
