@@ -129,8 +129,12 @@ func open(o Options, dir string, own vfs.FS) (_ *Engine, err error) {
 	if o.CleanMemory == 0 {
 		o.CleanMemory = defaultCleanMemory
 	}
+	var auto *broker.TopicTemplate
+	if c := o.AutoCreate; c != nil {
+		auto = &broker.TopicTemplate{Partitions: max(c.Partitions, 1), Config: c.settings()}
+	}
 	b, err := broker.Open(broker.Options{
-		FS: o.FS, Dir: dir, Logger: o.Logger, LockTimeout: o.LockTimeout,
+		FS: o.FS, Dir: dir, Logger: o.Logger, LockTimeout: o.LockTimeout, AutoCreate: auto,
 		SyncInterval: o.SyncInterval, SyncBytes: cmp.Or(o.SyncBytes, defaultSyncBytes),
 		SpareBursts: o.SyncBytes == 0 && o.SyncInterval <= defaultSyncInterval,
 		MinFree:     max(o.MinFree, 0), WallClock: o.WallClock,
@@ -244,17 +248,7 @@ func (e *Engine) consumers(group string) (cs []*consumer) {
 }
 
 // topic finds a topic, creating it if Options.AutoCreate is set.
-func (e *Engine) topic(name string) (*broker.Topic, error) {
-	t, err := e.b.Topic(name)
-	if err == nil || e.o.AutoCreate == nil {
-		return t, err
-	}
-	c := e.o.AutoCreate
-	if err := e.b.CreateTopic(name, max(c.Partitions, 1), c.settings()); err != nil && !errors.Is(err, kafka.ErrTopicExists) {
-		return nil, err
-	}
-	return e.b.Topic(name)
-}
+func (e *Engine) topic(name string) (*broker.Topic, error) { return e.b.TopicOrCreate(name) }
 
 // Backup copies the engine into a directory. In this version: ErrUnsupported.
 func (e *Engine) Backup(ctx context.Context, dir string) error { return unsupported("Backup") }

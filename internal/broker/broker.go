@@ -61,6 +61,7 @@ type Options struct {
 	ReadOnly        bool
 	WallClock       func() time.Time // nil: time.Now
 	Events          Events
+	AutoCreate      *TopicTemplate // nil: topics are not created on first use
 }
 
 // maxSyncs is how many syncs of an engine run at once: more do not make a disk faster.
@@ -86,6 +87,7 @@ type Broker struct {
 	logEvents          log.Events
 	flusher            flusher
 	cleaner            cleaner
+	frontEnds          frontEnds
 
 	lockedByOther bool // this broker is read-only, and another engine holds the directory lock
 	// lifecycle is held for reading by every call that uses meta, and for writing by Close.
@@ -220,6 +222,7 @@ func (b *Broker) stop() {
 // error means that something could not be made durable; the next Open then runs recovery.
 func (b *Broker) Close() error {
 	b.cleaner.stop() // first: it may be in a long compaction
+	b.frontEnds.close()
 	b.queues.Close()
 	b.lifecycle.Lock()
 	if b.lifecycle.closed {
