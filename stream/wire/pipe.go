@@ -1,0 +1,5 @@
+package wire
+
+import "net"
+
+func newPipe(string) (client, server net.Conn) { return net.Pipe() }

@@ -1,0 +1,189 @@
+package wire
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"sync"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/stream"
+)
+
+const (
+	nodeID    = 1
+	clusterID = "UnVubmVsLWVtYmVkZGVkAA" // 16 bytes in base64, as Kafka's are
+	// memoryAddress stands for a server without a port. Some clients resolve the address before they dial, so it is an
+	// IP address. The port is not Kafka's, so a client that lacks the dialer reaches no real broker.
+	memoryAddress = "127.0.0.1:1"
+)
+
+// Server answers Kafka clients from one engine. It is safe for concurrent use.
+type Server struct {
+	eng *stream.Engine
+	b   *broker.Broker
+	o   Options
+	log *slog.Logger
+	ln  net.Listener // nil without a port
+
+	ctx     context.Context // ends at Close
+	cancel  context.CancelFunc
+	running sync.WaitGroup
+	close   func() error
+
+	mu struct {
+		sync.Mutex
+		conns int
+	}
+}
+
+// DialFunc opens a connection. It has the signature of net.Dialer.DialContext.
+type DialFunc = func(ctx context.Context, network, address string) (net.Conn, error)
+
+// Serve starts to answer Kafka clients on ln, and returns at once. The server runs until it or the engine is closed.
+// It owns ln, and also closes it on an error. With a nil ln, only Server.Dial reaches the server. Nil options mean the
+// defaults.
+//
+// Errors: stream.ErrInvalidConfig, also for a listener beyond loopback without Options.AllowRemote; stream.ErrClosed.
+func Serve(eng *stream.Engine, ln net.Listener, o *Options) (_ *Server, err error) {
+	defer func() {
+		if err != nil && ln != nil {
+			_ = ln.Close()
+		}
+	}()
+	if eng == nil {
+		return nil, fmt.Errorf("%w: the engine is nil", kafka.ErrInvalidConfig)
+	}
+	s := &Server{eng: eng, b: eng.Broker(), log: eng.Broker().Logger(), ln: ln}
+	if s.o, err = o.withDefaults(); err != nil {
+		return nil, err
+	}
+	if ln != nil && !s.o.AllowRemote {
+		if a, ok := ln.Addr().(*net.TCPAddr); ok && !a.IP.IsLoopback() {
+			return nil, fmt.Errorf("%w: %s is not a loopback address, and wire.Options.AllowRemote is not set",
+				kafka.ErrInvalidConfig, a)
+		}
+	}
+	s.ctx, s.cancel = context.WithCancel(context.Background())
+	s.close = sync.OnceValue(s.stop)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err := s.b.Attach(s); err != nil {
+		return nil, err
+	}
+	if ln != nil {
+		s.running.Go(s.accept)
+	}
+	return s, nil
+}
+
+// Dialer returns the Dial method of a new server without a port and with the default options. That server ends with
+// the engine; dials then fail with stream.ErrClosed.
+func Dialer(eng *stream.Engine) DialFunc {
+	s, err := Serve(eng, nil, nil)
+	if err != nil {
+		return func(context.Context, string, string) (net.Conn, error) { return nil, err }
+	}
+	return s.Dial
+}
+
+// Dial connects to the server in memory, whatever the network and address. The connection is buffered and has
+// deadlines. It works in a testing/synctest bubble if the server was started in that bubble.
+func (s *Server) Dial(ctx context.Context, network, address string) (net.Conn, error) {
+	if err := ctx.Err(); err != nil {
+		return nil, err
+	}
+	client, server := newPipe(address)
+	if err := s.start(server); err != nil {
+		return nil, &net.OpError{Op: "dial", Net: network, Addr: client.RemoteAddr(), Err: err}
+	}
+	return client, nil
+}
+
+// Addr returns the address that clients bootstrap from: the listener's, or a placeholder for use with Dial.
+func (s *Server) Addr() string {
+	if s.ln == nil {
+		return memoryAddress
+	}
+	return s.ln.Addr().String()
+}
+
+// Close closes the listener and all connections, and waits for running requests. The engine stays open. Close is
+// idempotent. Its error is the listener's.
+func (s *Server) Close() error {
+	err := s.close()
+	s.running.Wait()
+	s.b.Detach(s)
+	return err
+}
+
+func (s *Server) stop() error {
+	s.mu.Lock()
+	s.cancel()
+	s.mu.Unlock()
+	if s.ln != nil {
+		if err := s.ln.Close(); !errors.Is(err, net.ErrClosed) {
+			return err
+		}
+	}
+	return nil
+}
+
+// accept takes connections until the listener is closed. Other errors, such as a lack of files, may pass.
+func (s *Server) accept() {
+	var backoff time.Duration
+	for {
+		nc, err := s.ln.Accept()
+		if err == nil {
+			backoff = 0
+			if s.start(nc) != nil {
+				_ = nc.Close()
+			}
+			continue
+		}
+		if s.ctx.Err() != nil || errors.Is(err, net.ErrClosed) {
+			return
+		}
+		s.warn("cannot accept a connection; will retry", "error", err)
+		backoff = min(2*backoff+5*time.Millisecond, time.Second)
+		sleep(s.ctx, backoff)
+	}
+}
+
+// start serves nc on a new goroutine.
+func (s *Server) start(nc net.Conn) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.ctx.Err() != nil {
+		return kafka.ErrClosed
+	}
+	if s.mu.conns >= s.o.MaxConnections {
+		err := fmt.Errorf("wire.Options.MaxConnections is reached: %d", s.mu.conns)
+		s.warn("connection refused", "error", err)
+		return err
+	}
+	s.mu.conns++
+	s.running.Go(func() {
+		defer func() {
+			s.mu.Lock()
+			defer s.mu.Unlock()
+			s.mu.conns--
+		}()
+		s.serve(nc)
+	})
+	return nil
+}
+
+func (s *Server) warn(msg string, args ...any) { s.log.Warn(msg, args...) }
+
+// sleep waits for d, or until ctx ends.
+func sleep(ctx context.Context, d time.Duration) {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+}
