@@ -2,6 +2,7 @@ package group
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -29,6 +30,9 @@ type JoinRequest struct {
 	// RequireMemberID: a new member that is not static gets kafka.ErrMemberIDRequired and the id to join with (version 4
 	// and above).
 	RequireMemberID bool
+	// InitialDelay and MaxSize, if not 0, replace those of Options for this request.
+	InitialDelay time.Duration
+	MaxSize      int
 	// Synced, if set, makes the Join a Sync too, unless the member becomes the leader. After Join's callback has reported
 	// success, Synced is called once with the assignment or an error.
 	Synced func(Synced)
@@ -154,7 +158,7 @@ func (g *group) admit(r *JoinRequest) error {
 		}
 		return nil
 	}
-	if n := g.c.o.MaxSize; n > 0 && len(g.members)+len(g.pending) >= n {
+	if n := cmp.Or(r.MaxSize, g.c.o.MaxSize); n > 0 && len(g.members)+len(g.pending) >= n {
 		return fmt.Errorf("%w: %d", kafka.ErrGroupFull, n)
 	}
 	prefix := r.ClientID
@@ -205,6 +209,7 @@ func (g *group) addMember(r *JoinRequest, done func(Joined)) {
 	m.isNew = true
 	if len(g.members) == 0 {
 		g.protocolType, g.emptySince = r.ProtocolType, 0
+		g.initialDelay = cmp.Or(r.InitialDelay, g.c.o.InitialDelay)
 	}
 	g.members = append(g.members, m)
 	g.arrived = true
@@ -384,7 +389,7 @@ func (g *group) prepareRebalance() {
 	g.state = PreparingRebalance
 	limit := g.maxRebalanceTimeout()
 	g.inInitialDelay = false
-	if delay := g.c.o.InitialDelay; first && delay > 0 && len(g.members) > 0 && g.members[0].notify == nil {
+	if delay := g.initialDelay; first && delay > 0 && len(g.members) > 0 && g.members[0].notify == nil {
 		g.inInitialDelay, g.arrived, g.delayLeft = true, false, max(limit-delay, 0)
 		limit = min(delay, limit)
 	}
@@ -401,7 +406,7 @@ func (g *group) prepareRebalance() {
 func (g *group) onPhaseTimeout() {
 	switch {
 	case g.state == PreparingRebalance && g.inInitialDelay:
-		if more := min(g.c.o.InitialDelay, g.delayLeft); g.arrived && more > 0 {
+		if more := min(g.initialDelay, g.delayLeft); g.arrived && more > 0 {
 			g.arrived = false
 			g.delayLeft -= more
 			g.timer.set(more)

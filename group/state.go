@@ -57,6 +57,7 @@ type group struct {
 	timer deadline
 	// inInitialDelay is set while the first rebalance waits for more members. The wait can grow by delayLeft.
 	inInitialDelay bool
+	initialDelay   time.Duration
 	delayLeft      time.Duration
 	arrived        bool             // a member has joined since the timer was set
 	since          map[string]int64 // see Joined.Since; copy on write

@@ -87,3 +87,9 @@ func (l *Log) BytesFrom(offset int64) (int64, error) {
 	}
 	return c.s.written.Load() - c.pos + int64(len(b)), nil
 }
+
+// BatchBytes is the size of the batches in all segments, without indexes and reserved space.
+func (l *Log) BatchBytes() (n int64) {
+	l.segments.Load().each(func(s *segment) { n += max(s.sealedSize.Load(), s.written.Load()) })
+	return n
+}

@@ -184,6 +184,18 @@ func (t *txn) checkProducer(p Producer) error {
 	return t.fenced(p)
 }
 
+// CheckOpen returns nil if p is the id's current producer and has an open transaction.
+//
+// Errors: kafka.ErrNoTxn; ErrFenced; ErrTxnAborted (timed out); ErrProducerIDMapping; ErrMetaFailed; ctx's; ErrClosed.
+func (c *Coordinator) CheckOpen(ctx context.Context, id string, p Producer) error {
+	return c.withTxn(ctx, id, false, func(t *txn) error {
+		if err := t.checkProducer(p); err != nil || t.state() == Ongoing {
+			return err
+		}
+		return kafka.ErrNoTxn
+	})
+}
+
 // begin opens a transaction if none is open.
 func (t *txn) begin() {
 	if t.state() == Ongoing {
@@ -224,7 +236,7 @@ func (c *Coordinator) AddPartitions(ctx context.Context, id string, p Producer, 
 			t.logs[part] = handle
 			all = append(all, part)
 		}
-		if len(all) > len(t.mu.parts) {
+		if len(all) > len(t.mu.parts) || State(t.record().State) != Ongoing {
 			if err := t.saveOngoing(all); err != nil {
 				return err
 			}

@@ -29,13 +29,29 @@ type DescribedGroup struct {
 // sorted by name. A named group with none of these is kafka.ErrUnknownGroup. Offsets lost to damage are left out; a
 // named group with nothing else left is kafka.ErrCorrupt.
 func (b *Broker) DescribeGroups(names ...string) ([]DescribedGroup, error) {
+	return b.describeGroups(names, false)
+}
+
+// LookupGroups describes the named groups, in that order. One that is unknown has the state Dead.
+func (b *Broker) LookupGroups(names []string) ([]DescribedGroup, error) {
+	if len(names) == 0 {
+		return nil, nil
+	}
+	return b.describeGroups(names, true)
+}
+
+func (b *Broker) describeGroups(names []string, keepDead bool) ([]DescribedGroup, error) {
 	if err := b.beginGroupRead(); err != nil {
 		return nil, err
 	}
 	defer b.endCall()
 	offsets := map[string][]GroupOffset{}
+	wanted := map[string]bool{}
+	for _, n := range names {
+		wanted[n] = true
+	}
 	if err := b.meta.Offsets(func(id meta.PartitionID, g string, o meta.Offset) error {
-		if p := b.partition(id); p != nil && (len(names) == 0 || slices.Contains(names, g)) {
+		if p := b.partition(id); p != nil && (len(names) == 0 || wanted[g]) {
 			offsets[g] = append(offsets[g], GroupOffset{p, o})
 		}
 		return nil
@@ -55,6 +71,10 @@ func (b *Broker) DescribeGroups(names ...string) ([]DescribedGroup, error) {
 	out := make([]DescribedGroup, 0, len(names))
 	for _, n := range names {
 		d, err := b.groups.Describe(n)
+		if keepDead && (n == "" || err == nil && d.State == group.Dead && len(offsets[n]) == 0) {
+			out = append(out, DescribedGroup{Description: group.Description{Group: n, State: group.Dead}})
+			continue
+		}
 		if err != nil {
 			return nil, err
 		}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"sync"
-	"time"
 
 	"github.com/runnelmq/runnel/group"
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -15,13 +14,10 @@ import (
 // newCoordinator returns the coordinator of the groups that meta keeps.
 func (b *Broker) newCoordinator() (*group.Coordinator, error) {
 	return group.New(group.Options{
-		Store: b.meta, Wheel: b.wheel, Logger: b.o.Logger, Now: b.clock.millis, Since: b.Changes(), InitialDelay: initialDelay,
+		Store: b.meta, Wheel: b.wheel, Logger: b.o.Logger, Now: b.clock.millis, Since: b.Changes(),
 		CheckName: b.CheckNotQueue,
 	})
 }
-
-// initialDelay is how long a group whose first member is remote waits for more (group.initial.rebalance.delay.ms).
-const initialDelay = 3 * time.Second
 
 // JoinGroup is group.Coordinator.Join.
 func (b *Broker) JoinGroup(r group.JoinRequest, done func(group.Joined)) (memberID string) {
@@ -72,6 +68,9 @@ type Commit struct {
 	LeaderEpoch int32 // of the record before, -1 if it is not known
 	Metadata    string
 	Log         *LogHandle // the handle that the offset was read through; nil: the current one
+	// Remote accepts any offset, as Kafka does. One past the log end is kept until the log is next opened. A negative
+	// one removes the committed offset, and has no effect in a transaction.
+	Remote bool
 }
 
 // MaxMetadata is the greatest length of an offset's metadata in bytes (offset.metadata.max.bytes).
@@ -95,7 +94,11 @@ func (b *Broker) CommitOffsets(ctx context.Context, id group.Identity, cs []Comm
 			// Written keys of a deleted topic would stay forever.
 			continue
 		}
-		batch.SetOffset(c.Partition.id, id.Group, c.toMeta(now))
+		if c.Offset < 0 {
+			batch.DeleteOffset(c.Partition.id, id.Group)
+		} else {
+			batch.SetOffset(c.Partition.id, id.Group, c.toMeta(now))
+		}
 	}
 	return b.Harness.commit("", func() error { return b.commitFenced(id, batch) })
 }
@@ -172,6 +175,9 @@ func (c *Commit) waitDurable(ctx context.Context) error {
 	if err := c.bindLog(); err != nil {
 		return err
 	}
+	if c.Remote {
+		return c.Log.WaitDurable(ctx, min(c.Offset, c.Log.EndOffset()))
+	}
 	return c.Log.WaitDurable(ctx, c.Offset)
 }
 
@@ -180,7 +186,18 @@ func (c *Commit) check() error {
 	if err := c.bindLog(); err != nil {
 		return err
 	}
+	if len(c.Metadata) > MaxMetadata {
+		return fmt.Errorf("%s: %w: metadata of %d bytes, the limit is %d",
+			c.Partition.tp, kafka.ErrMetadataTooLarge, len(c.Metadata), MaxMetadata)
+	}
 	end := c.Log.EndOffset()
+	if c.Remote {
+		// The client has read records that a crash took. Its offset would skip those that replace them.
+		if kept := c.Log.epochEndOffset(c.LeaderEpoch); c.LeaderEpoch >= 0 && c.Offset > end {
+			c.Offset = min(c.Offset, kept)
+		}
+		return nil
+	}
 	if c.Offset < 0 || c.Offset > end {
 		return fmt.Errorf("%s: %w: offset %d, the log ends at %d", c.Partition.tp, kafka.ErrOffsetOutOfRange, c.Offset, end)
 	}
@@ -188,10 +205,6 @@ func (c *Commit) check() error {
 	if kept := c.Log.epochEndOffset(c.LeaderEpoch); !bound && c.LeaderEpoch > 0 && c.Offset > kept {
 		return fmt.Errorf("%s: %w: offset %d of epoch %d, which ends at %d",
 			c.Partition.tp, kafka.ErrOffsetOutOfRange, c.Offset, c.LeaderEpoch, kept)
-	}
-	if len(c.Metadata) > MaxMetadata {
-		return fmt.Errorf("%s: %w: metadata of %d bytes, the limit is %d",
-			c.Partition.tp, kafka.ErrMetadataTooLarge, len(c.Metadata), MaxMetadata)
 	}
 	return nil
 }

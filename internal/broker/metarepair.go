@@ -330,5 +330,6 @@ func (b *Broker) resyncTopic(info meta.Topic) error {
 		t.grow(b, info.Partitions)
 		b.notifyTopicsChanged()
 	}
+	t.inert.Store(&info.Inert)
 	return t.configure(info.Config)
 }

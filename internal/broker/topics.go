@@ -21,8 +21,9 @@ const MaxPartitions = 1_000_000
 
 // Topic is a topic from its creation to its deletion. A topic recreated under the same name is another Topic.
 type Topic struct {
-	info    meta.Topic // its Partitions and Config may be stale; see toMeta
+	info    meta.Topic // its Partitions, Config and Inert may be stale; see toMeta
 	config  atomic.Pointer[topicConfig]
+	inert   atomic.Pointer[map[string]string] // see TopicSpec.Inert
 	parts   atomic.Pointer[[]*Partition]
 	deleted atomic.Bool
 }
@@ -61,6 +62,7 @@ func (b *Broker) newTopic(info meta.Topic) (*Topic, error) {
 	}
 	t := &Topic{info: info}
 	t.config.Store(&topicConfig{info.Config, c})
+	t.inert.Store(&info.Inert)
 	t.grow(b, info.Partitions)
 	return t, nil
 }
@@ -69,7 +71,7 @@ func (b *Broker) newTopic(info meta.Topic) (*Topic, error) {
 func (t *Topic) toMeta() meta.Topic {
 	info := t.info
 	info.Partitions = len(t.Partitions())
-	info.Config = t.Config()
+	info.Config, info.Inert = t.Config(), *t.inert.Load()
 	return info
 }
 
@@ -161,13 +163,8 @@ func (b *Broker) sortedTopics() []*Topic {
 
 // CreateTopic durably creates a topic. Names are compared ignoring case.
 func (b *Broker) CreateTopic(name string, partitions int, config map[string]string) error {
-	if err := b.beginWriteCall(); err != nil {
-		return err
-	}
-	defer b.endCall()
-	b.admin.Lock()
-	defer b.admin.Unlock()
-	return b.createTopic(name, partitions, config)
+	_, err := b.CreateTopicFrom(name, TopicSpec{Partitions: partitions, Config: config}, false)
+	return err
 }
 
 // EnsureTopic creates a topic, or gives it the settings in set and the number of partitions in one durable step. With 0
@@ -181,7 +178,7 @@ func (b *Broker) EnsureTopic(name string, partitions int, set map[string]string)
 	defer b.admin.Unlock()
 	t, err := b.Topic(name)
 	if err != nil {
-		return old, b.createTopic(name, max(partitions, 1), set)
+		return old, b.createTopic(name, TopicSpec{Partitions: max(partitions, 1), Config: set})
 	}
 	old = t.toMeta()
 	partitions = cmp.Or(partitions, old.Partitions)
@@ -201,12 +198,12 @@ func (b *Broker) EnsureTopic(name string, partitions int, set map[string]string)
 	return old, b.updateTopic(t, partitions, config)
 }
 
-// createTopic is CreateTopic; b.admin is held.
-func (b *Broker) createTopic(name string, partitions int, config map[string]string) error {
+// checkNewTopic returns why a topic cannot be created; b.admin is held.
+func (b *Broker) checkNewTopic(name string, s TopicSpec) error {
 	if err := kafka.CheckTopicName(name); err != nil {
 		return err
 	}
-	if err := checkPartitions(name, partitions); err != nil {
+	if err := checkPartitions(name, s.Partitions); err != nil {
 		return err
 	}
 	for _, t := range b.sortedTopics() {
@@ -214,17 +211,25 @@ func (b *Broker) createTopic(name string, partitions int, config map[string]stri
 			return fmt.Errorf("%w: %q", kafka.ErrTopicExists, t.info.Name)
 		}
 	}
+	if _, err := ParseConfig(s.Config); err != nil {
+		return fmt.Errorf("topic %s: %w", name, err)
+	}
+	return nil
+}
+
+// createTopic is CreateTopic; b.admin is held.
+func (b *Broker) createTopic(name string, s TopicSpec) error {
+	if err := b.checkNewTopic(name, s); err != nil {
+		return err
+	}
 	// The new topic overwrites the entry under its name, so an earlier deletion must have its own key by then.
 	earlier := b.cleanup.named(name)
 	if err := b.recordDeletions(earlier); err != nil {
 		return kafka.Certain(err)
 	}
-	info := meta.Topic{Name: name, Partitions: partitions, Config: config, State: meta.Live}
+	info := meta.Topic{Name: name, Partitions: s.Partitions, Config: s.Config, Inert: s.Inert, State: meta.Live}
 	if _, err := rand.Read(info.ID[:]); err != nil {
 		return err
-	}
-	if _, err := ParseConfig(config); err != nil {
-		return fmt.Errorf("topic %s: %w", name, err)
 	}
 	if err := b.meta.ExemptTopic(info.ID); err != nil {
 		return asDefiniteFailure(err)
@@ -305,16 +310,22 @@ func (t *Topic) tooFewPartitions(requested int) error {
 
 // updateTopic stores and applies a valid partition count and valid settings; b.admin is held.
 func (b *Broker) updateTopic(t *Topic, partitions int, config map[string]string) error {
+	return b.applySpec(t, TopicSpec{partitions, config, *t.inert.Load()})
+}
+
+// applySpec is updateTopic with the inert settings.
+func (b *Broker) applySpec(t *Topic, s TopicSpec) error {
 	info := t.toMeta()
-	info.Partitions, info.Config = partitions, config
+	info.Partitions, info.Config, info.Inert = s.Partitions, s.Config, s.Inert
 	if err := b.meta.PutTopic(info); err != nil {
 		return err
 	}
-	if err := t.configure(config); err != nil {
+	t.inert.Store(&s.Inert)
+	if err := t.configure(s.Config); err != nil {
 		return err
 	}
-	if partitions > len(t.Partitions()) {
-		t.grow(b, partitions)
+	if s.Partitions > len(t.Partitions()) {
+		t.grow(b, s.Partitions)
 		b.notifyTopicsChanged()
 	}
 	b.cleaner.wake()

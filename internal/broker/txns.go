@@ -128,6 +128,20 @@ func (b *Broker) AddToTxn(ctx context.Context, id string, producer txn.Producer,
 	return b.txns.AddPartitions(ctx, id, producer, ids...)
 }
 
+// CheckTxn is txn.Coordinator.CheckOpen.
+func (b *Broker) CheckTxn(ctx context.Context, id string, producer txn.Producer) error {
+	if err := b.beginWriteCall(); err != nil {
+		return err
+	}
+	defer b.endCall()
+	return b.txns.CheckOpen(ctx, id, producer)
+}
+
+// InTxn reports whether p is part of the producer's open transaction.
+func (p *Partition) InTxn(producer txn.Producer) bool {
+	return p.b.txns != nil && p.b.txns.Verify(p.id, producer) == nil
+}
+
 // CommitOffsetsInTxn makes offsets part of a transaction, as CommitOffsets would commit them; see
 // txn.Coordinator.CommitOffsets.
 func (b *Broker) CommitOffsetsInTxn(
@@ -143,7 +157,7 @@ func (b *Broker) CommitOffsetsInTxn(
 	now := b.clock.millis()
 	offsets := map[meta.PartitionID]meta.Offset{}
 	for _, c := range cs {
-		if !c.Partition.t.Deleted() {
+		if !c.Partition.t.Deleted() && c.Offset >= 0 {
 			offsets[c.Partition.id] = c.toMeta(now)
 		}
 	}

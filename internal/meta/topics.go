@@ -56,6 +56,7 @@ type Topic struct {
 	ID         TopicID           `json:"id"`
 	Partitions int               `json:"partitions"`
 	Config     map[string]string `json:"config,omitempty"` // Kafka's names
+	Inert      map[string]string `json:"inert,omitempty"`  // Kafka's settings that have no effect here
 	State      TopicState        `json:"state"`
 }
 
@@ -95,7 +96,7 @@ func deletionKey(id TopicID) []byte { return append([]byte{spaceDeletion}, id[:]
 // BeginDeletion replaces the topic's entry by a pending deletion, durably and atomically. The name is free afterwards.
 // The call may be repeated until another topic takes the name.
 func (s *Store) BeginDeletion(t Topic) error {
-	t.State, t.Config = Deleting, nil
+	t.State, t.Config, t.Inert = Deleting, nil, nil
 	v, err := json.Marshal(t)
 	if err != nil {
 		return fmt.Errorf("topic %s: %w", t.Name, err)

@@ -1,0 +1,74 @@
+package broker
+
+import (
+	"fmt"
+	"maps"
+)
+
+// TopicSpec is everything about a topic that a client can choose.
+type TopicSpec struct {
+	Partitions int
+	Config     map[string]string // see ParseConfig
+	// Inert holds Kafka's settings that have no effect here. They are only stored, for clients that read them back.
+	Inert map[string]string
+}
+
+// Spec returns a copy that the caller may change. Its maps are not nil.
+func (t *Topic) Spec() TopicSpec {
+	s := TopicSpec{len(t.Partitions()), map[string]string{}, map[string]string{}}
+	maps.Copy(s.Config, t.Config())
+	maps.Copy(s.Inert, *t.inert.Load())
+	return s
+}
+
+// CreateTopicFrom is CreateTopic, and returns the topic's id. A dry run only validates. The broker keeps the maps.
+func (b *Broker) CreateTopicFrom(name string, s TopicSpec, dryRun bool) (id [16]byte, err error) {
+	if err := b.beginWriteCall(); err != nil {
+		return id, err
+	}
+	defer b.endCall()
+	b.admin.Lock()
+	defer b.admin.Unlock()
+	if dryRun {
+		return id, b.checkNewTopic(name, s)
+	}
+	if err := b.createTopic(name, s); err != nil {
+		return id, err
+	}
+	t, err := b.Topic(name)
+	if err != nil {
+		return id, err
+	}
+	return t.ID(), nil
+}
+
+// EditTopic lets edit change a topic's spec, and stores the result durably if it is valid. No other change comes in
+// between. A dry run only validates.
+func (b *Broker) EditTopic(name string, dryRun bool, edit func(s *TopicSpec) error) error {
+	return b.changeTopic(name, func(t *Topic) error {
+		s := t.Spec()
+		if err := edit(&s); err != nil {
+			return err
+		}
+		if s.Partitions < len(t.Partitions()) {
+			return t.tooFewPartitions(s.Partitions)
+		}
+		if _, err := ParseConfig(s.Config); err != nil {
+			return fmt.Errorf("topic %s: %w", name, err)
+		}
+		if err := checkPartitions(name, s.Partitions); err != nil || dryRun {
+			return err
+		}
+		return b.applySpec(t, s)
+	})
+}
+
+// DeleteExactTopic is DeleteTopic, but spares a later topic of the same name.
+func (b *Broker) DeleteExactTopic(t *Topic) error {
+	return b.changeTopic(t.Name(), func(now *Topic) error {
+		if now != t {
+			return unknownTopic(t.Name())
+		}
+		return b.deleteTopic(t)
+	})
+}
