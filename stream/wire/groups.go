@@ -1,3 +1,188 @@
 package wire
 
-var groupAPIs = []api{}
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/runnelmq/runnel/group"
+	"github.com/runnelmq/runnel/internal/kafka"
+)
+
+var groupAPIs = []api{
+	handler(0, 6, (*conn).findCoordinator),
+	handler(0, 9, (*conn).joinGroup),
+	handler(0, 5, (*conn).syncGroup),
+	handler(0, 4, (*conn).heartbeat),
+	handler(0, 5, (*conn).leaveGroup),
+	handler(0, 6, (*conn).describeGroups),
+	handler(0, 5, (*conn).listGroups),
+	handler(0, 2, (*conn).deleteGroups),
+}
+
+// Limits of what a client can make the coordinators keep.
+const (
+	maxName        = 32000 // bytes; a member id, which adds a suffix, must fit the 15 bits of older versions
+	maxMemberName  = 255   // bytes of the client id that a member is shown with
+	maxGroupSize   = 2000  // members, and ids that were handed out
+	maxProtocols   = 32    // of one member
+	maxJoinBytes   = 1 << 20
+	maxAssignBytes = 16 << 20
+)
+
+// storable reports whether the names survive the metadata store and fit a response of every version.
+func storable(names ...string) bool {
+	for _, n := range names {
+		if len(n) > maxName || !utf8.ValidString(n) {
+			return false
+		}
+	}
+	return true
+}
+
+// coordinatorCode is errorCode for groups and transactions, in which clients treat an unexpected code as fatal. denied
+// is the answer of a read-only engine.
+func coordinatorCode(err error, denied *kerr.Error) int16 {
+	code := errorCode(err)
+	switch {
+	case errors.Is(err, kafka.ErrReadOnly), errors.Is(err, kafka.ErrLocked):
+		return denied.Code
+	case code == kerr.KafkaStorageError.Code, code == kerr.RequestTimedOut.Code, errors.Is(err, kafka.ErrOutcomeUnknown):
+		return kerr.CoordinatorNotAvailable.Code
+	}
+	return code
+}
+
+func groupCode(err error) int16 { return coordinatorCode(err, kerr.GroupAuthorizationFailed) }
+
+func memberOf(name, member string, instance *string, generation int32) group.Identity {
+	return group.Identity{Group: name, MemberID: member, InstanceID: orEmpty(instance), Generation: generation}
+}
+
+func (c *conn) findCoordinator(req *kmsg.FindCoordinatorRequest, resp *kmsg.FindCoordinatorResponse) {
+	resp.NodeID, resp.Host, resp.Port = nodeID, c.host, c.port
+	if t := req.CoordinatorType; t != 0 && t != 1 {
+		resp.NodeID, resp.Host, resp.Port = -1, "", -1
+		resp.ErrorCode, resp.ErrorMessage = kerr.InvalidRequest.Code, new("only groups and transactions have a coordinator")
+	}
+	for _, key := range req.CoordinatorKeys {
+		resp.Coordinators = append(resp.Coordinators, kmsg.FindCoordinatorResponseCoordinator{
+			Key: key, NodeID: resp.NodeID, Host: resp.Host, Port: resp.Port,
+			ErrorCode: resp.ErrorCode, ErrorMessage: resp.ErrorMessage,
+		})
+	}
+}
+
+func (c *conn) joinGroup(req *kmsg.JoinGroupRequest, resp *kmsg.JoinGroupResponse) {
+	j := group.Joined{MemberID: req.MemberID, Generation: -1}
+	if j.Err = checkJoin(req); j.Err == nil {
+		j = c.awaitJoin(c.joinRequest(req))
+	}
+	if j.SkipAssignment && req.Version < 9 {
+		// An older client skips the assignment only if it takes itself for a follower.
+		j.Leader, j.Members = j.Leader+"-before", nil
+	}
+	resp.ErrorCode, resp.Generation, resp.MemberID, resp.LeaderID = groupCode(j.Err), j.Generation, j.MemberID, j.Leader
+	resp.ProtocolType, resp.Protocol, resp.SkipAssignment = orNull(j.ProtocolType), orNull(j.Protocol), j.SkipAssignment
+	for _, m := range j.Members {
+		resp.Members = append(resp.Members, kmsg.JoinGroupResponseMember{
+			MemberID: m.ID, InstanceID: orNull(m.InstanceID), ProtocolMetadata: m.Metadata,
+		})
+	}
+}
+
+func checkJoin(req *kmsg.JoinGroupRequest) error {
+	if !storable(req.Group) {
+		return kafka.ErrInvalidGroup
+	}
+	size, ok := 0, storable(orEmpty(req.InstanceID), req.ProtocolType)
+	for _, p := range req.Protocols {
+		size += len(p.Name) + len(p.Metadata)
+		ok = ok && storable(p.Name)
+	}
+	if !ok || len(req.Protocols) > maxProtocols || size > maxJoinBytes {
+		return kerr.InvalidRequest
+	}
+	return nil
+}
+
+func (c *conn) joinRequest(req *kmsg.JoinGroupRequest) group.JoinRequest {
+	r := group.JoinRequest{
+		Group: req.Group, MemberID: req.MemberID, InstanceID: orEmpty(req.InstanceID), ProtocolType: req.ProtocolType,
+		ClientID: strings.ToValidUTF8(c.clientID[:min(len(c.clientID), maxMemberName)], "?"), Host: c.clientHost,
+		SessionTimeout:  time.Duration(req.SessionTimeoutMillis) * time.Millisecond,
+		RequireMemberID: req.Version >= 4, InitialDelay: c.o.InitialRebalanceDelay, MaxSize: maxGroupSize,
+	}
+	r.RebalanceTimeout = cmp.Or(time.Duration(max(req.RebalanceTimeoutMillis, 0))*time.Millisecond, r.SessionTimeout)
+	for _, p := range req.Protocols {
+		// A copy, so that the member does not keep the whole request alive.
+		r.Protocols = append(r.Protocols, group.Protocol{Name: p.Name, Metadata: bytes.Clone(p.Metadata)})
+	}
+	return r
+}
+
+// awaitJoin waits for the next generation. If the connection ends first, the member stays for its session timeout, and
+// may go on over another connection. One that has not learnt its id cannot, and leaves at once.
+func (c *conn) awaitJoin(r group.JoinRequest) group.Joined {
+	done := make(chan group.Joined, 1)
+	id := c.b.JoinGroup(r, func(j group.Joined) { done <- j })
+	select {
+	case j := <-done:
+		return j
+	case <-c.ctx.Done():
+	}
+	if id != "" && r.MemberID == "" && r.InstanceID == "" {
+		_ = c.b.LeaveGroup(group.Identity{Group: r.Group, MemberID: id}, false) // it may be gone already
+	}
+	return group.Joined{Err: c.ctx.Err(), MemberID: r.MemberID, Generation: -1}
+}
+
+func (c *conn) syncGroup(req *kmsg.SyncGroupRequest, resp *kmsg.SyncGroupResponse) {
+	r := group.SyncRequest{
+		Identity:     memberOf(req.Group, req.MemberID, req.InstanceID, req.Generation),
+		ProtocolType: orEmpty(req.ProtocolType), Protocol: orEmpty(req.Protocol), Assignments: map[string][]byte{},
+	}
+	size := 0
+	for _, a := range req.GroupAssignment {
+		if size += len(a.MemberAssignment); size > maxAssignBytes {
+			resp.ErrorCode = kerr.InvalidRequest.Code
+			return
+		}
+		r.Assignments[a.MemberID] = bytes.Clone(a.MemberAssignment)
+	}
+	done := make(chan group.Synced, 1)
+	c.b.SyncGroup(r, func(s group.Synced) { done <- s })
+	select {
+	case s := <-done:
+		resp.ErrorCode, resp.MemberAssignment = groupCode(s.Err), s.Assignment
+		resp.ProtocolType, resp.Protocol = orNull(s.ProtocolType), orNull(s.Protocol)
+	case <-c.ctx.Done():
+		resp.ErrorCode = groupCode(c.ctx.Err())
+	}
+}
+
+func (c *conn) heartbeat(req *kmsg.HeartbeatRequest, resp *kmsg.HeartbeatResponse) {
+	resp.ErrorCode = groupCode(c.b.Heartbeat(memberOf(req.Group, req.MemberID, req.InstanceID, req.Generation)))
+}
+
+func (c *conn) leaveGroup(req *kmsg.LeaveGroupRequest, resp *kmsg.LeaveGroupResponse) {
+	if req.Version < 3 {
+		resp.ErrorCode = groupCode(c.b.LeaveGroup(memberOf(req.Group, req.MemberID, nil, -1), false))
+	}
+	for _, m := range req.Members {
+		err := c.b.LeaveGroup(memberOf(req.Group, m.MemberID, m.InstanceID, -1), false)
+		if err != nil && !errors.Is(err, kafka.ErrUnknownMember) && !errors.Is(err, kafka.ErrFencedInstance) {
+			resp.ErrorCode, resp.Members = groupCode(err), nil
+			return
+		}
+		resp.Members = append(resp.Members, kmsg.LeaveGroupResponseMember{
+			MemberID: m.MemberID, InstanceID: m.InstanceID, ErrorCode: groupCode(err),
+		})
+	}
+}

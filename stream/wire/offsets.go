@@ -1,3 +1,223 @@
 package wire
 
-var offsetAPIs = []api{}
+import (
+	"cmp"
+	"errors"
+	"maps"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/runnelmq/runnel/group"
+	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/kafka"
+)
+
+var offsetAPIs = []api{
+	handler(0, 10, (*conn).offsetCommit),
+	handler(0, 10, (*conn).offsetFetch),
+	handler(0, 0, (*conn).offsetDelete),
+}
+
+// commitSet collects the offsets of one request. Of two for a partition, the later counts.
+type commitSet struct {
+	offsets map[*broker.Partition]broker.Commit
+	codes   []*int16 // in the response, of the offsets that were taken
+}
+
+// add takes an offset, or sets code to why it is refused. err is that of the search for o.Partition.
+func (s *commitSet) add(o broker.Commit, err error, code *int16) {
+	if err == nil && len(o.Metadata) > broker.MaxMetadata {
+		err = kafka.ErrMetadataTooLarge
+	}
+	if err == nil {
+		_, err = o.Partition.Log()
+	}
+	if *code = groupCode(err); err != nil {
+		return
+	}
+	if s.offsets == nil {
+		s.offsets = map[*broker.Partition]broker.Commit{}
+	}
+	o.Remote = true
+	s.offsets[o.Partition], s.codes = o, append(s.codes, code)
+}
+
+// commit passes the offsets to store, and gives each of them its code.
+func (s *commitSet) commit(group string, store func([]broker.Commit) int16) {
+	code := kerr.InvalidGroupID.Code
+	if storable(group) {
+		code = store(slices.Collect(maps.Values(s.offsets)))
+	}
+	for _, to := range s.codes {
+		*to = code
+	}
+}
+
+// offsetPartition finds a partition of OffsetCommit or OffsetFetch, which name topics by id from version 10 on.
+func (c *conn) offsetPartition(version int16, name string, id [16]byte, n int32) (*broker.Partition, error) {
+	if version < 10 {
+		return c.partitionNamed(name, n)
+	}
+	t := c.b.TopicByID(id)
+	if t == nil {
+		return nil, kerr.UnknownTopicID
+	}
+	if ps := t.Partitions(); n >= 0 && int(n) < len(ps) {
+		return ps[n], nil
+	}
+	return nil, kafka.ErrUnknownTopic
+}
+
+func (c *conn) offsetCommit(req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse) {
+	var set commitSet
+	for _, t := range req.Topics {
+		out := make([]kmsg.OffsetCommitResponseTopicPartition, len(t.Partitions))
+		for i, o := range t.Partitions {
+			out[i].Partition = o.Partition
+			p, err := c.offsetPartition(req.Version, t.Topic, t.TopicID, o.Partition)
+			set.add(broker.Commit{Partition: p, Offset: o.Offset, LeaderEpoch: o.LeaderEpoch, Metadata: orEmpty(o.Metadata)},
+				err, &out[i].ErrorCode)
+		}
+		resp.Topics = append(resp.Topics, kmsg.OffsetCommitResponseTopic{Topic: t.Topic, TopicID: t.TopicID, Partitions: out})
+	}
+	set.commit(req.Group, func(cs []broker.Commit) int16 {
+		err := c.b.CommitOffsets(c.ctx, memberOf(req.Group, req.MemberID, req.InstanceID, req.Generation), cs)
+		if errors.Is(err, kafka.ErrUnknownMember) && req.Generation < 0 && req.MemberID != "" {
+			// Without a generation, an empty group takes a commit under any member id.
+			err = c.b.CommitOffsets(c.ctx, memberOf(req.Group, "", nil, -1), cs)
+		}
+		return groupCode(err)
+	})
+}
+
+func (c *conn) offsetFetch(req *kmsg.OffsetFetchRequest, resp *kmsg.OffsetFetchResponse) {
+	if req.Version >= 8 {
+		seen := seenSet[string]{}
+		for _, g := range req.Groups {
+			if seen.first(g.Group) {
+				resp.Groups = append(resp.Groups, c.groupOffsets(req, g))
+			}
+		}
+		return
+	}
+	g := kmsg.OffsetFetchRequestGroup{Group: req.Group}
+	if req.Topics != nil || req.Version < 2 {
+		g.Topics = make([]kmsg.OffsetFetchRequestGroupTopic, len(req.Topics))
+	}
+	for i, t := range req.Topics {
+		g.Topics[i].Topic, g.Topics[i].Partitions = t.Topic, t.Partitions
+	}
+	got := c.groupOffsets(req, g)
+	resp.ErrorCode = got.ErrorCode
+	for _, t := range got.Topics {
+		out := kmsg.OffsetFetchResponseTopic{Topic: t.Topic}
+		for _, p := range t.Partitions {
+			out.Partitions = append(out.Partitions, kmsg.OffsetFetchResponseTopicPartition(p))
+		}
+		resp.Topics = append(resp.Topics, out)
+	}
+}
+
+// groupOffsets answers for one group. Null topics mean all that have offsets. An unknown group or partition is no error.
+func (c *conn) groupOffsets(req *kmsg.OffsetFetchRequest, g kmsg.OffsetFetchRequestGroup) kmsg.OffsetFetchResponseGroup {
+	resp := kmsg.OffsetFetchResponseGroup{Group: g.Group}
+	err := c.ctx.Err()
+	if len(g.Group) > maxName {
+		err = kafka.ErrInvalidGroup
+	}
+	if err == nil && g.Topics == nil {
+		g.Topics, err = c.committedTopics(g.Group)
+	}
+	if resp.ErrorCode = groupCode(err); err != nil {
+		return resp
+	}
+	seen := seenSet[*broker.Partition]{}
+	for _, t := range g.Topics {
+		out := kmsg.OffsetFetchResponseGroupTopic{Topic: t.Topic, TopicID: t.TopicID}
+		for _, n := range t.Partitions {
+			o := kmsg.OffsetFetchResponseGroupTopicPartition{Partition: n, Offset: -1, LeaderEpoch: -1, Metadata: new("")}
+			p, err := c.offsetPartition(req.Version, t.Topic, t.TopicID, n)
+			if err == nil {
+				if !seen.first(p) {
+					continue
+				}
+				err = c.readOffset(g.Group, p, req.RequireStable, &o)
+			}
+			if !errors.Is(err, kafka.ErrUnknownTopic) {
+				o.ErrorCode = groupCode(err)
+			}
+			if o.ErrorCode == kerr.CoordinatorNotAvailable.Code || o.ErrorCode == kerr.GroupAuthorizationFailed.Code {
+				resp.ErrorCode = o.ErrorCode // clients know these only as errors of the group
+			}
+			out.Partitions = append(out.Partitions, o)
+		}
+		resp.Topics = append(resp.Topics, out)
+	}
+	return resp
+}
+
+func (c *conn) readOffset(
+	group string, p *broker.Partition, stable bool, out *kmsg.OffsetFetchResponseGroupTopicPartition,
+) error {
+	// The order matters: a transaction stores its offset before it stops being pending.
+	if stable && c.b.PendingOffsetTxn(group, p) != "" {
+		return kafka.ErrUnstableOffset
+	}
+	o, ok, err := c.b.CommittedOffset(group, p)
+	if ok && err == nil {
+		out.Offset, out.LeaderEpoch, out.Metadata = o.Offset, o.LeaderEpoch, &o.Metadata
+	}
+	return err
+}
+
+// committedTopics lists the partitions in which a group has offsets.
+func (c *conn) committedTopics(group string) (ts []kmsg.OffsetFetchRequestGroupTopic, err error) {
+	ds, err := c.b.LookupGroups([]string{group})
+	if err := cmp.Or(err, c.b.CheckOffsets(group)); err != nil {
+		return nil, err
+	}
+	for _, o := range ds[0].Offsets {
+		if t := o.Partition.Topic(); len(ts) == 0 || ts[len(ts)-1].TopicID != t.ID() {
+			ts = append(ts, kmsg.OffsetFetchRequestGroupTopic{Topic: t.Name(), TopicID: t.ID()})
+		}
+		last := &ts[len(ts)-1]
+		last.Partitions = append(last.Partitions, o.Partition.TopicPartition().Partition)
+	}
+	return ts, nil
+}
+
+func (c *conn) offsetDelete(req *kmsg.OffsetDeleteRequest, resp *kmsg.OffsetDeleteResponse) {
+	ds, err := c.b.DescribeGroups(req.Group)
+	if err == nil && len(ds[0].Members) > 0 && ds[0].ProtocolType != group.ConsumerProtocol {
+		err = kafka.ErrGroupNotEmpty // its subscriptions cannot be read
+	}
+	if resp.ErrorCode = groupCode(err); err != nil {
+		return
+	}
+	for _, t := range req.Topics {
+		out := make([]kmsg.OffsetDeleteResponseTopicPartition, len(t.Partitions))
+		var ps []*broker.Partition
+		for i, n := range t.Partitions {
+			p, err := c.partitionNamed(t.Topic, n.Partition)
+			if out[i].Partition, out[i].ErrorCode = n.Partition, groupCode(err); err == nil {
+				ps = append(ps, p)
+			}
+		}
+		err := c.ctx.Err()
+		if err == nil && len(ps) > 0 {
+			err = c.b.DeleteOffsets(req.Group, distinct(ps))
+		}
+		switch {
+		case errors.Is(err, kafka.ErrGroupSubscribed):
+			for i := range out {
+				out[i].ErrorCode = cmp.Or(out[i].ErrorCode, groupCode(err))
+			}
+		case err != nil && !errors.Is(err, kafka.ErrUnknownGroup): // the group may have gone with its last offset
+			resp.ErrorCode, resp.Topics = groupCode(err), nil
+			return
+		}
+		resp.Topics = append(resp.Topics, kmsg.OffsetDeleteResponseTopic{Topic: t.Topic, Partitions: out})
+	}
+}

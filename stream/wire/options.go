@@ -33,6 +33,9 @@ type Options struct {
 	// ClampReplication accepts new topics with any replication factor, and gives them one replica. Default: a factor
 	// above 1 gets INVALID_REPLICATION_FACTOR.
 	ClampReplication bool
+	// InitialRebalanceDelay is how long an empty group waits for more members after the first has joined
+	// (group.initial.rebalance.delay.ms). Default: no wait.
+	InitialRebalanceDelay time.Duration
 
 	// MaxRequestBytes limits a request (socket.request.max.bytes), and the records of one batch after decompression.
 	// Default: 100 MiB; at most 1 GiB.
@@ -73,6 +76,7 @@ func (o *Options) withDefaults() (Options, error) {
 	refuse(d.MaxRequestBytes < 0 || d.MaxRequestBytes > 1<<30, "MaxRequestBytes is not from 0 to 1 GiB")
 	refuse(d.RequestMemory < d.MaxRequestBytes, "RequestMemory is less than MaxRequestBytes")
 	refuse(d.MaxConnections < 0, "MaxConnections is negative")
+	refuse(d.InitialRebalanceDelay < 0, "InitialRebalanceDelay is negative")
 	refuse(d.IdleTimeout < 0, "IdleTimeout is negative")
 	refuse(d.TransferTimeout < 0, "TransferTimeout is negative")
 	refuse(d.ProduceRate < 0, "ProduceRate is negative")

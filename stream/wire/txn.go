@@ -1,3 +1,187 @@
 package wire
 
-var txnAPIs = []api{}
+import (
+	"cmp"
+	"errors"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/txn"
+)
+
+var txnAPIs = []api{
+	handler(0, 5, (*conn).initProducerID),
+	handler(0, 3, (*conn).addPartitionsToTxn), // later versions are for brokers
+	handler(0, 4, (*conn).addOffsetsToTxn),
+	handler(0, 5, (*conn).txnOffsetCommit),
+	handler(0, 5, (*conn).endTxn),
+	handler(0, 1, (*conn).writeTxnMarkers),
+	handler(0, 0, (*conn).describeProducers),
+	handler(0, 0, (*conn).describeTransactions),
+	handler(0, 2, (*conn).listTransactions),
+}
+
+// txnDialect says which error codes the version of a request allows.
+type txnDialect struct {
+	fenced bool // PRODUCER_FENCED; otherwise INVALID_PRODUCER_EPOCH stands for it
+	// v2 is version 2 of KIP-890. Only there does an abort return the next epoch, so that a producer can go on after a
+	// timeout. Others are fenced by it.
+	v2 bool
+}
+
+func (d txnDialect) code(err error) int16 {
+	code := coordinatorCode(err, kerr.TransactionalIDAuthorizationFailed)
+	if code == kerr.TransactionAbortable.Code && !d.v2 {
+		code = kerr.InvalidProducerEpoch.Code
+	}
+	if code == kerr.InvalidProducerEpoch.Code && d.fenced {
+		return kerr.ProducerFenced.Code
+	}
+	return code
+}
+
+func (c *conn) initProducerID(req *kmsg.InitProducerIDRequest, resp *kmsg.InitProducerIDResponse) {
+	var p txn.Producer
+	var err error
+	if req.TransactionalID == nil {
+		p.ID, err = c.b.NewProducerID()
+		resp.ErrorCode = coordinatorCode(err, kerr.ClusterAuthorizationFailed)
+	} else {
+		p, err = c.initTxn(req)
+		resp.ErrorCode = txnDialect{fenced: req.Version >= 4}.code(err)
+	}
+	if resp.ProducerID, resp.ProducerEpoch = -1, -1; err == nil {
+		resp.ProducerID, resp.ProducerEpoch = p.ID, p.Epoch
+	}
+}
+
+func (c *conn) initTxn(req *kmsg.InitProducerIDRequest) (p txn.Producer, err error) {
+	r := txn.InitRequest{ID: *req.TransactionalID, Timeout: time.Duration(req.TransactionTimeoutMillis) * time.Millisecond}
+	switch {
+	case r.ID == "" || !storable(r.ID) || (req.ProducerID == -1) != (req.ProducerEpoch == -1):
+		return p, kerr.InvalidRequest
+	case r.Timeout <= 0:
+		return p, kafka.ErrTxnTimeout
+	case req.ProducerID != -1:
+		r.Own = &txn.Producer{ID: req.ProducerID, Epoch: req.ProducerEpoch}
+	}
+	if p, err = c.b.InitTxn(c.ctx, r); errors.Is(err, kafka.ErrFenced) {
+		err = kafka.ErrFenced // also for another producer id
+	}
+	return p, err
+}
+
+// addPartitionsToTxn adds all partitions or none. If some cannot be added, the others get OPERATION_NOT_ATTEMPTED.
+func (c *conn) addPartitionsToTxn(req *kmsg.AddPartitionsToTxnRequest, resp *kmsg.AddPartitionsToTxnResponse) {
+	dialect := txnDialect{fenced: req.Version >= 2}
+	var ps []*broker.Partition
+	var rest error
+	for _, t := range req.Topics {
+		out := make([]kmsg.AddPartitionsToTxnResponseTopicPartition, len(t.Partitions))
+		for i, n := range t.Partitions {
+			p, err := c.partitionNamed(t.Topic, n)
+			if err == nil {
+				ps = append(ps, p)
+				_, err = p.Log()
+			}
+			if out[i].Partition, out[i].ErrorCode = n, dialect.code(err); err != nil {
+				rest = kerr.OperationNotAttempted
+			}
+		}
+		resp.Topics = append(resp.Topics, kmsg.AddPartitionsToTxnResponseTopic{Topic: t.Topic, Partitions: out})
+	}
+	if rest == nil {
+		producer := txn.Producer{ID: req.ProducerID, Epoch: req.ProducerEpoch}
+		rest = c.b.AddToTxn(c.ctx, req.TransactionalID, producer, distinct(ps)...)
+	}
+	code := dialect.code(rest)
+	for _, t := range resp.Topics {
+		for i, p := range t.Partitions {
+			t.Partitions[i].ErrorCode = cmp.Or(p.ErrorCode, code)
+		}
+	}
+}
+
+// enterTxn runs before Produce appends a transactional batch to p. From version 12 on it adds p to the transaction.
+// Older clients must have done that. errorCode turns the error into a code that the version knows.
+func (c *conn) enterTxn(req *kmsg.ProduceRequest, producer txn.Producer, p *broker.Partition) (err error) {
+	id := orEmpty(req.TransactionID)
+	switch {
+	case id == "" || len(id) > maxName:
+		return refusef(kerr.TransactionalIDAuthorizationFailed, "a transactional batch needs a valid transactional id")
+	case p.InTxn(producer):
+		return nil
+	case req.Version >= 12:
+		err = c.b.AddToTxn(c.ctx, id, producer, p)
+	default:
+		if err = c.b.CheckTxn(c.ctx, id, producer); err == nil || errors.Is(err, kafka.ErrNoTxn) {
+			return notInTxn(req.Version >= 11)
+		}
+	}
+	switch (txnDialect{}).code(err) {
+	case kerr.InvalidProducerEpoch.Code:
+		return refusef(kerr.InvalidProducerEpoch, "%v", err)
+	case kerr.ConcurrentTransactions.Code, kerr.CoordinatorNotAvailable.Code:
+		return refusef(kerr.NotEnoughReplicas, "%v", err) // every producer retries this one
+	}
+	return err
+}
+
+// notInTxn is the error for a write that the client has not announced. knowsAbortable is true of newer versions.
+func notInTxn(knowsAbortable bool) error {
+	code := kerr.InvalidTxnState
+	if knowsAbortable {
+		code = kerr.TransactionAbortable
+	}
+	return refusef(code, "the partition was not added to the transaction")
+}
+
+// addOffsetsToTxn only opens the transaction: offsets are stored with its decision, and have no partition.
+func (c *conn) addOffsetsToTxn(req *kmsg.AddOffsetsToTxnRequest, resp *kmsg.AddOffsetsToTxnResponse) {
+	err := c.b.AddToTxn(c.ctx, req.TransactionalID, txn.Producer{ID: req.ProducerID, Epoch: req.ProducerEpoch})
+	resp.ErrorCode = txnDialect{fenced: req.Version >= 2}.code(err)
+}
+
+func (c *conn) txnOffsetCommit(req *kmsg.TxnOffsetCommitRequest, resp *kmsg.TxnOffsetCommitResponse) {
+	var set commitSet
+	for _, t := range req.Topics {
+		out := make([]kmsg.TxnOffsetCommitResponseTopicPartition, len(t.Partitions))
+		for i, o := range t.Partitions {
+			out[i].Partition = o.Partition
+			p, err := c.partitionNamed(t.Topic, o.Partition)
+			set.add(broker.Commit{Partition: p, Offset: o.Offset, LeaderEpoch: o.LeaderEpoch, Metadata: orEmpty(o.Metadata)},
+				err, &out[i].ErrorCode)
+		}
+		resp.Topics = append(resp.Topics, kmsg.TxnOffsetCommitResponseTopic{Topic: t.Topic, Partitions: out})
+	}
+	set.commit(req.Group, func(cs []broker.Commit) int16 {
+		dialect, producer := txnDialect{v2: req.Version >= 5}, txn.Producer{ID: req.ProducerID, Epoch: req.ProducerEpoch}
+		// With an epoch that stays, a late request would open a transaction that the producer does not know of.
+		if !dialect.v2 && errors.Is(c.b.CheckTxn(c.ctx, req.TransactionalID, producer), kafka.ErrNoTxn) {
+			return errorCode(notInTxn(req.Version >= 4))
+		}
+		member := memberOf(req.Group, req.MemberID, req.InstanceID, req.Generation)
+		return dialect.code(c.b.CommitOffsetsInTxn(c.ctx, req.TransactionalID, producer, member, cs))
+	})
+}
+
+func (c *conn) endTxn(req *kmsg.EndTxnRequest, resp *kmsg.EndTxnResponse) {
+	dialect := txnDialect{fenced: req.Version >= 2, v2: req.Version >= 5}
+	r := txn.EndRequest{
+		ID: req.TransactionalID, Producer: txn.Producer{ID: req.ProducerID, Epoch: req.ProducerEpoch}, Commit: req.Commit,
+		KeepEpoch: !dialect.v2,
+	}
+	next, err := c.b.EndTxn(c.ctx, r)
+	if !dialect.v2 && errors.Is(err, kafka.ErrTxnAborted) && c.b.CheckTxn(c.ctx, r.ID, r.Producer) == nil {
+		// The transaction is still open, but may have lost records. On this code older clients abort, and go on with a
+		// new epoch (KIP-360).
+		err = kerr.UnknownProducerID
+	}
+	if resp.ErrorCode = dialect.code(err); err == nil {
+		resp.ProducerID, resp.ProducerEpoch = next.ID, next.Epoch
+	}
+}

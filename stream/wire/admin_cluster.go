@@ -1,0 +1,142 @@
+package wire
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/kafka"
+)
+
+func (c *conn) describeCluster(req *kmsg.DescribeClusterRequest, resp *kmsg.DescribeClusterResponse) {
+	const brokers, controllers = 1, 2
+	switch req.EndpointType {
+	case brokers:
+		resp.ClusterID, resp.ControllerID = clusterID, nodeID
+		resp.Brokers = []kmsg.DescribeClusterResponseBroker{{NodeID: nodeID, Host: c.host, Port: c.port}}
+		resp.ClusterAuthorizedOperations = operationsIf(req.IncludeClusterAuthorizedOperations, allOnCluster)
+	case controllers:
+		resp.ErrorCode, resp.ErrorMessage = kerr.MismatchedEndpointType.Code, new("this is a broker, not a controller")
+	default:
+		resp.ErrorCode = kerr.UnsupportedEndpointType.Code
+	}
+}
+
+// describeLogDirs leaves out partitions that are unknown or offline. Null topics mean all.
+func (c *conn) describeLogDirs(req *kmsg.DescribeLogDirsRequest, resp *kmsg.DescribeLogDirsResponse) {
+	wanted := map[*broker.Partition]bool{}
+	for _, t := range req.Topics {
+		for _, n := range t.Partitions {
+			if p, err := c.partitionNamed(t.Topic, n); err == nil {
+				wanted[p] = true
+			}
+		}
+	}
+	topics, err := c.b.Topics()
+	dir := kmsg.DescribeLogDirsResponseDir{ErrorCode: errorCode(err)}
+	dir.Dir, dir.UsableBytes, dir.TotalBytes = c.b.LogDir()
+	for _, t := range topics {
+		var out []kmsg.DescribeLogDirsResponseDirTopicPartition
+		for n, p := range t.Partitions() {
+			if req.Topics != nil && !wanted[p] {
+				continue
+			}
+			if l, err := p.Log(); err == nil {
+				out = append(out, kmsg.DescribeLogDirsResponseDirTopicPartition{Partition: int32(n), Size: l.BatchBytes()})
+			}
+		}
+		if out != nil {
+			dir.Topics = append(dir.Topics, kmsg.DescribeLogDirsResponseDirTopic{Topic: t.Name(), Partitions: out})
+		}
+	}
+	resp.Dirs = append(resp.Dirs, dir)
+}
+
+// maxPage limits the partitions of one DescribeTopicPartitions response (max.request.partition.size.limit).
+const maxPage = 2000
+
+func (c *conn) describeTopicPartitions(
+	req *kmsg.DescribeTopicPartitionsRequest, resp *kmsg.DescribeTopicPartitionsResponse,
+) {
+	var names []string
+	for _, t := range req.Topics {
+		names = append(names, t.Topic)
+	}
+	from := cmp.Or(req.Cursor, &kmsg.DescribeTopicPartitionsRequestCursor{})
+	var invalid error
+	if from.Partition < 0 || req.Cursor != nil && names != nil && !slices.Contains(names, from.Topic) {
+		invalid = kerr.InvalidRequest
+	}
+	if names == nil {
+		names = c.topicNames()
+	}
+	slices.Sort(names)
+	room := int(max(1, min(req.ResponsePartitionLimit, maxPage)))
+	for _, name := range slices.Compact(names) {
+		if name < from.Topic && invalid == nil {
+			continue
+		}
+		if room == 0 {
+			resp.NextCursor = cmp.Or(resp.NextCursor, &kmsg.DescribeTopicPartitionsResponseNextCursor{Topic: name})
+			return
+		}
+		t, err := c.b.Topic(name)
+		err = cmp.Or(invalid, kafka.CheckTopicName(name), err)
+		out := kmsg.DescribeTopicPartitionsResponseTopic{
+			Topic: &name, ErrorCode: errorCode(err), AuthorizedOperations: allOnTopic,
+		}
+		if err == nil {
+			ps := t.Partitions()
+			if name == from.Topic {
+				ps = ps[min(int(from.Partition), len(ps)):]
+			}
+			if len(ps) > room {
+				next := ps[room].TopicPartition().Partition
+				ps, resp.NextCursor = ps[:room], &kmsg.DescribeTopicPartitionsResponseNextCursor{Topic: name, Partition: next}
+			}
+			out.TopicID, out.Partitions, room = t.ID(), c.describedPartitions(ps), room-len(ps)
+		}
+		resp.Topics = append(resp.Topics, out)
+	}
+}
+
+// topicNames lists all topics, in order.
+func (c *conn) topicNames() (names []string) {
+	topics, _ := c.b.Topics() // it fails only after the server has closed
+	for _, t := range topics {
+		names = append(names, t.Name())
+	}
+	return names
+}
+
+func (c *conn) describedPartitions(ps []*broker.Partition) (out []kmsg.DescribeTopicPartitionsResponseTopicPartition) {
+	self, none := []int32{nodeID}, []int32{}
+	for _, p := range ps {
+		out = append(out, kmsg.DescribeTopicPartitionsResponseTopicPartition{
+			Partition: p.TopicPartition().Partition, LeaderID: nodeID, LeaderEpoch: -1,
+			Replicas: self, ISR: self, EligibleLeaderReplicas: none, LastKnownELR: none,
+		})
+	}
+	return out
+}
+
+// electLeaders has nothing to do: the one broker leads every partition.
+func (c *conn) electLeaders(req *kmsg.ElectLeadersRequest, resp *kmsg.ElectLeadersResponse) {
+	for _, t := range req.Topics {
+		out := make([]kmsg.ElectLeadersResponseTopicPartition, len(t.Partitions))
+		for i, n := range t.Partitions {
+			_, err := c.partitionNamed(t.Topic, n)
+			out[i].Partition, out[i].ErrorCode = n, cmp.Or(errorCode(err), kerr.ElectionNotNeeded.Code)
+		}
+		resp.Topics = append(resp.Topics, kmsg.ElectLeadersResponseTopic{Topic: t.Topic, Partitions: out})
+	}
+}
+
+// listPartitionReassignments answers that there are none. "kafka-topics.sh --describe" asks.
+func (*conn) listPartitionReassignments(
+	*kmsg.ListPartitionReassignmentsRequest, *kmsg.ListPartitionReassignmentsResponse,
+) {
+}
