@@ -32,6 +32,8 @@ type segment struct {
 	txns    atomic.Pointer[TxnIndex]      // checksum of aborted, once sealed; nil: unknown
 	checked checkedSet
 
+	fetchHints fetchHints
+
 	// refs counts the log's own reference and one for each reader; the last release closes the file. It has the value
 	// closing while closeIdle closes a file that the log still references.
 	refs atomic.Int64

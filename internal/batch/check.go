@@ -67,19 +67,44 @@ func Check(b []byte) error {
 //
 // As in Kafka, a base sequence without a producer id means nothing and may be anything: clients do send 0 there.
 func Validate(b []byte, buf *[]byte, limit int) (plain Batch, err error) {
-	if err := Check(b); err != nil {
+	plain, sum, err := new(Decompressor).validate(b, buf, limit)
+	if err != nil {
 		return nil, err
 	}
-	if err := validateHeader(b); err != nil {
-		return nil, err
-	}
-	if plain, err = new(Decompressor).Decompress(Batch(b), buf, limit); err != nil {
-		return nil, err
-	}
-	if err := validateRecords(plain); err != nil {
-		return nil, err
+	if t := plain.MaxTimestamp(); t != sum.MaxTimestamp {
+		return nil, fmt.Errorf("%w: max timestamp is %d, the greatest of a record %d", ErrTimestamp, t, sum.MaxTimestamp)
 	}
 	return plain, nil
+}
+
+// Summary describes the records of a valid batch.
+type Summary struct {
+	MinTimestamp, MaxTimestamp int64
+	Keyless                    int32 // index of the first record with a null key, -1 if there is none
+}
+
+// Admit is Validate, but corrects the max timestamp in b, as Kafka does: some clients leave it unset.
+func (d *Decompressor) Admit(b Batch, buf *[]byte, limit int) (Summary, error) {
+	_, sum, err := d.validate(b, buf, limit)
+	if err == nil && b.MaxTimestamp() != sum.MaxTimestamp {
+		b.setTimestamps(b.BaseTimestamp(), sum.MaxTimestamp)
+		b.finish()
+	}
+	return sum, err
+}
+
+func (d *Decompressor) validate(b Batch, buf *[]byte, limit int) (plain Batch, sum Summary, err error) {
+	if err := Check(b); err != nil {
+		return nil, sum, err
+	}
+	if err := validateHeader(b); err != nil {
+		return nil, sum, err
+	}
+	if plain, err = d.Decompress(b, buf, limit); err != nil {
+		return nil, sum, err
+	}
+	sum, err = validateRecords(plain)
+	return plain, sum, err
 }
 
 func validateHeader(h Batch) error {
@@ -110,28 +135,31 @@ func validateHeader(h Batch) error {
 	return nil
 }
 
-func validateRecords(h Batch) error {
+func validateRecords(h Batch) (Summary, error) {
 	var (
-		base, offset = h.BaseTimestamp(), h.BaseOffset()
-		greatest     = int64(math.MinInt64)
-		it           = h.Iter()
-		r            Record
+		base, first = h.BaseTimestamp(), h.BaseOffset()
+		sum         = Summary{MinTimestamp: math.MaxInt64, MaxTimestamp: math.MinInt64, Keyless: -1}
+		it          = h.Iter()
+		spans       [32]Span
+		place       int32
 	)
-	for ; it.Next(&r); offset++ {
-		if r.Offset != offset {
-			return fmt.Errorf("%w: offset delta %d in place %d", ErrRecord, r.Offset-h.BaseOffset(), offset-h.BaseOffset())
+	for n := len(spans); n == len(spans); {
+		n = it.Spans(spans[:], len(h))
+		for i := range spans[:n] {
+			r := &spans[i]
+			if r.Offset-first != int64(place) {
+				return sum, fmt.Errorf("%w: offset delta %d in place %d", ErrRecord, r.Offset-first, place)
+			}
+			// Iter's sum wraps, so the difference is the delta as it was stored: it tells an overflow by its sign.
+			if delta := r.Timestamp - base; (delta < 0) != (r.Timestamp < base) {
+				return sum, fmt.Errorf("%w: base timestamp %d and delta %d overflow", ErrTimestamp, base, delta)
+			}
+			sum.MinTimestamp, sum.MaxTimestamp = min(sum.MinTimestamp, r.Timestamp), max(sum.MaxTimestamp, r.Timestamp)
+			if sum.Keyless < 0 && r.key.size < 0 {
+				sum.Keyless = place
+			}
+			place++
 		}
-		// Iter's sum wraps, so the difference is the delta as it was stored: it tells an overflow by its sign.
-		if delta := r.Timestamp - base; (delta < 0) != (r.Timestamp < base) {
-			return fmt.Errorf("%w: base timestamp %d and delta %d overflow", ErrTimestamp, base, delta)
-		}
-		greatest = max(greatest, r.Timestamp)
 	}
-	if err := it.Err(); err != nil {
-		return err
-	}
-	if greatest != h.MaxTimestamp() {
-		return fmt.Errorf("%w: max timestamp is %d, the greatest of a record %d", ErrTimestamp, h.MaxTimestamp(), greatest)
-	}
-	return nil
+	return sum, it.Err()
 }

@@ -16,8 +16,12 @@ type frontEnds struct {
 	open   map[io.Closer]struct{}
 }
 
-// Attach makes Close close c first, while the broker still works.
+// Attach makes Close close c first, while the broker still works. A read-only broker refuses: it has no
+// coordinators, and cannot tell committed records from others.
 func (b *Broker) Attach(c io.Closer) error {
+	if b.o.ReadOnly {
+		return kafka.ErrReadOnly
+	}
 	f := &b.frontEnds
 	f.Lock()
 	defer f.Unlock()
