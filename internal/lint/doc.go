@@ -7,7 +7,7 @@
 //
 //	5   cmd/…  bench/…  examples/…  internal/lint     programs; packages of one program may import each other
 //	    internal/installtest
-//	4   stream/wire  stream/cluster  stream/streamtest ─> internal/history  internal/crashtest
+//	4   stream/streamtest ─> stream/wire  stream/cluster  internal/crashtest
 //	3   stream ─> internal/broker
 //	2   log  group  txn  internal/queue
 //	1   index  internal/meta
@@ -20,7 +20,7 @@
 //	layers 0 to 3   mmap-go, x/sys, syscall, unsafe, io/ioutil and the functions of os and path/filepath that touch
 //	                files are used by internal/vfs only
 //	layers 0 to 4   the standard log is not imported, os.Exit is not called
-//	everywhere      franz-go is imported by stream/wire and stream/cluster only
+//	everywhere      franz-go is imported by stream/wire, stream/cluster and examples/kafka_clients only
 //	everywhere      internal/testkit is imported by internal/crashtest only
 //
 // The rules for all files:

@@ -66,7 +66,7 @@ var layers = map[string]int{
 var sameLayer = map[string][]string{
 	"stream": {"internal/broker"},
 
-	"stream/streamtest": {"internal/history"},
+	"stream/streamtest": {"stream/wire", "internal/history"},
 }
 
 // helpers are packages that test files import from any layer.
@@ -202,7 +202,8 @@ func (f *file) checkImport(spec *ast.ImportSpec, imp, name string) {
 	if f.layer <= adapters && imp == "log" {
 		f.report(spec.Pos(), "the standard log is for programs: a library takes a *slog.Logger")
 	}
-	if within(imp, "github.com/twmb/franz-go") && f.pkg != "stream/wire" && f.pkg != "stream/cluster" {
+	if within(imp, "github.com/twmb/franz-go") && f.pkg != "stream/wire" && f.pkg != "stream/cluster" &&
+		f.pkg != "examples/kafka_clients" {
 		f.report(spec.Pos(), "franz-go is for stream/wire and stream/cluster")
 	}
 }

@@ -1,8 +1,11 @@
 package wire
 
 import (
+	"bytes"
+	"reflect"
 	"slices"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -21,7 +24,23 @@ func handler[Q kmsg.Request, R kmsg.Response](oldest, newest int16, fn func(c *c
 	}}
 }
 
-var coreAPIs = []api{}
+const (
+	keyProduce     = int16(kmsg.Produce)
+	keyFetch       = int16(kmsg.Fetch)
+	keyAPIVersions = int16(kmsg.ApiVersions)
+)
+
+// coreAPIs has no handlers for Produce and Fetch, which have their own paths in dispatch.
+var coreAPIs = []api{
+	{key: keyProduce, min: 0, max: 13}, // librdkafka compresses only if version 0 is advertised
+	{key: keyFetch, min: 4, max: 18},
+	handler(1, 10, (*conn).listOffsets),
+	handler(0, 13, (*conn).metadata),
+	handler(0, 4, (*conn).apiVersions),
+	handler(0, 4, (*conn).offsetForLeaderEpoch),
+	handler(0, 1, (*conn).saslHandshake),
+	handler(0, 2, (*conn).saslAuthenticate),
+}
 
 // apis holds the served APIs by key.
 var apis [kmsg.MaxKey + 1]*api
@@ -38,4 +57,45 @@ func findAPI(key int16) *api {
 		return nil
 	}
 	return apis[key]
+}
+
+func (c *conn) apiVersions(_ *kmsg.ApiVersionsRequest, resp *kmsg.ApiVersionsResponse) {
+	for _, a := range apis {
+		if a != nil {
+			resp.ApiKeys = append(resp.ApiKeys,
+				kmsg.ApiVersionsResponseApiKey{ApiKey: a.key, MinVersion: a.min, MaxVersion: a.max})
+		}
+	}
+	// With this feature, clients take a new producer epoch for each transaction (KIP-890).
+	const name, level = "transaction.version", 2
+	resp.FinalizedFeaturesEpoch = 1
+	resp.FinalizedFeatures = []kmsg.ApiVersionsResponseFinalizedFeature{
+		{Name: name, MinVersionLevel: level, MaxVersionLevel: level},
+	}
+	if resp.Version >= 4 { // older Java clients refuse a minimum of 0
+		resp.SupportedFeatures = []kmsg.ApiVersionsResponseSupportedFeature{{Name: name, MaxVersion: level}}
+	}
+}
+
+// unsupportedResponse returns the response that says UNSUPPORTED_VERSION. It returns nil if the response is unknown, or
+// has no place for an error of the whole request.
+func (c *conn) unsupportedResponse(h header) kmsg.Response {
+	if h.key == keyAPIVersions {
+		resp := &kmsg.ApiVersionsResponse{ErrorCode: kerr.UnsupportedVersion.Code} // version 0
+		c.apiVersions(nil, resp)
+		return resp
+	}
+	resp := kmsg.ResponseForKey(h.key)
+	if resp == nil || h.version < 0 || h.version > resp.MaxVersion() {
+		return nil
+	}
+	resp.SetVersion(h.version)
+	success := resp.AppendTo(nil)
+	if code := reflect.ValueOf(resp).Elem().FieldByName("ErrorCode"); code.CanInt() {
+		code.SetInt(int64(kerr.UnsupportedVersion.Code))
+	}
+	if bytes.Equal(success, resp.AppendTo(nil)) {
+		return nil
+	}
+	return resp
 }

@@ -1,16 +1,33 @@
 package wire
 
 import (
+	"bufio"
+	"bytes"
+	"cmp"
 	"context"
+	"crypto/tls"
 	"encoding/binary"
+	"errors"
+	"fmt"
 	"io"
 	"net"
+	"os"
+	"runtime/debug"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kbin"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// conn is one client's connection. Its requests are handled one at a time.
+const (
+	// readBuffer is a connection's own memory. Larger requests count against Options.RequestMemory.
+	readBuffer = 16 << 10
+	// watchDelay is how long a request waits before a second goroutine checks whether the client is still there.
+	watchDelay = 50 * time.Millisecond
+)
+
+// conn is one client's connection. One goroutine reads, handles and answers its requests, one at a time. Only the
+// answers that wait for a sync are left to the acker.
 type conn struct {
 	*Server
 	ctx        context.Context // ends when the connection is lost or the server closes
@@ -18,45 +35,276 @@ type conn struct {
 	clientHost string          // in Kafka's form: "/127.0.0.1"
 	host       string          // the address to advertise
 	port       int32
+
+	nc     net.Conn
+	hangUp context.CancelFunc // ends ctx, which closes nc
+	in     *bufio.Reader
+	out    encoder // responses that are not yet written; empty while the acker has work
+
+	frame    *[]byte       // holds the current request, if it is large
+	reserved int           // its share of requestMemory
+	pause    time.Duration // see throttle
+
+	auth       authState
+	loginTimer *time.Timer
+	watchTimer *time.Timer
+	watchEnded chan struct{}
+
+	acker   acker
+	fetcher fetcher
 }
 
+// serve runs a connection to its end.
 func (s *Server) serve(nc net.Conn) {
 	defer nc.Close()
-	defer context.AfterFunc(s.ctx, func() { nc.Close() })()
-	c := &conn{Server: s, ctx: s.ctx, clientHost: "/127.0.0.1", host: "127.0.0.1", port: 1}
-	for {
-		var n uint32
-		if binary.Read(nc, binary.BigEndian, &n) != nil || n > uint32(s.o.MaxRequestBytes) {
-			return
+	c := &conn{Server: s, nc: nc}
+	c.ctx, c.hangUp = context.WithCancel(s.ctx)
+	defer c.hangUp()
+	defer context.AfterFunc(c.ctx, func() { _ = nc.Close() })()
+	defer c.stopAcker()
+	defer c.releaseFrame()
+	defer c.catchPanic()
+
+	err := c.open()
+	if c.loginTimer != nil {
+		defer c.loginTimer.Stop()
+	}
+	for err == nil {
+		err = c.serveRequest()
+	}
+	_, lost := errors.AsType[*net.OpError](err)
+	if c.ctx.Err() == nil && err != io.EOF && (!lost || errors.Is(err, os.ErrDeadlineExceeded)) {
+		s.warn("closing Kafka connection", "remote", nc.RemoteAddr(), "error", *errorMessage(err))
+	}
+	_ = c.flush() // earlier requests keep their answers
+}
+
+// catchPanic is deferred by each goroutine that works for a connection.
+func (c *conn) catchPanic() {
+	if v := recover(); v != nil {
+		c.log.Error("Kafka request panicked", "panic", v, "stack", string(debug.Stack()))
+		c.hangUp()
+	}
+}
+
+// open prepares the connection for its first request.
+func (c *conn) open() error {
+	var ok bool
+	if c.host, c.port, ok = splitAddress(cmp.Or(c.o.Advertise, fmt.Sprint(c.nc.LocalAddr()))); !ok {
+		c.host, c.port, _ = splitAddress(memoryAddress)
+	}
+	remote, _, _ := splitAddress(fmt.Sprint(c.nc.RemoteAddr()))
+	c.clientHost = "/" + remote
+	if c.o.Authenticate != nil {
+		c.auth, c.loginTimer = needHandshake, time.AfterFunc(c.o.TransferTimeout, c.hangUp)
+	}
+	if c.o.TLS != nil {
+		secure := tls.Server(c.nc, c.o.TLS)
+		_ = secure.SetDeadline(time.Now().Add(c.o.TransferTimeout))
+		if err := secure.Handshake(); err != nil {
+			return err
 		}
-		r := kbin.Reader{Src: make([]byte, n)}
-		if _, err := io.ReadFull(nc, r.Src); err != nil {
-			return
-		}
-		key, version, id := r.Int16(), r.Int16(), r.Int32()
-		if name := r.NullableString(); name != nil {
-			c.clientID = *name
-		}
-		a := findAPI(key)
-		if a == nil {
-			return
-		}
-		req := kmsg.RequestForKey(key)
-		req.SetVersion(version)
-		out := kbin.AppendInt32(make([]byte, 4), id)
-		if req.IsFlexible() {
-			kmsg.SkipTags(&r)
-			out = append(out, 0)
-		}
-		if req.ReadFrom(r.Src) != nil {
-			return
-		}
-		resp := req.ResponseKind()
-		a.handle(c, req, resp)
-		out = resp.AppendTo(out)
-		binary.BigEndian.PutUint32(out, uint32(len(out)-4))
-		if _, err := nc.Write(out); err != nil {
-			return
+		c.nc = secure
+	}
+	c.in = bufio.NewReaderSize(c.nc, readBuffer)
+	return nil
+}
+
+func (c *conn) serveRequest() error {
+	frame, err := c.readFrame()
+	if err != nil {
+		return err
+	}
+	if c.auth != needBareToken {
+		err = c.dispatch(frame)
+	} else if c.checkToken(frame) {
+		c.out.int32(0)
+	}
+	if c.auth == authFailed {
+		err = errCredentials
+	}
+	// The answers to requests that arrived together share a write.
+	if err == nil && (!c.frameBuffered() || c.pause > 0 || len(c.out.buf) > readBuffer) {
+		err = c.flush()
+	}
+	c.releaseFrame()
+	if err == nil && c.pause > 0 {
+		sleep(c.ctx, min(c.pause, c.o.IdleTimeout))
+		c.pause = 0
+	}
+	return cmp.Or(err, c.ctx.Err())
+}
+
+func (c *conn) frameBuffered() bool {
+	p, _ := c.in.Peek(c.in.Buffered())
+	return len(p) >= 4 && binary.BigEndian.Uint32(p) <= uint32(len(p)-4)
+}
+
+func (c *conn) readWithin(d time.Duration) { _ = c.nc.SetReadDeadline(time.Now().Add(d)) }
+
+// readFrame returns the next request without its size. The bytes are valid until releaseFrame or watch.
+func (c *conn) readFrame() ([]byte, error) {
+	if c.in.Buffered() == 0 {
+		c.readWithin(c.o.IdleTimeout)
+		if _, err := c.in.Peek(1); err != nil {
+			return nil, io.EOF // an end between requests is no fault
 		}
 	}
+	if !c.frameBuffered() {
+		c.readWithin(c.o.TransferTimeout)
+	}
+	p, err := c.in.Peek(4)
+	if err != nil {
+		return nil, err
+	}
+	size := int(int32(binary.BigEndian.Uint32(p)))
+	switch {
+	case size >= 0 && size <= c.o.MaxRequestBytes:
+	case p[0] == 0x16 && p[1] == 3:
+		return nil, errors.New("the client uses TLS, but wire.Options.TLS is not set")
+	default:
+		return nil, fmt.Errorf("request of %d bytes; wire.Options.MaxRequestBytes is %d", size, c.o.MaxRequestBytes)
+	}
+	if size > readBuffer-4 && c.auth != authenticated {
+		return nil, fmt.Errorf("request of %d bytes before authentication", size)
+	}
+	// A size alone takes no memory: the client has to fill the buffer first.
+	if p, err = c.in.Peek(min(4+size, readBuffer)); err != nil {
+		return nil, err
+	}
+	_, _ = c.in.Discard(len(p))
+	if p = p[4:]; len(p) < size {
+		return c.readLarge(p, size)
+	}
+	return p, nil
+}
+
+// readLarge reads the rest of a request that begins with head.
+func (c *conn) readLarge(head []byte, size int) ([]byte, error) {
+	need := bufferSize(size)
+	if key := int16(binary.BigEndian.Uint16(head)); key != keyProduce {
+		if size > maxDecoded {
+			return nil, fmt.Errorf("%s request of %d bytes; the limit is %d", kmsg.NameForKey(key), size, maxDecoded)
+		}
+		need = size * decodedFactor
+	}
+	if c.requestMemory.tryAcquire(need) != nil {
+		ctx, cancel := context.WithTimeout(c.ctx, c.o.TransferTimeout)
+		defer cancel()
+		if c.requestMemory.acquire(ctx, need) != nil {
+			return nil, fmt.Errorf("no room in wire.Options.RequestMemory for a request of %d bytes", size)
+		}
+		c.readWithin(c.o.TransferTimeout)
+	}
+	c.frame, c.reserved = getBuffer(size), need
+	p := (*c.frame)[:size]
+	_, err := io.ReadFull(c.in, p[copy(p, head):])
+	return p, err
+}
+
+func (c *conn) releaseFrame() {
+	if c.frame != nil {
+		putBuffer(c.frame)
+		c.requestMemory.release(c.reserved)
+		c.frame = nil
+	}
+}
+
+// dispatch handles one request. An error closes the connection.
+func (c *conn) dispatch(frame []byte) error {
+	d := decoder{Reader: kbin.Reader{Src: frame}}
+	h := header{key: d.Int16(), version: d.Int16(), id: d.Int32()}
+	if c.clientID = d.text(c.clientID); !d.Ok() {
+		return errors.New("the request header is incomplete")
+	}
+	if err := c.handle(h, d.Src); err != nil {
+		return fmt.Errorf("%s (key %d) version %d: %w", kmsg.NameForKey(h.key), h.key, h.version, err)
+	}
+	return nil
+}
+
+func (c *conn) handle(h header, body []byte) error {
+	if !c.auth.permits(h.key) {
+		return errors.New("the client has not authenticated")
+	}
+	a := findAPI(h.key)
+	served := a != nil && a.min <= h.version && h.version <= a.max
+	if served && h.key == keyProduce {
+		return c.produce(h, body)
+	}
+	c.acker.pending.Wait()
+	if err := c.flush(); err != nil {
+		return err
+	}
+	if !served {
+		resp := c.unsupportedResponse(h)
+		if resp == nil {
+			return errors.New("not supported")
+		}
+		c.out.response(h, resp)
+		return nil
+	}
+	if h.key == keyFetch {
+		return c.fetch(h, body)
+	}
+	req := kmsg.RequestForKey(h.key)
+	if err := decodeRequest(req, h.version, bytes.Clone(body)); err != nil {
+		return err
+	}
+	if k := kmsg.Key(h.key); k == kmsg.JoinGroup || k == kmsg.SyncGroup {
+		c.releaseFrame() // the members that this one waits for need memory too
+	}
+	resp := req.ResponseKind()
+	c.watch()
+	defer c.unwatch()
+	a.handle(c, req, resp)
+	c.out.response(h, resp)
+	return nil
+}
+
+func (c *conn) flush() error { return c.write(&c.out) }
+
+// write sends and empties e.
+func (c *conn) write(e *encoder) error {
+	defer e.reset()
+	if len(e.buf) == 0 {
+		return nil
+	}
+	if err := c.beginWrite(); err != nil {
+		return err
+	}
+	_, err := c.nc.Write(e.buf)
+	return err
+}
+
+// beginWrite fails once ctx has ended: the response may be that of a handler that was interrupted.
+func (c *conn) beginWrite() error {
+	_ = c.nc.SetWriteDeadline(time.Now().Add(c.o.TransferTimeout))
+	return c.ctx.Err()
+}
+
+// watch makes ctx end if the client hangs up while a request waits. The caller leaves c.in alone until unwatch.
+func (c *conn) watch() {
+	_ = c.nc.SetReadDeadline(time.Time{})
+	if c.watchTimer != nil {
+		c.watchTimer.Reset(watchDelay)
+		return
+	}
+	c.watchEnded = make(chan struct{}, 1)
+	c.watchTimer = time.AfterFunc(watchDelay, func() {
+		if _, err := c.in.Peek(readBuffer); err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
+			c.hangUp()
+		}
+		c.watchEnded <- struct{}{}
+	})
+}
+
+func (c *conn) unwatch() {
+	if c.watchTimer.Stop() {
+		return
+	}
+	if c.nc.SetReadDeadline(time.Unix(1, 0)) != nil {
+		c.hangUp()
+	}
+	<-c.watchEnded
 }

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/broker"
@@ -35,6 +36,16 @@ type Server struct {
 	running sync.WaitGroup
 	close   func() error
 
+	requestMemory, fetchMemory budget
+	validators                 chan *validator // one is held for each batch that is being decompressed
+	produceQuota, fetchQuota   quota
+	sessionIDs                 atomic.Int32
+
+	warnings struct {
+		sync.Mutex
+		since time.Time
+		n     int
+	}
 	mu struct {
 		sync.Mutex
 		conns int
@@ -48,7 +59,8 @@ type DialFunc = func(ctx context.Context, network, address string) (net.Conn, er
 // It owns ln, and also closes it on an error. With a nil ln, only Server.Dial reaches the server. Nil options mean the
 // defaults.
 //
-// Errors: stream.ErrInvalidConfig, also for a listener beyond loopback without Options.AllowRemote; stream.ErrClosed.
+// Errors: stream.ErrInvalidConfig, also for a listener beyond loopback without Options.AllowRemote; stream.ErrClosed;
+// stream.ErrReadOnly.
 func Serve(eng *stream.Engine, ln net.Listener, o *Options) (_ *Server, err error) {
 	defer func() {
 		if err != nil && ln != nil {
@@ -68,6 +80,9 @@ func Serve(eng *stream.Engine, ln net.Listener, o *Options) (_ *Server, err erro
 				kafka.ErrInvalidConfig, a)
 		}
 	}
+	s.requestMemory.size, s.fetchMemory.size = s.o.RequestMemory, s.o.RequestMemory
+	s.produceQuota.rate, s.fetchQuota.rate = s.o.ProduceRate, s.o.FetchRate
+	s.validators = newValidators()
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.close = sync.OnceValue(s.stop)
 	s.mu.Lock()
@@ -178,7 +193,18 @@ func (s *Server) start(nc net.Conn) error {
 	return nil
 }
 
-func (s *Server) warn(msg string, args ...any) { s.log.Warn(msg, args...) }
+// warn logs at most 20 messages a minute, so that clients cannot flood the log.
+func (s *Server) warn(msg string, args ...any) {
+	w := &s.warnings
+	w.Lock()
+	defer w.Unlock()
+	if time.Since(w.since) >= time.Minute {
+		w.since, w.n = time.Now(), 0
+	}
+	if w.n++; w.n <= 20 {
+		s.log.Warn(msg, args...)
+	}
+}
 
 // sleep waits for d, or until ctx ends.
 func sleep(ctx context.Context, d time.Duration) {

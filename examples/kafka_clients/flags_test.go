@@ -1,0 +1,3 @@
+package reminders
+
+import _ "github.com/runnelmq/runnel/internal/testkit" // defines -long

@@ -1,0 +1,33 @@
+package reminders
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/streamtest"
+)
+
+// A signup gets its reminder an hour later. The test needs no port and does not wait.
+func TestReminderComesAfterAnHour(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		k := streamtest.Kafka(t, streamtest.WithOptions(stream.Options{AutoCreate: &stream.TopicConfig{}}))
+		opts := []kgo.Opt{kgo.SeedBrokers(k.Addr), kgo.Dialer(k.Dial), kgo.AllowAutoTopicCreation()}
+		go Run(t.Context(), opts...)
+
+		client, err := kgo.NewClient(append(opts, kgo.ConsumeTopics("reminders"))...)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer client.Close()
+		start := time.Now()
+		client.Produce(t.Context(), &kgo.Record{Topic: "signups", Value: []byte("ada")}, nil)
+		got := client.PollFetches(t.Context()).Records()
+		if len(got) != 1 || string(got[0].Value) != "ada" || time.Since(start).Round(time.Minute) != time.Hour {
+			t.Fatalf("got %v after %v", got, time.Since(start))
+		}
+	})
+}

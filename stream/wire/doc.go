@@ -1,0 +1,22 @@
+// Package wire puts Kafka's protocol in front of an engine, so that Kafka clients use it unchanged. They see a cluster
+// of one broker, and share topics, groups and transactions with the engine's own producers and consumers.
+//
+// Serve listens on a port:
+//
+//	ln, err := net.Listen("tcp", "127.0.0.1:9092")
+//	...
+//	srv, err := wire.Serve(eng, ln, nil)
+//
+// Dialer needs no port, and works in a testing/synctest bubble:
+//
+//	client, err := kgo.NewClient(kgo.Dialer(wire.Dialer(eng)))
+//
+// Both end when the engine closes. See docs/wire.md for the APIs, the limits and the differences from Kafka.
+//
+// Invariants
+//
+//   - The requests of a connection take effect in order, and are answered in order.
+//   - A client's batch is validated record by record before it is appended.
+//   - A stored batch is verified each time before it is sent. Outside package log, only the kernel reads mapped bytes.
+//   - A malformed request, or a panic in its handler, closes its connection and nothing else.
+package wire

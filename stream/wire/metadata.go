@@ -1,0 +1,77 @@
+package wire
+
+import (
+	"errors"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/kafka"
+)
+
+// Without ACLs, every operation that applies to a resource is authorized.
+const (
+	allCommonOperations = 1<<kmsg.ACLOperationCreate | 1<<kmsg.ACLOperationAlter | 1<<kmsg.ACLOperationDescribe |
+		1<<kmsg.ACLOperationDescribeConfigs | 1<<kmsg.ACLOperationAlterConfigs
+	allTopicOperations = allCommonOperations |
+		1<<kmsg.ACLOperationRead | 1<<kmsg.ACLOperationWrite | 1<<kmsg.ACLOperationDelete
+	allClusterOperations = allCommonOperations | 1<<kmsg.ACLOperationClusterAction | 1<<kmsg.ACLOperationIdempotentWrite
+)
+
+func (c *conn) metadata(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) {
+	resp.Brokers = []kmsg.MetadataResponseBroker{{NodeID: nodeID, Host: c.host, Port: c.port}}
+	resp.ClusterID, resp.ControllerID = new(clusterID), nodeID
+	if req.IncludeClusterAuthorizedOperations {
+		resp.AuthorizedOperations = allClusterOperations
+	}
+	if req.Topics == nil || req.Version == 0 && len(req.Topics) == 0 {
+		topics, err := c.b.Topics()
+		resp.ErrorCode = errorCode(err)
+		for _, t := range topics {
+			resp.Topics = append(resp.Topics, topicMetadata(req, t))
+		}
+		return
+	}
+	seen := map[topicRef]bool{}
+	for _, asked := range req.Topics {
+		ref := topicRef{id: asked.TopicID, byID: asked.Topic == nil || asked.TopicID != [16]byte{}}
+		if !ref.byID {
+			ref.name = *asked.Topic
+		}
+		if seen[ref] || c.ctx.Err() != nil {
+			continue
+		}
+		seen[ref] = true
+		t, err := ref.resolve(c.b)
+		if errors.Is(err, kafka.ErrUnknownTopic) {
+			if invalid := kafka.CheckTopicName(ref.name); invalid != nil {
+				err = invalid
+			} else if req.AllowAutoTopicCreation || req.Version < 4 {
+				t, err = c.b.TopicOrCreate(ref.name)
+			}
+		}
+		if err == nil {
+			resp.Topics = append(resp.Topics, topicMetadata(req, t))
+			continue
+		}
+		failed := kmsg.NewMetadataResponseTopic()
+		failed.Topic, failed.TopicID, failed.ErrorCode = asked.Topic, asked.TopicID, errorCode(err)
+		resp.Topics = append(resp.Topics, failed)
+	}
+}
+
+func topicMetadata(req *kmsg.MetadataRequest, t *broker.Topic) kmsg.MetadataResponseTopic {
+	m := kmsg.NewMetadataResponseTopic()
+	m.Topic, m.TopicID = new(t.Name()), t.ID()
+	if req.IncludeTopicAuthorizedOperations {
+		m.AuthorizedOperations = allTopicOperations
+	}
+	replicas, ps := []int32{nodeID}, t.Partitions()
+	m.Partitions = make([]kmsg.MetadataResponseTopicPartition, len(ps))
+	for i, p := range ps {
+		m.Partitions[i] = kmsg.MetadataResponseTopicPartition{
+			Partition: int32(i), Leader: nodeID, LeaderEpoch: p.LeaderEpoch(), Replicas: replicas, ISR: replicas,
+		}
+	}
+	return m
+}

@@ -1,0 +1,68 @@
+package wire
+
+import (
+	"errors"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/kafka"
+)
+
+// topicRef is a topic as a request names it.
+type topicRef struct {
+	name string
+	id   [16]byte
+	byID bool
+}
+
+// resolve finds a topic. Its errors take no memory, since a request may have many.
+func (t *topicRef) resolve(b *broker.Broker) (*broker.Topic, error) {
+	if t.byID {
+		if topic := b.TopicByID(t.id); topic != nil {
+			return topic, nil
+		}
+		return nil, kerr.UnknownTopicID
+	}
+	if len(t.name) <= kafka.MaxTopicName {
+		if topic, err := b.Topic(t.name); err == nil {
+			return topic, nil
+		}
+	}
+	return nil, kafka.ErrUnknownTopic
+}
+
+func (t *topicRef) partition(b *broker.Broker, n int32) (*broker.Partition, error) {
+	topic, err := t.resolve(b)
+	if err != nil {
+		return nil, err
+	}
+	if ps := topic.Partitions(); n >= 0 && int(n) < len(ps) {
+		return ps[n], nil
+	}
+	return nil, kafka.ErrUnknownTopic
+}
+
+// logAtEpoch returns p's log if the client knows its leader epoch, or gives none (-1). The epoch rises when records may
+// have been lost, so the error makes the client check its position.
+func logAtEpoch(p *broker.Partition, epoch int32) (*broker.LogHandle, error) {
+	f, err := p.Log()
+	switch {
+	case err != nil:
+		return nil, err
+	case epoch > f.Epoch():
+		return nil, kerr.UnknownLeaderEpoch
+	case epoch >= 0 && epoch < f.Epoch():
+		return nil, kerr.FencedLeaderEpoch
+	}
+	return f, nil
+}
+
+// partitionCode is errorCode for a log's error. Clients from before KAFKA_STORAGE_ERROR get a code that they retry.
+func partitionCode(err error, knowsStorageError bool) int16 {
+	code := errorCode(err)
+	if code == kerr.KafkaStorageError.Code && !knowsStorageError || errors.Is(err, kafka.ErrClosed) {
+		return kerr.NotLeaderForPartition.Code
+	}
+	return code
+}

@@ -1,0 +1,182 @@
+package wire
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+
+	"github.com/twmb/franz-go/pkg/kbin"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/log"
+	"github.com/runnelmq/runnel/txn"
+)
+
+const acksAll = -1
+
+// produceCall is a Produce request on its way to its response.
+type produceCall struct {
+	header
+	txnID   string
+	acks    int16
+	batches []producedBatch
+	resp    kmsg.ProduceResponse // has an entry for each batch, in the same order
+}
+
+type producedBatch struct {
+	topic, index int    // its place in the response
+	records      []byte // aliases the request
+	// unsynced is the log, if the answer has to wait until that is durable up to end.
+	unsynced *broker.LogHandle
+	end      int64
+}
+
+var produceCalls = sync.Pool{New: func() any { return new(produceCall) }}
+
+// maxPipelined is the number of entries above which a call is neither reused nor overlapped with later ones.
+const maxPipelined = 1024
+
+func (p *produceCall) large() bool { return len(p.batches)+len(p.resp.Topics) > maxPipelined }
+
+func (p *produceCall) free() {
+	if !p.large() {
+		clear(p.batches)
+		produceCalls.Put(p)
+	}
+}
+
+// decode reads the request, and lays out the response. It does not use kmsg: a request may have 100 MiB, so its counts
+// need a tighter bound than its size.
+func (p *produceCall) decode(h header, body []byte) error {
+	p.header, p.batches = h, p.batches[:0]
+	p.resp = kmsg.ProduceResponse{Version: h.version, Topics: p.resp.Topics[:0]}
+	d := decoder{kbin.Reader{Src: body}, p.resp.IsFlexible()}
+	d.skipTags()
+	if h.version >= 3 {
+		p.txnID = d.text(p.txnID)
+	}
+	p.acks = d.Int16()
+	d.Int32() // the timeout is for replicas
+	topics := d.length()
+	for i := 0; i < topics && d.Ok(); i++ {
+		p.resp.Topics = slices.Grow(p.resp.Topics, 1)[:i+1]
+		t := &p.resp.Topics[i]
+		if h.version >= 13 {
+			t.TopicID = d.Uuid()
+		} else {
+			t.Topic = d.text(t.Topic)
+		}
+		t.Partitions = t.Partitions[:0]
+		n := d.length()
+		if n > maxEntries-topics-len(p.batches) {
+			return errTooManyEntries
+		}
+		for j := 0; j < n && d.Ok(); j++ {
+			answer := kmsg.NewProduceResponseTopicPartition()
+			answer.Partition = d.Int32()
+			t.Partitions = append(t.Partitions, answer)
+			p.batches = append(p.batches, producedBatch{topic: i, index: j, records: d.Span(d.length())})
+			d.skipTags()
+		}
+		d.skipTags()
+	}
+	d.skipTags()
+	return d.Complete()
+}
+
+func (p *produceCall) answer(b *producedBatch) *kmsg.ProduceResponseTopicPartition {
+	return &p.resp.Topics[b.topic].Partitions[b.index]
+}
+
+func (p *produceCall) fail(b *producedBatch, err error) {
+	a := p.answer(b)
+	a.BaseOffset, a.LogAppendTime, a.ErrorMessage = -1, -1, errorMessage(err)
+	switch {
+	case errors.Is(err, kafka.ErrTxnAborted): // Kafka raises the epoch when a transaction times out
+		err = kerr.InvalidProducerEpoch
+	case errors.Is(err, kafka.ErrConcurrentTxns) && p.version < 12: // older clients do not retry that code here
+		err = kerr.NotEnoughReplicas
+	case errors.Is(err, kafka.ErrCorrupt): // the log is damaged, not the client's batch
+		err = kafka.ErrStorage
+	}
+	a.ErrorCode = partitionCode(err, p.version >= 4)
+}
+
+func (c *conn) produce(h header, body []byte) error {
+	p := produceCalls.Get().(*produceCall)
+	if err := p.decode(h, body); err != nil {
+		return err
+	}
+	var failure error
+	for i := range p.batches {
+		b := &p.batches[i]
+		if err := c.appendBatch(p, b); err != nil {
+			p.fail(b, err)
+			failure = err
+		}
+		b.records = nil
+	}
+	p.resp.ThrottleMillis = c.throttle(&c.produceQuota, len(body))
+	if p.acks == 0 {
+		p.free()
+		return failure // as in Kafka: only a closed connection makes such a client refresh its metadata
+	}
+	return c.acknowledge(p)
+}
+
+func (c *conn) appendBatch(call *produceCall, b *producedBatch) error {
+	switch {
+	case call.version < 3: // these carry older record formats
+		return kerr.UnsupportedVersion
+	case call.acks < acksAll || call.acks > 1:
+		return kerr.InvalidRequiredAcks
+	}
+	t, answer := &call.resp.Topics[b.topic], call.answer(b)
+	p, err := (&topicRef{t.Topic, t.TopicID, call.version >= 13}).partition(c.b, answer.Partition)
+	if err != nil {
+		return err
+	}
+	if err := c.admit(call, b, p.Topic()); err != nil {
+		return err
+	}
+	f, err := p.Log()
+	if err != nil {
+		return err
+	}
+	answer.LogStartOffset, _, _ = f.Bounds()
+	done, err := c.appendInTxn(call, p, f, b.records)
+	if err != nil {
+		return kafka.Storage(err)
+	}
+	answer.BaseOffset = done.Base
+	if done.Time != 0 {
+		answer.LogAppendTime = done.Time
+	}
+	if call.acks == acksAll && !c.o.AckBeforeSync {
+		b.unsynced, b.end = f, done.Last+1
+	}
+	return nil
+}
+
+// appendInTxn appends b. From version 12 on, a transaction's first batch also adds the partition to it (KIP-890).
+func (c *conn) appendInTxn(
+	call *produceCall, p *broker.Partition, f *broker.LogHandle, b batch.Batch,
+) (log.Appended, error) {
+	if b.Transactional() && call.txnID == "" {
+		return log.Appended{}, fmt.Errorf("the request has no transactional id: %w",
+			kerr.TransactionalIDAuthorizationFailed)
+	}
+	done, err := f.Append(b)
+	if call.version < 12 || !b.Transactional() || !errors.Is(err, kafka.ErrInvalidTxnState) {
+		return done, err
+	}
+	if err := c.b.AddToTxn(c.ctx, call.txnID, txn.Producer{ID: b.ProducerID(), Epoch: b.ProducerEpoch()}, p); err != nil {
+		return done, err
+	}
+	return f.Append(b)
+}

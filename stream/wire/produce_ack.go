@@ -1,0 +1,140 @@
+package wire
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/kafka"
+)
+
+const (
+	maxUnacked    = 64 // calls in an acker's queue
+	parallelSyncs = 4
+	// quickSync is the duration below which a sync is not worth another goroutine. That is so in memory.
+	quickSync = 15 * time.Microsecond
+)
+
+// acker answers Produce requests that wait for a sync. Meanwhile the connection appends the next ones, which then share
+// a sync. Its goroutine starts on first use.
+type acker struct {
+	queue   chan *produceCall
+	pending sync.WaitGroup // counts the unanswered calls
+	backlog atomic.Int32   // the same number
+	quick   atomic.Bool    // the last sync was quick
+	out     encoder
+}
+
+// acknowledge answers p after the earlier calls, and after the syncs that it needs.
+func (c *conn) acknowledge(p *produceCall) error {
+	a := &c.acker
+	if a.backlog.Load() == 0 && (p.acks != acksAll || c.o.AckBeforeSync || a.quick.Load()) {
+		for i := range p.batches {
+			c.awaitSync(p, &p.batches[i])
+		}
+		c.out.response(p.header, &p.resp)
+		p.free()
+		return nil
+	}
+	if err := c.flush(); err != nil {
+		return err
+	}
+	if a.queue == nil {
+		a.queue = make(chan *produceCall, maxUnacked)
+		c.running.Go(c.runAcker)
+	}
+	if p.large() {
+		defer a.pending.Wait()
+	}
+	a.pending.Add(1)
+	a.backlog.Add(1)
+	a.queue <- p
+	return nil
+}
+
+func (c *conn) stopAcker() {
+	if a := &c.acker; a.queue != nil {
+		close(a.queue)
+		a.pending.Wait()
+	}
+}
+
+func (c *conn) runAcker() {
+	a := &c.acker
+	var calls []*produceCall
+	for p := range a.queue {
+		calls = append(calls[:0], p)
+		for range len(a.queue) {
+			calls = append(calls, <-a.queue)
+		}
+		c.syncAndAnswer(calls)
+		clear(calls)
+		a.backlog.Add(int32(-len(calls)))
+		a.pending.Add(-len(calls))
+	}
+}
+
+func (c *conn) syncAndAnswer(calls []*produceCall) {
+	defer c.catchPanic()
+	c.syncInParallel(calls)
+	for _, p := range calls {
+		for i := range p.batches {
+			c.awaitSync(p, &p.batches[i])
+		}
+		c.acker.out.response(p.header, &p.resp)
+		p.free()
+	}
+	if c.write(&c.acker.out) != nil {
+		c.hangUp()
+	}
+}
+
+// syncInParallel waits for the last batch in each log, if the calls have more than one log.
+func (c *conn) syncInParallel(calls []*produceCall) {
+	type job struct {
+		call  *produceCall
+		batch *producedBatch
+	}
+	last := map[*broker.LogHandle]job{}
+	for _, p := range calls {
+		for i := range p.batches {
+			if b := &p.batches[i]; b.unsynced != nil {
+				last[b.unsynced] = job{p, b}
+			}
+		}
+	}
+	if len(last) < 2 {
+		return
+	}
+	jobs := make(chan job, len(last))
+	for _, j := range last {
+		jobs <- j
+	}
+	close(jobs)
+	var helpers sync.WaitGroup
+	for range min(len(last), parallelSyncs) {
+		helpers.Go(func() {
+			defer c.catchPanic()
+			for j := range jobs {
+				c.awaitSync(j.call, j.batch)
+			}
+		})
+	}
+	helpers.Wait()
+}
+
+// awaitSync returns when b needs no sync any more, or has failed.
+func (c *conn) awaitSync(p *produceCall, b *producedBatch) {
+	f := b.unsynced
+	if b.unsynced = nil; f == nil || f.DurableEnd() >= b.end {
+		return
+	}
+	began := time.Now()
+	// A context that can end would move the sync to another goroutine.
+	if err := f.WaitDurable(context.Background(), b.end); err != nil {
+		p.fail(b, kafka.Storage(err))
+	}
+	c.acker.quick.Store(time.Since(began) < quickSync)
+}
