@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"math"
 	"net"
 	"time"
 
@@ -98,7 +99,7 @@ func (p *fetchPartition) available(wanted int64) int64 {
 	if err == nil && p.limit < p.bounds.end {
 		hidden, err = p.f.BytesFrom(p.limit)
 	}
-	if err != nil {
+	if err != nil || n == math.MaxInt64 { // a sealed segment gets no more
 		return wanted
 	}
 	return n - hidden
@@ -162,6 +163,9 @@ func (c *conn) readPartitions() (size int) {
 			}
 			size += len(p.got.Bytes)
 		}
+	}
+	for i := range f.parts {
+		p := &f.parts[i]
 		if p.err != nil {
 			p.bounds = unknownBounds
 		}

@@ -54,7 +54,7 @@ func (c *conn) findLog(topic string, n, epoch int32) (*broker.Partition, *broker
 	if err := c.ctx.Err(); err != nil {
 		return nil, nil, err
 	}
-	p, err := (&topicRef{name: topic}).partition(c.b, n)
+	p, err := c.partitionNamed(topic, n)
 	if err != nil {
 		return nil, nil, err
 	}

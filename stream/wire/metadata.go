@@ -9,21 +9,10 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// Without ACLs, every operation that applies to a resource is authorized.
-const (
-	allCommonOperations = 1<<kmsg.ACLOperationCreate | 1<<kmsg.ACLOperationAlter | 1<<kmsg.ACLOperationDescribe |
-		1<<kmsg.ACLOperationDescribeConfigs | 1<<kmsg.ACLOperationAlterConfigs
-	allTopicOperations = allCommonOperations |
-		1<<kmsg.ACLOperationRead | 1<<kmsg.ACLOperationWrite | 1<<kmsg.ACLOperationDelete
-	allClusterOperations = allCommonOperations | 1<<kmsg.ACLOperationClusterAction | 1<<kmsg.ACLOperationIdempotentWrite
-)
-
 func (c *conn) metadata(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) {
 	resp.Brokers = []kmsg.MetadataResponseBroker{{NodeID: nodeID, Host: c.host, Port: c.port}}
 	resp.ClusterID, resp.ControllerID = new(clusterID), nodeID
-	if req.IncludeClusterAuthorizedOperations {
-		resp.AuthorizedOperations = allClusterOperations
-	}
+	resp.AuthorizedOperations = operationsIf(req.IncludeClusterAuthorizedOperations, allOnCluster)
 	if req.Topics == nil || req.Version == 0 && len(req.Topics) == 0 {
 		topics, err := c.b.Topics()
 		resp.ErrorCode = errorCode(err)
@@ -32,16 +21,15 @@ func (c *conn) metadata(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) 
 		}
 		return
 	}
-	seen := map[topicRef]bool{}
+	seen := seenSet[topicRef]{}
 	for _, asked := range req.Topics {
 		ref := topicRef{id: asked.TopicID, byID: asked.Topic == nil || asked.TopicID != [16]byte{}}
 		if !ref.byID {
 			ref.name = *asked.Topic
 		}
-		if seen[ref] || c.ctx.Err() != nil {
+		if !seen.first(ref) || c.ctx.Err() != nil {
 			continue
 		}
-		seen[ref] = true
 		t, err := ref.resolve(c.b)
 		if errors.Is(err, kafka.ErrUnknownTopic) {
 			if invalid := kafka.CheckTopicName(ref.name); invalid != nil {
@@ -63,9 +51,7 @@ func (c *conn) metadata(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) 
 func topicMetadata(req *kmsg.MetadataRequest, t *broker.Topic) kmsg.MetadataResponseTopic {
 	m := kmsg.NewMetadataResponseTopic()
 	m.Topic, m.TopicID = new(t.Name()), t.ID()
-	if req.IncludeTopicAuthorizedOperations {
-		m.AuthorizedOperations = allTopicOperations
-	}
+	m.AuthorizedOperations = operationsIf(req.IncludeTopicAuthorizedOperations, allOnTopic)
 	replicas, ps := []int32{nodeID}, t.Partitions()
 	m.Partitions = make([]kmsg.MetadataResponseTopicPartition, len(ps))
 	for i, p := range ps {

@@ -2,7 +2,6 @@ package wire
 
 import (
 	"errors"
-	"fmt"
 	"slices"
 	"sync"
 
@@ -13,7 +12,6 @@ import (
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/log"
 	"github.com/runnelmq/runnel/txn"
 )
 
@@ -22,10 +20,11 @@ const acksAll = -1
 // produceCall is a Produce request on its way to its response.
 type produceCall struct {
 	header
-	txnID   string
-	acks    int16
-	batches []producedBatch
-	resp    kmsg.ProduceResponse // has an entry for each batch, in the same order
+	txnID    string
+	acks     int16
+	overhead int // bytes of the request that are no records
+	batches  []producedBatch
+	resp     kmsg.ProduceResponse // has an entry for each batch, in the same order
 }
 
 type producedBatch struct {
@@ -38,13 +37,13 @@ type producedBatch struct {
 
 var produceCalls = sync.Pool{New: func() any { return new(produceCall) }}
 
-// maxPipelined is the number of entries above which a call is neither reused nor overlapped with later ones.
-const maxPipelined = 1024
-
-func (p *produceCall) large() bool { return len(p.batches)+len(p.resp.Topics) > maxPipelined }
+// large reports whether p takes too much memory to be reused, or to overlap with later calls.
+func (p *produceCall) large() bool {
+	return len(p.batches)+len(p.resp.Topics) > 1024 || p.overhead > 32<<10
+}
 
 func (p *produceCall) free() {
-	if !p.large() {
+	if !p.large() && len(p.resp.Topics) <= 16 { // each topic keeps its own memory
 		clear(p.batches)
 		produceCalls.Put(p)
 	}
@@ -53,7 +52,7 @@ func (p *produceCall) free() {
 // decode reads the request, and lays out the response. It does not use kmsg: a request may have 100 MiB, so its counts
 // need a tighter bound than its size.
 func (p *produceCall) decode(h header, body []byte) error {
-	p.header, p.batches = h, p.batches[:0]
+	p.header, p.batches, p.overhead = h, p.batches[:0], len(body)
 	p.resp = kmsg.ProduceResponse{Version: h.version, Topics: p.resp.Topics[:0]}
 	d := decoder{kbin.Reader{Src: body}, p.resp.IsFlexible()}
 	d.skipTags()
@@ -80,7 +79,9 @@ func (p *produceCall) decode(h header, body []byte) error {
 			answer := kmsg.NewProduceResponseTopicPartition()
 			answer.Partition = d.Int32()
 			t.Partitions = append(t.Partitions, answer)
-			p.batches = append(p.batches, producedBatch{topic: i, index: j, records: d.Span(d.length())})
+			records := d.Span(d.length())
+			p.overhead -= len(records)
+			p.batches = append(p.batches, producedBatch{topic: i, index: j, records: records})
 			d.skipTags()
 		}
 		d.skipTags()
@@ -97,8 +98,6 @@ func (p *produceCall) fail(b *producedBatch, err error) {
 	a := p.answer(b)
 	a.BaseOffset, a.LogAppendTime, a.ErrorMessage = -1, -1, errorMessage(err)
 	switch {
-	case errors.Is(err, kafka.ErrTxnAborted): // Kafka raises the epoch when a transaction times out
-		err = kerr.InvalidProducerEpoch
 	case errors.Is(err, kafka.ErrConcurrentTxns) && p.version < 12: // older clients do not retry that code here
 		err = kerr.NotEnoughReplicas
 	case errors.Is(err, kafka.ErrCorrupt): // the log is damaged, not the client's batch
@@ -149,7 +148,13 @@ func (c *conn) appendBatch(call *produceCall, b *producedBatch) error {
 		return err
 	}
 	answer.LogStartOffset, _, _ = f.Bounds()
-	done, err := c.appendInTxn(call, p, f, b.records)
+	if bt := batch.Batch(b.records); bt.Transactional() {
+		req := kmsg.ProduceRequest{Version: call.version, TransactionID: &call.txnID}
+		if err := c.enterTxn(&req, txn.Producer{ID: bt.ProducerID(), Epoch: bt.ProducerEpoch()}, p); err != nil {
+			return err
+		}
+	}
+	done, err := f.Append(b.records)
 	if err != nil {
 		return kafka.Storage(err)
 	}
@@ -161,22 +166,4 @@ func (c *conn) appendBatch(call *produceCall, b *producedBatch) error {
 		b.unsynced, b.end = f, done.Last+1
 	}
 	return nil
-}
-
-// appendInTxn appends b. From version 12 on, a transaction's first batch also adds the partition to it (KIP-890).
-func (c *conn) appendInTxn(
-	call *produceCall, p *broker.Partition, f *broker.LogHandle, b batch.Batch,
-) (log.Appended, error) {
-	if b.Transactional() && call.txnID == "" {
-		return log.Appended{}, fmt.Errorf("the request has no transactional id: %w",
-			kerr.TransactionalIDAuthorizationFailed)
-	}
-	done, err := f.Append(b)
-	if call.version < 12 || !b.Transactional() || !errors.Is(err, kafka.ErrInvalidTxnState) {
-		return done, err
-	}
-	if err := c.b.AddToTxn(c.ctx, call.txnID, txn.Producer{ID: b.ProducerID(), Epoch: b.ProducerEpoch()}, p); err != nil {
-		return done, err
-	}
-	return f.Append(b)
 }

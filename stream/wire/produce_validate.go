@@ -51,15 +51,15 @@ func (c *conn) admit(call *produceCall, produced *producedBatch, t *broker.Topic
 	sum, err := c.summarize(b)
 	switch {
 	case errors.Is(err, batch.ErrCRC):
-		return fmt.Errorf("%w: %w", err, kerr.CorruptMessage)
+		return refusef(kerr.CorruptMessage, "%v", err)
 	case errors.Is(err, batch.ErrTimestamp):
-		return fmt.Errorf("%w: %w", err, kerr.InvalidTimestamp)
+		return refusef(kerr.InvalidTimestamp, "%v", err)
 	case errors.Is(err, batch.ErrTooLarge):
 		return fmt.Errorf("%w: %w", kafka.ErrRecordTooLarge, err)
 	case err != nil:
 		return fmt.Errorf("%w: %w", kafka.ErrInvalidRecord, err)
 	case sum.MinTimestamp < kafka.NoTimestamp:
-		return fmt.Errorf("timestamp %d is before 1970: %w", sum.MinTimestamp, kerr.InvalidTimestamp)
+		return refusef(kerr.InvalidTimestamp, "timestamp %d is before 1970", sum.MinTimestamp)
 	case sum.Keyless >= 0 && t.Compacted():
 		err := fmt.Errorf("%w: a compacted topic needs a key", kafka.ErrInvalidRecord)
 		call.answer(produced).ErrorRecords = []kmsg.ProduceResponseTopicPartitionErrorRecord{
