@@ -94,11 +94,7 @@ func (l *Log) fetch(r *FetchRequest) (f Fetched, err error) {
 	}
 	defer vfs.Catch(vfs.Arm(), c.w.f, &err)
 	c.pos, c.due = c.pos-int64(len(b)), c.next-1-int64(b.LastOffsetDelta())
-	if f, err = c.fetch(r); err != nil { // the bytes that cannot be read may lie after this batch
-		r.MaxBytes = min(r.MaxBytes, len(b))
-		return c.fetch(r)
-	}
-	return f, nil
+	return c.fetch(r)
 }
 
 // resume moves the cursor to the wanted offset if a hint says where its batch begins.
@@ -116,7 +112,17 @@ func (c *Cursor) resume() bool {
 }
 
 // fetch reads at the cursor's position, and does not move it.
-func (c *Cursor) fetch(r *FetchRequest) (_ Fetched, err error) {
+func (c *Cursor) fetch(r *FetchRequest) (Fetched, error) {
+	f, err := c.fetchWindow(r)
+	if err != nil { // the bytes that cannot be read may lie after the first batch
+		one := *r
+		one.MaxBytes, one.AtLeastOne = 0, true
+		return c.fetchWindow(&one)
+	}
+	return f, nil
+}
+
+func (c *Cursor) fetchWindow(r *FetchRequest) (_ Fetched, err error) {
 	defer vfs.Catch(vfs.Arm(), c.w.f, &err)
 	_, first, err := c.w.header(c.pos)
 	if err != nil || first > int64(r.MaxBytes) && !r.AtLeastOne {

@@ -11,10 +11,10 @@ import (
 
 const (
 	// maxDecoded limits the requests that kmsg decodes: all but Produce. kmsg checks each count against the bytes that
-	// are left, but an entry of two bytes still becomes a struct.
-	maxDecoded = 4 << 20
+	// are left, but an entry of two bytes still becomes a struct, and a tagged field a map.
+	maxDecoded = 2 << 20
 	// decodedFactor is how many bytes of memory are reserved for each byte of such a request.
-	decodedFactor = 64
+	decodedFactor = 128
 	// maxEntries limits the topics, partitions and other list entries of one request. Each may need an answer.
 	maxEntries = 100_000
 )

@@ -42,7 +42,7 @@ type conn struct {
 	out    encoder // responses that are not yet written; empty while the acker has work
 
 	frame    *[]byte       // holds the current request, if it is large
-	reserved int           // its share of requestMemory
+	reserved int           // its share of decodeMemory
 	pause    time.Duration // see throttle
 
 	auth       authState
@@ -181,32 +181,45 @@ func (c *conn) readFrame() ([]byte, error) {
 
 // readLarge reads the rest of a request that begins with head.
 func (c *conn) readLarge(head []byte, size int) ([]byte, error) {
-	need := bufferSize(size)
-	if key := int16(binary.BigEndian.Uint16(head)); key != keyProduce {
-		if size > maxDecoded {
-			return nil, fmt.Errorf("%s request of %d bytes; the limit is %d", kmsg.NameForKey(key), size, maxDecoded)
-		}
-		need = size * decodedFactor
+	key := int16(binary.BigEndian.Uint16(head))
+	if key != keyProduce && size > maxDecoded {
+		return nil, fmt.Errorf("%s request of %d bytes; the limit is %d", kmsg.NameForKey(key), size, maxDecoded)
 	}
-	if c.requestMemory.tryAcquire(need) != nil {
-		ctx, cancel := context.WithTimeout(c.ctx, c.o.TransferTimeout)
-		defer cancel()
-		if c.requestMemory.acquire(ctx, need) != nil {
-			return nil, fmt.Errorf("no room in wire.Options.RequestMemory for a request of %d bytes", size)
-		}
-		c.readWithin(c.o.TransferTimeout)
+	if err := c.reserve(&c.requestMemory, bufferSize(size)); err != nil {
+		return nil, err
 	}
-	c.frame, c.reserved = getBuffer(size), need
+	c.frame = getBuffer(size)
 	p := (*c.frame)[:size]
-	_, err := io.ReadFull(c.in, p[copy(p, head):])
-	return p, err
+	if _, err := io.ReadFull(c.in, p[copy(p, head):]); err != nil || key == keyProduce {
+		return p, err
+	}
+	if err := c.reserve(&c.decodeMemory, size*decodedFactor); err != nil {
+		return nil, err
+	}
+	c.reserved = size * decodedFactor
+	return p, nil
+}
+
+// reserve takes n bytes of b. The wait does not count against the client's time to send.
+func (c *conn) reserve(b *budget, n int) error {
+	if b.tryAcquire(n) == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(c.ctx, c.o.TransferTimeout)
+	defer cancel()
+	if b.acquire(ctx, n) != nil {
+		return fmt.Errorf("no room for %d bytes in wire.Options.RequestMemory", n)
+	}
+	c.readWithin(c.o.TransferTimeout)
+	return nil
 }
 
 func (c *conn) releaseFrame() {
 	if c.frame != nil {
+		c.requestMemory.release(len(*c.frame))
+		c.decodeMemory.release(c.reserved)
 		putBuffer(c.frame)
-		c.requestMemory.release(c.reserved)
-		c.frame = nil
+		c.frame, c.reserved = nil, 0
 	}
 }
 

@@ -41,7 +41,8 @@ type Options struct {
 	// Default: 100 MiB; at most 1 GiB.
 	MaxRequestBytes int
 	// RequestMemory limits the bytes of all large requests in progress (queued.max.request.bytes). Further ones wait.
-	// Records that are copied for fetches get as much again. Default: 256 MiB, or MaxRequestBytes if that is more.
+	// Decoded requests, and records that are copied for fetches, each get as much again.
+	// Default: 256 MiB, or MaxRequestBytes if that is more.
 	RequestMemory int
 	// MaxConnections limits the open connections (max.connections). Further ones are closed at once. Default: 1024.
 	MaxConnections int

@@ -36,10 +36,11 @@ type Server struct {
 	running sync.WaitGroup
 	close   func() error
 
-	requestMemory, fetchMemory budget
-	validators                 chan *validator // one is held for each batch that is being decompressed
-	produceQuota, fetchQuota   quota
-	sessionIDs                 atomic.Int32
+	requestMemory, decodeMemory, fetchMemory budget // taken in this order
+
+	validators               chan *validator // one is held for each batch that is being decompressed
+	produceQuota, fetchQuota quota
+	sessionIDs               atomic.Int32
 
 	warnings struct {
 		sync.Mutex
@@ -80,7 +81,9 @@ func Serve(eng *stream.Engine, ln net.Listener, o *Options) (_ *Server, err erro
 				kafka.ErrInvalidConfig, a)
 		}
 	}
-	s.requestMemory.size, s.fetchMemory.size = s.o.RequestMemory, s.o.RequestMemory
+	for _, b := range []*budget{&s.requestMemory, &s.decodeMemory, &s.fetchMemory} {
+		b.size = s.o.RequestMemory
+	}
 	s.produceQuota.rate, s.fetchQuota.rate = s.o.ProduceRate, s.o.FetchRate
 	s.validators = newValidators()
 	s.ctx, s.cancel = context.WithCancel(context.Background())

@@ -1,0 +1,48 @@
+package wire
+
+import (
+	"bytes"
+	"io"
+	"os"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+)
+
+// A pipe delivers all bytes in order, whatever the sizes of writes and reads, and then its end.
+func TestPipeKeepsBytes(t *testing.T) {
+	rng, want := testkit.Rand(t), make([]byte, 1<<20)
+	for i := range want {
+		want[i] = byte(rng.Uint32())
+	}
+	a, b := newPipe("")
+	go func() {
+		defer a.Close()
+		for p := want; len(p) > 0; {
+			n, _ := a.Write(p[:min(len(p), rng.IntN(1<<rng.IntN(19)))])
+			p = p[n:]
+		}
+	}()
+	testkit.Eq(t, "equal", bytes.Equal(testkit.Must(io.ReadAll(b))(t), want), true)
+}
+
+// A deadline that is moved while a call waits is exact in virtual time.
+func TestPipeDeadlines(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, _ := newPipe("")
+		defer a.Close()
+		testkit.Must(a.Write(make([]byte, pipeBuffer)))(t)
+		for _, op := range []func([]byte) (int, error){a.Read, a.Write} {
+			for _, d := range []time.Duration{2 * time.Second, time.Hour} {
+				start := time.Now()
+				a.SetDeadline(start.Add(time.Minute))
+				time.AfterFunc(time.Second, func() { a.SetDeadline(start.Add(d)) })
+				_, err := op([]byte{0})
+				testkit.Eq(t, "timeout", os.IsTimeout(err), true)
+				testkit.Eq(t, "wait", time.Since(start), d)
+			}
+		}
+	})
+}

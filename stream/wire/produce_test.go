@@ -1,0 +1,154 @@
+package wire
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"hash/crc32"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/vfs"
+)
+
+// Each version of Produce is read as kmsg writes it, and each partition gets its own answer.
+func TestProduceVersions(t *testing.T) {
+	r := newRig(t, rigConfig{})
+	for v := range int16(14) {
+		req := r.produceRequest(sizedBatch(10), 0, 3, -1)
+		req.Version = v
+		req.Topics[0].Partitions[0].UnknownTags.Set(7, []byte("tag"))
+		ps := call[*kmsg.ProduceResponse](r.rawClient, req).Topics[0].Partitions
+		want := []int16{0, 3, 3}
+		if v < 3 {
+			want = []int16{35, 35, 35}
+		}
+		testkit.Eq(t, "codes", []int16{ps[0].ErrorCode, ps[1].ErrorCode, ps[2].ErrorCode}, want)
+		testkit.Eq(t, "offset", ps[0].BaseOffset, max(int64(v)-3, -1))
+	}
+}
+
+// patchedBatch overwrites bytes of a batch, and corrects its checksum.
+func patchedBatch(b batch.Batch, at int, p ...byte) batch.Batch {
+	copy(b[at:], p)
+	binary.BigEndian.PutUint32(b[17:], crc32.Checksum(b[21:], crc32.MakeTable(crc32.Castagnoli)))
+	return b
+}
+
+// An invalid batch gets Kafka's code and leaves the log alone. An unset max timestamp is corrected.
+func TestProduceValidatesBatches(t *testing.T) {
+	r := newRig(t, rigConfig{Options: Options{MaxRequestBytes: 100_000}})
+	testkit.Check(t, r.s.b.AlterTopic("t", map[string]string{"max.message.bytes": "20000"}, nil))
+	refused := func(what string, b []byte, want *kerr.Error) {
+		t.Helper()
+		testkit.Eq(t, what, r.produced(r.produceRequest(b, 0)).ErrorCode, want.Code)
+	}
+	flipped := sizedBatch(10)
+	flipped[70]++
+	refused("checksum", flipped, kerr.CorruptMessage)
+	refused("null", nil, kerr.InvalidRecord)
+	refused("cut", sizedBatch(10)[:30], kerr.InvalidRecord)
+	refused("two batches", append(sizedBatch(1), sizedBatch(1)...), kerr.InvalidRecord)
+	refused("magic", patchedBatch(sizedBatch(1), 16, 1), kerr.InvalidRecord)
+	refused("marker", patchedBatch(sizedBatch(1), 22, 0x20), kerr.InvalidRecord)
+	refused("codec", patchedBatch(sizedBatch(1), 22, 7), kerr.UnsupportedCompressionType)
+	refused("timestamp", stampedBatch(batch.NoProducer(), 1, 5, -2), kerr.InvalidTimestamp)
+	refused("size", sizedBatch(20000), kerr.MessageTooLarge)
+	for codec := batch.Gzip; codec <= batch.Zstd; codec++ {
+		z := batch.NewCompressor(codec, 0)
+		refused("bomb", testkit.Must(z.Compress(nil, sizedBatch(100_000)))(t), kerr.MessageTooLarge)
+		refused("record", testkit.Must(z.Compress(nil, patchedBatch(sizedBatch(500), 61, 2)))(t), kerr.InvalidRecord)
+		r.put(testkit.Must(z.Compress(nil, sizedBatch(500)))(t), 1)
+	}
+	r.put(patchedBatch(sizedBatch(1), 35, bytes.Repeat([]byte{0xff}, 8)...), 0)
+	testkit.Check(t, r.s.b.AlterTopic("t", map[string]string{"cleanup.policy": "compact"}, nil))
+	refused("no key", sizedBatch(1), kerr.InvalidRecord)
+
+	got := r.fetched(r.fetchRequest(0, 0))[0]
+	testkit.Eq(t, "batches", r.bases(got), []int64{0})
+	testkit.Eq(t, "max timestamp", batch.Batch(got.RecordBatches).MaxTimestamp(), 1)
+}
+
+// acks=0 gets no response, and a failure closes the connection.
+func TestProduceWithoutAcks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, rigConfig{})
+		req := r.produceRequest(sizedBatch(1), 0)
+		req.Acks = 0
+		r.send(req)
+		r.received++
+		testkit.Eq(t, "batches", r.bases(r.fetched(r.fetchRequest(0, 0))[0]), []int64{0})
+		req.Topics[0].Topic = "none"
+		r.send(req)
+		testkit.Eq(t, "closed after", r.awaitClose(), 0)
+	})
+}
+
+// acks=all survives a power cut, unless AckBeforeSync is set. A failed sync is never acknowledged (A2, F4).
+func TestAcksAllIsSynced(t *testing.T) {
+	for early, kept := range map[bool]int64{false: 3, true: 0} {
+		sim := vfs.NewSim(1)
+		r := newRig(t, rigConfig{sim: sim, Options: Options{AckBeforeSync: early}})
+		for range 3 {
+			r.put(sizedBatch(1), 0, 1, 2)
+		}
+		after := newRig(t, rigConfig{sim: sim.Cut(vfs.Cut{})})
+		for _, p := range after.fetched(after.fetchRequest(0, 0, 1, 2)) {
+			testkit.Eq(t, "records after the cut", p.HighWatermark, kept)
+		}
+		sim.Inject(func(op vfs.Op) error {
+			if op.Kind == vfs.OpSync && strings.Contains(op.Name, "/t-0/") {
+				return errors.New("broken disk")
+			}
+			return nil
+		})
+		code := r.produced(r.produceRequest(sizedBatch(1), 0, 1)).ErrorCode
+		testkit.Eq(t, "storage error", code == kerr.KafkaStorageError.Code, !early)
+	}
+}
+
+// slowSyncs makes each sync of a segment take a millisecond.
+type slowSyncs struct{ vfs.FS }
+type slowSyncFile struct{ vfs.File }
+
+func (s slowSyncs) Create(name string, limit int64) (vfs.File, error) {
+	f, err := s.FS.Create(name, limit)
+	if err == nil && strings.HasSuffix(name, ".log") {
+		f = slowSyncFile{f}
+	}
+	return f, err
+}
+
+func (f slowSyncFile) Sync() error {
+	<-time.After(time.Millisecond)
+	return f.File.Sync()
+}
+
+// Pipelined requests share syncs, partitions sync in parallel, and requests that need no sync do not overtake.
+func TestPipelinedProducesShareSyncs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, rigConfig{sim: slowSyncs{vfs.NewSim(1)}})
+		r.put(sizedBatch(1), 0, 1, 2)
+		req, last := r.produceRequest(sizedBatch(1), 0, 1, 2), &kmsg.MetadataRequest{}
+		start := time.Now()
+		for range 50 {
+			r.send(req)
+			req.Acks = -req.Acks
+		}
+		r.send(last)
+		for i := range int64(50) {
+			testkit.Eq(t, "offset", r.receive(req).(*kmsg.ProduceResponse).Topics[0].Partitions[2].BaseOffset, i+1)
+		}
+		r.receive(last)
+		if d := time.Since(start); d == 0 || d > 2*time.Millisecond {
+			t.Fatalf("took %v, want one or two syncs", d)
+		}
+	})
+}

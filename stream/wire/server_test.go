@@ -1,0 +1,111 @@
+package wire
+
+import (
+	"errors"
+	"math"
+	"net"
+	"runtime"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// wildcardListener claims to listen on all interfaces, and has no socket.
+type wildcardListener struct{ closed bool }
+
+func (*wildcardListener) Accept() (net.Conn, error) { return nil, net.ErrClosed }
+func (*wildcardListener) Addr() net.Addr            { return &net.TCPAddr{IP: net.IPv4zero, Port: 9092} }
+func (l *wildcardListener) Close() error            { l.closed = true; return nil }
+
+// Serve refuses invalid options and an address beyond loopback, and closes the listener.
+func TestServeRefuses(t *testing.T) {
+	eng := newServer(t, nil).eng
+	for _, o := range []*Options{nil, {AllowRemote: true, Advertise: "host"}, {AllowRemote: true, RequestMemory: 1}} {
+		ln := new(wildcardListener)
+		if _, err := Serve(eng, ln, o); !errors.Is(err, stream.ErrInvalidConfig) || !ln.closed {
+			t.Errorf("%+v: error %v, closed %v", o, err, ln.closed)
+		}
+	}
+	testkit.Must(Serve(eng, new(wildcardListener), &Options{AllowRemote: true}))(t)
+}
+
+// Closing the engine ends connections at once, whatever they wait for (F1).
+func TestEngineCloseEndsConnections(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, rigConfig{Options: Options{MaxConnections: 3}})
+		r.put(sizedBatch(200_000), 0)
+		r.another().send(r.fetchRequest(0, 0)) // is never read
+		poll := r.fetchRequest(0, 1)
+		poll.MaxWaitMillis = math.MaxInt32
+		r.another().send(poll)
+		_, err := r.s.Dial(t.Context(), "", "")
+		testkit.Eq(t, "fourth connection refused", err != nil, true)
+		time.Sleep(time.Second)
+		start := time.Now()
+		testkit.Check(t, r.s.eng.Close())
+		testkit.Eq(t, "time", time.Since(start), 0)
+		testkit.Eq(t, "connections", r.connections(), 0)
+		for _, dial := range []DialFunc{r.s.Dial, Dialer(r.s.eng)} {
+			_, err = dial(t.Context(), "", "")
+			testkit.Eq(t, "closed", errors.Is(err, stream.ErrClosed), true)
+		}
+	})
+}
+
+func liveMemory() int64 {
+	runtime.GC()
+	runtime.GC() // empties the pools
+	var m runtime.MemStats
+	runtime.ReadMemStats(&m)
+	return int64(m.HeapAlloc)
+}
+
+// 10 000 broken connections leave no memory behind and do not flood the log. Another client is served meanwhile.
+func TestBrokenConnections(t *testing.T) {
+	run := func(t *testing.T, tcp bool) {
+		r, rng := newRig(t, rigConfig{tcp: tcp}), testkit.Rand(t)
+		r.put(sizedBatch(100_000), 0)
+		poll := r.fetchRequest(0, 1)
+		poll.MaxWaitMillis, poll.SessionEpoch = math.MaxInt32, newSession
+		large := frameOf(r.produceRequest(sizedBatch(30_000), 2), 1)
+		inputs := [][]byte{
+			nil, {0, 0}, {0, 0, 0, 0}, {0xff, 0xff, 0xff, 0xff}, {6, 0, 0, 0, 0, 0}, []byte("GET / HTTP/1.1\r\n\r\n"),
+			large[:20_000], frameOf(poll, 1), frameOf(r.fetchRequest(0, 0), 1), frameOf(r.produceRequest(nil, 2), 1),
+		}
+		round := func() {
+			for range 250 {
+				nc := r.dial()
+				nc.Write(inputs[rng.IntN(len(inputs))])
+				if socket, ok := nc.(*net.TCPConn); ok {
+					socket.SetLinger(0) // frees the port at once
+				}
+				nc.Close()
+			}
+			testkit.Eq(t, "batches", r.bases(r.fetched(r.fetchRequest(0, 0))[0]), []int64{0})
+			for start := time.Now(); r.connections() > 1; <-time.After(watchDelay / 5) {
+				if time.Since(start) > time.Minute {
+					t.Fatalf("%d connections stay open", r.connections())
+				}
+			}
+		}
+		round()
+		before := liveMemory()
+		for range testkit.Size(3, 40) {
+			round()
+		}
+		grown := liveMemory() - before
+		t.Logf("TCP %v: the heap grew by %d bytes", tcp, grown)
+		testkit.Check(t, r.s.Close())
+		testkit.Eq(t, "reserved bytes", r.s.requestMemory.used+r.s.decodeMemory.used+r.s.fetchMemory.used, 0)
+		if n := r.logged.count("WARN"); grown > 1<<20 || n > 100 {
+			t.Fatalf("%d bytes more, %d warnings", grown, n)
+		}
+	}
+	synctest.Test(t, func(t *testing.T) { run(t, false) })
+	if testkit.Long() {
+		run(t, true)
+	}
+}
