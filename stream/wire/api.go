@@ -79,11 +79,11 @@ func (c *conn) apiVersions(_ *kmsg.ApiVersionsRequest, resp *kmsg.ApiVersionsRes
 
 // unsupportedResponse returns the response that says UNSUPPORTED_VERSION. It returns nil if the response is unknown, or
 // has no place for an error of the whole request.
-func (c *conn) unsupportedResponse(h header) kmsg.Response {
+func unsupportedResponse(h header) kmsg.Response {
 	if h.key == keyAPIVersions {
-		resp := &kmsg.ApiVersionsResponse{ErrorCode: kerr.UnsupportedVersion.Code} // version 0
-		c.apiVersions(nil, resp)
-		return resp
+		// Version 0 has no features. With all keys listed, some clients would not ask again, and so miss them.
+		own := []kmsg.ApiVersionsResponseApiKey{{ApiKey: h.key, MaxVersion: apis[h.key].max}}
+		return &kmsg.ApiVersionsResponse{ErrorCode: kerr.UnsupportedVersion.Code, ApiKeys: own}
 	}
 	resp := kmsg.ResponseForKey(h.key)
 	if resp == nil || h.version < 0 || h.version > resp.MaxVersion() {

@@ -250,7 +250,7 @@ func (c *conn) handle(h header, body []byte) error {
 		return err
 	}
 	if !served {
-		resp := c.unsupportedResponse(h)
+		resp := unsupportedResponse(h)
 		if resp == nil {
 			return errors.New("not supported")
 		}

@@ -19,6 +19,8 @@ func TestUnsupportedRequests(t *testing.T) {
 		r.send(&kmsg.ApiVersionsRequest{Version: 99})
 		versions := r.receive(&kmsg.ApiVersionsRequest{}).(*kmsg.ApiVersionsResponse)
 		testkit.Eq(t, "code", versions.ErrorCode, 35)
+		testkit.Eq(t, "keys", versions.ApiKeys, []kmsg.ApiVersionsResponseApiKey{{ApiKey: 18, MaxVersion: 4}})
+		versions = call[*kmsg.ApiVersionsResponse](r.rawClient, &kmsg.ApiVersionsRequest{Version: 4})
 		testkit.Eq(t, "Produce", versions.ApiKeys[0], kmsg.ApiVersionsResponseApiKey{MaxVersion: 13})
 		beat := call[*kmsg.ConsumerGroupHeartbeatResponse](r.rawClient, &kmsg.ConsumerGroupHeartbeatRequest{})
 		testkit.Eq(t, "code", beat.ErrorCode, 35)
