@@ -116,7 +116,7 @@ func (c *conn) describedPartitions(ps []*broker.Partition) (out []kmsg.DescribeT
 	self, none := []int32{nodeID}, []int32{}
 	for _, p := range ps {
 		out = append(out, kmsg.DescribeTopicPartitionsResponseTopicPartition{
-			Partition: p.TopicPartition().Partition, LeaderID: nodeID, LeaderEpoch: -1,
+			Partition: p.TopicPartition().Partition, LeaderID: nodeID, LeaderEpoch: p.LeaderEpoch(),
 			Replicas: self, ISR: self, EligibleLeaderReplicas: none, LastKnownELR: none,
 		})
 	}

@@ -1,0 +1,90 @@
+package wire
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/testkit"
+)
+
+// alter changes the settings of "t", given as names and values in turn.
+func (s *site) alter(op kmsg.IncrementalAlterConfigOp, pairs ...string) int16 {
+	r := resourceEdit{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: "t"}
+	for i := 0; i < len(pairs); i += 2 {
+		r.Configs = append(r.Configs, settingEdit{Name: pairs[i], Op: op, Value: &pairs[i+1]})
+	}
+	req := &kmsg.IncrementalAlterConfigsRequest{Resources: []resourceEdit{r}}
+	return call[*kmsg.IncrementalAlterConfigsResponse](s.raw, req).Resources[0].ErrorCode
+}
+
+// overrides lists the settings of a resource that are not defaults.
+func (s *site) overrides(v int16, kind kmsg.ConfigResourceType, name string, only ...string) string {
+	var out []string
+	for _, e := range call[*kmsg.DescribeConfigsResponse](s.raw, &kmsg.DescribeConfigsRequest{
+		Version: v, Resources: []kmsg.DescribeConfigsRequestResource{{ResourceType: kind, ResourceName: name, ConfigNames: only}},
+	}).Resources[0].Configs {
+		if !e.IsDefault && e.Source != kmsg.ConfigSourceDefaultConfig {
+			out = append(out, e.Name+"="+*e.Value)
+		}
+	}
+	return strings.Join(out, " ")
+}
+
+// Settings change all together or not at all. Those without effect survive native changes and restarts.
+func TestTopicSettings(t *testing.T) {
+	const set, topic = kmsg.IncrementalAlterConfigOpSet, kmsg.ConfigResourceTypeTopic
+	onSite(t, func(t *testing.T, s *site) {
+		s.is("set", s.alter(set, "min.insync.replicas", "2", "max.message.bytes", " 2147483647", "flush.ms", "1"), nil)
+		s.is("append", s.alter(kmsg.IncrementalAlterConfigOpAppend, "cleanup.policy", "compact"), nil)
+		s.is("subtract", s.alter(kmsg.IncrementalAlterConfigOpSubtract, "cleanup.policy", "delete"), nil)
+		s.is("delete", s.alter(kmsg.IncrementalAlterConfigOpDelete, "flush.ms", ""), nil)
+		s.is("append to a number", s.alter(kmsg.IncrementalAlterConfigOpAppend, "flush.ms", "1"), kerr.InvalidConfig)
+		for name, v := range map[string]string{
+			"unknown": "1", "compression.type": "zip", "max.message.bytes": "-1", "flush.ms": strings.Repeat("0", 5000),
+		} {
+			s.is(name, s.alter(set, "preallocate", "true", "segment.ms", "5", name, v), kerr.InvalidConfig)
+		}
+		testkit.Check(t, s.eng.Admin().AlterTopic(t.Context(), "t", map[string]string{"retention.ms": "7"}))
+		s.restartOn(s.disk.Crash())
+		for v := range int16(5) {
+			testkit.Eq(t, "settings", s.overrides(v, topic, "t"),
+				"cleanup.policy=compact max.message.bytes=1073741824 min.insync.replicas=2 retention.ms=7")
+		}
+		call[*kmsg.AlterConfigsResponse](s.raw, &kmsg.AlterConfigsRequest{Resources: []kmsg.AlterConfigsRequestResource{{
+			ResourceType: topic, ResourceName: "t",
+			Configs: []kmsg.AlterConfigsRequestResourceConfig{{Name: "segment.ms", Value: new("9")}},
+		}}})
+		testkit.Eq(t, "replaced", s.overrides(4, topic, "t"), "segment.ms=9")
+		testkit.Eq(t, "broker", s.overrides(4, kmsg.ConfigResourceTypeBroker, "1", "log.dirs"), "log.dirs=/d")
+	})
+}
+
+// The defaults that clients are shown are the engine's, and can be written back.
+func TestShownDefaults(t *testing.T) {
+	spec := broker.TopicSpec{Config: map[string]string{}, Inert: map[string]string{}}
+	for _, e := range topicEntries(spec) {
+		testkit.Check(t, editSetting(&spec, settingEdit{Name: e.Name, Value: e.Value}))
+	}
+	testkit.Eq(t, "settings", testkit.Must(broker.ParseConfig(spec.Config))(t), testkit.Must(broker.ParseConfig(nil))(t))
+}
+
+// No change of a setting panics, or stores an unknown name or an overlong value.
+func FuzzEditSetting(f *testing.F) {
+	f.Add("cleanup.policy", "compact, delete", int8(2))
+	f.Add("segment.bytes", "14", int8(0))
+	f.Add("leader.replication.throttled.replicas", "0:1,1:1", int8(3))
+	f.Fuzz(func(t *testing.T, name, value string, op int8) {
+		stored := map[string]string{}
+		_ = editSetting(&broker.TopicSpec{Config: stored, Inert: stored},
+			settingEdit{Name: name, Value: &value, Op: kmsg.IncrementalAlterConfigOp(op)})
+		for name, v := range stored {
+			if _, known := topicSettings[name]; !known || len(v) > maxSetting {
+				t.Fatalf("stored %q=%q", name, v)
+			}
+		}
+	})
+}
