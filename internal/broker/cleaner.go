@@ -33,7 +33,7 @@ type cleaner struct {
 	once   sync.Once
 
 	// Only the cleaner's goroutine uses these.
-	txnsLeft                    bool
+	txnsLeft                    atomic.Bool
 	offsetsChecked, txnsChecked time.Time // last expiry check of offsets and of transactional ids
 	clock                       jumpDetector
 	jumped                      bool // the jump has been reported

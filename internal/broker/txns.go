@@ -112,7 +112,11 @@ func (b *Broker) InitTxn(ctx context.Context, r txn.InitRequest) (txn.Producer, 
 		return txn.Producer{}, err
 	}
 	defer b.endCall()
-	return b.txns.Init(ctx, r)
+	p, err := b.txns.Init(ctx, r)
+	if !r.Local && !b.cleaner.txnsLeft.Swap(true) {
+		b.cleaner.wake() // a remote producer never leaves, so only expiry frees its id
+	}
+	return p, err
 }
 
 // AddToTxn is txn.Coordinator.AddPartitions.
@@ -291,13 +295,17 @@ func (p *Partition) Producers() ([]log.ProducerState, error) {
 func (c *cleaner) expireTxns() bool {
 	now := time.Now()
 	if !c.txnsChecked.IsZero() && now.Sub(c.txnsChecked) < expiryInterval || c.b.beginWriteCall() != nil {
-		return c.txnsLeft
+		return c.txnsLeft.Load()
 	}
 	defer c.b.endCall()
 	c.txnsChecked = now
-	var err error
-	if c.txnsLeft, err = c.b.txns.Expire(c.ctx); err != nil && c.ctx.Err() == nil {
+	c.txnsLeft.Store(false) // before the scan, which may miss a new id
+	left, err := c.b.txns.Expire(c.ctx)
+	if left {
+		c.txnsLeft.Store(true)
+	}
+	if err != nil && c.ctx.Err() == nil {
 		c.b.o.Logger.Warn("cannot expire transactional ids", "error", err)
 	}
-	return c.txnsLeft
+	return left
 }
