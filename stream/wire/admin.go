@@ -181,13 +181,7 @@ func (c *conn) topicToDelete(r *kmsg.DeleteTopicsRequestTopic) (*broker.Topic, e
 	if (r.Topic == nil) == (r.TopicID == [16]byte{}) {
 		return nil, refusef(kerr.InvalidRequest, "give either the topic's name or its id")
 	}
-	if r.Topic != nil {
-		return c.b.Topic(*r.Topic)
-	}
-	if t := c.b.TopicByID(r.TopicID); t != nil {
-		return t, nil
-	}
-	return nil, kerr.UnknownTopicID
+	return (&topicRef{orEmpty(r.Topic), r.TopicID, r.Topic == nil}).resolve(c.b)
 }
 
 func (c *conn) deleteRecords(req *kmsg.DeleteRecordsRequest, resp *kmsg.DeleteRecordsResponse) {

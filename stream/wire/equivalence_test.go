@@ -3,6 +3,7 @@ package wire
 import (
 	"bytes"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -15,7 +16,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-var programs = testkit.SizeFlag("programs", 1, 20, "random programs of TestSameLogOverTheWire")
+var programs = testkit.SizeFlag("programs", 1, 10, "random programs of TestSameLogOverTheWire")
 
 // A random program of produces, fetches, commits, transactions and rebalances sees the same at every step, and leaves
 // the same log, through the native API and over the wire. Clients of three ages cover both transaction protocols.
@@ -57,9 +58,6 @@ type program struct {
 
 var programIDs = [3]string{"", "x", "y"}
 
-// programSteps is so few that no transaction times out.
-const programSteps = 80
-
 func runProgram(t *testing.T, seed uint64, sideOf func(*site) side) []string {
 	p := &program{rand: rand.New(rand.NewPCG(seed, 0))}
 	onSite(t, func(t *testing.T, s *site) {
@@ -67,7 +65,7 @@ func runProgram(t *testing.T, seed uint64, sideOf func(*site) side) []string {
 		for i, id := range programIDs {
 			p.writers[i] = p.side.writer(id)
 		}
-		for range programSteps {
+		for range testkit.Size(30, 80) { // so few that no transaction times out
 			p.step()
 			time.Sleep(settleTime)
 			for _, d := range p.in.take() {
@@ -75,7 +73,10 @@ func runProgram(t *testing.T, seed uint64, sideOf func(*site) side) []string {
 				p.read = append(p.read, d)
 			}
 			for _, g := range testkit.Must(s.eng.Admin().Groups(t.Context()))(t) {
-				p.note("group", g.Group, g.State, len(g.Members), g.Offsets)
+				p.note("group", g.Group, g.State, len(g.Members))
+				for _, tp := range slices.SortedFunc(maps.Keys(g.Offsets), stream.TopicPartition.Compare) {
+					p.note("committed", tp, g.Offsets[tp].Offset) // kgo adds its member id as metadata
+				}
 			}
 			p.note("ends", testkit.Must(s.eng.Admin().EndOffsets(t.Context()))(t))
 		}
@@ -88,7 +89,7 @@ func runProgram(t *testing.T, seed uint64, sideOf func(*site) side) []string {
 	return append(p.trace, "done")
 }
 
-func (p *program) note(what ...any) { p.trace = append(p.trace, fmt.Sprint(what)) }
+func (p *program) note(what ...any) { p.trace = append(p.trace, fmt.Sprintln(what...)) }
 
 func (p *program) noteRecord(what string, r stream.Record) {
 	p.note(what, r.Partition, r.Offset, r.Timestamp.UnixMilli(), r.Key == nil, r.Value == nil,

@@ -8,7 +8,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/runnelmq/runnel/internal/broker"
-	"github.com/runnelmq/runnel/internal/kafka"
 )
 
 // orEmpty and orNull convert between the protocol's null string and the engine's empty one.
@@ -69,13 +68,8 @@ func refusef(code *kerr.Error, format string, args ...any) error {
 	return refusal{code, fmt.Sprintf(format, args...)}
 }
 
-// partitionNamed finds a partition. A name that no topic can have is not quoted in the error: it may be long, and be
-// looked up for many partitions.
 func (c *conn) partitionNamed(topic string, n int32) (*broker.Partition, error) {
-	if len(topic) > kafka.MaxTopicName {
-		return nil, kafka.ErrUnknownTopic
-	}
-	return c.b.Partition(kafka.TopicPartition{Topic: topic, Partition: n})
+	return (&topicRef{name: topic}).partition(c.b, n)
 }
 
 // The operations that Kafka knows for each kind of resource. Without ACLs all are allowed.

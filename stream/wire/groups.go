@@ -26,14 +26,12 @@ var groupAPIs = []api{
 	handler(0, 2, (*conn).deleteGroups),
 }
 
-// Limits of what a client can make the coordinators keep.
+// Limits of what a client can make the coordinators keep. maxDecoded limits metadata and assignments.
 const (
-	maxName        = 32000 // bytes; a member id, which adds a suffix, must fit the 15 bits of older versions
-	maxMemberName  = 255   // bytes of the client id that a member is shown with
-	maxGroupSize   = 2000  // members, and ids that were handed out
-	maxProtocols   = 32    // of one member
-	maxJoinBytes   = 1 << 20
-	maxAssignBytes = 16 << 20
+	maxName       = 32000 // bytes; a member id, which adds a suffix, must fit the 15 bits of older versions
+	maxMemberName = 255   // bytes of the client id that a member is shown with
+	maxGroupSize  = 2000  // members, and ids that were handed out
+	maxProtocols  = 32    // of one member
 )
 
 // storable reports whether the names survive the metadata store and fit a response of every version.
@@ -46,20 +44,15 @@ func storable(names ...string) bool {
 	return true
 }
 
-// coordinatorCode is errorCode for groups and transactions, in which clients treat an unexpected code as fatal. denied
-// is the answer of a read-only engine.
-func coordinatorCode(err error, denied *kerr.Error) int16 {
+// coordinatorCode is errorCode for groups and transactions. Clients treat an unexpected code there as fatal, so all
+// errors that may pass get one that they retry.
+func coordinatorCode(err error) int16 {
 	code := errorCode(err)
-	switch {
-	case errors.Is(err, kafka.ErrReadOnly), errors.Is(err, kafka.ErrLocked):
-		return denied.Code
-	case code == kerr.KafkaStorageError.Code, code == kerr.RequestTimedOut.Code, errors.Is(err, kafka.ErrOutcomeUnknown):
+	if code == kerr.KafkaStorageError.Code || code == kerr.RequestTimedOut.Code || errors.Is(err, kafka.ErrOutcomeUnknown) {
 		return kerr.CoordinatorNotAvailable.Code
 	}
 	return code
 }
-
-func groupCode(err error) int16 { return coordinatorCode(err, kerr.GroupAuthorizationFailed) }
 
 func memberOf(name, member string, instance *string, generation int32) group.Identity {
 	return group.Identity{Group: name, MemberID: member, InstanceID: orEmpty(instance), Generation: generation}
@@ -88,7 +81,7 @@ func (c *conn) joinGroup(req *kmsg.JoinGroupRequest, resp *kmsg.JoinGroupRespons
 		// An older client skips the assignment only if it takes itself for a follower.
 		j.Leader, j.Members = j.Leader+"-before", nil
 	}
-	resp.ErrorCode, resp.Generation, resp.MemberID, resp.LeaderID = groupCode(j.Err), j.Generation, j.MemberID, j.Leader
+	resp.ErrorCode, resp.Generation, resp.MemberID, resp.LeaderID = coordinatorCode(j.Err), j.Generation, j.MemberID, j.Leader
 	resp.ProtocolType, resp.Protocol, resp.SkipAssignment = orNull(j.ProtocolType), orNull(j.Protocol), j.SkipAssignment
 	for _, m := range j.Members {
 		resp.Members = append(resp.Members, kmsg.JoinGroupResponseMember{
@@ -101,12 +94,11 @@ func checkJoin(req *kmsg.JoinGroupRequest) error {
 	if !storable(req.Group) {
 		return kafka.ErrInvalidGroup
 	}
-	size, ok := 0, storable(orEmpty(req.InstanceID), req.ProtocolType)
+	ok := storable(orEmpty(req.InstanceID), req.ProtocolType)
 	for _, p := range req.Protocols {
-		size += len(p.Name) + len(p.Metadata)
 		ok = ok && storable(p.Name)
 	}
-	if !ok || len(req.Protocols) > maxProtocols || size > maxJoinBytes {
+	if !ok || len(req.Protocols) > maxProtocols {
 		return kerr.InvalidRequest
 	}
 	return nil
@@ -148,41 +140,36 @@ func (c *conn) syncGroup(req *kmsg.SyncGroupRequest, resp *kmsg.SyncGroupRespons
 		Identity:     memberOf(req.Group, req.MemberID, req.InstanceID, req.Generation),
 		ProtocolType: orEmpty(req.ProtocolType), Protocol: orEmpty(req.Protocol), Assignments: map[string][]byte{},
 	}
-	size := 0
 	for _, a := range req.GroupAssignment {
-		if size += len(a.MemberAssignment); size > maxAssignBytes {
-			resp.ErrorCode = kerr.InvalidRequest.Code
-			return
-		}
 		r.Assignments[a.MemberID] = bytes.Clone(a.MemberAssignment)
 	}
 	done := make(chan group.Synced, 1)
 	c.b.SyncGroup(r, func(s group.Synced) { done <- s })
 	select {
 	case s := <-done:
-		resp.ErrorCode, resp.MemberAssignment = groupCode(s.Err), s.Assignment
+		resp.ErrorCode, resp.MemberAssignment = coordinatorCode(s.Err), s.Assignment
 		resp.ProtocolType, resp.Protocol = orNull(s.ProtocolType), orNull(s.Protocol)
 	case <-c.ctx.Done():
-		resp.ErrorCode = groupCode(c.ctx.Err())
+		resp.ErrorCode = coordinatorCode(c.ctx.Err())
 	}
 }
 
 func (c *conn) heartbeat(req *kmsg.HeartbeatRequest, resp *kmsg.HeartbeatResponse) {
-	resp.ErrorCode = groupCode(c.b.Heartbeat(memberOf(req.Group, req.MemberID, req.InstanceID, req.Generation)))
+	resp.ErrorCode = coordinatorCode(c.b.Heartbeat(memberOf(req.Group, req.MemberID, req.InstanceID, req.Generation)))
 }
 
 func (c *conn) leaveGroup(req *kmsg.LeaveGroupRequest, resp *kmsg.LeaveGroupResponse) {
 	if req.Version < 3 {
-		resp.ErrorCode = groupCode(c.b.LeaveGroup(memberOf(req.Group, req.MemberID, nil, -1), false))
+		resp.ErrorCode = coordinatorCode(c.b.LeaveGroup(memberOf(req.Group, req.MemberID, nil, -1), false))
 	}
 	for _, m := range req.Members {
 		err := c.b.LeaveGroup(memberOf(req.Group, m.MemberID, m.InstanceID, -1), false)
 		if err != nil && !errors.Is(err, kafka.ErrUnknownMember) && !errors.Is(err, kafka.ErrFencedInstance) {
-			resp.ErrorCode, resp.Members = groupCode(err), nil
+			resp.ErrorCode, resp.Members = coordinatorCode(err), nil
 			return
 		}
 		resp.Members = append(resp.Members, kmsg.LeaveGroupResponseMember{
-			MemberID: m.MemberID, InstanceID: m.InstanceID, ErrorCode: groupCode(err),
+			MemberID: m.MemberID, InstanceID: m.InstanceID, ErrorCode: coordinatorCode(err),
 		})
 	}
 }

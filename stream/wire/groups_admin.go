@@ -13,7 +13,7 @@ func (c *conn) describeGroups(req *kmsg.DescribeGroupsRequest, resp *kmsg.Descri
 	names := distinct(req.Groups)
 	ds, err := c.b.LookupGroups(names)
 	for i, name := range names {
-		g := kmsg.DescribeGroupsResponseGroup{Group: name, ErrorCode: groupCode(err), ErrorMessage: errorMessage(err)}
+		g := kmsg.DescribeGroupsResponseGroup{Group: name, ErrorCode: coordinatorCode(err), ErrorMessage: errorMessage(err)}
 		if err == nil {
 			g = describedGroup(ds[i].Description)
 			if ds[i].State == group.Dead && req.Version >= 6 {
@@ -44,7 +44,7 @@ func (c *conn) listGroups(req *kmsg.ListGroupsRequest, resp *kmsg.ListGroupsResp
 	const classic = "classic"
 	hasState, hasType := filterOf(lowered(req.StatesFilter)), filterOf(lowered(req.TypesFilter))
 	ds, err := c.b.DescribeGroups()
-	resp.ErrorCode = groupCode(err)
+	resp.ErrorCode = coordinatorCode(err)
 	for _, d := range ds {
 		if hasType(classic) && hasState(strings.ToLower(d.State.String())) && storable(d.Group) {
 			resp.Groups = append(resp.Groups, kmsg.ListGroupsResponseGroup{
@@ -68,6 +68,6 @@ func (c *conn) deleteGroups(req *kmsg.DeleteGroupsRequest, resp *kmsg.DeleteGrou
 		if err == nil {
 			err = c.b.DeleteGroup(name)
 		}
-		resp.Groups = append(resp.Groups, kmsg.DeleteGroupsResponseGroup{Group: name, ErrorCode: groupCode(err)})
+		resp.Groups = append(resp.Groups, kmsg.DeleteGroupsResponseGroup{Group: name, ErrorCode: coordinatorCode(err)})
 	}
 }

@@ -133,7 +133,6 @@ func TestRefusedJoins(t *testing.T) {
 			{func(r *join) { r.Group = "q" }, kerr.InconsistentGroupProtocol},
 			{func(r *join) { r.Group = strings.Repeat("g", maxName+1) }, kerr.InvalidGroupID},
 			{func(r *join) { r.InstanceID = new("\xff") }, kerr.InvalidRequest},
-			{func(r *join) { r.Protocols[0].Metadata = make([]byte, maxJoinBytes) }, kerr.InvalidRequest},
 			{func(r *join) { r.Protocols = make([]kmsg.JoinGroupRequestProtocol, maxProtocols+1) }, kerr.InvalidRequest},
 			{func(r *join) { r.SessionTimeoutMillis = -1 }, kerr.InvalidSessionTimeout},
 		} {

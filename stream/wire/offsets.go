@@ -34,7 +34,7 @@ func (s *commitSet) add(o broker.Commit, err error, code *int16) {
 	if err == nil {
 		_, err = o.Partition.Log()
 	}
-	if *code = groupCode(err); err != nil {
+	if *code = coordinatorCode(err); err != nil {
 		return
 	}
 	if s.offsets == nil {
@@ -57,17 +57,7 @@ func (s *commitSet) commit(group string, store func([]broker.Commit) int16) {
 
 // offsetPartition finds a partition of OffsetCommit or OffsetFetch, which name topics by id from version 10 on.
 func (c *conn) offsetPartition(version int16, name string, id [16]byte, n int32) (*broker.Partition, error) {
-	if version < 10 {
-		return c.partitionNamed(name, n)
-	}
-	t := c.b.TopicByID(id)
-	if t == nil {
-		return nil, kerr.UnknownTopicID
-	}
-	if ps := t.Partitions(); n >= 0 && int(n) < len(ps) {
-		return ps[n], nil
-	}
-	return nil, kafka.ErrUnknownTopic
+	return (&topicRef{name, id, version >= 10}).partition(c.b, n)
 }
 
 func (c *conn) offsetCommit(req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse) {
@@ -88,7 +78,7 @@ func (c *conn) offsetCommit(req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetComm
 			// Without a generation, an empty group takes a commit under any member id.
 			err = c.b.CommitOffsets(c.ctx, memberOf(req.Group, "", nil, -1), cs)
 		}
-		return groupCode(err)
+		return coordinatorCode(err)
 	})
 }
 
@@ -130,7 +120,7 @@ func (c *conn) groupOffsets(req *kmsg.OffsetFetchRequest, g kmsg.OffsetFetchRequ
 	if err == nil && g.Topics == nil {
 		g.Topics, err = c.committedTopics(g.Group)
 	}
-	if resp.ErrorCode = groupCode(err); err != nil {
+	if resp.ErrorCode = coordinatorCode(err); err != nil {
 		return resp
 	}
 	seen := seenSet[*broker.Partition]{}
@@ -146,10 +136,10 @@ func (c *conn) groupOffsets(req *kmsg.OffsetFetchRequest, g kmsg.OffsetFetchRequ
 				err = c.readOffset(g.Group, p, req.RequireStable, &o)
 			}
 			if !errors.Is(err, kafka.ErrUnknownTopic) {
-				o.ErrorCode = groupCode(err)
+				o.ErrorCode = coordinatorCode(err)
 			}
-			if o.ErrorCode == kerr.CoordinatorNotAvailable.Code || o.ErrorCode == kerr.GroupAuthorizationFailed.Code {
-				resp.ErrorCode = o.ErrorCode // clients know these only as errors of the group
+			if o.ErrorCode == kerr.CoordinatorNotAvailable.Code {
+				resp.ErrorCode = o.ErrorCode // clients know it only as an error of the group
 			}
 			out.Partitions = append(out.Partitions, o)
 		}
@@ -193,7 +183,7 @@ func (c *conn) offsetDelete(req *kmsg.OffsetDeleteRequest, resp *kmsg.OffsetDele
 	if err == nil && len(ds[0].Members) > 0 && ds[0].ProtocolType != group.ConsumerProtocol {
 		err = kafka.ErrGroupNotEmpty // its subscriptions cannot be read
 	}
-	if resp.ErrorCode = groupCode(err); err != nil {
+	if resp.ErrorCode = coordinatorCode(err); err != nil {
 		return
 	}
 	for _, t := range req.Topics {
@@ -201,7 +191,7 @@ func (c *conn) offsetDelete(req *kmsg.OffsetDeleteRequest, resp *kmsg.OffsetDele
 		var ps []*broker.Partition
 		for i, n := range t.Partitions {
 			p, err := c.partitionNamed(t.Topic, n.Partition)
-			if out[i].Partition, out[i].ErrorCode = n.Partition, groupCode(err); err == nil {
+			if out[i].Partition, out[i].ErrorCode = n.Partition, coordinatorCode(err); err == nil {
 				ps = append(ps, p)
 			}
 		}
@@ -212,10 +202,10 @@ func (c *conn) offsetDelete(req *kmsg.OffsetDeleteRequest, resp *kmsg.OffsetDele
 		switch {
 		case errors.Is(err, kafka.ErrGroupSubscribed):
 			for i := range out {
-				out[i].ErrorCode = cmp.Or(out[i].ErrorCode, groupCode(err))
+				out[i].ErrorCode = cmp.Or(out[i].ErrorCode, coordinatorCode(err))
 			}
 		case err != nil && !errors.Is(err, kafka.ErrUnknownGroup): // the group may have gone with its last offset
-			resp.ErrorCode, resp.Topics = groupCode(err), nil
+			resp.ErrorCode, resp.Topics = coordinatorCode(err), nil
 			return
 		}
 		resp.Topics = append(resp.Topics, kmsg.OffsetDeleteResponseTopic{Topic: t.Topic, Partitions: out})

@@ -110,7 +110,7 @@ func TestOffsetDelete(t *testing.T) {
 	})
 }
 
-// A failed store gives a code that clients retry, and a read-only engine one that they report.
+// A failed store gives a code that clients retry.
 func TestCoordinatorCannotWrite(t *testing.T) {
 	onSite(t, func(t *testing.T, s *site) {
 		s.is("commit", s.commit(9, "g", 0, -1), nil)
@@ -120,14 +120,5 @@ func TestCoordinatorCannotWrite(t *testing.T) {
 		s.disk.Inject(nil)
 		time.Sleep(time.Minute)
 		s.is("commit", s.commit(9, "g", 0, -1), nil)
-
-		s.readOnly = true
-		s.restartOn(s.disk)
-		s.lead(newJoin(9))
-		testkit.Eq(t, "offset", s.committed(9, true).Offset, 0)
-		s.is("commit", s.commit(9, "g", 0, -1), kerr.GroupAuthorizationFailed)
-		s.is("init", s.initTxn(5, noProducer).ErrorCode, kerr.TransactionalIDAuthorizationFailed)
-		s.is("describe", s.describeTxn().ErrorCode, kerr.TransactionalIDNotFound)
-		s.is("alter", s.alter(kmsg.IncrementalAlterConfigOpSet, "retention.ms", "1"), kerr.PolicyViolation)
 	})
 }

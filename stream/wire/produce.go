@@ -111,6 +111,7 @@ func (c *conn) produce(h header, body []byte) error {
 	if err := p.decode(h, body); err != nil {
 		return err
 	}
+	c.enterTxnAtOnce(p)
 	var failure error
 	for i := range p.batches {
 		b := &p.batches[i]
@@ -149,8 +150,7 @@ func (c *conn) appendBatch(call *produceCall, b *producedBatch) error {
 	}
 	answer.LogStartOffset, _, _ = f.Bounds()
 	if bt := batch.Batch(b.records); bt.Transactional() {
-		req := kmsg.ProduceRequest{Version: call.version, TransactionID: &call.txnID}
-		if err := c.enterTxn(&req, txn.Producer{ID: bt.ProducerID(), Epoch: bt.ProducerEpoch()}, p); err != nil {
+		if err := c.enterTxn(call, txn.Producer{ID: bt.ProducerID(), Epoch: bt.ProducerEpoch()}, p); err != nil {
 			return err
 		}
 	}

@@ -18,13 +18,12 @@ import (
 
 // site is a server on a simulated disk that can be restarted. It has the topic "t" with sitePartitions partitions.
 type site struct {
-	t        *testing.T
-	disk     *vfs.Sim
-	o        Options
-	readOnly bool
-	eng      *stream.Engine
-	server   atomic.Pointer[Server]
-	raw      *rawClient
+	t      *testing.T
+	disk   *vfs.Sim
+	o      Options
+	eng    *stream.Engine
+	server atomic.Pointer[Server]
+	raw    *rawClient
 }
 
 const sitePartitions = 4
@@ -42,7 +41,7 @@ func onSite(t *testing.T, fn func(t *testing.T, s *site)) {
 
 func (s *site) open() {
 	logger := slog.New(slog.NewTextHandler(s.t.Output(), nil))
-	s.eng = testkit.Must(stream.Open("/d", &stream.Options{FS: s.disk, ReadOnly: s.readOnly, Logger: logger}))(s.t)
+	s.eng = testkit.Must(stream.Open("/d", &stream.Options{FS: s.disk, Logger: logger}))(s.t)
 	s.server.Store(testkit.Must(Serve(s.eng, nil, &s.o))(s.t))
 	s.raw = s.connect()
 }

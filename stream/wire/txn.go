@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/txn"
@@ -34,7 +35,7 @@ type txnDialect struct {
 }
 
 func (d txnDialect) code(err error) int16 {
-	code := coordinatorCode(err, kerr.TransactionalIDAuthorizationFailed)
+	code := coordinatorCode(err)
 	if code == kerr.TransactionAbortable.Code && !d.v2 {
 		code = kerr.InvalidProducerEpoch.Code
 	}
@@ -49,11 +50,10 @@ func (c *conn) initProducerID(req *kmsg.InitProducerIDRequest, resp *kmsg.InitPr
 	var err error
 	if req.TransactionalID == nil {
 		p.ID, err = c.b.NewProducerID()
-		resp.ErrorCode = coordinatorCode(err, kerr.ClusterAuthorizationFailed)
 	} else {
 		p, err = c.initTxn(req)
-		resp.ErrorCode = txnDialect{fenced: req.Version >= 4}.code(err)
 	}
+	resp.ErrorCode = txnDialect{fenced: req.Version >= 4}.code(err)
 	if resp.ProducerID, resp.ProducerEpoch = -1, -1; err == nil {
 		resp.ProducerID, resp.ProducerEpoch = p.ID, p.Epoch
 	}
@@ -108,18 +108,18 @@ func (c *conn) addPartitionsToTxn(req *kmsg.AddPartitionsToTxnRequest, resp *kms
 
 // enterTxn runs before Produce appends a transactional batch to p. From version 12 on it adds p to the transaction.
 // Older clients must have done that. errorCode turns the error into a code that the version knows.
-func (c *conn) enterTxn(req *kmsg.ProduceRequest, producer txn.Producer, p *broker.Partition) (err error) {
-	id := orEmpty(req.TransactionID)
+func (c *conn) enterTxn(call *produceCall, producer txn.Producer, p *broker.Partition) (err error) {
+	id := call.txnID
 	switch {
 	case id == "" || len(id) > maxName:
 		return refusef(kerr.TransactionalIDAuthorizationFailed, "a transactional batch needs a valid transactional id")
 	case p.InTxn(producer):
 		return nil
-	case req.Version >= 12:
+	case call.version >= 12:
 		err = c.b.AddToTxn(c.ctx, id, producer, p)
 	default:
 		if err = c.b.CheckTxn(c.ctx, id, producer); err == nil || errors.Is(err, kafka.ErrNoTxn) {
-			return notInTxn(req.Version >= 11)
+			return notInTxn(call.version >= 11)
 		}
 	}
 	switch (txnDialect{}).code(err) {
@@ -129,6 +129,30 @@ func (c *conn) enterTxn(req *kmsg.ProduceRequest, producer txn.Producer, p *brok
 		return refusef(kerr.NotEnoughReplicas, "%v", err) // every producer retries this one
 	}
 	return err
+}
+
+// enterTxnAtOnce adds all new partitions of a request to its transaction with one sync. enterTxn would take one each.
+func (c *conn) enterTxnAtOnce(call *produceCall) {
+	if call.txnID == "" || call.version < 12 || len(call.batches) < 2 {
+		return
+	}
+	var producer txn.Producer
+	var ps []*broker.Partition
+	for i := range call.batches {
+		b := &call.batches[i]
+		t, bt := &call.resp.Topics[b.topic], batch.Batch(b.records)
+		p, err := (&topicRef{t.Topic, t.TopicID, call.version >= 13}).partition(c.b, call.answer(b).Partition)
+		if err != nil || len(bt) < batch.HeaderSize || !bt.Transactional() {
+			continue
+		}
+		if from := (txn.Producer{ID: bt.ProducerID(), Epoch: bt.ProducerEpoch()}); (ps == nil || from == producer) &&
+			!p.InTxn(from) {
+			producer, ps = from, append(ps, p)
+		}
+	}
+	if len(ps) > 1 {
+		_ = c.b.AddToTxn(c.ctx, call.txnID, producer, distinct(ps)...) // enterTxn finds the error of each partition
+	}
 }
 
 // notInTxn is the error for a write that the client has not announced. knowsAbortable is true of newer versions.

@@ -36,7 +36,7 @@ func (c *conn) describeTransactions(req *kmsg.DescribeTransactionsRequest, resp 
 	ds, err := c.transactions()
 	for _, id := range distinct(req.TransactionalIDs) {
 		out := kmsg.DescribeTransactionsResponseTransactionState{
-			TransactionalID: id, ErrorCode: cmp.Or(txnDialect{}.code(err), kerr.TransactionalIDNotFound.Code),
+			TransactionalID: id, ErrorCode: cmp.Or(coordinatorCode(err), kerr.TransactionalIDNotFound.Code),
 		}
 		i, ok := slices.BinarySearchFunc(ds, id, func(d txn.Description, id string) int { return strings.Compare(d.ID, id) })
 		if ok && err == nil {
@@ -90,7 +90,7 @@ func (c *conn) listTransactions(req *kmsg.ListTransactionsRequest, resp *kmsg.Li
 	}
 	hasState, hasProducer := filterOf(req.StateFilters), filterOf(req.ProducerIDFilters)
 	ds, err := c.transactions()
-	resp.ErrorCode = txnDialect{}.code(err)
+	resp.ErrorCode = coordinatorCode(err)
 	for _, d := range ds {
 		old := req.DurationFilterMillis < 0 || d.Started != 0 && c.b.NowMillis()-d.Started > req.DurationFilterMillis
 		if old && hasState(string(d.State)) && hasProducer(d.Producer.ID) && storable(d.ID) && pattern.MatchString(d.ID) {

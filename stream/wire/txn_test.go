@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -10,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/txn"
 )
@@ -125,6 +127,46 @@ func TestAddPartitionsAnswersForEach(t *testing.T) {
 		s.is("good partition", got[0].ErrorCode, kerr.OperationNotAttempted)
 		s.is("bad partition", got[1].ErrorCode, kerr.UnknownTopicOrPartition)
 		testkit.Eq(t, "state", s.describeTxn().State, "Empty")
+	})
+}
+
+// The partitions of one Produce request enter a transaction with one sync.
+func TestProduceAddsPartitionsAtOnce(t *testing.T) {
+	onSite(t, func(t *testing.T, s *site) {
+		s.o.AckBeforeSync = true
+		s.restartOn(s.disk)
+		cl := kgoSide{s, []kgo.Opt{kgo.Dialer(s.dial)}}.client(kgo.TransactionalID("x"), kgo.ManualFlushing())
+		var syncs atomic.Int32
+		s.disk.OnOp(func(op vfs.Op) {
+			if op.Kind == vfs.OpSync {
+				syncs.Add(1)
+			}
+		})
+		for round := range 2 { // the first creates the files
+			testkit.Check(t, cl.BeginTransaction())
+			for p := range int32(sitePartitions) {
+				cl.Produce(t.Context(), &kgo.Record{Topic: "t", Partition: p}, nil)
+			}
+			time.Sleep(settleTime)
+			syncs.Store(0)
+			testkit.Check(t, cl.Flush(t.Context()))
+			if round == 1 {
+				testkit.Eq(t, "syncs", syncs.Load(), 1)
+			}
+			testkit.Check(t, cl.EndTransaction(t.Context(), kgo.TryCommit))
+		}
+	})
+}
+
+// An id that is no longer used expires, also on an engine that has nothing else to clean.
+func TestIdleTxnIDExpires(t *testing.T) {
+	testkit.Slow(t)
+	onSite(t, func(t *testing.T, s *site) {
+		time.Sleep(time.Minute)
+		p := s.newInstance(5)
+		time.Sleep(txn.Expiry + time.Hour)
+		s.raw = s.connect()
+		s.is("add offsets", s.addOffsets(4, p), kerr.InvalidProducerIDMapping)
 	})
 }
 
