@@ -32,8 +32,9 @@ type cleaner struct {
 	done   chan struct{}
 	once   sync.Once
 
+	txnsLeft atomic.Bool // transactional ids may have to expire
+
 	// Only the cleaner's goroutine uses these.
-	txnsLeft                    atomic.Bool
 	offsetsChecked, txnsChecked time.Time // last expiry check of offsets and of transactional ids
 	clock                       jumpDetector
 	jumped                      bool // the jump has been reported

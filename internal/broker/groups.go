@@ -78,7 +78,8 @@ const MaxMetadata = 4096
 
 // CommitOffsets commits a group's offsets durably and atomically. It syncs the logs up to the offsets first, so a
 // committed offset is never ahead of its log. An offset outside the log is kafka.ErrOffsetOutOfRange. It refuses a
-// caller from another generation, and a non-member if the group has members; see group.Coordinator.Fence.
+// caller from another generation, and a non-member if the group has members; see group.Coordinator.Fence. See
+// Commit.Remote for the offsets of Kafka clients.
 func (b *Broker) CommitOffsets(ctx context.Context, id group.Identity, cs []Commit) error {
 	if err := checkCommits(ctx, id, cs); err != nil || len(cs) == 0 {
 		return err

@@ -22,8 +22,9 @@ var programs = testkit.SizeFlag("programs", 1, 10, "random programs of TestSameL
 // the same log, through the native API and over the wire. Clients of three ages cover both transaction protocols.
 func TestSameLogOverTheWire(t *testing.T) {
 	first := testkit.Seed(t)
+	// Not zstd: the finalizer of kgo's decoder closes a channel from outside the bubble, which is fatal.
 	codecs := []kgo.CompressionCodec{
-		kgo.NoCompression(), kgo.GzipCompression(), kgo.SnappyCompression(), kgo.Lz4Compression(), kgo.ZstdCompression(),
+		kgo.NoCompression(), kgo.GzipCompression(), kgo.SnappyCompression(), kgo.Lz4Compression(),
 	}
 	for seed := first; seed < first+uint64(*programs); seed++ {
 		want := runProgram(t, seed, func(s *site) side { return nativeSide{s, stream.RangeAssignor()} })
@@ -31,7 +32,7 @@ func TestSameLogOverTheWire(t *testing.T) {
 			got := runProgram(t, seed, func(s *site) side {
 				return kgoSide{s, []kgo.Opt{
 					kgo.Dialer(Dialer(s.eng)), kgo.MaxVersions(versions), kgo.Balancers(kgo.RangeBalancer()),
-					kgo.ProducerBatchCompression(codecs[seed%5], kgo.NoCompression()),
+					kgo.ProducerBatchCompression(codecs[seed%4], kgo.NoCompression()),
 				}}
 			})
 			for i := range want { // both end with the same line, so got is long enough
