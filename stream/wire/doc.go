@@ -11,7 +11,7 @@
 //
 //	client, err := kgo.NewClient(kgo.Dialer(wire.Dialer(eng)))
 //
-// Both end when the engine closes. See docs/wire.md for the APIs, the limits and the differences from Kafka.
+// Both end when the engine closes. See docs/wire.md for the limits, and docs/wire-differences.md for the APIs.
 //
 // Invariants
 //
