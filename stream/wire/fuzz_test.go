@@ -48,6 +48,9 @@ func sampleRequests() []kmsg.Request {
 			req := kmsg.RequestForKey(a.key)
 			fillSample(reflect.ValueOf(req).Elem())
 			req.SetVersion(v)
+			if p, ok := req.(*kmsg.ProduceRequest); ok {
+				p.Acks = 1 // with 0, its error would close the connection
+			}
 			reqs = append(reqs, req)
 		}
 	}
