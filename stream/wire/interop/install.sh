@@ -1,0 +1,21 @@
+#!/usr/bin/env bash
+# install.sh DIR installs the clients that are not Go modules, for `go test -clients DIR`.
+# It needs Debian, npm, Maven and Java 17 or later. It needs root if one of the Debian packages is missing.
+set -euo pipefail
+[ $# -eq 1 ] || { echo "usage: $0 DIR" >&2; exit 2; }
+here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
+mkdir -p "$1"
+cd "$1"
+
+# python3-confluent-kafka is librdkafka's binding. The last four are kafka-python's codecs and checksum.
+packages=(kcat python3-confluent-kafka python3-kafka python3-snappy python3-lz4 python3-zstandard python3-crc32c)
+if ! dpkg -s "${packages[@]}" >/dev/null 2>&1; then
+  apt-get update -qq
+  DEBIAN_FRONTEND=noninteractive apt-get -o DPkg::Lock::Timeout=300 install -qq --no-install-recommends "${packages[@]}"
+fi
+
+npm install --prefix . --no-package-lock --no-audit --no-fund --ignore-scripts kafkajs@2.2.4
+
+rm -f kafka-jars/*.jar
+mvn -B -q -f "$here/testdata/pom.xml" org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies \
+  "-DoutputDirectory=$PWD/kafka-jars"
