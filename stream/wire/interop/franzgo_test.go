@@ -104,6 +104,7 @@ func (franzGo) errorFor(code int16) error { return kerr.ErrorForCode(code) }
 func (franzGo) txnProducer(r *run, timeout time.Duration) txnProducer {
 	cl := newKgo(r, kgo.TransactionalID(r.topic), kgo.TransactionTimeout(timeout))
 	return txnProducer{
+		version2: true,
 		begin: func(value string) error {
 			testkit.Check(r, cl.BeginTransaction())
 			return cl.ProduceSync(r.ctx, kgo.StringRecord(value)).FirstErr()

@@ -21,6 +21,9 @@ func saramaConfig() *sarama.Config {
 	c.Producer.Return.Successes = true
 	c.Producer.Partitioner = sarama.NewManualPartitioner
 	c.Producer.MaxMessageBytes = 4 << 20
+	c.Consumer.Retry.Backoff = 100 * time.Millisecond
+	c.Consumer.Group.Rebalance.Retry.Backoff = 100 * time.Millisecond
+	c.Consumer.Group.Rebalance.Retry.Max = 200
 	c.Consumer.Fetch.Default = fetchBytes
 	c.Consumer.MaxWaitTime = 200 * time.Millisecond
 	c.Consumer.Offsets.Initial = sarama.OffsetOldest

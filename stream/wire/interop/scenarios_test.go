@@ -40,6 +40,8 @@ type transactional interface {
 type txnProducer struct {
 	begin func(value string) error // begins a transaction and sends one record
 	end   func(commit bool) error
+	// version2 is set if the client has version 2 of KIP-890, in which a timeout does not fence it.
+	version2 bool
 }
 
 // record is a record with at most one header, named "h". Empty strings stand for null.
@@ -310,7 +312,14 @@ func txnTimeout(r *run, cl client) {
 	err := p.begin("late") // on a slow machine, even this is too late
 	send(r, cl, 0, "plain")
 	start(r, cl, &consumer{}).reads(r, "plain")
-	refused(r, cl, errors.Join(err, p.end(true)), kerr.ProducerFenced, kerr.InvalidProducerEpoch, kerr.InvalidTxnState)
+	err = errors.Join(err, p.end(true))
+	if !p.version2 {
+		refused(r, cl, err, kerr.ProducerFenced, kerr.InvalidProducerEpoch)
+		return
+	}
+	// Kafka answers the commit with the first code, and Runnel with the second.
+	refused(r, cl, err, kerr.InvalidTxnState, kerr.TransactionAbortable, kerr.InvalidProducerEpoch)
+	testkit.Check(r, p.end(false))
 }
 
 // The right password lets a client read over TLS, and a wrong one is refused.

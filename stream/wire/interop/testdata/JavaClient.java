@@ -289,7 +289,8 @@ public class JavaClient {
         p.flush(); // on a slow machine, even this is too late
         send(first, "plain");
         reader("").reads("plain");
-        refused("ProducerFenced|InvalidProducerEpoch|InvalidTxnState", p::commitTransaction);
+        // Kafka answers the commit with the first code, and Runnel with the second.
+        refused("InvalidTxnState|TransactionAbortable|InvalidProducerEpoch", p::commitTransaction);
     }
 
     void admin() throws Exception {
