@@ -57,9 +57,10 @@ func (franzGo) consume(ctx context.Context, r *run, c *consumer) error {
 		opts = kgoOptions(r, kgo.ConsumeRegex(), kgo.ConsumeTopics("^"+r.topic), kgo.MetadataMaxAge(500*time.Millisecond))
 	}
 	if c.group {
+		type assignment = map[string][]int32
 		opts = append(opts, kgo.ConsumerGroup(r.topic), kgo.AutoCommitInterval(100*time.Millisecond),
-			kgo.OnPartitionsAssigned(func(_ context.Context, _ *kgo.Client, m map[string][]int32) { c.assign(m[r.topic]...) }),
-			kgo.OnPartitionsRevoked(func(_ context.Context, _ *kgo.Client, m map[string][]int32) { c.revoke(m[r.topic]...) }))
+			kgo.OnPartitionsAssigned(func(_ context.Context, _ *kgo.Client, m assignment) { c.assign(m[r.topic]...) }),
+			kgo.OnPartitionsRevoked(func(_ context.Context, _ *kgo.Client, m assignment) { c.revoke(m[r.topic]...) }))
 	}
 	if !c.cooperative {
 		opts = append(opts, kgo.Balancers(kgo.RangeBalancer()))
@@ -143,7 +144,8 @@ func (f franzGo) admin(r *run) {
 	testkit.Check(r, testkit.Must(adm.UpdatePartitions(ctx, 3, name))(r).Error())
 	eventually(r, "partitions", 3, partitions)
 	alter := func(key string) error {
-		return testkit.Must(adm.AlterTopicConfigs(ctx, []kadm.AlterConfig{{Name: key, Value: new("60000")}}, name))(r)[0].Err
+		change := []kadm.AlterConfig{{Name: key, Value: new("60000")}}
+		return testkit.Must(adm.AlterTopicConfigs(ctx, change, name))(r)[0].Err
 	}
 	refused(r, f, alter("no.such.setting"), kerr.InvalidConfig)
 	testkit.Check(r, alter("retention.ms"))

@@ -127,7 +127,8 @@ func (kafkaGo) login(r *run, password string) (string, error) {
 }
 
 func kafkaGoDeleteGroup(r *run, cl *kafka.Client) error {
-	return testkit.Must(cl.DeleteGroups(r.ctx, &kafka.DeleteGroupsRequest{GroupIDs: []string{r.topic}}))(r).Errors[r.topic]
+	req := &kafka.DeleteGroupsRequest{GroupIDs: []string{r.topic}}
+	return testkit.Must(cl.DeleteGroups(r.ctx, req))(r).Errors[r.topic]
 }
 
 func (k kafkaGo) admin(r *run) {

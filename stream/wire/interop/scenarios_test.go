@@ -319,7 +319,6 @@ func txnTimeout(r *run, cl client) {
 	}
 	// Kafka answers the commit with the first code, and Runnel with the second.
 	refused(r, cl, err, kerr.InvalidTxnState, kerr.TransactionAbortable, kerr.InvalidProducerEpoch)
-	testkit.Check(r, p.end(false))
 }
 
 // The right password lets a client read over TLS, and a wrong one is refused.

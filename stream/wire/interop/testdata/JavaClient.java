@@ -302,7 +302,8 @@ public class JavaClient {
         refused("InvalidRecord", () -> send(new TopicPartition(newTopic, 0), "no key"));
         admin.createPartitions(Map.of(newTopic, NewPartitions.increaseTo(3))).all().get();
         refused("InvalidPartitions", admin.createPartitions(Map.of(newTopic, NewPartitions.increaseTo(3))).all()::get);
-        until(() -> admin.describeTopics(List.of(newTopic)).allTopicNames().get().get(newTopic).partitions().size() == 3);
+        until(() -> admin.describeTopics(List.of(newTopic)).allTopicNames().get().get(newTopic)
+            .partitions().size() == 3);
         var resource = new ConfigResource(ConfigResource.Type.TOPIC, newTopic);
         var append = new AlterConfigOp(new ConfigEntry("cleanup.policy", "delete"), AlterConfigOp.OpType.APPEND);
         admin.incrementalAlterConfigs(Map.of(resource, List.of(append))).all().get();
@@ -331,7 +332,8 @@ public class JavaClient {
         var names = List.of(newTopic);
         eq(reader("allow.auto.create.topics=false").client.partitionsFor(newTopic), List.of());
         refused("UnknownTopicOrPartition", admin.describeTopics(names).allTopicNames()::get);
-        refused("UnknownTopicId", admin.deleteTopics(TopicCollection.ofTopicIds(List.of(Uuid.randomUuid()))).all()::get);
+        var ids = TopicCollection.ofTopicIds(List.of(Uuid.randomUuid()));
+        refused("UnknownTopicId", admin.deleteTopics(ids).all()::get);
         eq(committed(), null);
         refused("GroupIdNotFound", admin.describeConsumerGroups(names).all()::get);
         refused("GroupIdNotFound", admin.deleteConsumerGroups(names).all()::get);

@@ -24,7 +24,9 @@ public class Tools {
     public static void main(String[] args) throws Exception {
         PrintStream out = System.out, err = System.err;
         var routed = new PrintStream(new OutputStream() {
-            public void write(int b) throws IOException { (current.get() == null ? err : current.get().output).write(b); }
+            public void write(int b) throws IOException {
+                (current.get() == null ? err : current.get().output).write(b);
+            }
         }) {
             public void close() {}
         };
