@@ -88,7 +88,7 @@ func (a *agingBroker) member(topic string, assignors ...group.Assignor) *joiner 
 	m := &joiner{
 		a: a, r: group.JoinRequest{
 			Group: "g", SessionTimeout: 10 * time.Second, RebalanceTimeout: time.Minute, ProtocolType: group.ConsumerProtocol,
-			Notify: func() {},
+			Notify: func() {}, InitialDelay: 3 * time.Second,
 		},
 	}
 	for _, x := range assignors {
