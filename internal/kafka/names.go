@@ -18,7 +18,7 @@ func Printable(name string) string {
 }
 
 func needsQuotes(name string) bool {
-	if !utf8.ValidString(name) || strings.ContainsFunc(name, isControl) {
+	if !utf8.ValidString(name) || strings.ContainsFunc(name, IsControl) {
 		return true
 	}
 	if !strings.HasPrefix(name, `"`) {
@@ -28,7 +28,7 @@ func needsQuotes(name string) bool {
 	return err == nil && needsQuotes(inner)
 }
 
-// isControl reports whether r can command a terminal, break a line or reorder the text around it.
-func isControl(r rune) bool {
+// IsControl reports whether r can command a terminal, break a line or reorder the text around it.
+func IsControl(r rune) bool {
 	return unicode.IsControl(r) || r > unicode.MaxLatin1 && unicode.In(r, unicode.Bidi_Control, unicode.Zl, unicode.Zp)
 }

@@ -7,7 +7,8 @@
 //
 //	5   cmd/…  bench/…  examples/…  internal/lint     programs; packages of one program may import each other
 //	    internal/installtest
-//	4   stream/streamtest ─> stream/wire  stream/cluster  internal/crashtest
+//	4   stream/wire  stream/cluster  stream/streamtest  internal/crashtest
+//	    stream/inspect ─> internal/ops
 //	3   stream ─> internal/broker
 //	2   log  group  txn  internal/queue
 //	1   index  internal/meta

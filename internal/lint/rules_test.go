@@ -54,6 +54,9 @@ var layers = map[string]int{
 
 	"stream/watermill": 4,
 
+	"internal/ops":   4,
+	"stream/inspect": 4,
+
 	"cmd/…":         program,
 	"bench/…":       program,
 	"examples/…":    program,
@@ -67,6 +70,7 @@ var sameLayer = map[string][]string{
 	"stream": {"internal/broker"},
 
 	"stream/streamtest": {"stream/wire", "internal/history"},
+	"stream/inspect":    {"internal/ops"},
 }
 
 // helpers are packages that test files import from any layer.

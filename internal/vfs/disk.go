@@ -24,6 +24,12 @@ type disk struct {
 // helper goroutine belongs there.
 func NewDisk() FS { return newDisk() }
 
+// IsDisk reports whether fsys came from NewDisk.
+func IsDisk(fsys FS) bool {
+	_, ok := fsys.(*disk)
+	return ok
+}
+
 func newDisk() *disk {
 	d := &disk{maxMaps: mapBudget()}
 	d.maps.all, d.addresses.all = &process.maps, &process.addresses

@@ -1,0 +1,93 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"runtime"
+	"syscall"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/ops"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// Exit statuses. The last two are what a shell reports for SIGINT and SIGPIPE.
+const (
+	exitDamage      = 1 // the error matches stream.ErrCorrupt
+	exitError       = 2
+	exitInterrupted = 130
+	exitPipeClosed  = 141
+)
+
+// damageError is a message that ends the command with exitDamage.
+type damageError string
+
+func (e damageError) Error() string { return string(e) }
+func (e damageError) Unwrap() error { return stream.ErrCorrupt }
+
+// app is one run of the command.
+type app struct {
+	ctx      context.Context // ends at Ctrl-C
+	stdin    io.Reader
+	out      *output
+	clock    func() time.Time // nil: time.Now
+	noSocket bool
+}
+
+func newApp(ctx context.Context, stdin io.Reader, stdout, stderr io.Writer) *app {
+	ctx, cancel := context.WithCancel(ctx)
+	return &app{ctx: ctx, stdin: stdin, out: newOutput(stdout, stderr, cancel)}
+}
+
+// execute runs a command line and returns the exit status.
+func (a *app) execute(args []string) int {
+	root := a.rootCommand()
+	root.SetArgs(actionFirst(root, args))
+	err := root.ExecuteContext(a.ctx)
+	writeErr := a.out.close()
+	if isClosedPipe(writeErr) {
+		return exitPipeClosed
+	}
+	switch err = cmp.Or(writeErr, err); {
+	case err == nil:
+		return 0
+	case a.ctx.Err() != nil && errors.Is(err, context.Canceled):
+		a.out.message("error", "interrupted")
+		return exitInterrupted
+	}
+	a.out.message("error", err.Error())
+	if errors.Is(err, stream.ErrCorrupt) {
+		return exitDamage
+	}
+	return exitError
+}
+
+func isClosedPipe(err error) bool {
+	const brokenPipe, noData = syscall.Errno(109), syscall.Errno(232)
+	return errors.Is(err, syscall.EPIPE) ||
+		runtime.GOOS == "windows" && (errors.Is(err, brokenPipe) || errors.Is(err, noData))
+}
+
+func (a *app) now() time.Time {
+	if a.clock != nil {
+		return a.clock()
+	}
+	return time.Now()
+}
+
+// withTarget opens dir, or connects to its running program, for the duration of fn.
+func (a *app) withTarget(dir string, access ops.Access, fn func(*ops.Target) error) error {
+	o := ops.Options{Observer: a.out, NoSocket: a.noSocket, Engine: stream.Options{WallClock: a.clock}}
+	t, err := ops.Open(a.ctx, dir, access, o)
+	if err != nil {
+		return err
+	}
+	return errors.Join(fn(t), t.Close())
+}
+
+// run runs one operation on dir and calls each for its results.
+func run[Request, Result any](a *app, dir string, op ops.Op[Request, Result], req Request, each func(Result) error) error {
+	return a.withTarget(dir, op.Access, func(t *ops.Target) error { return op.Run(a.ctx, t, req, each) })
+}

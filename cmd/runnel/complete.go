@@ -1,0 +1,49 @@
+package main
+
+import (
+	"context"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/runnelmq/runnel/internal/ops"
+)
+
+// completionTimeout keeps a stuck program from freezing the shell.
+const completionTimeout = 2 * time.Second
+
+func completeDir(c *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
+	switch {
+	case len(args) > 0:
+		return nil, cobra.ShellCompDirectiveNoFileComp
+	default: // with FilterDirs, shells would take the subcommands and required flags for directories
+		return nil, cobra.ShellCompDirectiveDefault
+	}
+}
+
+// completeFlag completes a flag with the names that an operation finds in the command's directory.
+func completeFlag[Request, Result any](
+	c *cobra.Command, flag string, op ops.Op[Request, Result], req Request, nameOf func(Result) string,
+) {
+	complete := func(c *cobra.Command, args []string, prefix string) (names []string, _ cobra.ShellCompDirective) {
+		if len(args) > 0 {
+			ctx, cancel := context.WithTimeout(c.Root().Context(), completionTimeout)
+			defer cancel()
+			_ = run(newApp(ctx, nil, io.Discard, io.Discard), args[0], op, req, func(r Result) error {
+				if name := nameOf(r); strings.HasPrefix(name, prefix) && escape(name) == name {
+					names = append(names, name)
+				}
+				return nil
+			})
+		}
+		return names, cobra.ShellCompDirectiveNoFileComp
+	}
+	_ = c.RegisterFlagCompletionFunc(flag, complete)
+}
+
+// completeTopics completes the flag --topic.
+func completeTopics(c *cobra.Command) {
+	completeFlag(c, "topic", ops.ListTopics, ops.TopicsRequest{}, func(t ops.Topic) string { return t.Topic })
+}

@@ -1,0 +1,47 @@
+package main
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+)
+
+// escape makes text safe for one line of a terminal. Control characters and bytes that are not UTF-8 become Go escapes.
+func escape(s string) string { return escapeExcept(s, "") }
+
+// escapeExcept is escape, but leaves the characters in keep.
+func escapeExcept(s, keep string) string {
+	return replaceUnsafe(s, func(char string) string {
+		if strings.Contains(keep, char) {
+			return char
+		}
+		return strings.Trim(strconv.QuoteToASCII(char), `"`)
+	})
+}
+
+// escapeJSON escapes the control characters that encoding/json leaves in a line: DEL, C1 and the bidirectional ones.
+func escapeJSON(s string) string {
+	return replaceUnsafe(s, func(char string) string { return fmt.Sprintf(`\u%04x`, []rune(char)[0]) })
+}
+
+func replaceUnsafe(s string, replace func(char string) string) string {
+	var b strings.Builder
+	copied := 0
+	for i := 0; i < len(s); {
+		if ' ' <= s[i] && s[i] <= '~' {
+			i++
+			continue
+		}
+		r, n := utf8.DecodeRuneInString(s[i:])
+		if r == utf8.RuneError && n == 1 || kafka.IsControl(r) {
+			b.WriteString(s[copied:i])
+			b.WriteString(replace(s[i : i+n]))
+			copied = i + n
+		}
+		i += n
+	}
+	return b.String() + s[copied:]
+}

@@ -1,0 +1,151 @@
+package main
+
+import (
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/runnelmq/runnel/internal/ops"
+	"github.com/runnelmq/runnel/stream"
+)
+
+func init() { register(topicsCommand) }
+
+func topicsCommand(a *app) *cobra.Command {
+	return family("topics", "List, describe, create, alter and delete topics",
+		topicsList(a), topicsDescribe(a), topicsCreate(a), topicsAlter(a), topicsDelete(a))
+}
+
+func topicsList(a *app) *cobra.Command {
+	var req ops.TopicsRequest
+	c := dirCommand("list", "List topics, with the settings that differ from the defaults",
+		"runnel topics ./data",
+		func(dir string) error {
+			table := a.out.table("TOPIC", "PARTITIONS", "CONFIG")
+			return run(a, dir, ops.ListTopics, req, func(t ops.Topic) error {
+				config := settings(t.Config).String()
+				if t.Config == nil {
+					config = "?"
+				}
+				return table.row(t, t.Topic, t.Partitions, config)
+			})
+		})
+	topicsFlag(c, &req.Topics)
+	return c
+}
+
+func topicsDescribe(a *app) *cobra.Command {
+	var req ops.TopicsRequest
+	c := dirCommand("describe", `Show each partition's offsets, size and state
+
+The state is what is known without reading the records. 'runnel verify' reads them.`,
+		"runnel topics describe ./data --topic orders",
+		func(dir string) error {
+			table := a.out.table("TOPIC", "PARTITION", "LOG-START-OFFSET", "LOG-END-OFFSET", "SIZE", "STATE")
+			return run(a, dir, ops.DescribeTopics, req, func(p ops.Partition) error {
+				state := strings.TrimSuffix(p.State+": "+p.Error, ": ")
+				return table.row(p, p.Topic, p.Partition, p.Start, p.End, optional(p.Bytes, formatSize), state)
+			})
+		})
+	topicsFlag(c, &req.Topics)
+	return c
+}
+
+func topicsCreate(a *app) *cobra.Command {
+	req := ops.TopicChange{Config: settings{}}
+	var ifNotExists bool
+	c := dirCommand("create", "Create a topic, and the data directory if it is missing",
+		`runnel topics create ./data --topic orders --partitions 4
+runnel topics create ./data --topic prices --config cleanup.policy=compact --if-not-exists`,
+		func(dir string) error {
+			return a.changeTopic(dir, ops.CreateTopic, req, ifNotExists, stream.ErrTopicExists)
+		})
+	topicFlag(c, &req.Topic)
+	c.Flags().IntVar(&req.Partitions, "partitions", 1, "number of partitions")
+	c.Flags().Var(settings(req.Config), "config", "a setting, by Kafka's name; may be repeated")
+	c.Flags().BoolVar(&ifNotExists, "if-not-exists", false, "do nothing if the topic exists")
+	return c
+}
+
+func topicsAlter(a *app) *cobra.Command {
+	req := ops.TopicChange{Config: settings{}}
+	var ifExists bool
+	c := dirCommand("alter", "Change a topic's settings, or add partitions",
+		`runnel topics alter ./data --topic orders --config retention.ms=86400000
+runnel topics alter ./data --topic orders --partitions 8 --delete-config retention.ms`,
+		func(dir string) error {
+			return a.changeTopic(dir, ops.AlterTopic, req, ifExists, stream.ErrUnknownTopic)
+		})
+	topicFlag(c, &req.Topic)
+	c.Flags().IntVar(&req.Partitions, "partitions", 0, "new number of partitions; keys may move to other partitions")
+	c.Flags().Var(settings(req.Config), "config", "a setting, by Kafka's name; may be repeated")
+	c.Flags().StringSliceVar(&req.DeleteConfig, "delete-config", nil, "`names` of settings that return to their defaults")
+	c.Flags().BoolVar(&ifExists, "if-exists", false, "do nothing if the topic does not exist")
+	c.MarkFlagsOneRequired("partitions", "config", "delete-config")
+	return c
+}
+
+func topicsDelete(a *app) *cobra.Command {
+	var req ops.TopicChange
+	var ifExists bool
+	c := dirCommand("delete", "Delete a topic, with its records and committed offsets",
+		"runnel topics delete ./data --topic orders",
+		func(dir string) error {
+			return a.changeTopic(dir, ops.DeleteTopic, req, ifExists, stream.ErrUnknownTopic)
+		})
+	topicFlag(c, &req.Topic)
+	c.Flags().BoolVar(&ifExists, "if-exists", false, "do nothing if the topic does not exist")
+	return c
+}
+
+// changeTopic runs op. If tolerate is set, the error harmless means that there is nothing to do.
+func (a *app) changeTopic(
+	dir string, op ops.Op[ops.TopicChange, ops.TopicChanged], req ops.TopicChange, tolerate bool, harmless error,
+) error {
+	show := func(r ops.TopicChanged) error { return a.out.result(r, "topic %s %s", r.Topic, r.Action) }
+	return a.withTarget(dir, op.Access, func(t *ops.Target) error {
+		err := op.Run(a.ctx, t, req, show)
+		if tolerate && errors.Is(err, harmless) {
+			return show(ops.TopicChanged{Topic: req.Topic, Action: "unchanged"})
+		}
+		return err
+	})
+}
+
+// topicFlag adds a required --topic.
+func topicFlag(c *cobra.Command, topic *string) {
+	c.Flags().StringVar(topic, "topic", "", "the topic's `name` (required)")
+	require(c, "topic")
+	completeTopics(c)
+}
+
+// topicsFlag adds a --topic that selects topics.
+func topicsFlag(c *cobra.Command, topics *[]string) {
+	c.Flags().StringSliceVar(topics, "topic", nil, "only the topics with these `names`")
+	completeTopics(c)
+}
+
+// settings is a flag that collects name=value pairs. A value may have commas.
+type settings map[string]string
+
+func (s settings) Type() string { return "name=value" }
+
+func (s settings) Set(text string) error {
+	name, value, ok := strings.Cut(text, "=")
+	if !ok {
+		return errors.New("want name=value")
+	}
+	s[name] = value
+	return nil
+}
+
+func (s settings) String() string {
+	var pairs []string
+	for _, name := range slices.Sorted(maps.Keys(s)) {
+		pairs = append(pairs, name+"="+s[name])
+	}
+	return strings.Join(pairs, " ")
+}

@@ -1,0 +1,91 @@
+package ops
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"net"
+	"time"
+
+	"github.com/runnelmq/runnel/stream"
+)
+
+const (
+	greetingTimeout = 3 * time.Second // a stopped process accepts connections, but does not greet
+	cancelTimeout   = 5 * time.Second // for a canceled operation to clean up and say how far it got
+)
+
+// connect returns a connection on which the server has greeted.
+func (t *Target) connect(ctx context.Context) (net.Conn, *json.Decoder, error) {
+	c, err := t.dial()
+	if err != nil {
+		return nil, nil, err
+	}
+	defer context.AfterFunc(ctx, func() { c.Close() })()
+	var hello reply
+	d := json.NewDecoder(c)
+	_ = c.SetDeadline(time.Now().Add(greetingTimeout))
+	switch err = d.Decode(&hello); {
+	case ctx.Err() != nil:
+		err = ctx.Err()
+	case err != nil:
+		err = fmt.Errorf("the program does not answer: %w", err)
+	case hello.Version != protocolVersion:
+		err = versionError(hello.Version, protocolVersion)
+	case hello.Error != nil:
+		err = hello.Error
+	default:
+		_ = c.SetDeadline(time.Time{})
+		return c, d, nil
+	}
+	c.Close()
+	return nil, nil, err
+}
+
+func versionError(server, client int) error {
+	return fmt.Errorf("%w: the program speaks version %d of the inspect protocol, the command version %d",
+		stream.ErrUnsupported, server, client)
+}
+
+// callRemote runs an operation through the socket.
+func callRemote[Result any](ctx context.Context, t *Target, op string, req any, each func(Result) error) error {
+	body, err := json.Marshal(req)
+	if err != nil {
+		return err
+	}
+	c, d, err := t.connect(ctx)
+	if err != nil {
+		return fmt.Errorf("cannot reach the running program: %w", err)
+	}
+	defer c.Close()
+	defer context.AfterFunc(ctx, func() {
+		_ = c.SetDeadline(time.Now().Add(cancelTimeout))
+		if u, ok := c.(*net.UnixConn); ok {
+			_ = u.CloseWrite()
+		}
+	})()
+	// If the server refuses a request before its end, the write fails and the reply says why.
+	_ = json.NewEncoder(c).Encode(request{protocolVersion, op, body})
+	for {
+		var r replyOf[*Result]
+		switch err := d.Decode(&r); {
+		case err != nil:
+			// The cause is not wrapped: its EPIPE must not look like that of standard output.
+			return cmp.Or(ctx.Err(), fmt.Errorf("lost the connection to the running program (%v); "+
+				"the command may have been carried out in part", err))
+		case r.Error != nil:
+			return r.Error
+		case r.Done:
+			return nil
+		case r.Progress != nil:
+			t.observer.Progress(*r.Progress)
+		case r.Note != "":
+			t.observer.Notef("%s", r.Note)
+		case r.Result != nil:
+			if err := each(*r.Result); err != nil {
+				return err
+			}
+		}
+	}
+}

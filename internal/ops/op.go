@@ -1,0 +1,114 @@
+// Package ops holds the operations of the runnel command. Each is written once, against a *stream.Engine. It runs on
+// an engine that the command has opened, or inside the program that owns the directory, through the socket of package
+// stream/inspect. That program links this package, so nothing here parses flags or prints.
+//
+// An operation takes one request and sends any number of results. Both cross the socket as JSON:
+//
+//   - Names of operations and fields never change. Either side may be the newer one.
+//   - The server refuses a request with a field that it does not know. So tag new request fields omitzero.
+//   - A string that need not be UTF-8, such as a group's name or a path, is a Text. Paths are absolute.
+package ops
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+
+	"github.com/runnelmq/runnel/stream"
+)
+
+// Access is what an operation needs of a directory.
+type Access int8
+
+const (
+	// ReadLogs reads topics and records. It also works beside a running engine that has no socket.
+	ReadLogs Access = iota
+	// ReadAll reads the metadata too. It needs a closed directory or a socket.
+	ReadAll
+	// Write changes an existing directory. It needs a closed directory, which it locks, or a socket.
+	Write
+	// Create is Write, and also accepts a missing or empty directory.
+	Create
+)
+
+// Progress says how far an operation is.
+type Progress struct {
+	What  string `json:"what"`
+	Done  int64  `json:"done"`
+	Total int64  `json:"total,omitzero"` // 0: unknown
+	Bytes bool   `json:"bytes,omitzero"` // Done and Total are sizes
+}
+
+// Observer receives what an operation reports beside its results. It is safe for concurrent use.
+type Observer interface {
+	// Progress is cheap: most calls are dropped.
+	Progress(Progress)
+	// Notef says what is missing or surprising. The command prints it to standard error.
+	Notef(format string, args ...any)
+}
+
+// Out is the output of a running operation.
+type Out[Result any] struct {
+	Observer
+	// Send delivers a result, one call at a time. It blocks while the reader is slow, so hold no lock that the engine's
+	// own work needs. After an error the operation's context has ended, and the caller of Run gets that error.
+	Send func(Result) error
+}
+
+// Op is an operation.
+type Op[Request, Result any] struct {
+	Access Access
+	name   string
+	fn     func(context.Context, *stream.Engine, Request, Out[Result]) error
+}
+
+// handlers are the operations by name, as the server calls them.
+var handlers = map[string]func(context.Context, *stream.Engine, []byte, *replier) error{}
+
+// define registers an operation. fn must validate its request, and return soon after its context ends.
+func define[Request, Result any](
+	name string, access Access, fn func(context.Context, *stream.Engine, Request, Out[Result]) error,
+) Op[Request, Result] {
+	op := Op[Request, Result]{access, name, fn}
+	handlers[name] = func(ctx context.Context, e *stream.Engine, body []byte, r *replier) error {
+		var req Request
+		d := json.NewDecoder(bytes.NewReader(body))
+		d.DisallowUnknownFields()
+		if err := d.Decode(&req); err != nil {
+			return fmt.Errorf("%w: the running program cannot read this request; its Runnel may be older: %w",
+				stream.ErrUnsupported, err)
+		}
+		return op.runOn(ctx, e, req, r, func(res Result) error { return r.send(reply{Result: res}) })
+	}
+	return op
+}
+
+// Run runs the operation and calls each for every result. An error from each ends the operation and is returned.
+// Errors that cross the socket keep their text, and still match the sentinels listed in errorKinds.
+func (op Op[Request, Result]) Run(ctx context.Context, t *Target, req Request, each func(Result) error) error {
+	if t.engine != nil {
+		return op.runOn(ctx, t.engine, req, t.observer, each)
+	}
+	return callRemote(ctx, t, op.name, req, each)
+}
+
+func (op Op[Request, Result]) runOn(
+	ctx context.Context, e *stream.Engine, req Request, o Observer, each func(Result) error,
+) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var sendErr error
+	err := op.fn(ctx, e, req, Out[Result]{o, func(res Result) error {
+		if sendErr == nil {
+			if sendErr = each(res); sendErr != nil {
+				cancel()
+			}
+		}
+		return sendErr
+	}})
+	if sendErr != nil {
+		return sendErr
+	}
+	return err
+}

@@ -1,0 +1,80 @@
+package ops
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"slices"
+
+	"github.com/runnelmq/runnel/stream"
+)
+
+// A connection carries one operation, as lines of JSON:
+//
+//	server  {"version":1}                                   or {"version":1,"error":…} if it is busy
+//	client  {"version":1,"op":"topics.list","body":{…}}
+//	server  {"result":…}, {"progress":…} or {"note":"…"}    any number
+//	server  {"done":true} or {"done":true,"error":…}
+//
+// The client cancels by closing its sending side. The version rises only if this framing changes.
+const protocolVersion = 1
+
+// Limits of a request. They bound the memory that it takes in the host program.
+const (
+	maxRequestBytes  = 32 << 20
+	maxRequestCommas = 1 << 17 // a short JSON value can decode to a large struct
+)
+
+type request struct {
+	Version int             `json:"version"`
+	Op      string          `json:"op"`
+	Body    json.RawMessage `json:"body"`
+}
+
+type replyOf[Result any] struct {
+	Version  int          `json:"version,omitzero"`
+	Result   Result       `json:"result,omitzero"`
+	Progress *Progress    `json:"progress,omitzero"`
+	Note     Text         `json:"note,omitzero"`
+	Done     bool         `json:"done,omitzero"`
+	Error    *remoteError `json:"error,omitzero"`
+}
+
+type reply = replyOf[any]
+
+// errorKinds are the sentinels that an error still matches after it has crossed the socket.
+var errorKinds = map[string]error{
+	"canceled":        context.Canceled,
+	"closed":          stream.ErrClosed,
+	"corrupt":         stream.ErrCorrupt,
+	"disk_full":       stream.ErrDiskFull,
+	"outcome_unknown": stream.ErrOutcomeUnknown,
+	"topic_exists":    stream.ErrTopicExists,
+	"unknown_group":   stream.ErrUnknownGroup,
+	"unknown_topic":   stream.ErrUnknownTopic,
+	"unsupported":     stream.ErrUnsupported,
+}
+
+type remoteError struct {
+	Message Text     `json:"message"`
+	Kinds   []string `json:"kinds,omitzero"`
+}
+
+func toRemote(err error) *remoteError {
+	if err == nil {
+		return nil
+	}
+	r := &remoteError{Message: Text(err.Error())}
+	for name, kind := range errorKinds {
+		if errors.Is(err, kind) {
+			r.Kinds = append(r.Kinds, name)
+		}
+	}
+	return r
+}
+
+func (e *remoteError) Error() string { return string(e.Message) }
+
+func (e *remoteError) Is(target error) bool {
+	return slices.ContainsFunc(e.Kinds, func(name string) bool { return errorKinds[name] == target })
+}
