@@ -91,3 +91,18 @@ func (a *app) withTarget(dir string, access ops.Access, fn func(*ops.Target) err
 func run[Request, Result any](a *app, dir string, op ops.Op[Request, Result], req Request, each func(Result) error) error {
 	return a.withTarget(dir, op.Access, func(t *ops.Target) error { return op.Run(a.ctx, t, req, each) })
 }
+
+// list is run, and says so if there are no results. what names them, in the plural.
+func list[Request, Result any](
+	a *app, dir string, op ops.Op[Request, Result], req Request, what string, each func(Result) error,
+) error {
+	none := true
+	err := run(a, dir, op, req, func(r Result) error {
+		none = false
+		return each(r)
+	})
+	if none && err == nil && !a.out.json {
+		a.out.Notef("no %s", what)
+	}
+	return err
+}

@@ -14,13 +14,12 @@ import (
 // completionTimeout keeps a stuck program from freezing the shell.
 const completionTimeout = 2 * time.Second
 
-func completeDir(c *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
-	switch {
-	case len(args) > 0:
+func completeDir(_ *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
+	if len(args) > 0 {
 		return nil, cobra.ShellCompDirectiveNoFileComp
-	default: // with FilterDirs, shells would take the subcommands and required flags for directories
-		return nil, cobra.ShellCompDirectiveDefault
 	}
+	// With FilterDirs, shells would take the subcommands and required flags for directories.
+	return nil, cobra.ShellCompDirectiveDefault
 }
 
 // completeFlag completes a flag with the names that an operation finds in the command's directory.

@@ -19,8 +19,9 @@ const flushDelay = 20 * time.Millisecond
 // output prints results to standard output, and notes, errors and progress to standard error. All methods but Write
 // escape their text. It is safe for concurrent use, and implements ops.Observer.
 type output struct {
-	json     bool // --json
-	terminal bool // standard output is one
+	json     bool     // --json
+	terminal bool     // standard output is one
+	pipe     *os.File // standard output, if it is a pipe
 	stderr   io.Writer
 	onError  func() // called when standard output fails
 
@@ -35,7 +36,19 @@ func newOutput(stdout, stderr io.Writer, onError func()) *output {
 	o := &output{stdout: bufio.NewWriterSize(stdout, 64<<10), stderr: stderr, onError: onError}
 	o.terminal = terminalWidth(stdout) > 0
 	o.progress = progressLine{w: stderr, width: terminalWidth(stderr), began: time.Now()}
+	if f, ok := stdout.(*os.File); ok {
+		if info, err := f.Stat(); err == nil && info.Mode()&os.ModeNamedPipe != 0 {
+			o.pipe, o.progress.width = f, 0 // its reader may be printing to the same terminal
+		}
+	}
 	return o
+}
+
+// watchPipe fails the output when the reader of its pipe has gone. Otherwise only the next write would show that.
+func (o *output) watchPipe() {
+	if o.pipe != nil && awaitNoReader(o.pipe) {
+		_, _ = o.Write([]byte("\n"))
+	}
 }
 
 // terminalWidth returns the columns of a terminal, and 0 for any other reader or writer.

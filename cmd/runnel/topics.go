@@ -25,7 +25,7 @@ func topicsList(a *app) *cobra.Command {
 		"runnel topics ./data",
 		func(dir string) error {
 			table := a.out.table("TOPIC", "PARTITIONS", "CONFIG")
-			return run(a, dir, ops.ListTopics, req, func(t ops.Topic) error {
+			return list(a, dir, ops.ListTopics, req, "topics", func(t ops.Topic) error {
 				config := settings(t.Config).String()
 				if t.Config == nil {
 					config = "?"
@@ -45,7 +45,7 @@ The state is what is known without reading the records. 'runnel verify' reads th
 		"runnel topics describe ./data --topic orders",
 		func(dir string) error {
 			table := a.out.table("TOPIC", "PARTITION", "LOG-START-OFFSET", "LOG-END-OFFSET", "SIZE", "STATE")
-			return run(a, dir, ops.DescribeTopics, req, func(p ops.Partition) error {
+			return list(a, dir, ops.DescribeTopics, req, "topics", func(p ops.Partition) error {
 				state := strings.TrimSuffix(p.State+": "+p.Error, ": ")
 				return table.row(p, p.Topic, p.Partition, p.Start, p.End, optional(p.Bytes, formatSize), state)
 			})
@@ -117,7 +117,7 @@ func (a *app) changeTopic(
 
 // topicFlag adds a required --topic.
 func topicFlag(c *cobra.Command, topic *string) {
-	c.Flags().StringVar(topic, "topic", "", "the topic's `name` (required)")
+	nameFlag(c, topic, "topic", "the topic's `name` (required)")
 	require(c, "topic")
 	completeTopics(c)
 }

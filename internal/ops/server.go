@@ -27,7 +27,7 @@ const (
 )
 
 // pausable are the operations without a replyTimeout. They hold no more than an idle consumer, and are read in pagers.
-var pausable = map[string]bool{"consume": true}
+var pausable = map[string]bool{"consume": true, "queues.dead_letters": true, "topics.describe": true}
 
 // Server runs operations for the peers of a listener.
 type Server struct {

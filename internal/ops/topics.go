@@ -2,7 +2,6 @@ package ops
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	"github.com/runnelmq/runnel/internal/broker"
@@ -84,10 +83,7 @@ func describePartition(p *broker.Partition) (Partition, error) {
 	l, err := p.Log()
 	if err == nil {
 		start, end, _ := l.Bounds()
-		d.Start, d.End = &start, &end
-		if size, err := l.BytesFrom(start); err == nil { // damage shows in Health
-			d.Bytes = &size
-		}
+		d.Start, d.End, d.Bytes = &start, &end, new(l.SegmentBytes())
 	}
 	state, why := p.Health()
 	if d.State = state.String(); why != nil {
@@ -159,26 +155,4 @@ func deleteTopic(ctx context.Context, e *stream.Engine, req TopicChange, out Out
 		return err
 	}
 	return out.Send(TopicChanged{req.Topic, "deleted"})
-}
-
-// failures sums up the errors that an operation has reported and passed over. Damage outranks other errors.
-type failures struct {
-	n     int
-	worst error
-}
-
-func (f *failures) add(err error) {
-	if err == nil {
-		return
-	}
-	if f.n++; f.worst == nil || errors.Is(err, stream.ErrCorrupt) && !errors.Is(f.worst, stream.ErrCorrupt) {
-		f.worst = err
-	}
-}
-
-func (f *failures) err() error {
-	if f.n > 1 {
-		return fmt.Errorf("%w (and %d more)", f.worst, f.n-1)
-	}
-	return f.worst
 }

@@ -1,0 +1,73 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+)
+
+// numberFlag adds a flag for a decimal number of at least least. *p stays nil unless it is given.
+func numberFlag[T int32 | int64](c *cobra.Command, p **T, name string, least T, usage string) {
+	c.Flags().Func(name, usage, func(s string) error {
+		n, err := parseNumber(s, least)
+		*p = &n
+		return err
+	})
+}
+
+func parseNumber[T int32 | int64](s string, least T) (T, error) {
+	n, err := strconv.ParseInt(s, 10, 64)
+	switch {
+	case errors.Is(err, strconv.ErrRange), int64(T(n)) != n:
+		return 0, errors.New("the number is too large")
+	case err != nil:
+		return 0, errors.New("want a whole number")
+	case T(n) < least:
+		return 0, fmt.Errorf("want at least %d", least)
+	}
+	return T(n), nil
+}
+
+// nameFlag adds a flag that must not be empty, so that an unset shell variable does not select everything.
+func nameFlag[T ~string](c *cobra.Command, p *T, name, usage string) {
+	c.Flags().Func(name, usage, func(s string) error {
+		if *p != "" {
+			return errors.New("the flag is given twice")
+		}
+		if *p = T(s); s == "" {
+			return errors.New("it is empty")
+		}
+		return nil
+	})
+}
+
+// choiceFlag adds a flag that takes one of the keys of choices.
+func choiceFlag[T any](c *cobra.Command, p *T, name string, choices map[string]T, usage string) {
+	names := slices.Sorted(maps.Keys(choices))
+	c.Flags().Func(name, usage, func(s string) error {
+		var ok bool
+		if *p, ok = choices[strings.ToLower(s)]; !ok {
+			return fmt.Errorf("want one of %s", strings.Join(names, ", "))
+		}
+		return nil
+	})
+	_ = c.RegisterFlagCompletionFunc(name, cobra.FixedCompletions(names, cobra.ShellCompDirectiveNoFileComp))
+}
+
+// propertyFlag adds --property and its synonym, as in Kafka's console tools. A property a.b sets the flag --a-b.
+func propertyFlag(c *cobra.Command, synonym string, properties ...string) {
+	c.Flags().Func("property", "Kafka's spelling of a flag, as `name=value`: "+properties[0]+"=true", func(s string) error {
+		name, value, ok := strings.Cut(s, "=")
+		if !ok || !slices.Contains(properties, name) {
+			return fmt.Errorf("want name=value with one of %s", strings.Join(properties, ", "))
+		}
+		return c.Flags().Set(strings.ReplaceAll(name, ".", "-"), value)
+	})
+	c.Flags().AddFlag(&pflag.Flag{Name: synonym, Value: c.Flag("property").Value, Hidden: true})
+}

@@ -1,0 +1,229 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/runnelmq/runnel/internal/ops"
+)
+
+func init() { register(groupsCommand) }
+
+func groupsCommand(a *app) *cobra.Command {
+	return family("groups", "List, describe, explain, reset and delete consumer groups",
+		groupsList(a), groupsDescribe(a), groupsExplain(a, consumerGroups), groupsReset(a), groupsDelete(a, consumerGroups))
+}
+
+// groupKind is what differs between the commands that consumer groups and queues share.
+type groupKind struct {
+	queue         bool
+	noun, example string
+}
+
+var (
+	consumerGroups = groupKind{false, "group", "billing"}
+	workQueues     = groupKind{true, "queue", "mail"}
+)
+
+// flag adds --group.
+func (k groupKind) flag(c *cobra.Command, name *ops.Text, required bool) {
+	if required {
+		nameFlag(c, name, "group", "the "+k.noun+"'s `name` (required)")
+		require(c, "group")
+	} else {
+		nameFlag(c, name, "group", "only the "+k.noun+" with this `name`")
+	}
+	k.complete(c, "group")
+}
+
+func (k groupKind) complete(c *cobra.Command, flag string) {
+	completeFlag(c, flag, ops.GroupNames, ops.GroupRequest{Queue: k.queue}, func(name ops.Text) string {
+		return string(name)
+	})
+}
+
+func groupsList(a *app) *cobra.Command {
+	var req ops.GroupRequest
+	c := dirCommand("list", "List consumer groups, with their lag and the age of the oldest record in it",
+		"runnel groups ./data",
+		func(dir string) error {
+			table := a.out.table("GROUP", "STATE", "MEMBERS", "LAG", "OLDEST")
+			return list(a, dir, ops.DescribeGroups, req, "consumer groups", func(g ops.Group) error {
+				return table.row(g, g.Group, g.State, len(g.Members), g.Lag, formatAge(g.LagMillis))
+			})
+		})
+	consumerGroups.flag(c, &req.Group, false)
+	return c
+}
+
+func groupsDescribe(a *app) *cobra.Command {
+	var req ops.GroupRequest
+	var members bool
+	c := dirCommand("describe", `Show committed offsets and lag by partition
+
+It covers the partitions that are assigned to a member or have a committed offset.`,
+		`runnel groups describe ./data --group billing
+runnel groups describe ./data --group billing --members`,
+		func(dir string) error {
+			if members {
+				return list(a, dir, ops.DescribeGroups, req, "consumer groups", a.memberRows())
+			}
+			return list(a, dir, ops.DescribeGroups, req, "consumer groups", a.lagRows())
+		})
+	consumerGroups.flag(c, &req.Group, false)
+	c.Flags().Bool("all-groups", false, "all groups, which is the default")
+	c.Flags().BoolVar(&members, "members", false, "show the members instead")
+	c.MarkFlagsMutuallyExclusive("group", "all-groups")
+	return c
+}
+
+func (a *app) lagRows() func(ops.Group) error {
+	type row struct {
+		Group ops.Text `json:"group"`
+		ops.GroupPartition
+	}
+	table := a.out.table("GROUP", "TOPIC", "PARTITION", "CURRENT-OFFSET", "LOG-END-OFFSET", "LAG", "OLDEST", "CONSUMER-ID")
+	return func(g ops.Group) (err error) {
+		if len(g.Partitions) == 0 {
+			a.out.Notef("%s has no assigned partitions and no committed offsets", escape(string(g.Group)))
+		}
+		for _, p := range g.Partitions {
+			err = table.row(row{g.Group, p},
+				g.Group, p.Topic, p.Partition, p.Committed, p.End, p.Lag, formatAge(p.LagMillis), p.Member)
+		}
+		return err
+	}
+}
+
+func (a *app) memberRows() func(ops.Group) error {
+	type row struct {
+		Group ops.Text `json:"group"`
+		ops.Member
+	}
+	table := a.out.table("GROUP", "PARTITIONS", "INSTANCE-ID", "CLIENT-ID", "HOST", "CONSUMER-ID")
+	return func(g ops.Group) (err error) {
+		if len(g.Members) == 0 {
+			a.out.Notef("%s has no members", escape(string(g.Group)))
+		}
+		for _, m := range g.Members {
+			err = table.row(row{g.Group, m}, g.Group, m.Partitions, m.InstanceID, m.ClientID, m.Host, m.ID)
+		}
+		return err
+	}
+}
+
+func groupsExplain(a *app, k groupKind) *cobra.Command {
+	req := ops.GroupRequest{Queue: k.queue}
+	c := dirCommand("explain", "Say for each partition why its records are or are not being delivered",
+		fmt.Sprintf("runnel %ss explain ./data --group %s", k.noun, k.example),
+		func(dir string) error {
+			return list(a, dir, ops.ExplainGroups, req, k.noun+"s with partitions", func(x ops.Explanation) error {
+				return a.out.result(x, "%s %s-%d: %s", x.Group, x.Topic, x.Partition, x.Text)
+			})
+		})
+	k.flag(c, &req.Group, false)
+	return c
+}
+
+func groupsDelete(a *app, k groupKind) *cobra.Command {
+	req := ops.GroupRequest{Queue: k.queue}
+	c := dirCommand("delete", "Delete a "+k.noun+" that is not in use, and forget which records it has finished",
+		fmt.Sprintf("runnel %ss delete ./data --group %s", k.noun, k.example),
+		func(dir string) error {
+			return run(a, dir, ops.DeleteGroup, req, func(r ops.GroupChanged) error {
+				return a.out.result(r, "%s %s %s", k.noun, r.Group, r.Action)
+			})
+		})
+	k.flag(c, &req.Group, true)
+	return c
+}
+
+func groupsReset(a *app) *cobra.Command {
+	req := ops.ResetRequest{Topics: map[string][]int32{}}
+	var execute, earliest, latest bool
+	c := dirCommand("reset", `Move the committed offsets of a group without members
+
+Without --execute it only shows the new offsets. A position outside a log becomes its start or end.`,
+		`runnel groups reset ./data --group billing --all-topics --to-earliest --execute
+runnel groups reset ./data --group billing --topic orders:3 --shift-by 1 --execute   # skip one record
+runnel groups reset ./data --group billing --topic orders --by-duration 2h`,
+		func(dir string) error {
+			if earliest {
+				req.Offset = new(int64(0))
+			} else if latest {
+				req.Offset = new(int64(math.MaxInt64))
+			}
+			return a.resetOffsets(dir, req, execute)
+		})
+	c.Aliases = []string{"reset-offsets"}
+	consumerGroups.flag(c, &req.Group, true)
+	f := c.Flags()
+	f.Func("topic", "a `topic`, or topic:0,1 for some of its partitions; may be repeated", func(s string) error {
+		return addPartitions(req.Topics, s)
+	})
+	completeTopics(c)
+	f.Bool("all-topics", false, "all partitions in which the group has offsets")
+	f.BoolVar(&earliest, "to-earliest", false, "to the log start")
+	f.BoolVar(&latest, "to-latest", false, "to the log end")
+	numberFlag(c, &req.Offset, "to-offset", 0, "to this `offset`")
+	numberFlag(c, &req.Shift, "shift-by", math.MinInt64, "by `n` offsets; backwards if it is negative")
+	f.Func("to-datetime", "to the first record at or after this `time`; UTC unless it has a zone", func(s string) error {
+		ms, err := parseTime(s)
+		req.Time = &ms
+		return err
+	})
+	f.Func("by-duration", "to the first record of the last `duration`, like 2h or PT2H", func(s string) error {
+		ms, err := parseDuration(s)
+		req.Time = new(max(0, a.now().UnixMilli()-ms))
+		return err
+	})
+	f.BoolVar(&execute, "execute", false, "change the offsets")
+	f.Bool("dry-run", false, "only show them, which is the default")
+	c.MarkFlagsMutuallyExclusive("execute", "dry-run")
+	for _, oneOf := range [][]string{
+		{"topic", "all-topics"}, {"to-earliest", "to-latest", "to-offset", "shift-by", "to-datetime", "by-duration"},
+	} {
+		c.MarkFlagsOneRequired(oneOf...)
+		c.MarkFlagsMutuallyExclusive(oneOf...)
+	}
+	return c
+}
+
+func (a *app) resetOffsets(dir string, req ops.ResetRequest, execute bool) error {
+	op := ops.PlanReset
+	if execute {
+		op = ops.ResetOffsets
+	}
+	table := a.out.table("GROUP", "TOPIC", "PARTITION", "OLD-OFFSET", "NEW-OFFSET")
+	err := run(a, dir, op, req, func(r ops.OffsetReset) error {
+		return table.row(r, r.Group, r.Topic, r.Partition, r.Old, r.New)
+	})
+	if err == nil && !execute {
+		a.out.Notef("nothing was changed; add --execute")
+	}
+	return err
+}
+
+// addPartitions parses "topic" or "topic:0,1".
+func addPartitions(topics map[string][]int32, s string) error {
+	topic, numbers, some := strings.Cut(s, ":")
+	if had, ok := topics[topic]; ok && (had == nil || !some) {
+		return errors.New("the topic is given twice")
+	}
+	if !some {
+		topics[topic] = nil
+		return nil
+	}
+	for number := range strings.SplitSeq(numbers, ",") {
+		n, err := parseNumber(number, int32(0))
+		if err != nil {
+			return fmt.Errorf("partition %q: %w", number, err)
+		}
+		topics[topic] = append(topics[topic], n)
+	}
+	return nil
+}

@@ -1,0 +1,159 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/dustin/go-humanize/english"
+	"github.com/spf13/cobra"
+
+	"github.com/runnelmq/runnel/internal/ops"
+	"github.com/runnelmq/runnel/stream"
+)
+
+func init() { register(produceCommand) }
+
+// produceLinger is how long a record waits for more input.
+const produceLinger = 50 * time.Millisecond
+
+// consoleProducer is one run of produce.
+type consoleProducer struct {
+	a         *app
+	format    inputFormat
+	partition *int32 // overrides that of the records
+
+	req      ops.ProduceRequest // holds the records that wait
+	lines    []int              // their line numbers
+	produced int
+}
+
+func produceCommand(a *app) *cobra.Command {
+	p := &consoleProducer{a: a}
+	var c *cobra.Command
+	c = dirCommand("produce", `Append records from standard input
+
+Each line is a value, or with --parse-key a key and a value. \N is null, and $'a\nb' is quoted as in a shell.
+With --json each line is an object with value, and optionally key, headers, timestamp and partition.
+
+It stops at the first bad line. The records before it are stored and synced.`,
+		`echo hello | runnel produce ./data --topic orders
+runnel produce ./data --topic prices --parse-key --key-separator : < prices.txt
+runnel consume ./old --topic orders --json | runnel produce ./data --topic orders --json`,
+		func(dir string) error {
+			if !c.Flags().Changed("format") {
+				p.format.json = a.out.json && !p.format.key && !p.format.raw
+			} else if p.format.json && (p.format.key || p.format.raw) {
+				return usageError(c, "--parse-key, --key-separator and --raw are for --format lines")
+			}
+			return a.withTarget(dir, ops.Produce.Access, p.run)
+		})
+	topicFlag(c, &p.req.Topic)
+	numberFlag(c, &p.partition, "partition", -1, "the partition's `number` for all records; -1: by key, also in JSON")
+	choiceFlag(c, &p.format.json, "format", map[string]bool{"lines": false, "json": true},
+		"the input's `format`: lines, or json, which is the default with --json")
+	c.Flags().BoolVar(&p.format.key, "parse-key", false, "each line begins with a key")
+	p.format.separatorFlag(c)
+	c.Flags().BoolVar(&p.format.raw, "raw", false, "split at LF and keep all other bytes as they are")
+	choiceFlag(c, &p.req.Compression, "compression-codec", map[string]stream.Compression{
+		"none": stream.CompressionNone, "gzip": stream.CompressionGzip, "snappy": stream.CompressionSnappy,
+		"lz4": stream.CompressionLZ4, "zstd": stream.CompressionZstd,
+	}, "the `codec`: none (default), gzip, snappy, lz4 or zstd")
+	propertyFlag(c, "reader-property", "parse.key", "key.separator")
+	return c
+}
+
+func (p *consoleProducer) run(t *ops.Target) error {
+	// Without records this checks the topic, before any input is taken.
+	err := ops.Produce.Run(p.a.ctx, t, p.req, func(ops.Produced) error { return nil })
+	if errors.Is(err, stream.ErrUnknownTopic) {
+		return fmt.Errorf("%w; 'runnel topics create' creates it", err)
+	} else if err != nil {
+		return err
+	}
+	typed := terminalWidth(p.a.stdin) > 0
+	if typed {
+		p.a.out.Notef("type one record per line; Ctrl-D ends the input")
+	}
+	ctx, cancel := context.WithCancel(p.a.ctx)
+	defer cancel()
+	input := p.read(ctx)
+	for more := true; more && err == nil; {
+		more, err = p.collect(input)
+		if sendErr := p.send(t); sendErr != nil { // it is about an earlier line
+			err = sendErr
+		}
+		if !typed {
+			p.a.out.Progress(ops.Progress{What: "records", Done: int64(p.produced)})
+		}
+	}
+	return errors.Join(err, p.a.out.result(map[string]any{"topic": p.req.Topic, "produced": p.produced},
+		"%s produced to %s", english.Plural(p.produced, "record", ""), p.req.Topic))
+}
+
+// read parses the input on a goroutine of its own, because a read cannot be interrupted.
+func (p *consoleProducer) read(ctx context.Context) <-chan inputRecord {
+	input := make(chan inputRecord, 32)
+	go func() {
+		for r := range p.format.records(p.a.stdin, p.a.out.Notef) {
+			select {
+			case input <- r:
+			case <-ctx.Done():
+				return
+			}
+		}
+		close(input)
+	}()
+	return input
+}
+
+// collect gathers the records of one request, and reports whether the input goes on.
+func (p *consoleProducer) collect(input <-chan inputRecord) (more bool, err error) {
+	p.req.Records, p.lines = p.req.Records[:0], p.lines[:0]
+	var due <-chan time.Time
+	for weight := 0; weight < ops.MaxProduceWeight; {
+		select {
+		case <-p.a.ctx.Done():
+			return false, p.a.ctx.Err()
+		case <-due:
+			return true, nil
+		case r, ok := <-input:
+			if err := p.a.ctx.Err(); err != nil || !ok { // Ctrl-C may have ended the writer in the middle of this line
+				return false, err
+			} else if r.err != nil {
+				return false, fmt.Errorf("line %d: %w", r.line, r.err)
+			}
+			if p.partition != nil {
+				r.Partition = *p.partition
+			}
+			p.req.Records, p.lines = append(p.req.Records, r.Record), append(p.lines, r.line)
+			if weight += r.Weight(); due == nil {
+				due = time.After(produceLinger)
+			}
+		}
+	}
+	return true, nil
+}
+
+// send stores the collected records. Ctrl-C does not cancel it, so that the count is exact.
+func (p *consoleProducer) send(t *ops.Target) error {
+	if len(p.lines) == 0 {
+		return nil
+	}
+	var done *ops.Produced
+	err := ops.Produce.Run(context.WithoutCancel(p.a.ctx), t, p.req, func(d ops.Produced) error {
+		done = &d
+		p.produced += d.Records
+		return nil
+	})
+	switch last := p.lines[len(p.lines)-1]; {
+	case err == nil || done != nil && done.Prefix >= len(p.lines):
+		return err
+	case done == nil:
+		return fmt.Errorf("lines %d to %d: %w", p.lines[0], last, err)
+	case done.Records > done.Prefix:
+		err = fmt.Errorf("%w; %d later records, up to line %d, are stored", err, done.Records-done.Prefix, last)
+	}
+	return fmt.Errorf("line %d: %w", p.lines[done.Prefix], err)
+}
