@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"runtime"
+	"slices"
 	"syscall"
 	"time"
 
@@ -46,6 +47,9 @@ func (a *app) execute(args []string) int {
 	root := a.rootCommand()
 	root.SetArgs(actionFirst(root, args))
 	err := root.ExecuteContext(a.ctx)
+	if err != nil && !a.out.json && slices.Contains(args, "--json") { // parsing stopped before it
+		a.out.json = true
+	}
 	writeErr := a.out.close()
 	if isClosedPipe(writeErr) {
 		return exitPipeClosed
@@ -80,6 +84,9 @@ func (a *app) now() time.Time {
 // withTarget opens dir, or connects to its running program, for the duration of fn.
 func (a *app) withTarget(dir string, access ops.Access, fn func(*ops.Target) error) error {
 	o := ops.Options{Observer: a.out, NoSocket: a.noSocket, Engine: stream.Options{WallClock: a.clock}}
+	o.Engine.Events.BatchesCut = func(tp stream.TopicPartition, end, _, records int64, quarantine string) {
+		a.out.Notef("%s: recovery ended the log at offset %d, and moved %d later records to %q", tp, end, records, quarantine)
+	}
 	t, err := ops.Open(a.ctx, dir, access, o)
 	if err != nil {
 		return err

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"io"
+	"regexp"
 	"strings"
 	"time"
 
@@ -13,6 +14,9 @@ import (
 
 // completionTimeout keeps a stuck program from freezing the shell.
 const completionTimeout = 2 * time.Second
+
+// shellSafe matches the names that are offered. A completion script may expand what it is given.
+var shellSafe = regexp.MustCompile(`^[\pL\pN._:/@+,=-]+$`)
 
 func completeDir(_ *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
 	if len(args) > 0 {
@@ -31,7 +35,7 @@ func completeFlag[Request, Result any](
 			ctx, cancel := context.WithTimeout(c.Root().Context(), completionTimeout)
 			defer cancel()
 			_ = run(newApp(ctx, nil, io.Discard, io.Discard), args[0], op, req, func(r Result) error {
-				if name := nameOf(r); strings.HasPrefix(name, prefix) && escape(name) == name {
+				if name := nameOf(r); strings.HasPrefix(name, prefix) && shellSafe.MatchString(name) {
 					names = append(names, name)
 				}
 				return nil

@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/ops"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -61,10 +62,15 @@ func topicsCreate(a *app) *cobra.Command {
 		`runnel topics create ./data --topic orders --partitions 4
 runnel topics create ./data --topic prices --config cleanup.policy=compact --if-not-exists`,
 		func(dir string) error {
+			// Check first, so that a mistake creates no directory.
+			config := stream.TopicConfig{Partitions: req.Partitions, Config: req.Config}
+			if err := errors.Join(kafka.CheckTopicName(req.Topic), config.Validate()); err != nil {
+				return err
+			}
 			return a.changeTopic(dir, ops.CreateTopic, req, ifNotExists, stream.ErrTopicExists)
 		})
 	topicFlag(c, &req.Topic)
-	c.Flags().IntVar(&req.Partitions, "partitions", 1, "number of partitions")
+	partitionsFlag(c, &req, "the `number` of partitions (default 1)")
 	c.Flags().Var(settings(req.Config), "config", "a setting, by Kafka's name; may be repeated")
 	c.Flags().BoolVar(&ifNotExists, "if-not-exists", false, "do nothing if the topic exists")
 	return c
@@ -80,7 +86,7 @@ runnel topics alter ./data --topic orders --partitions 8 --delete-config retenti
 			return a.changeTopic(dir, ops.AlterTopic, req, ifExists, stream.ErrUnknownTopic)
 		})
 	topicFlag(c, &req.Topic)
-	c.Flags().IntVar(&req.Partitions, "partitions", 0, "new number of partitions; keys may move to other partitions")
+	partitionsFlag(c, &req, "the new `number` of partitions; keys may move to other partitions")
 	c.Flags().Var(settings(req.Config), "config", "a setting, by Kafka's name; may be repeated")
 	c.Flags().StringSliceVar(&req.DeleteConfig, "delete-config", nil, "`names` of settings that return to their defaults")
 	c.Flags().BoolVar(&ifExists, "if-exists", false, "do nothing if the topic does not exist")
@@ -111,6 +117,14 @@ func (a *app) changeTopic(
 		if tolerate && errors.Is(err, harmless) {
 			return show(ops.TopicChanged{Topic: req.Topic, Action: "unchanged"})
 		}
+		return err
+	})
+}
+
+func partitionsFlag(c *cobra.Command, req *ops.TopicChange, usage string) {
+	c.Flags().Func("partitions", usage, func(s string) error {
+		n, err := parseNumber(s, int32(1))
+		req.Partitions = int(n)
 		return err
 	})
 }

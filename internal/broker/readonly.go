@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"math"
 	"path"
+	"slices"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -172,25 +173,27 @@ func (b *Broker) findTopics() error {
 	if err != nil {
 		return err
 	}
+	tps := make([]kafka.TopicPartition, len(infos))
+	for i := range infos {
+		tps[i] = parseDir(infos[i].Name)
+	}
+	slices.SortFunc(tps, kafka.TopicPartition.Compare)
 	found := map[string]meta.Topic{}
-	for _, i := range infos {
-		tp := parseDir(i.Name)
-		if tp.Topic == "" {
+	for _, tp := range slices.Backward(tps) { // the highest partition tells all, so one file is read for a topic
+		if _, ok := found[tp.Topic]; ok || tp.Topic == "" {
 			continue
 		}
-		text, err := log.ReadTopicID(b.o.FS, path.Join(topics, i.Name))
+		text, err := log.ReadTopicID(b.o.FS, path.Join(topics, tp.String()))
 		if errors.Is(err, fs.ErrNotExist) {
 			continue // nothing has been appended to it yet
 		}
 		if err != nil {
 			return err
 		}
-		t := found[tp.Topic]
+		t := meta.Topic{Name: tp.Topic, State: meta.Live, Partitions: int(tp.Partition) + 1}
 		if t.ID, err = meta.ParseTopicID(text); err != nil {
 			return err
 		}
-		t.Name, t.State = tp.Topic, meta.Live
-		t.Partitions = max(t.Partitions, int(tp.Partition)+1)
 		found[tp.Topic] = t
 	}
 	for _, t := range found {

@@ -103,7 +103,7 @@ func (s *Server) serve(ctx context.Context, c net.Conn) {
 	if err == nil {
 		err = s.handle(ctx, req, r)
 	}
-	if err != nil && ctx.Err() != nil {
+	if err != nil && ctx.Err() != nil && !errors.Is(err, stream.ErrOutcomeUnknown) {
 		err = fmt.Errorf("the running program has %w its engine", stream.ErrClosed)
 	}
 	_ = r.send(reply{Done: true, Error: toRemote(err)})

@@ -1,0 +1,30 @@
+package main
+
+import (
+	"testing"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/stream"
+)
+
+func fillGroups(t *testing.T, e *stream.Engine) {
+	fillOrders(t, e)
+	first, second := stream.TopicPartition{Topic: "orders"}, stream.TopicPartition{Topic: "orders", Partition: 1}
+	testkit.Check(t, e.Admin().SetOffsets(t.Context(), "billing", stream.Offsets{first: {Offset: 2}, second: {Offset: 5}}))
+	testkit.Check(t, e.Admin().SetOffsets(t.Context(), "odd\xff\x1b[2J", stream.Offsets{second: {Offset: 0}}))
+}
+
+// Lag, resets and names of any bytes are the same on a closed directory and through the socket.
+func TestGroups(t *testing.T) { transcripts(t, "groups", fillGroups) }
+
+// The socket shows a group's members, and their offsets cannot be changed under them.
+func TestGroupsWithMembers(t *testing.T) {
+	f := newFixture(t, socket, fillGroups)
+	c := testkit.Must(f.engine.NewConsumer(t.Context(), stream.ConsumerConfig{
+		Group: "billing", Topics: []string{"orders"}, ManualCommit: true,
+	}))(t)
+	testkit.Must(c.Poll(t.Context(), 1))(t)
+	f.mask(c.Group().MemberID, "MEMBER")
+	f.mask(`poll \S+ ago`, "poll TIME ago")
+	f.transcript("groups.live")
+}

@@ -1,0 +1,96 @@
+//go:build unix
+
+package ops
+
+import (
+	"io/fs"
+	"os"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+)
+
+// socketDirs returns a directory with a short path and one with a long path, and sets TMPDIR to a third.
+func socketDirs(t *testing.T) (short, long string) {
+	base := testkit.Must(os.MkdirTemp("/tmp", "ops"))(t) // t.TempDir may be too long
+	t.Cleanup(func() { os.RemoveAll(base) })
+	short, long = filepath.Join(base, "s"), filepath.Join(base, strings.Repeat("l", 120))
+	t.Setenv("TMPDIR", filepath.Join(base, "tmp"))
+	for _, dir := range []string{short, long, os.TempDir()} {
+		testkit.Check(t, os.Mkdir(dir, 0o777))
+	}
+	return short, long
+}
+
+func canDial(dir string) bool {
+	c, err := dialSocket(dir)
+	return err == nil && c.Close() == nil
+}
+
+// The socket is private whatever the umask, replaces one left by a kill, and leaves nothing behind.
+func TestSocketLifeCycle(t *testing.T) {
+	defer syscall.Umask(syscall.Umask(0))
+	short, long := socketDirs(t)
+	for dir, want := range map[string][]string{
+		short: {"Srw-------"},
+		long:  {"-rw-------", "drwx------", "Srw-------"},
+	} {
+		modes := func() (found []string) {
+			for _, root := range []string{dir, os.TempDir()} {
+				testkit.Check(t, filepath.Walk(root, func(name string, info fs.FileInfo, err error) error {
+					if name != root && info.Name() != linkData {
+						found = append(found, info.Mode().String())
+					}
+					return err
+				}))
+			}
+			return found
+		}
+		killed := testkit.Must(Listen(dir))(t)
+		testkit.Check(t, killed.(*listener).Listener.Close())
+		testkit.Check(t, os.Mkdir(filepath.Join(dir, dirStaging), 0o700))
+
+		l := testkit.Must(Listen(dir))(t)
+		testkit.Eq(t, "dial", canDial(dir), true)
+		testkit.Eq(t, "files", modes(), want)
+		testkit.Check(t, l.Close())
+		testkit.Eq(t, "files after Close", modes(), nil)
+	}
+}
+
+// A copy of a directory neither reaches nor removes the socket of the original.
+func TestSocketOfCopy(t *testing.T) {
+	copied, original := socketDirs(t)
+	defer testkit.Must(Listen(original))(t).Close()
+	testkit.Check(t, os.CopyFS(copied, os.DirFS(original)))
+	testkit.Eq(t, "dial the copy", canDial(copied), false)
+	testkit.Check(t, testkit.Must(Listen(copied))(t).Close())
+	testkit.Eq(t, "dial the original", canDial(original), true)
+}
+
+// A long TMPDIR, or a longer path to the same directory, does not keep the command out.
+func TestSocketLongPaths(t *testing.T) {
+	short, long := socketDirs(t)
+	t.Setenv("TMPDIR", long)
+	defer testkit.Must(Listen(long))(t).Close()
+	testkit.Eq(t, "long TMPDIR", canDial(long), true)
+	defer testkit.Must(Listen(short))(t).Close()
+	testkit.Check(t, os.Symlink(short, long+"2"))
+	testkit.Eq(t, "longer path", canDial(long+"2"), runtime.GOOS == "linux")
+}
+
+// Root may read another user's directory, but must not leave its own files there.
+func TestRootDoesNotWriteForOthers(t *testing.T) {
+	if testkit.LongOnly(t, "needs root"); os.Geteuid() != 0 {
+		t.Skip("needs root")
+	}
+	dir := t.TempDir()
+	testkit.Check(t, os.WriteFile(filepath.Join(dir, "RUNNEL"), nil, 0o600))
+	testkit.Check(t, os.Chown(filepath.Join(dir, "RUNNEL"), 1234, 1234))
+	testkit.Check(t, CheckDir(dir, ReadAll))
+	testkit.Eq(t, "refused", CheckDir(dir, Write) != nil, true)
+}

@@ -1,0 +1,45 @@
+package inspect_test
+
+import (
+	"errors"
+	"path/filepath"
+	"runtime"
+	"testing"
+
+	"go.uber.org/goleak"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/inspect"
+	"github.com/runnelmq/runnel/stream/streamtest"
+)
+
+// Serve refuses engines that do not own a directory. The socket and its goroutines end with the engine.
+func TestServe(t *testing.T) {
+	refuses := func(e *stream.Engine, want error) {
+		t.Helper()
+		if err := inspect.Serve(e); !errors.Is(err, want) {
+			t.Errorf("got %v, want %v", err, want)
+		}
+	}
+	t.Cleanup(func() { goleak.VerifyNone(t) })
+	dir := t.TempDir()
+	files := func() int { return len(testkit.Must(filepath.Glob(filepath.Join(dir, "inspect.*")))(t)) }
+	e := testkit.Must(stream.Open(dir, nil))(t)
+	defer e.Close()
+	if runtime.GOOS == "windows" {
+		refuses(e, stream.ErrUnsupported)
+		return
+	}
+	testkit.Check(t, inspect.Serve(e))
+	refuses(e, stream.ErrInvalidConfig)
+	reader := testkit.Must(stream.Open(dir, &stream.Options{ReadOnly: true}))(t)
+	defer reader.Close()
+	refuses(reader, stream.ErrUnsupported)
+	refuses(streamtest.New(t), stream.ErrUnsupported)
+	testkit.Eq(t, "files", files(), 1)
+
+	testkit.Check(t, e.Close())
+	refuses(e, stream.ErrClosed)
+	testkit.Eq(t, "files after Close", files(), 0)
+}
