@@ -182,3 +182,18 @@ func (b Batch) SetOffset(base int64, epoch int32) {
 	binary.BigEndian.PutUint64(b[posBaseOffset:], uint64(base))
 	binary.BigEndian.PutUint32(b[posLeaderEpoch:], uint32(epoch))
 }
+
+// SetProducerID stores another producer id, and the new checksum.
+func (b Batch) SetProducerID(id int64) {
+	binary.BigEndian.PutUint64(b[posProducerID:], uint64(id))
+	b.finish()
+}
+
+// ClearProducer takes a batch out of its transaction and its producer's sequence, and stores the new checksum.
+func (b Batch) ClearProducer() {
+	b.setAttributes(b.Attributes() &^ AttrTransactional)
+	for i := posProducerID; i < posCount; i++ {
+		b[i] = 0xff // id, epoch and sequence are -1
+	}
+	b.finish()
+}

@@ -40,10 +40,7 @@ func RestoreMarker(p []byte, offset int64) (Batch, bool) {
 	if len(p) != MarkerSize {
 		return nil, false
 	}
-	b := Batch(p)
-	b.SetOffset(offset, 0)
-	binary.BigEndian.PutUint32(b[posLength:], MarkerSize-lengthEnd)
-	b[posMagic] = magic
+	b, _ := RestoreHeader(p, offset)
 	for i := posCRC; i < MarkerSize; i++ {
 		for range 256 { // ends with the byte as it was
 			if ChecksumMatches(b) {
@@ -70,4 +67,17 @@ func LegacySize(p []byte) int64 {
 func IsLegacy(p []byte) bool {
 	n := LegacySize(p)
 	return n > 0 && n == int64(len(p)) && crc32.ChecksumIEEE(p[posMagic:]) == binary.BigEndian.Uint32(p[lengthEnd:])
+}
+
+// RestoreHeader returns the batch at offset that p was, if only fields outside its checksum are damaged. It changes p.
+// The leader epoch is 0.
+func RestoreHeader(p []byte, offset int64) (Batch, bool) {
+	if len(p) < HeaderSize {
+		return nil, false
+	}
+	b := Batch(p)
+	b.SetOffset(offset, 0)
+	binary.BigEndian.PutUint32(b[posLength:], uint32(len(p)-lengthEnd))
+	b[posMagic] = magic
+	return b, Check(b) == nil
 }

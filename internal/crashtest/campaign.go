@@ -16,6 +16,8 @@ type Campaign struct {
 	Cuts      int    // images to check, unless Histories is set
 	Histories int    // if positive, run this many histories and check all their images
 	Images    string // directory for the image of a failure; "" is the temporary directory
+
+	check func(im *image, count *int) error // replaces image.check if set
 }
 
 // A Workload runs one history: see LogWorkload, MarkerWorkload, EngineWorkload and TxnWorkload.
@@ -39,7 +41,7 @@ func (c Campaign) Run() (CampaignStats, error) {
 		maxCuts, maxHistories = math.MaxInt, c.Histories
 	}
 	for seed := c.Seed; s.Cuts < maxCuts && s.Histories < maxHistories; seed++ {
-		h := &history{seed: seed, stats: &s, maxCuts: maxCuts}
+		h := &history{seed: seed, stats: &s, maxCuts: maxCuts, check: c.check}
 		err := catchPanic(func() error { return c.Workload(h) })
 		s.Histories++
 		s.Ops += int(h.ops.Load())
@@ -61,6 +63,7 @@ type history struct {
 	maxCuts int
 	ops     atomic.Int64 // disk operations so far
 	failed  *image       // the image that failed, as it was before its check
+	check   func(im *image, count *int) error
 }
 
 // cutsLeft returns how many more images the campaign needs.
@@ -69,11 +72,15 @@ func (h *history) cutsLeft() int { return max(0, h.maxCuts-h.stats.Cuts) }
 // checkImages checks images in parallel, since each has its own disk, and returns the first failure.
 func (h *history) checkImages(ims ...*image) error {
 	errs, cuts := make([]error, len(ims)), make([]int, len(ims))
+	check := h.check
+	if check == nil {
+		check = (*image).check
+	}
 	var next atomic.Int64
 	work := func() {
 		for i := next.Add(1) - 1; i < int64(len(ims)); i = next.Add(1) - 1 {
 			untouched := ims[i].disk.Crash() // saved if the check fails
-			if errs[i] = ims[i].check(&cuts[i]); errs[i] != nil {
+			if errs[i] = check(ims[i], &cuts[i]); errs[i] != nil {
 				next.Store(int64(len(ims))) // skip the rest
 			}
 			ims[i].disk = untouched

@@ -53,6 +53,7 @@ var layers = map[string]int{
 	"internal/history":   4,
 
 	"stream/watermill": 4,
+	"internal/offline": 4,
 
 	"internal/ops":   4,
 	"stream/inspect": 4,
@@ -67,7 +68,8 @@ var layers = map[string]int{
 
 // sameLayer are the imports between packages on one layer.
 var sameLayer = map[string][]string{
-	"stream": {"internal/broker"},
+	"stream":             {"internal/broker"},
+	"internal/crashtest": {"internal/offline"},
 
 	"stream/streamtest": {"stream/wire", "internal/history"},
 	"stream/inspect":    {"internal/ops"},

@@ -28,7 +28,7 @@ type ballast struct {
 func (b *ballast) fill() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.mu.held {
+	if b.mu.held || b.name == "" {
 		return nil
 	}
 	free, total, err := b.fs.Free(path.Dir(b.name))

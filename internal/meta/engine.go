@@ -38,13 +38,7 @@ func (s *Store) MarkOpen() (clean bool, incarnation int32, err error) {
 	if err != nil {
 		return false, 0, err
 	}
-	known, err := s.get(keyIncarnation, func(v []byte) error {
-		if len(v) != 4 {
-			return corrupt("incarnation", v)
-		}
-		incarnation = int32(binary.BigEndian.Uint32(v))
-		return nil
-	})
+	known, incarnation, err := s.incarnation()
 	if err != nil {
 		return false, 0, err
 	}
@@ -69,6 +63,17 @@ func (s *Store) MarkOpen() (clean bool, incarnation int32, err error) {
 	b.set(keyIncarnation, binary.BigEndian.AppendUint32(nil, uint32(incarnation)))
 	b.delete(keyClean)
 	return clean, incarnation, b.Commit(true)
+}
+
+func (s *Store) incarnation() (known bool, incarnation int32, err error) {
+	known, err = s.get(keyIncarnation, func(v []byte) error {
+		if len(v) != 4 {
+			return corrupt("incarnation", v)
+		}
+		incarnation = int32(binary.BigEndian.Uint32(v))
+		return nil
+	})
+	return known, incarnation, err
 }
 
 // RaiseIncarnation durably increments the incarnation while the engine runs, and returns it.

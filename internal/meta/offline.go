@@ -1,0 +1,96 @@
+package meta
+
+import (
+	"encoding/binary"
+	"encoding/json"
+	"math"
+)
+
+// This file serves repair and import, which use a store without an engine.
+
+// EngineState is what the store knows of the engine.
+type EngineState struct {
+	Clean          bool // the last shutdown was clean
+	Incarnation    int32
+	NextProducerID int64
+}
+
+// EngineState reads the engine's keys. Those that are absent read as zero.
+func (s *Store) EngineState() (e EngineState, err error) {
+	if e.Clean, err = s.get(keyClean, func([]byte) error { return nil }); err != nil {
+		return e, err
+	}
+	if _, e.Incarnation, err = s.incarnation(); err != nil {
+		return e, err
+	}
+	e.NextProducerID, err = s.nextProducerID()
+	return e, err
+}
+
+// MayIssue reports whether the store has handed out this producer id, or may do so later.
+func (e EngineState) MayIssue(id int64) bool {
+	return id >= firstProducerID || id >= 0 && e.NextProducerID < firstProducerID
+}
+
+// KeysLost reports whether the known damage may have taken any key.
+func (s *Store) KeysLost() bool { return s.knownDamage().find(allKeys) != nil }
+
+// Distrust makes a store safe in which any value may be outdated, by the rules of Repair. epoch and producerID are the
+// highest known to be used. New ones begin well above them, since others may have left no trace.
+func (s *Store) Distrust(epoch int32, producerID int64) error {
+	const epochMargin, idMargin = 1000, 1 << 32
+	b := s.NewBatch()
+	b.set(keyIncarnation, binary.BigEndian.AppendUint32(nil, uint32(epoch+epochMargin)))
+	b.set(keyProducerID, putInt64(max(producerID, firstProducerID)+idMargin))
+	b.set(keyClock, lostClock.encode())
+	b.delete(keyClean)
+	if err := s.scan(nil, func(k, v []byte) error {
+		switch k[0] {
+		case spaceGroup, spaceTxn:
+			b.delete(k)
+		case spaceName:
+			b.set(k, binary.BigEndian.AppendUint16(append([]byte(nil), v[:min(len(v), 8)]...), math.MaxInt16))
+		case spaceQueueState:
+			e, err := decodeQueueEntry(k[min(len(k), partitionPrefix):], v)
+			if err != nil || !e.isFloor && e.run.State != Finished {
+				b.delete(k)
+			}
+		}
+		return nil
+	}); err != nil {
+		return err
+	}
+	return b.Commit(true)
+}
+
+// ClosedLog describes a log that is durable, has no damage and needs no recovery.
+type ClosedLog struct {
+	Start, End int64
+	Epochs     []Epoch
+	TxnIndexes map[int64]TxnIndex
+}
+
+// SetClosedLog replaces the checkpoints of p's log. Committed offsets, sequences and queue state stay.
+func (b *Batch) SetClosedLog(p PartitionID, l ClosedLog) {
+	b.delete(p.dirtyKey())
+	for _, kind := range []byte{kindSkip, kindEpoch, kindTxnIndex} {
+		b.deletePrefix(p.key(kind, ""))
+	}
+	b.set(p.key(kindStart, ""), putInt64(l.Start))
+	b.set(p.key(kindRecovery, ""), putInt64(l.End))
+	for _, e := range l.Epochs {
+		b.set(p.key(kindEpoch, string(binary.BigEndian.AppendUint32(nil, uint32(e.Epoch)))), putInt64(e.Start))
+	}
+	for base, t := range l.TxnIndexes {
+		b.set(p.key(kindTxnIndex, string(putInt64(base))), putInt64(int64(t.Entries)<<32|int64(t.CRC)))
+	}
+}
+
+// PublishTopic adds a live topic to the batch, in place of a pending deletion of its id. So a topic can be filled under
+// BeginDeletion, and a crash before the batch leaves nothing of it.
+func (b *Batch) PublishTopic(t Topic) {
+	t.State = Live
+	v, _ := json.Marshal(t) // strings and numbers cannot fail
+	b.set(topicKey(t.Name), v)
+	b.delete(deletionKey(t.ID))
+}
