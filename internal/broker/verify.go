@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"path"
+	"strings"
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
@@ -134,4 +135,9 @@ func (b *Broker) verifyQuarantine(ctx context.Context, report func(*kafka.Corrup
 			TopicPartition: q.TopicPartition, From: q.Offset, To: q.Offset, File: q.File, Reason: reason,
 		})
 	})
+}
+
+// Relative returns the path of a file within the engine's directory.
+func (b *Broker) Relative(file string) string {
+	return strings.TrimPrefix(file, path.Clean(b.o.Dir)+"/")
 }

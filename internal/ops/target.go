@@ -110,11 +110,19 @@ func CheckDir(dir string, access Access) error {
 	default:
 		return fmt.Errorf("%s is not a Runnel data directory: it has no file RUNNEL", dir)
 	}
+	if access < Write {
+		return nil
+	}
+	return CheckOwner(dir)
+}
+
+// CheckOwner refuses to let root write to another user's data directory.
+func CheckOwner(dir string) error {
 	info, err := os.Stat(filepath.Join(dir, "RUNNEL"))
 	if err != nil {
 		info, err = os.Stat(dir)
 	}
-	if err == nil && access >= Write && os.Geteuid() == 0 && owner(info) != 0 {
+	if err == nil && os.Geteuid() == 0 && owner(info) != 0 {
 		return fmt.Errorf("%s belongs to user %d, and files written by root could keep its program from starting: "+
 			"run the command with sudo -u '#%[2]d'", dir, owner(info))
 	}

@@ -1,0 +1,163 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/dustin/go-humanize"
+	"github.com/dustin/go-humanize/english"
+	"github.com/spf13/cobra"
+
+	"github.com/runnelmq/runnel/internal/offline"
+	"github.com/runnelmq/runnel/internal/ops"
+	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/stream"
+)
+
+func init() { register(verifyCommand, repairCommand) }
+
+func verifyCommand(a *app) *cobra.Command {
+	return dirCommand("verify", `Read everything and report damage
+
+It changes nothing. What a crash can leave is a note, not damage.
+Exit status: 0 without damage, 1 with damage, 2 if the check is incomplete.`,
+		"runnel verify ./data",
+		func(dir string) error {
+			s, err := a.survey(dir, offline.Check, false)
+			if errors.Is(err, stream.ErrLocked) {
+				s, err = a.verifyRunning(dir)
+			}
+			if err == nil {
+				err = a.printSummary(s)
+			}
+			return withDamage(err, s, "'runnel repair' shows what can be done")
+		})
+}
+
+func (a *app) verifyRunning(dir string) (s offline.Summary, err error) {
+	s.Partitions = -1
+	err = run(a, dir, ops.Verify, struct{}{}, func(f ops.Finding) error {
+		if f.Damage {
+			s.Damage++
+		}
+		return a.printFinding(f)
+	})
+	if errors.Is(err, stream.ErrLocked) {
+		err = errors.New("the logs were checked, but the metadata cannot be read while the program runs")
+	}
+	return s, err
+}
+
+func repairCommand(a *app) *cobra.Command {
+	var apply bool
+	c := dirCommand("repair", `Show how damage would be repaired; with --apply, repair it
+
+Stop the program first. Undamaged records keep their offsets, and whole batches in the quarantine are recovered.
+Every file that is replaced or removed is kept in DIR/repair. Run an interrupted repair again.`,
+		"runnel repair ./data\nrunnel repair ./data --apply",
+		func(dir string) error {
+			tool := offline.Check
+			if apply {
+				if err := ops.CheckOwner(dir); err != nil {
+					return err
+				}
+				tool = offline.Repair
+			}
+			s, err := a.survey(dir, tool, true)
+			if errors.Is(err, stream.ErrLocked) {
+				return fmt.Errorf("stop the program before a repair: %w", err)
+			}
+			if err == nil {
+				err = a.printSummary(s)
+			}
+			switch {
+			case err != nil:
+				return err
+			case s.Actions == 0:
+				return a.out.textf("Nothing to repair.")
+			case apply:
+				return a.out.textf("Repaired. The old files and a report are in %s.", s.Kept)
+			case s.Damage > 0:
+				return withDamage(nil, s, "nothing was changed; --apply repairs it")
+			}
+			return a.out.textf("Nothing was changed. The directory works as it is; --apply performs these steps.")
+		})
+	c.Flags().BoolVar(&apply, "apply", false, "change the directory")
+	return c
+}
+
+// survey runs offline.Check or offline.Repair, and prints the findings.
+func (a *app) survey(
+	dir string, tool func(context.Context, offline.Options) (offline.Summary, error), actions bool,
+) (offline.Summary, error) {
+	if info, err := os.Stat(dir); err != nil || !info.IsDir() {
+		return offline.Summary{}, ops.CheckDir(dir, ops.ReadAll)
+	}
+	disk := vfs.NewDisk()
+	defer disk.Close()
+	return tool(a.ctx, offline.Options{
+		FS: disk, Dir: filepath.ToSlash(dir), Progress: a.bytesRead(),
+		Report: func(f offline.Finding) {
+			out := ops.Finding{
+				Damage: f.Damage, Topic: f.Topic, File: ops.Text(f.File), Pos: f.Pos, From: f.From, To: f.To, Problem: f.Problem,
+			}
+			if f.Topic != "" {
+				out.Partition = &f.Partition
+			}
+			if actions {
+				out.Action = f.Action
+			}
+			_ = a.printFinding(out) // an error ends a.ctx
+		},
+	})
+}
+
+// bytesRead returns a function that adds bytes to the progress line.
+func (a *app) bytesRead() func(int64) {
+	p := ops.Progress{What: "read", Bytes: true}
+	return func(n int64) {
+		if p.Done += n; p.Done>>20 != (p.Done-n)>>20 {
+			a.out.Progress(p)
+		}
+	}
+}
+
+func (a *app) printFinding(f ops.Finding) error {
+	kind := "note"
+	if f.Damage {
+		kind = "damage"
+	}
+	text := offline.Finding{File: string(f.File), Pos: f.Pos, From: f.From, To: f.To, Problem: f.Problem}
+	if err := a.out.result(f, "%s: %s", kind, text.String()); err != nil || f.Action == "" {
+		return err
+	}
+	return a.out.textf("  repair: %s", f.Action)
+}
+
+// printSummary prints the last result. A negative number of partitions stands for a running program's answer.
+func (a *app) printSummary(s offline.Summary) error {
+	fields, text := map[string]any{"damaged": s.Damage}, "The running program has checked its directory"
+	if s.Partitions >= 0 {
+		fields["partitions"], fields["records"], fields["bytes"] = s.Partitions, s.Records, s.Bytes
+		text = fmt.Sprintf("Checked %s with %s %s (%s)", english.Plural(s.Partitions, "partition", ""),
+			humanize.Comma(s.Records), english.PluralWord(int(min(s.Records, 2)), "record", ""), formatSize(s.Bytes))
+	}
+	if s.Kept != "" {
+		fields["kept"] = ops.Text(s.Kept)
+	}
+	if s.Damage == 0 {
+		text += ": no damage"
+	}
+	return a.out.result(map[string]any{"summary": fields}, "%s.", text)
+}
+
+// withDamage adds the error that gives exitDamage, if damage was found.
+func withDamage(err error, s offline.Summary, advice string) error {
+	if s.Damage == 0 {
+		return err
+	}
+	return errors.Join(err, damageError(fmt.Sprintf("damage in %s; %s", english.Plural(s.Damage, "place", ""), advice)))
+}
