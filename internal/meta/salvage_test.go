@@ -1,0 +1,46 @@
+package meta
+
+import (
+	"bytes"
+	"strings"
+	"testing"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/vfs"
+)
+
+// walOf returns the write-ahead log of a store in which each value was synced under its first byte.
+func walOf(t testing.TB, values ...string) (name string, data []byte) {
+	fsys := vfs.NewMemory()
+	s := testkit.Must(Open(Options{FS: fsys, Dir: "meta", Create: true}))(t)
+	defer s.Close()
+	for _, v := range values {
+		testkit.Check(t, s.set([]byte(v[:1]), []byte(v), true))
+	}
+	for _, i := range testkit.Must(fsys.List("meta"))(t) {
+		if strings.HasSuffix(i.Name, ".log") {
+			name, data = i.Name, make([]byte, i.Size)
+			testkit.Must(testkit.Must(fsys.OpenRead("meta/"+name))(t).ReadAt(data, 0))(t)
+		}
+	}
+	return name, data
+}
+
+// Salvage reports damage in a write-ahead log and keeps the later writes. A torn end is no damage. (F7)
+func TestSalvageWAL(t *testing.T) {
+	long := strings.Repeat("x", 3*walBlock)
+	name, data := walOf(t, "first", "second", long, "last")
+	for word, places := range map[string]int{"second": 1, "last": 0} {
+		c, found := Salvage(map[string][]byte{name: bytes.Replace(data, []byte(word), make([]byte, len(word)), 1)})
+		testkit.Eq(t, "damage", len(found), places)
+		testkit.Eq(t, "keys", len(c), 3)
+		testkit.Eq(t, "a value of several blocks", string(c["x"]) == long, true)
+	}
+}
+
+// No write-ahead log makes Salvage panic. (F16)
+func FuzzSalvage(f *testing.F) {
+	name, data := walOf(f, "first", "second")
+	f.Add(data)
+	f.Fuzz(func(_ *testing.T, data []byte) { Salvage(map[string][]byte{name: data}) })
+}

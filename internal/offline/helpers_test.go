@@ -1,0 +1,175 @@
+package offline
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/log"
+	"github.com/runnelmq/runnel/stream"
+)
+
+const firstSegment = "data/topics/t-0/00000000000000000000.log"
+
+var t0 = stream.TopicPartition{Topic: "t"}
+
+// A disk holds the engine's directory "data".
+type disk struct {
+	*vfs.Sim
+	t *testing.T
+}
+
+func newDisk(t *testing.T) disk { return disk{vfs.NewSim(1), t} }
+
+func (d disk) open() (*stream.Engine, error) {
+	return stream.Open("data", &stream.Options{FS: d.Sim, SyncInterval: time.Hour, MinFree: -1})
+}
+
+func (d disk) engine(fn func(e *stream.Engine)) {
+	d.t.Helper()
+	e := testkit.Must(d.open())(d.t)
+	defer func() { testkit.Check(d.t, e.Close()) }()
+	fn(e)
+}
+
+// produce writes each word as a batch to t-0, without a sync.
+func (d disk) produce(e *stream.Engine, words string) {
+	ctx := d.t.Context()
+	_ = e.Admin().CreateTopic(ctx, "t", stream.TopicConfig{}) // it may exist
+	p := testkit.Must(e.NewProducer(ctx, stream.ProducerConfig{Acks: stream.AcksWritten}))(d.t)
+	for word := range strings.FieldsSeq(words) {
+		testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "t", Value: []byte(word)}))(d.t)
+	}
+}
+
+func (d disk) committed(e *stream.Engine, tp stream.TopicPartition) (all []stream.Record) {
+	d.t.Helper()
+	ctx := d.t.Context()
+	c := testkit.Must(e.NewConsumer(ctx, stream.ConsumerConfig{Isolation: stream.ReadCommitted, MaxWait: -1}))(d.t)
+	testkit.Check(d.t, c.Assign(tp))
+	testkit.Check(d.t, c.SeekToStart())
+	for {
+		rs := testkit.Must(c.Poll(ctx, 0))(d.t)
+		if all = append(all, rs...); len(rs) == 0 {
+			return all
+		}
+	}
+}
+
+// want checks that the directory has no damage, and the committed records of a topic as offset:value.
+func (d disk) want(topic, records string) {
+	d.t.Helper()
+	testkit.Must(Check(d.t.Context(), Options{FS: d.Sim, Dir: "data", Report: func(f Finding) {
+		if f.Damage {
+			d.t.Error(f)
+		}
+	}}))(d.t)
+	var got []string
+	d.engine(func(e *stream.Engine) {
+		for _, r := range d.committed(e, stream.TopicPartition{Topic: topic}) {
+			got = append(got, fmt.Sprintf("%d:%s", r.Offset, r.Value))
+		}
+		testkit.Check(d.t, e.Verify(d.t.Context(), func(c *stream.CorruptError) { d.t.Error(c) }))
+	})
+	testkit.Eq(d.t, topic, strings.Join(got, " "), records)
+}
+
+func (d disk) tryRepair(fsys vfs.FS) (Summary, error) {
+	return Repair(d.t.Context(), Options{FS: fsys, Dir: "data", Report: func(Finding) {}})
+}
+
+func (d disk) repair() Summary { d.t.Helper(); return testkit.Must(d.tryRepair(d.Sim))(d.t) }
+
+func (d disk) read(name string) []byte { return testkit.Must(readFile(d, name))(d.t) }
+
+func (d disk) write(name string, b []byte) {
+	testkit.Check(d.t, makeDirs(d, ".", name[:strings.LastIndexByte(name, '/')]))
+	testkit.Check(d.t, replaceFile(d, name, bytes.NewReader(b)))
+}
+
+// zero overwrites the batches with these offsets in a segment.
+func (d disk) zero(name string, offsets ...int64) {
+	data := d.read(name)
+	for rest := data; !isZero(rest); {
+		b := batch.Batch(rest[:batch.Batch(rest).Size()])
+		if rest = rest[len(b):]; slices.Contains(offsets, b.BaseOffset()) {
+			clear(b)
+		}
+	}
+	d.write(name, data)
+}
+
+// segment builds batches of leader epoch 7, a word for each offset. "-" is a gap. A letter and a digit are the producer
+// and epoch of a transactional record; with "+" or "!" after them, of a commit or abort marker. Other words are plain.
+func segment(base int64, script string) (data []byte) {
+	for i, word := range strings.Fields(script) {
+		var builder batch.Builder
+		builder.Reset(nil)
+		builder.Append(1000, nil, []byte(word), nil)
+		stamp := batch.Stamp{ProducerID: -1, ProducerEpoch: -1, BaseSequence: -1}
+		if len(word) > 1 {
+			stamp = batch.Stamp{ProducerID: int64(word[0]), ProducerEpoch: int16(word[1] - '0'), Attributes: batch.AttrTransactional}
+		}
+		b := builder.Seal(stamp)
+		if len(word) == 3 {
+			b = marker(log.OpenTxn{ProducerID: stamp.ProducerID, Epoch: stamp.ProducerEpoch}, word[2] == '+', 0)
+		}
+		if b.SetOffset(base+int64(i), 7); word != "-" {
+			data = append(data, b...)
+		}
+	}
+	return data
+}
+
+func (d disk) tryImport(from vfs.FS, dir string) error {
+	sources, err := FindSources(from, []string{dir})
+	if err != nil {
+		return err
+	}
+	return Import(d.t.Context(), ImportOptions{FS: d.Sim, Dir: "data", From: from, Report: func(Imported) {}}, sources)
+}
+
+// source returns a broker's directory "k" with a partition of t for each script.
+func source(t *testing.T, scripts ...string) disk {
+	d := newDisk(t)
+	for i, script := range scripts {
+		d.write(fmt.Sprintf("k/t-%d/%s", i, offsetName(0, extLog)), segment(0, script))
+	}
+	return d
+}
+
+func withLogs(t *testing.T, scripts ...string) disk {
+	d := newDisk(t)
+	testkit.Check(t, d.tryImport(source(t, scripts...), "k"))
+	return d
+}
+
+// interrupt calls check with what fn leaves if a power cut or a full disk stops it: at every operation with -long.
+func (d disk) interrupt(fn func(disk) error, check func(disk)) {
+	r := testkit.Rand(d.t)
+	whole := disk{d.Crash(), d.t}
+	var images []*vfs.Sim
+	whole.OnOp(func(vfs.Op) { images = append(images, whole.Cut(vfs.Cut{Seed: r.Uint64(), Keep: -1})) })
+	testkit.Check(d.t, fn(whole))
+	stride := testkit.Size(40, 1)
+	for n := r.IntN(stride); n < len(images) && !d.t.Failed(); n += stride {
+		check(disk{images[n], d.t})
+		full := disk{d.Crash(), d.t}
+		first := full.Ops()
+		full.Inject(func(op vfs.Op) error {
+			if op.N-first > n && op.Kind < vfs.OpRead && op.Kind != vfs.OpRemove {
+				return vfs.ErrNoSpace
+			}
+			return nil
+		})
+		_ = fn(full)
+		full.Inject(nil)
+		check(full)
+	}
+}
