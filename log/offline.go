@@ -21,8 +21,8 @@ type Span struct {
 }
 
 // ScanFile calls fn with every span of a segment file, which holds offsets in [from, to). Leader epochs and records are
-// not checked. No checksum covers a base offset, so a gap counts only if the next batch confirms it. With sparse, as for
-// a Kafka broker's files, it counts unless the next batch refutes it. The error is fn's or the file's.
+// not checked. No checksum covers a base offset, so a gap counts only if the next batch confirms it. With sparse, as
+// for a Kafka broker's files, it counts unless the next batch refutes it. The error is fn's or the file's.
 func ScanFile(f vfs.File, from, to int64, sparse bool, fn func(Span) error) (err error) {
 	defer vfs.Catch(vfs.Arm(), f, &err)
 	w := walker{f: f, limit: f.Size()}

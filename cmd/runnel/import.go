@@ -44,7 +44,7 @@ The topics have no retention. Open transactions are aborted.`,
 	}
 	c.Flags().StringSliceVar(&o.topics, "topic", nil, "import only these `topics`")
 	c.Flags().StringVar(&o.as, "as", "", "give the topic this `name`")
-	c.Flags().IntVar(&o.partitions, "partitions", 0, "the topic's `number` of partitions (default: up to the last one found)")
+	c.Flags().IntVar(&o.partitions, "partitions", 0, "`number` of partitions (default: up to the last one found)")
 	return c
 }
 
@@ -68,7 +68,8 @@ func (a *app) importTopics(paths []string, o importOptions) error {
 	if err != nil {
 		return err
 	}
-	table := a.out.table("TOPIC", "PARTITION", "LOG-START-OFFSET", "LOG-END-OFFSET", "RECORDS", "GAPS", "OPEN-TXNS", "TORN")
+	table := a.out.table("TOPIC", "PARTITION", "LOG-START-OFFSET", "LOG-END-OFFSET",
+		"RECORDS", "GAPS", "OPEN-TXNS", "TORN")
 	err = offline.Import(a.ctx, offline.ImportOptions{
 		FS: disk, Dir: paths[0], From: disk, Progress: a.bytesRead(),
 		Report: func(p offline.Imported) { // an error ends a.ctx
@@ -90,7 +91,9 @@ func (o importOptions) choose(all []*offline.Source) ([]*offline.Source, error) 
 			return nil, fmt.Errorf("the sources have no partition of %q", name)
 		}
 	}
-	all = slices.DeleteFunc(all, func(s *offline.Source) bool { return len(o.topics) > 0 && !slices.Contains(o.topics, s.Topic) })
+	all = slices.DeleteFunc(all, func(s *offline.Source) bool {
+		return len(o.topics) > 0 && !slices.Contains(o.topics, s.Topic)
+	})
 	if len(all) > 1 && (o.as != "" || o.partitions != 0) {
 		return nil, fmt.Errorf("--as and --partitions need one topic, and there are %d: choose one with --topic", len(all))
 	}

@@ -102,7 +102,8 @@ func (a *app) survey(
 		FS: disk, Dir: filepath.ToSlash(dir), Progress: a.bytesRead(),
 		Report: func(f offline.Finding) {
 			out := ops.Finding{
-				Damage: f.Damage, Topic: f.Topic, File: ops.Text(f.File), Pos: f.Pos, From: f.From, To: f.To, Problem: f.Problem,
+				Damage: f.Damage, Topic: f.Topic, File: ops.Text(f.File),
+				Pos: f.Pos, From: f.From, To: f.To, Problem: f.Problem,
 			}
 			if f.Topic != "" {
 				out.Partition = &f.Partition

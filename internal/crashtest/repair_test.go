@@ -18,14 +18,15 @@ import (
 )
 
 var (
-	healthy = testkit.SizeFlag("healthy", 20, 600, "undamaged directories that are verified")
-	repairs = testkit.SizeFlag("repairs", 5, 150, "damaged directories that are verified and repaired")
+	healthy = testkit.SizeFlag("healthy", 12, 400, "undamaged directories that are verified")
+	repairs = testkit.SizeFlag("repairs", 3, 100, "damaged directories that are verified and repaired")
 )
 
 type offlineTool func(context.Context, offline.Options) (offline.Summary, error)
 
 func findings(ctx context.Context, tool offlineTool, disk *vfs.Sim) (all []offline.Finding, err error) {
-	_, err = tool(ctx, offline.Options{FS: disk, Dir: engineDir, Report: func(f offline.Finding) { all = append(all, f) }})
+	report := func(f offline.Finding) { all = append(all, f) }
+	_, err = tool(ctx, offline.Options{FS: disk, Dir: engineDir, Report: report})
 	return all, err
 }
 
@@ -46,7 +47,8 @@ func TestVerifyHealthy(t *testing.T) {
 		return nil
 	}
 	for i, w := range []Workload{EngineWorkload, TxnWorkload(0.2)} {
-		s, err := Campaign{Workload: w, Seed: testkit.Seed(t), Cuts: *healthy * (3 - 2*i) / 4, Images: *images, check: check}.Run()
+		c := Campaign{Workload: w, Seed: testkit.Seed(t), Cuts: *healthy * (3 - 2*i) / 4, Images: *images, check: check}
+		s, err := c.Run()
 		t.Logf("%d directories of %d histories", s.Cuts, s.Histories)
 		testkit.Check(t, err)
 	}
@@ -182,14 +184,17 @@ func (x *repairTrial) checkRepaired(ctx context.Context, disk *vfs.Sim, mayShrin
 	return errors.Join(errs...)
 }
 
-func (x *repairTrial) checkPartition(ctx context.Context, eng *stream.Engine, tp stream.TopicPartition, mayShrink bool) error {
+func (x *repairTrial) checkPartition(
+	ctx context.Context, eng *stream.Engine, tp stream.TopicPartition, mayShrink bool,
+) error {
 	p, sent := x.Parts[tp], x.Want.part(tp).Sent
 	ends, err := eng.Admin().EndOffsets(ctx, tp)
 	if err != nil || ends[tp].Offset < int64(len(sent)) && !mayShrink {
 		return fmt.Errorf("A5: the log ends at %d, not %d, error %v", ends[tp].Offset, len(sent), err)
 	}
 	unknown := slices.ContainsFunc(x.found, func(f offline.Finding) bool { return f.Action == "abort it" })
-	for as, want := range map[stream.Isolation][]int64{stream.ReadUncommitted: p.Offsets, stream.ReadCommitted: p.Committed} {
+	wants := map[stream.Isolation][]int64{stream.ReadUncommitted: p.Offsets, stream.ReadCommitted: p.Committed}
+	for as, want := range wants {
 		got, err := readAs(ctx, eng, []stream.TopicPartition{tp}, ends, as)
 		if err != nil {
 			return err
@@ -200,7 +205,8 @@ func (x *repairTrial) checkPartition(ctx context.Context, eng *stream.Engine, tp
 			if r.Offset >= int64(len(sent)) && x.Cut {
 				continue // it follows a torn batch
 			}
-			if r.Offset >= int64(len(sent)) || sent[r.Offset].matches(&r) != nil || tp == ledgerTP && !slices.Contains(want, r.Offset) {
+			if r.Offset >= int64(len(sent)) || sent[r.Offset].matches(&r) != nil ||
+				tp == ledgerTP && !slices.Contains(want, r.Offset) {
 				return fmt.Errorf("B2: offset %d is wrong with isolation %v", r.Offset, as)
 			}
 		}

@@ -8,7 +8,7 @@
 //	5   cmd/…  bench/…  examples/…  internal/lint     programs; packages of one program may import each other
 //	    internal/installtest
 //	4   stream/wire  stream/cluster  stream/streamtest  internal/crashtest
-//	    stream/inspect ─> internal/ops
+//	    stream/inspect ─> internal/ops; internal/crashtest ─> internal/offline
 //	3   stream ─> internal/broker
 //	2   log  group  txn  internal/queue
 //	1   index  internal/meta

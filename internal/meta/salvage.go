@@ -75,7 +75,8 @@ func (t *table) readWAL(data []byte, number uint32) (damaged int) {
 		if c[6] < chunkWhole || c[6] > chunkLast || le.Uint32(c[7:]) != number {
 			continue
 		}
-		if n := chunkHeader + int(le.Uint16(c[4:])); n <= len(c) && maskCRC(crc32.Checksum(c[6:n], castagnoli)) == le.Uint32(c) {
+		n := chunkHeader + int(le.Uint16(c[4:]))
+		if n <= len(c) && maskCRC(crc32.Checksum(c[6:n], castagnoli)) == le.Uint32(c) {
 			chunks, synced = append(chunks, pos), max(synced, le.Uint64(c[11:]))
 			pos += n - 1
 		}

@@ -42,7 +42,7 @@ var offsetInName = regexp.MustCompile(`(?:^|\.)(\d{20})\.`)
 
 // Dump decodes a file, a partition's directory, or all partitions in a directory. keep selects among the partitions.
 // Invalid bytes are entries, not errors. It returns the number of files.
-func (d *Dumper) Dump(ctx context.Context, name string, keep func(topic string, partition int32) bool) (files int, _ error) {
+func (d *Dumper) Dump(ctx context.Context, name string, keep func(string, int32) bool) (files int, _ error) {
 	info, err := d.FS.Stat(name)
 	if err != nil {
 		return 0, err
@@ -54,7 +54,8 @@ func (d *Dumper) Dump(ctx context.Context, name string, keep func(topic string, 
 	for _, i := range infos {
 		_, isFile := parseFile(name, i)
 		tp, isPartition := parsePartition(i.Name)
-		if isFile || i.Name == dirTopics || path.Base(name) == dirQuarantine || isPartition && keep(tp.Topic, tp.Partition) {
+		if isFile || i.Name == dirTopics || path.Base(name) == dirQuarantine ||
+			isPartition && keep(tp.Topic, tp.Partition) {
 			n, err := d.Dump(ctx, path.Join(name, i.Name), keep)
 			if files += n; ignoreMissing(err) != nil { // a running engine removes files
 				return files, err
@@ -157,10 +158,12 @@ func (d *Dumper) index(ext string, base int64, data []byte) (err error) {
 	switch ext {
 	case extIndex:
 		_, bad = index.LoadOffsets(base, data)
-		size, entry = index.OffsetEntrySize, func() error { return d.emit("index", "offset", base+i32(0), "position", i32(4)) }
+		size = index.OffsetEntrySize
+		entry = func() error { return d.emit("index", "offset", base+i32(0), "position", i32(4)) }
 	case extTimeIndex:
 		_, bad = index.LoadTimes(base, data)
-		size, entry = index.TimeEntrySize, func() error { return d.emit("time", "timestamp", i64(0), "offset", base+i32(8)) }
+		size = index.TimeEntrySize
+		entry = func() error { return d.emit("time", "timestamp", i64(0), "offset", base+i32(8)) }
 	default:
 		_, bad = index.LoadAborted(base, data)
 		size, entry = index.AbortedEntrySize, func() error {

@@ -25,6 +25,7 @@ import (
 // Names of docs/format.md.
 const (
 	fileRunnel    = "RUNNEL"
+	fileBackup    = "BACKUP" // describes the store, so it goes with it
 	fileLock      = "LOCK"
 	fileMetadata  = "partition.metadata"
 	dirMeta       = "meta"

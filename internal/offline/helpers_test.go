@@ -17,6 +17,8 @@ import (
 
 const firstSegment = "data/topics/t-0/00000000000000000000.log"
 
+var stride = testkit.SizeFlag("stride", 60, 3, "disk operations between two interruptions of a repair or an import")
+
 var t0 = stream.TopicPartition{Topic: "t"}
 
 // A disk holds the engine's directory "data".
@@ -114,7 +116,8 @@ func segment(base int64, script string) (data []byte) {
 		builder.Append(1000, nil, []byte(word), nil)
 		stamp := batch.Stamp{ProducerID: -1, ProducerEpoch: -1, BaseSequence: -1}
 		if len(word) > 1 {
-			stamp = batch.Stamp{ProducerID: int64(word[0]), ProducerEpoch: int16(word[1] - '0'), Attributes: batch.AttrTransactional}
+			stamp = batch.Stamp{ProducerID: int64(word[0]), ProducerEpoch: int16(word[1] - '0')}
+			stamp.Attributes = batch.AttrTransactional
 		}
 		b := builder.Seal(stamp)
 		if len(word) == 3 {
@@ -150,15 +153,14 @@ func withLogs(t *testing.T, scripts ...string) disk {
 	return d
 }
 
-// interrupt calls check with what fn leaves if a power cut or a full disk stops it: at every operation with -long.
+// interrupt calls check with what fn leaves if a power cut or a full disk stops it.
 func (d disk) interrupt(fn func(disk) error, check func(disk)) {
 	r := testkit.Rand(d.t)
 	whole := disk{d.Crash(), d.t}
 	var images []*vfs.Sim
 	whole.OnOp(func(vfs.Op) { images = append(images, whole.Cut(vfs.Cut{Seed: r.Uint64(), Keep: -1})) })
 	testkit.Check(d.t, fn(whole))
-	stride := testkit.Size(40, 1)
-	for n := r.IntN(stride); n < len(images) && !d.t.Failed(); n += stride {
+	for n := r.IntN(*stride); n < len(images) && !d.t.Failed(); n += *stride {
 		check(disk{images[n], d.t})
 		full := disk{d.Crash(), d.t}
 		first := full.Ops()

@@ -27,7 +27,8 @@ var (
 func (p *partition) badHint(base int64, ext string, data []byte, pos int64, reason error) {
 	const sector = 512
 	f := Finding{File: path.Join(p.dir, offsetName(base, ext)), Pos: pos, Action: actionDerive}
-	torn := len(data)%sector == 0 || reason == errShort || slices.ContainsFunc(slices.Collect(slices.Chunk(data, sector)), isZero)
+	torn := len(data)%sector == 0 || reason == errShort ||
+		slices.ContainsFunc(slices.Collect(slices.Chunk(data, sector)), isZero)
 	switch {
 	case p.files.find(base, ext) == nil:
 		f.Problem = "missing; the engine does without it"
@@ -134,7 +135,8 @@ func (p *partition) checkSnapshots() error {
 			p.snapshots = append(p.snapshots, snap)
 		}
 	}
-	if end := p.RecoveryPoint; p.trusted && !p.Dirty && end > p.LogStart && len(p.files) > 0 && p.files.find(end, extSnapshot) == nil {
+	if end := p.RecoveryPoint; p.trusted && !p.Dirty && end > p.LogStart && len(p.files) > 0 &&
+		p.files.find(end, extSnapshot) == nil {
 		p.badHint(end, extSnapshot, nil, 0, nil)
 	}
 	return nil
@@ -173,7 +175,8 @@ func (p *partition) checkTxnIndexes() error {
 		}
 		want, known := p.txnIndexes[base]
 		x, err := index.LoadAborted(base, data)
-		if known && err == nil && x.Len() == int(want.Entries) && crc32.Checksum(data, crc32.MakeTable(crc32.Castagnoli)) == want.CRC {
+		if known && err == nil && x.Len() == int(want.Entries) &&
+			crc32.Checksum(data, crc32.MakeTable(crc32.Castagnoli)) == want.CRC {
 			p.addAborts(x)
 			continue
 		}
@@ -188,7 +191,8 @@ func (p *partition) checkTxnIndexes() error {
 		switch {
 		case base >= p.active || segments.find(base, extLog) == nil || lost.To <= p.LogStart:
 		case !known || len(p.files.with(extSwap, extCleaned)) > 0:
-			p.note(path.Join(p.dir, offsetName(base, extTxnIndex)), 0, "the store does not confirm it; the engine derives it again")
+			p.note(path.Join(p.dir, offsetName(base, extTxnIndex)), 0,
+				"the store does not confirm it; the engine derives it again")
 		default:
 			p.badHint(base, extTxnIndex, data, 0, errors.New("the checksum in the store does not match"))
 		}

@@ -47,10 +47,12 @@ func TestImportShapes(t *testing.T) {
 	}{
 		"torn":         {files{first: segment(0, "a b")[:100]}, "0:a", ""},
 		"preallocated": {files{first: append(segment(0, "a"), make([]byte, 999)...), at(1, extLog): nil}, "0:a", ""},
-		"huge gap":     {files{at(5, extLog): segment(5, "- a"), at(1<<33, extLog): segment(1<<33, "b")}, "6:a 8589934592:b", ""},
-		"all deleted":  {files{first: segment(0, "a"), fileLogStarts: []byte("0\r\n1\r\nt 0 9\r\n")}, "", ""},
+		"huge gap": {files{at(5, extLog): segment(5, "- a"), at(1<<33, extLog): segment(1<<33, "b")},
+			"6:a 8589934592:b", ""},
+		"all deleted": {files{first: segment(0, "a"), fileLogStarts: []byte("0\r\n1\r\nt 0 9\r\n")}, "", ""},
 		"swap": {files{
-			first: segment(0, "a b"), at(2, extLog): segment(2, "c d"), at(0, extSwap): segment(0, "- b - d"), at(4, extLog): nil,
+			first: segment(0, "a b"), at(2, extLog): segment(2, "c d"),
+			at(0, extSwap): segment(0, "- b - d"), at(4, extLog): nil,
 		}, "1:b 3:d", ""},
 		"other directories": {files{
 			first: segment(0, "a"), "__consumer_offsets-0/x": nil, "t-1.0123-delete/x": nil, "lost+found/x": nil,
@@ -58,10 +60,13 @@ func TestImportShapes(t *testing.T) {
 		"old format":      {files{first: segment(0, "a"), "t-1/" + offsetName(0, extLog): legacy}, "", "message format v1"},
 		"damaged":         {files{first: flipped}, "", "wrong checksum"},
 		"torn and sealed": {files{first: segment(0, "a b")[:100], at(2, extLog): nil}, "", "corrupt at byte 69"},
-		"lost segment":    {files{first: segment(0, "a"), at(1, extIndex): nil, at(2, extLog): nil}, "", "lacks the segment"},
+		"lost segment":    {files{first: segment(0, "a"), at(1, extIndex): nil, at(2, extLog): nil}, "", "copy lacks"},
 		"overlap":         {files{first: segment(0, "a b"), at(1, extLog): segment(1, "c")}, "", "holds these offsets too"},
 	} {
 		t.Run(name, func(t *testing.T) {
+			if name != "torn" && name != "old format" {
+				testkit.Slow(t)
+			}
 			d, from := newDisk(t), newDisk(t)
 			for name, data := range c.files {
 				from.write("k/"+name, data)

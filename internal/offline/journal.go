@@ -68,7 +68,8 @@ func (s *survey) writeJournal(work string, report *bytes.Buffer) error {
 	if err != nil {
 		return err
 	}
-	if err := writeFiles(s.FS, s.abs(work), map[string][]byte{fileJournal: text, fileReport: report.Bytes()}); err != nil {
+	files := map[string][]byte{fileJournal: text, fileReport: report.Bytes()}
+	if err := writeFiles(s.FS, s.abs(work), files); err != nil {
 		return err
 	}
 	return s.FS.SyncDir(s.abs(work))

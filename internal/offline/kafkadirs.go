@@ -52,12 +52,15 @@ func FindSources(fsys vfs.FS, dirs []string) ([]*Source, error) {
 			if topics[tp.Topic] == nil {
 				topics[tp.Topic] = &Source{Topic: tp.Topic, logs: map[int32]sourceLog{}}
 			}
-			if err := topics[tp.Topic].add(fsys, tp.Partition, sourceLog{path.Join(parent, tp.String()), starts[tp]}); err != nil {
+			l := sourceLog{path.Join(parent, tp.String()), starts[tp]}
+			if err := topics[tp.Topic].add(fsys, tp.Partition, l); err != nil {
 				return nil, err
 			}
 		}
 	}
-	return slices.SortedFunc(maps.Values(topics), func(a, b *Source) int { return strings.Compare(a.Topic, b.Topic) }), nil
+	return slices.SortedFunc(maps.Values(topics), func(a, b *Source) int {
+		return strings.Compare(a.Topic, b.Topic)
+	}), nil
 }
 
 func (s *Source) add(fsys vfs.FS, n int32, l sourceLog) error {

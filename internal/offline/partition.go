@@ -121,7 +121,8 @@ func (s *survey) scanPartition(t meta.Topic, n int32) (*partition, error) {
 		dir:         s.abs(dirTopics, cmp.Or(s.renamed[tp], tp.String())),
 		lastMarkers: map[int64]meta.TxnEnd{}, txnEpochs: map[int64]int16{}, aborts: map[int64][]index.AbortedTxn{},
 	}
-	for _, step := range []func() error{s.ctx.Err, p.readKeys, p.checkOwner, p.checkSnapshots, p.scanSegments, p.checkTxnIndexes} {
+	steps := []func() error{s.ctx.Err, p.readKeys, p.checkOwner, p.checkSnapshots, p.scanSegments, p.checkTxnIndexes}
+	for _, step := range steps {
 		if err := step(); err != nil {
 			return p, err
 		}

@@ -98,7 +98,7 @@ func (s *survey) stage(root string) error {
 	if err != nil {
 		return err
 	}
-	s.moves = append(s.moves, dirMeta)
+	s.moves = append(s.moves, dirMeta, fileBackup)
 	return store.Close()
 }
 

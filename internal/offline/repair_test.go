@@ -131,6 +131,18 @@ func TestLostManifest(t *testing.T) {
 	})
 }
 
+// Repair leaves a newer format and an unfinished backup alone.
+func TestForeignStates(t *testing.T) {
+	for _, text := range []string{"runnel 2\n", "runnel unfinished copy\n", "runnel switching to backup.new\n"} {
+		d := newDisk(t)
+		d.write("data/RUNNEL", []byte(text))
+		ops := d.Ops()
+		if _, err := d.tryRepair(d); err == nil || d.Ops() != ops {
+			t.Errorf("%q: %d writes, error %v", text, d.Ops()-ops, err)
+		}
+	}
+}
+
 // otherDisk has topics/ on a file system of its own.
 type otherDisk struct{ vfs.FS }
 

@@ -55,7 +55,8 @@ func (p *partition) chooseSegments() (segments logFiles, err error) {
 		case err != nil:
 			return nil, err
 		case first != f.base:
-			p.damage(f.path, 0, fmt.Sprintf("the file begins at offset %d, which does not fit its name", first), actionSetAside)
+			p.damage(f.path, 0, fmt.Sprintf("the file begins at offset %d, which does not fit its name", first),
+				actionSetAside)
 		default:
 			segments = append(segments, f)
 		}
@@ -87,7 +88,9 @@ func (p *partition) chooseSegments() (segments logFiles, err error) {
 
 func (s *survey) scan(f *file, fn func(log.Span) error) error {
 	return withFile(s.FS, f.path, func(r *reader) error {
-		return log.ScanFile(r, f.base, spanEnd(f.base), false, func(sp log.Span) error { return cmp.Or(s.ctx.Err(), fn(sp)) })
+		return log.ScanFile(r, f.base, spanEnd(f.base), false, func(sp log.Span) error {
+			return cmp.Or(s.ctx.Err(), fn(sp))
+		})
 	})
 }
 
@@ -102,7 +105,8 @@ func (p *partition) firstOffset(f *file) (first int64, err error) {
 		}
 		data, err := r.read(0, int64(size)+batch.HeaderSize)
 		b, next := batch.Batch(data[:size]), batch.Batch(data[size:])
-		if batch.Check(b) == nil && (isZero(next) || len(next) == batch.HeaderSize && next.BaseOffset() == b.LastOffset()+1) {
+		if batch.Check(b) == nil &&
+			(isZero(next) || len(next) == batch.HeaderSize && next.BaseOffset() == b.LastOffset()+1) {
 			first = b.BaseOffset()
 		}
 		return err
@@ -204,17 +208,21 @@ func (p *partition) epochFits(b batch.Batch) bool {
 	if epoch < 0 || epoch > maxLeaderEpoch || p.trusted && epoch > p.s.engine.Incarnation {
 		return false
 	}
-	if epoch == p.epoch || b.Empty() {
-		return true
-	}
 	want, known := p.epochAt(b.BaseOffset())
-	return epoch == want || !known && epoch > p.epoch
+	if !known {
+		return epoch >= p.epoch || b.Empty()
+	}
+	before, _ := p.epochAt(b.BaseOffset() - 1)
+	return epoch == want || b.Empty() || epoch == p.epoch && before == want // the store may have lost an epoch
 }
 
 // followerHasEpoch reports whether the next batch has the same leader epoch. Damage would not change both alike.
 func (sc *segmentScan) followerHasEpoch(s log.Span) bool {
-	h, err := sc.r.read(s.Pos+s.Size, batch.HeaderSize)
 	epoch := s.Batch.LeaderEpoch()
+	if begins, known := sc.p.epochAt(s.To); known && begins == epoch {
+		return false
+	}
+	h, err := sc.r.read(s.Pos+s.Size, batch.HeaderSize)
 	return err == nil && len(h) == batch.HeaderSize && batch.Batch(h).BaseOffset() == s.To &&
 		batch.Batch(h).LeaderEpoch() == epoch && epoch >= 0 && epoch <= maxLeaderEpoch
 }
@@ -234,7 +242,7 @@ func (sc *segmentScan) finding(s log.Span, reason error) *Finding {
 // mayBeTorn reports whether a crash explains s. A kill tears only the last batch. A power cut loses whole sectors.
 func (sc *segmentScan) mayBeTorn(s log.Span) bool {
 	p := sc.p
-	if !p.Dirty || sc.next >= 0 || s.From < p.durable || s.Size == 0 || s.Batch != nil && s.From > 0 {
+	if !p.Dirty || sc.next >= 0 || s.From < p.durable || s.Size == 0 || s.Batch != nil {
 		return false
 	}
 	if h, _ := sc.r.read(s.Pos, batch.HeaderSize); len(h) == batch.HeaderSize && batch.Batch(h).BaseOffset() > s.From {

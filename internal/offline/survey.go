@@ -161,8 +161,9 @@ func (s *survey) run() error {
 }
 
 var (
-	validRunnel = regexp.MustCompile(`^runnel 1\nid [0-9a-f]{32}\nmeta (made|new)\n$`)
-	otherFormat = regexp.MustCompile(`^runnel ([2-9]|[1-9]\d+)\n`)
+	validRunnel    = regexp.MustCompile(`^runnel 1\nid [0-9a-f]{32}\nmeta (made|new)\n$`)
+	unfinishedCopy = regexp.MustCompile(`^runnel (unfinished|switching) `)
+	otherFormat    = regexp.MustCompile(`^runnel ([2-9]|[1-9]\d+)\n`)
 )
 
 // readRunnel returns the text of RUNNEL, "" if it is missing. It refuses a directory that is not an engine's.
@@ -174,6 +175,9 @@ func (s *survey) readRunnel() (string, error) {
 	if format := otherFormat.Find(b); format != nil {
 		return "", fmt.Errorf("%w: the directory has format %q, this version reads \"runnel 1\"",
 			kafka.ErrUnsupported, format[:len(format)-1])
+	}
+	if unfinishedCopy.Match(b) {
+		return "", fmt.Errorf("a backup or restore into %s was interrupted; run it again", s.Dir)
 	}
 	if err == nil || ignoreMissing(err) != nil {
 		return string(b), err

@@ -83,7 +83,8 @@ func (x *txnTrace) abortOf(t *openTxn) (index.AbortedTxn, bool) {
 
 // abortsKnown reports whether all abort markers in [from, to) are known.
 func (x *txnTrace) abortsKnown(from, to int64) bool {
-	return to <= x.abortsUpTo && !slices.ContainsFunc(x.abortsLost, func(r log.Range) bool { return r.From < to && from < r.To })
+	return to <= x.abortsUpTo &&
+		!slices.ContainsFunc(x.abortsLost, func(r log.Range) bool { return r.From < to && from < r.To })
 }
 
 func (x *txnTrace) hole(c piece) {

@@ -22,7 +22,9 @@ type Finding struct {
 }
 
 // Verify is Engine.Verify.
-var Verify = define("verify", ReadLogs, func(ctx context.Context, e *stream.Engine, _ struct{}, out Out[Finding]) error {
+var Verify = define("verify", ReadLogs, verify)
+
+func verify(ctx context.Context, e *stream.Engine, _ struct{}, out Out[Finding]) error {
 	return e.Verify(ctx, func(d *stream.CorruptError) {
 		f := Finding{
 			Damage: !errors.Is(d, stream.ErrQuarantined), Topic: d.Topic, File: Text(e.Broker().Relative(d.File)), Pos: d.Pos,
@@ -33,4 +35,4 @@ var Verify = define("verify", ReadLogs, func(ctx context.Context, e *stream.Engi
 		}
 		_ = out.Send(f) // an error ends ctx
 	})
-})
+}
