@@ -83,9 +83,9 @@ func TestQuarantine(t *testing.T) {
 		testkit.Eq(t, "damage", d.repair().Damage, 0)
 		d.want("t", "0:a 2:c 3:d")
 	}
-	d.engine(func(e *stream.Engine) { d.produce(e, "x") })
+	d.engine(func(e *stream.Engine) { d.produce(e, "x y") })
 	d.repair()
-	d.want("t", "0:a 1:x")
+	d.want("t", "0:a 1:x 2:y")
 	d.want("t.recovered1", "0:c 1:d")
 	testkit.Eq(t, "actions of a second repair", d.repair().Actions, 0)
 }
