@@ -34,7 +34,8 @@ func Salvage(files map[string][]byte) (c Contents, found []*kafka.CorruptError) 
 		case ext == ".log":
 			if pos := all.readWAL(files[name], uint32(number)); pos >= 0 {
 				found = append(found, &kafka.CorruptError{
-					From: -1, To: -1, File: name, Pos: int64(pos), Reason: errors.New("a synced write is unreadable"),
+					From: -1, To: -1, File: name, Pos: int64(pos),
+					Reason: errors.New("a write in the middle of the log is unreadable"),
 				})
 			}
 		}
@@ -57,53 +58,80 @@ func Salvage(files map[string][]byte) (c Contents, found []*kafka.CorruptError) 
 // A write-ahead log consists of blocks of chunks. A chunk is, in little-endian order:
 //
 //	checksum u32 | length u16 | kind u8 | number of the log u32 | bytes of the log known to be synced u64 | payload
+//
+// The first log of a store has shorter headers, without the synced bytes. Its kinds are 5 to 8, the others' 9 to 12.
 const (
-	walBlock    = 32 << 10
-	chunkHeader = 19
-
-	chunkWhole, chunkFirst, chunkLast = 9, 10, 12
+	walBlock                 = 32 << 10
+	shortHeader, chunkHeader = 11, 19
 )
 
-// readWAL adds the writes of a log to t, and returns the position of the first damage or -1. Invalid bytes are damage
-// if a later chunk says that they were synced. Otherwise they are a torn end, and nothing after them counts.
-func (t *table) readWAL(data []byte, number uint32) (damaged int) {
+type walChunk struct {
+	pos, header, end int
+	first, last      bool // of its record
+}
+
+// findChunks returns the valid chunks of a log, and how many of its bytes they show to be synced.
+func findChunks(data []byte, number uint32) (chunks []walChunk, synced uint64) {
 	le := binary.LittleEndian
-	var chunks []int
-	synced := uint64(0)
-	for pos := 0; pos+chunkHeader <= len(data); pos++ {
-		c := data[pos:]
-		if c[6] < chunkWhole || c[6] > chunkLast || le.Uint32(c[7:]) != number {
+	for pos := 0; pos+shortHeader <= len(data); pos++ {
+		c, kind, header := data[pos:], data[pos+6], shortHeader
+		if kind < 5 || kind > 12 || le.Uint32(c[7:]) != number {
 			continue
 		}
-		n := chunkHeader + int(le.Uint16(c[4:]))
-		if n <= len(c) && maskCRC(crc32.Checksum(c[6:n], castagnoli)) == le.Uint32(c) {
-			chunks, synced = append(chunks, pos), max(synced, le.Uint64(c[11:]))
-			pos += n - 1
+		if kind > 8 {
+			header = chunkHeader
+		}
+		n := header + int(le.Uint16(c[4:]))
+		if n > len(c) || maskCRC(crc32.Checksum(c[6:n], castagnoli)) != le.Uint32(c) {
+			continue
+		}
+		if header == chunkHeader {
+			synced = max(synced, le.Uint64(c[shortHeader:]))
+		}
+		part := (kind - 1) % 4 // whole, first, middle, last
+		chunks = append(chunks, walChunk{pos, header, pos + n, part <= 1, part == 0 || part == 3})
+		pos += n - 1
+	}
+	return chunks, synced
+}
+
+// lostSector reports whether data[from:to] has zeros as a power cut leaves them in a new file.
+func lostSector(data []byte, from, to int) bool {
+	const sector = 512
+	for end := from - from%sector + sector; end <= to; from, end = end, end+sector {
+		if len(bytes.Trim(data[from:end], "\x00")) == 0 {
+			return true
 		}
 	}
+	return false
+}
+
+// readWAL adds the writes of a log to t, and returns the position of the first damage or -1. Invalid bytes that a power
+// cut can explain are a torn end, and nothing after them counts.
+func (t *table) readWAL(data []byte, number uint32) (damaged int) {
+	chunks, synced := findChunks(data, number)
 	var record []byte // nil: its first chunk is missing
 	damaged, due := -1, 0
-	for _, pos := range chunks {
-		if pos != due {
-			if synced <= uint64(due) {
+	for _, c := range chunks {
+		if c.pos != due {
+			if synced <= uint64(due) && (c.header == chunkHeader || lostSector(data, due, c.pos+c.header)) {
 				break
 			}
 			if record = nil; damaged < 0 {
 				damaged = due
 			}
 		}
-		kind := data[pos+6]
-		if kind <= chunkFirst {
+		if c.first {
 			record = []byte{}
 		}
-		if due = pos + chunkHeader + int(le.Uint16(data[pos+4:])); record != nil {
-			record = append(record, data[pos+chunkHeader:due]...)
+		if due = c.end; record != nil {
+			record = append(record, data[c.pos+c.header:c.end]...)
 		}
-		if kind == chunkWhole || kind == chunkLast {
+		if c.last {
 			t.addBatch(record)
 			record = nil
 		}
-		if left := walBlock - due%walBlock; left < chunkHeader {
+		if left := walBlock - due%walBlock; left < c.header {
 			due += left
 		}
 	}

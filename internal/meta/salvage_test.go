@@ -10,9 +10,13 @@ import (
 )
 
 // walOf returns the write-ahead log of a store in which each value was synced under its first byte.
-func walOf(t testing.TB, values ...string) (name string, data []byte) {
+func walOf(t testing.TB, reopened bool, values ...string) (name string, data []byte) {
 	fsys := vfs.NewMemory()
 	s := testkit.Must(Open(Options{FS: fsys, Dir: "meta", Create: true}))(t)
+	if reopened {
+		testkit.Check(t, s.Close())
+		s = testkit.Must(Open(Options{FS: fsys, Dir: "meta"}))(t)
+	}
 	defer s.Close()
 	for _, v := range values {
 		testkit.Check(t, s.set([]byte(v[:1]), []byte(v), true))
@@ -29,18 +33,20 @@ func walOf(t testing.TB, values ...string) (name string, data []byte) {
 // Salvage reports damage in a write-ahead log and keeps the later writes. A torn end is no damage. (F7)
 func TestSalvageWAL(t *testing.T) {
 	long := strings.Repeat("x", 3*walBlock)
-	name, data := walOf(t, "first", "second", long, "last")
-	for word, places := range map[string]int{"second": 1, "last": 0} {
-		c, found := Salvage(map[string][]byte{name: bytes.Replace(data, []byte(word), make([]byte, len(word)), 1)})
-		testkit.Eq(t, "damage", len(found), places)
-		testkit.Eq(t, "keys", len(c), 3)
-		testkit.Eq(t, "a value of several blocks", string(c["x"]) == long, true)
+	for _, reopened := range []bool{false, true} { // the first log has another format
+		name, data := walOf(t, reopened, "first", "second", long, "last")
+		for word, places := range map[string]int{"second": 1, "last": 0} {
+			c, found := Salvage(map[string][]byte{name: bytes.Replace(data, []byte(word), make([]byte, len(word)), 1)})
+			testkit.Eq(t, "damage", len(found), places)
+			testkit.Eq(t, "keys", len(c), 3)
+			testkit.Eq(t, "a value of several blocks", string(c["x"]) == long, true)
+		}
 	}
 }
 
 // No write-ahead log makes Salvage panic. (F16)
 func FuzzSalvage(f *testing.F) {
-	name, data := walOf(f, "first", "second")
+	name, data := walOf(f, true, "first", "second")
 	f.Add(data)
 	f.Fuzz(func(_ *testing.T, data []byte) { Salvage(map[string][]byte{name: data}) })
 }
