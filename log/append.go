@@ -68,6 +68,7 @@ func (l *Log) write(p *producer, b batch.Batch) (Appended, error) {
 	if err != nil {
 		return Appended{}, err
 	}
+	l.o.Gate.pass()
 	base := l.end.Load()
 	b.SetOffset(base, l.o.Epoch)
 	pos, f := s.written.Load(), *s.file.Load()

@@ -16,6 +16,7 @@ const (
 	suffixSnapshot  = ".snapshot"
 	suffixCleaned   = ".log.cleaned" // being written by compaction
 	suffixSwap      = ".log.swap"    // complete, and about to replace the segments whose offsets it covers
+	suffixCopy      = ".copy"        // after any of these names: about to replace a shared file
 	fileMetadata    = "partition.metadata"
 )
 
@@ -27,6 +28,7 @@ func fileName(dir string, offset int64, suffix string) string {
 
 // isOwnName reports whether this package creates files with this name. Other files are never touched.
 func isOwnName(name string) bool {
+	name = strings.TrimSuffix(name, suffixCopy)
 	if name == fileMetadata {
 		return true
 	}

@@ -103,6 +103,18 @@ type Options struct {
 	Files *FileBudget
 	// Advanced is called after the durable end has moved. It must not call back into the log.
 	Advanced func()
+	// Gate pauses appends; shared by the logs of an engine. It may be nil.
+	Gate *Gate
+	// Outcomes lets a read-only log track transactions. nil: it does not.
+	Outcomes Outcomes
+	// Pace is called with the size of each batch that Open scans or Verify reads. It may wait, and may be nil.
+	Pace func(n int)
+}
+
+func (o *Options) pace(n int) {
+	if o.Pace != nil {
+		o.Pace(n)
+	}
 }
 
 // Settings are the options that may change while the log is open: see Configure.
@@ -162,6 +174,7 @@ type Log struct {
 	cleaned   atomic.Int64 // compacted up to here
 	// segmentsMu is held while segments are taken out or swapped; taken before mu.
 	segmentsMu sync.Mutex
+	held       atomic.Bool // an Image holds segmentsMu
 	skips      atomic.Pointer[[]Range]
 	failure    atomic.Pointer[failure]
 	// syncFailed is set by any failed sync, even if the log had failed before.
@@ -192,6 +205,7 @@ type Log struct {
 	}
 	flush     groupCommit
 	forgotten forgottenProducers
+	resolved  resolvedTxns
 }
 
 type failure struct{ err error }

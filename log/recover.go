@@ -54,6 +54,12 @@ func Open(o Options) (*Log, error) {
 			l.Abandon()
 			return nil, fmt.Errorf("open %s: %w", o.TopicPartition, err)
 		}
+		if o.Outcomes != nil {
+			if l.resolved.err = l.resolveTxns(); l.resolved.err != nil {
+				l.firstUnstable.Store(noneOpen) // readers must reach the error
+				l.hasMarkers.Store(true)
+			}
+		}
 		return l, nil
 	}
 	files, err := l.list()
@@ -178,11 +184,7 @@ func (l *Log) load(c contents) error {
 			return err
 		}
 		s.written.Store(info.Size)
-		if t, known := l.o.TxnIndexes[base]; known || !slices.Contains(c.aborted, base) {
-			s.txns.Store(&t)
-		} else {
-			l.hasMarkers.Store(true) // lost from the metadata: see rebuildTxnIndexes
-		}
+		l.trustTxnIndex(s, c)
 		s.markSealed(c.bases[i+1])
 		r = r.with(s)
 	}
@@ -234,6 +236,15 @@ func (l *Log) load(c contents) error {
 	}
 	l.reportDamage(damage)
 	return nil
+}
+
+// trustTxnIndex gives a segment below the recovery point the checksum that the checkpoints know.
+func (l *Log) trustTxnIndex(s *segment, c contents) {
+	if t, known := l.o.TxnIndexes[s.base]; known || !slices.Contains(c.aborted, s.base) {
+		s.txns.Store(&t)
+	} else {
+		l.hasMarkers.Store(true) // lost from the metadata: see rebuildTxnIndexes
+	}
 }
 
 // adopt syncs the segments from base on and moves the recovery point to the log end. Files that were copied in may
@@ -381,7 +392,7 @@ func (l *Log) loadProducers(snapshots []int64) error {
 		if from, err = l.replay(s, from); err != nil {
 			return err
 		}
-		if active := l.segments.Load().active; active != s && active.base == from {
+		if active := l.segments.Load().active; active != s && active.base == from && !l.o.ReadOnly {
 			// the snapshot at this offset is lost, and earlier data may be removed at any time
 			_ = l.writeSnapshot(snapshot{from, l.mu.producers.encode(markers{any: l.hasMarkers.Load()}, l.owner(from))}, true)
 		}

@@ -160,7 +160,10 @@ func (s *segment) writeIndexes(fsys vfs.FS, sync bool) error {
 func writeTail(fsys vfs.FS, name string, encode func(dst []byte, from int) []byte, saved, size int, sync bool) (err error) {
 	var f vfs.File
 	if saved > 0 {
-		if f, err = fsys.Open(name, 0); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err = unshare(fsys, name, int64(saved*size)); err == nil {
+			f, err = fsys.Open(name, 0)
+		}
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 	}

@@ -41,6 +41,9 @@ func (l *Log) newScanner(s *segment, f vfs.File, pos, next int64, later []int64)
 // the bases of the segments after s, and snapshots the offsets of all producer snapshots.
 func (l *Log) scan(s *segment, later, snapshots []int64) (*scanner, error) {
 	l.pin(s)
+	if err := unshare(l.o.FS, s.name(suffixLog), math.MaxInt64); err != nil { // it may once have been sealed
+		return nil, err
+	}
 	f, err := s.open()
 	if err != nil {
 		return nil, err
@@ -89,6 +92,7 @@ func (sc *scanner) scanBatches() (err error) {
 		}
 		switch {
 		case bad == nil:
+			o.pace(len(b))
 			sc.s.indexBatch(b, sc.pos, sc.l.settings.Load().IndexInterval)
 			sc.pos, sc.next = sc.pos+int64(len(b)), b.LastOffset()+1
 		case !isDamage(bad):

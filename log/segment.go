@@ -266,6 +266,9 @@ func createEmpty(fsys vfs.FS, name string) (vfs.File, error) {
 	if !errors.Is(err, fs.ErrExist) {
 		return f, err
 	}
+	if err := unshare(fsys, name, 0); err != nil {
+		return nil, err
+	}
 	if f, err = fsys.Open(name, 0); err != nil {
 		return nil, err
 	}

@@ -242,7 +242,7 @@ const keptSnapshots = 3
 // dropSnapshot removes the snapshot that exceeds keptSnapshots, now that there is one after s.
 func (l *Log) dropSnapshot(s *segment) error {
 	old := l.segments.Load().before(s.base, keptSnapshots-1)
-	if old == nil {
+	if old == nil || l.held.Load() { // an Image may need it; it goes with its segment, or at the next Open
 		return nil
 	}
 	return removeFile(l.o.FS, fileName(l.o.Dir, old.base, suffixSnapshot))
@@ -272,7 +272,7 @@ func (l *Log) loadSnapshot(offsets []int64, end int64) (from int64, err error) {
 				continue
 			}
 		}
-		if kept++; from < 0 || !l.isBase(at) || kept > keptSnapshots {
+		if kept++; !l.o.ReadOnly && (from < 0 || !l.isBase(at) || kept > keptSnapshots) {
 			if err := removeFile(l.o.FS, name); err != nil {
 				return 0, err
 			}

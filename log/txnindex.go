@@ -25,7 +25,7 @@ func sumOf(x *index.Aborted) TxnIndex {
 // passes the segment later.
 func (l *Log) sealTxns(s *segment) error {
 	t := sumOf(s.aborted.Load())
-	if s.hasMarkers {
+	if s.hasMarkers && !l.o.ReadOnly {
 		if err := l.o.Checkpoints.SetTxnIndex(s.base, t, false); err != nil {
 			return err
 		}
@@ -37,6 +37,13 @@ func (l *Log) sealTxns(s *segment) error {
 // Aborted appends the aborted transactions with records in [from, upTo) to dst and returns it. upTo must not exceed the
 // last stable offset.
 func (l *Log) Aborted(dst []index.AbortedTxn, from, upTo int64) ([]index.AbortedTxn, error) {
+	if l.o.Outcomes != nil {
+		return l.abortedReadOnly(dst, from, upTo)
+	}
+	return l.abortedByMarkers(dst, from, upTo)
+}
+
+func (l *Log) abortedByMarkers(dst []index.AbortedTxn, from, upTo int64) ([]index.AbortedTxn, error) {
 	if !l.hasMarkers.Load() {
 		return dst, nil
 	}

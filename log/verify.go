@@ -138,6 +138,7 @@ func (v *verifier) batches(s *segment, f vfs.File, end int64) (whole bool, err e
 		}
 		b, err := v.batch(&w, pos, due)
 		if err == nil {
+			v.l.o.pace(len(b))
 			pos += int64(len(b))
 			due = b.LastOffset() + 1
 			continue

@@ -31,6 +31,16 @@ var (
 	_ bool = stream.TopicChange{
 		Created: true, PartitionsAdded: int(1), Settings: []stream.SettingChange{{Name: "", Old: "", New: ""}},
 	}.Changed()
+
+	_ func(*stream.Engine, context.Context, string, stream.BackupOptions) (
+		stream.BackupInfo, error) = (*stream.Engine).BackupWith
+	_ func(context.Context, string, string, stream.BackupOptions) (stream.BackupInfo, error) = stream.Restore
+
+	_ = stream.BackupOptions{Rate: int64(1), NoHardLinks: true, Progress: func(stream.BackupProgress) {}}
+	_ = stream.BackupProgress{Verifying: true, Done: int64(1), Total: int64(1)}
+	_ = stream.BackupInfo{
+		Time: time.Time{}, Topics: int(1), Partitions: int(1), Copied: int64(1), Linked: int64(1), Reused: int64(1),
+	}
 	_ = stream.ProcessConfig{DrainTimeout: time.Second}
 	_ = stream.ConsumerConfig{Reuse: true}
 	_ = stream.Options{LockTimeout: time.Second}

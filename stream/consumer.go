@@ -73,8 +73,8 @@ func (e *Engine) NewConsumer(ctx context.Context, c ConsumerConfig) (Consumer, e
 	if err := e.b.CheckNotQueue(c.Group); err != nil {
 		return nil, err
 	}
-	if e.o.ReadOnly && c.Isolation == ReadCommitted {
-		return nil, unsupported("ReadCommitted on a read-only engine")
+	if err := e.b.CheckReadCommitted(); err != nil && c.Isolation == ReadCommitted {
+		return nil, err
 	}
 	if c.CommitInterval == 0 {
 		c.CommitInterval = defaultCommitInterval

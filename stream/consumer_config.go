@@ -41,7 +41,7 @@ const (
 	// ReadUncommitted shows every published record.
 	ReadUncommitted Isolation = iota
 	// ReadCommitted hides records of aborted transactions and stops at the first open transaction (the last stable
-	// offset). A read-only engine rejects it with ErrUnsupported.
+	// offset). A read-only engine supports it only while no other engine has the directory open.
 	ReadCommitted
 )
 

@@ -71,9 +71,4 @@
 // Engine, Producer and Admin are safe for concurrent use. Callbacks run one at a time per producer, in offset order
 // within a partition. They may call Produce, but not Flush, Close, ProduceSync or ProduceAll. A Consumer's methods may
 // be called from any goroutine, but only one may poll at a time. Order is kept per partition.
-//
-// # This version
-//
-// The interfaces are complete. Methods that are not implemented yet return an error that matches ErrUnsupported, and
-// their comments say so.
 package stream

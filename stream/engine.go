@@ -250,9 +250,6 @@ func (e *Engine) consumers(group string) (cs []*consumer) {
 // topic finds a topic, creating it if Options.AutoCreate is set.
 func (e *Engine) topic(name string) (*broker.Topic, error) { return e.b.TopicOrCreate(name) }
 
-// Backup copies the engine into a directory. In this version: ErrUnsupported.
-func (e *Engine) Backup(ctx context.Context, dir string) error { return unsupported("Backup") }
-
 // SkipCorrupt durably accepts the loss of the damaged records in offsets [from, to) of a partition. Take the range from
 // a CorruptError. Consumers then skip the damage without an error, and resume the partition if the damage had paused
 // it. The bytes stay on disk, and readable records in the range are still delivered. A partition that has lost its end

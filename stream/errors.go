@@ -164,11 +164,6 @@ func IsFatal(err error) bool { return kafka.IsFatal(err) }
 // NeedsAbort reports whether the open transaction must be aborted after err.
 func NeedsAbort(err error) bool { return kafka.NeedsAbort(err) }
 
-// unsupported returns the error of a method that is not implemented yet.
-func unsupported(what string) error {
-	return fmt.Errorf("%s: %w in this version", what, kafka.ErrUnsupported)
-}
-
 // recordTooLarge returns an ErrRecordTooLarge that names each limit that size exceeds.
 func recordTooLarge(size, producerLimit, topicLimit int, topic string) error {
 	var limits string

@@ -111,19 +111,6 @@ func TestErrorStructsMatchTheirKindAndTheirReason(t *testing.T) {
 	}
 }
 
-// Calls that are not implemented yet return ErrUnsupported. They neither panic nor pretend to succeed.
-func TestVerbsOfLaterVersionsAreErrUnsupported(t *testing.T) {
-	eng := streamtest.New(t)
-	ctx := t.Context()
-	create(t, eng, "a", 1)
-	errs := map[string]error{"Backup": eng.Backup(ctx, t.TempDir())}
-	for name, err := range errs {
-		if !errors.Is(err, stream.ErrUnsupported) || stream.IsFatal(err) || stream.IsRetriable(err) {
-			t.Errorf("%s: %v", name, err)
-		}
-	}
-}
-
 func TestConfigsReportAllFaultsAtOnce(t *testing.T) {
 	eng := streamtest.New(t)
 	_, err := eng.NewProducer(t.Context(), stream.ProducerConfig{

@@ -27,7 +27,8 @@ type Options struct {
 	// auto-commit. Polls see another engine's appends after a delay, and its unsynced records count as Durable.
 	//
 	// If another engine already has the directory open, topics show their default settings and only the partitions that
-	// have records. Calls that need the metadata, such as reading committed offsets, then return ErrLocked.
+	// have records. Calls that need the metadata, such as reading committed offsets, then return ErrLocked. So does
+	// NewConsumer with ReadCommitted. If another engine opens it later, such a consumer gets ErrLocked from a poll.
 	ReadOnly bool
 	// AutoCreate is the configuration for creating missing topics on produce, subscribe or assign
 	// (auto.create.topics.enable). If it is nil, a subscription waits for the topic and the other calls return

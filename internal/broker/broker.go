@@ -62,6 +62,9 @@ type Options struct {
 	WallClock       func() time.Time // nil: time.Now
 	Events          Events
 	AutoCreate      *TopicTemplate // nil: topics are not created on first use
+
+	staged []string    // see findStagedParts
+	pace   func(n int) // becomes log.Options.Pace
 }
 
 // maxSyncs is how many syncs of an engine run at once: more do not make a disk faster.
@@ -88,6 +91,14 @@ type Broker struct {
 	flusher            flusher
 	cleaner            cleaner
 	frontEnds          frontEnds
+
+	gate       log.Gate
+	backupTurn chan struct{} // held by the running backup
+	writableFS vfs.FS        // o.FS without the wrapper of a read-only broker
+
+	// Only a read-only broker has these: Options.stamp from before the metadata was copied, and readOutcomes, once.
+	stamp    string
+	outcomes func() (map[txnPart]log.Outcome, error)
 
 	lockedByOther bool // this broker is read-only, and another engine holds the directory lock
 	// lifecycle is held for reading by every call that uses meta, and for writing by Close.
@@ -119,7 +130,7 @@ type Broker struct {
 func newBroker(o Options) *Broker {
 	b := &Broker{
 		o: o, syncs: make(chan struct{}, maxSyncs), fileShare: vfs.NewFileShare(o.FS),
-		logEvents: o.logEvents(),
+		logEvents: o.logEvents(), backupTurn: make(chan struct{}, 1), writableFS: o.FS,
 	}
 	b.files = log.NewSharedFileBudget(b.fileShare, b.flusher.scheduleTrim)
 	b.clock.wall = o.WallClock
@@ -155,6 +166,7 @@ func Open(o Options) (_ *Broker, err error) {
 	if err != nil {
 		return nil, err
 	}
+	b.removePins()
 	b.epoch.Store(epoch)
 	b.ids = b.meta.ProducerIDs()
 	if err := b.openQueues(); err != nil {

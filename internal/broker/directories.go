@@ -18,7 +18,7 @@ import (
 // This file matches the directories in topics/ with the partitions in meta. It removes nothing.
 
 // inTopics returns the path of an entry of topics/, or of topics/ itself for "".
-func (b *Broker) inTopics(name string) string { return path.Join(b.o.Dir, dirTopics, name) }
+func (b *Broker) inTopics(name string) string { return path.Join(b.o.part(dirTopics), name) }
 
 // topicIgnoringCase returns the live topic with this name in any case, or nil.
 func (b *Broker) topicIgnoringCase(name string) *Topic {

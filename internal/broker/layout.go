@@ -25,6 +25,9 @@ const (
 	dirMeta       = "meta"
 	dirTopics     = "topics"
 	dirQuarantine = "quarantine"
+	fileBackup    = "BACKUP"
+	dirStaging    = "backup.new"
+	dirPins       = "backup.links"
 
 	suffixDelete = "-delete"
 	suffixStray  = "-stray"
@@ -119,6 +122,9 @@ func (o *Options) lockDir() (io.Closer, error) {
 // openMeta opens the metadata store of a locked directory and creates missing directories. needsRecovery becomes
 // meta.Options.NeedsRecovery.
 func (o *Options) openMeta(needsRecovery func()) (*meta.Store, error) {
+	if err := (backupDir{o.FS, o.Dir}).finishSwitch(); err != nil {
+		return nil, err
+	}
 	made, err := o.readRunnel()
 	if err != nil {
 		return nil, err
@@ -152,7 +158,7 @@ func (o *Options) openMeta(needsRecovery func()) (*meta.Store, error) {
 	return s, nil
 }
 
-func (o *Options) metaDir() string { return path.Join(o.Dir, dirMeta) }
+func (o *Options) metaDir() string { return o.part(dirMeta) }
 
 // readRunnel reads RUNNEL, writing it if it is missing or if a crash left it torn before there was anything else.
 func (o *Options) readRunnel() (made bool, err error) {
@@ -181,6 +187,8 @@ func parseRunnel(text string) (made, known bool, err error) {
 		return true, true, nil
 	case ours && strings.HasSuffix(text, metaNew):
 		return false, true, nil
+	case text == runnelUnfinished:
+		return false, false, fmt.Errorf("%w: the directory is a backup or restore that has not finished", kafka.ErrCorrupt)
 	case !ours && strings.HasPrefix(text, "runnel "):
 		line, _, _ := strings.Cut(text, "\n")
 		return false, false, fmt.Errorf("%w: the directory has format %q, this version reads %q",
@@ -210,20 +218,25 @@ func (o *Options) replaceRunnel(text string) (err error) {
 	if err := o.FS.Remove(tmp); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	f, err := o.FS.Create(tmp, 0)
-	if err != nil {
-		return err
-	}
-	if _, err = f.WriteAt([]byte(text), 0); err == nil {
-		err = f.Sync()
-	}
-	if err = errors.Join(err, f.Close()); err != nil {
+	if err := createSynced(o.FS, tmp, []byte(text)); err != nil {
 		return err
 	}
 	if err := o.FS.Rename(tmp, path.Join(o.Dir, fileRunnel)); err != nil {
 		return err
 	}
 	return o.FS.SyncDir(o.Dir)
+}
+
+// createSynced creates a file with the bytes b and syncs it, but not its directory.
+func createSynced(fsys vfs.FS, name string, b []byte) error {
+	f, err := fsys.Create(name, 0)
+	if err != nil {
+		return err
+	}
+	if _, err = f.WriteAt(b, 0); err == nil {
+		err = f.Sync()
+	}
+	return errors.Join(err, f.Close())
 }
 
 func readText(fsys vfs.FS, name string) (string, error) {

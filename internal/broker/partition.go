@@ -190,10 +190,14 @@ func (p *Partition) open(last *LogHandle) (*LogHandle, error) {
 		Files:          b.files,
 		Advanced:       p.watchers.wake,
 		MayBegin:       p.verifyTxn,
+		Gate:           &b.gate,
+		Pace:           b.o.pace,
 	}
 	if o.ReadOnly = b.o.ReadOnly; b.lockedByOther {
 		o.LogStart, o.RecoveryPoint = log.UnknownStart, 0
 		o.Dirty, o.CacheIntact = true, true // its writer is alive
+	} else if o.ReadOnly {
+		o.Outcomes = storedOutcomes{p}
 	}
 	f := &LogHandle{p: p, epoch: o.Epoch}
 	if last != nil {

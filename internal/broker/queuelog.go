@@ -77,10 +77,8 @@ func (r *queueLog) read(offset, limit int64, d *batch.Decompressor) (_ batch.Bat
 	case b.Control():
 		return nil, next, nil
 	}
-	if !r.p.b.o.ReadOnly { // a read-only log tracks no transactions, and its queues deliver nothing
-		if aborted, err := r.aborts.Aborted(r.cur, b, limit); aborted || err != nil {
-			return nil, next, err
-		}
+	if aborted, err := r.aborts.Aborted(r.cur, b, limit); aborted || err != nil {
+		return nil, next, err
 	}
 	plain, err := d.Decompress(b, new([]byte), log.MaxDecompressed)
 	if err == nil {
@@ -123,5 +121,5 @@ func (r *queueLog) Count(from, to int64) (records, first int64, err error) {
 	if err != nil {
 		return 0, kafka.NoTimestamp, err
 	}
-	return f.Backlog(max(from, f.l.StartOffset()), min(to, f.LastStableOffset()), !r.p.b.o.ReadOnly)
+	return f.Backlog(max(from, f.l.StartOffset()), min(to, f.LastStableOffset()), true)
 }

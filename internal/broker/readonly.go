@@ -7,6 +7,7 @@ import (
 	"math"
 	"path"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -28,6 +29,7 @@ const anyEpoch = math.MaxInt32
 const copyTries = 3
 
 func openReadOnly(o Options) (_ *Broker, err error) {
+	o.findStagedParts()
 	made, err := o.runnelIsMade()
 	if err != nil {
 		return nil, err
@@ -45,7 +47,9 @@ func openReadOnly(o Options) (_ *Broker, err error) {
 	}()
 	b.wheel = wheel.New(wheel.Options{OnPanic: func(v any) { o.Logger.Error("timer panicked", "panic", v) }})
 	b.metaRetrier = newRetrier(b.wheel, b.recoverMeta)
+	b.outcomes = sync.OnceValues(b.readOutcomes)
 	if made {
+		b.stamp, _ = o.stamp() // copyMeta reports the error
 		b.meta, err = o.copyMeta(memFS, b.metaRetrier.request)
 	}
 	if errors.Is(err, kafka.ErrLocked) {
@@ -80,7 +84,7 @@ func openReadOnly(o Options) (_ *Broker, err error) {
 
 // runnelIsMade reports whether RUNNEL says that the store exists. It does not create the file.
 func (o *Options) runnelIsMade() (bool, error) {
-	text, err := readText(o.FS, path.Join(o.Dir, fileRunnel))
+	text, err := readText(o.FS, o.part(fileRunnel))
 	if err != nil {
 		return false, fmt.Errorf("read only: %w", err)
 	}
@@ -168,7 +172,7 @@ func copyFile(dst vfs.FS, to string, src vfs.FS, from string) (err error) {
 
 // findTopics fills the empty store with topics derived from the partition directories.
 func (b *Broker) findTopics() error {
-	topics := path.Join(b.o.Dir, dirTopics)
+	topics := b.inTopics("")
 	infos, err := b.o.FS.List(topics)
 	if err != nil {
 		return err

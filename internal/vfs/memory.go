@@ -186,6 +186,7 @@ func (m *memory) link(oldname, newname string) error {
 	case isMemDir(n):
 		return pathError("link", oldname, fs.ErrPermission)
 	}
+	n.(*memData).linked = true
 	return m.add("link", newname, n)
 }
 

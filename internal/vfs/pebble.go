@@ -20,6 +20,8 @@ type linkFS interface {
 	FS
 	// link gives a file a second name. Pebble's checkpoints do that.
 	link(oldname, newname string) error
+	// shared is for Shared.
+	shared(name string) (bool, error)
 }
 
 var _ pebblevfs.FS = pebbleFS{}
@@ -135,7 +137,7 @@ func (p pebbleFS) Stat(name string) (pebblevfs.FileInfo, error) {
 func (p pebbleFS) PathBase(name string) string    { return path.Base(name) }
 func (p pebbleFS) PathJoin(elem ...string) string { return path.Join(elem...) }
 func (p pebbleFS) PathDir(name string) string     { return path.Dir(name) }
-func (p pebbleFS) Unwrap() pebblevfs.FS           { return nil }
+func (p pebbleFS) Unwrap() pebblevfs.FS           { return treeRoot{p} }
 
 func (p pebbleFS) GetDiskUsage(dir string) (pebblevfs.DiskUsage, error) {
 	free, total, err := p.fs.Free(dir)

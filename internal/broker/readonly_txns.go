@@ -1,0 +1,90 @@
+package broker
+
+import (
+	"fmt"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/log"
+	"github.com/runnelmq/runnel/txn"
+)
+
+// CheckReadCommitted returns an error if the outcomes of transactions are unknown, because another engine has them.
+func (b *Broker) CheckReadCommitted() error {
+	if b.lockedByOther {
+		return fmt.Errorf("%w: ReadCommitted on a read-only engine: %w", kafka.ErrUnsupported, kafka.ErrLocked)
+	}
+	return nil
+}
+
+// stamp returns a text that changes when an engine opens the directory for writing, or a backup replaces it.
+func (o *Options) stamp() (string, error) {
+	generation, err := meta.Generation(o.FS, o.metaDir())
+	label, _ := readText(o.FS, o.part(fileBackup)) // most directories have none
+	return generation + label, err
+}
+
+// checkUnchanged returns kafka.ErrLocked if a read-only broker's copy of the metadata is missing or out of date.
+func (b *Broker) checkUnchanged() error {
+	switch {
+	case !b.o.ReadOnly:
+		return nil
+	case b.lockedByOther:
+		return fmt.Errorf("%s: %w", b.o.Dir, kafka.ErrLocked)
+	}
+	now, err := b.o.stamp()
+	if err == nil && now != b.stamp {
+		return fmt.Errorf("%s: %w, or has been since it was opened read-only; open it again", b.o.Dir, kafka.ErrLocked)
+	}
+	return err
+}
+
+// txnPart is a transaction's part in one partition.
+type txnPart struct {
+	producer  txn.Producer
+	partition meta.PartitionID
+}
+
+// readOutcomes returns the transactions that the next writer will not abort.
+func (b *Broker) readOutcomes() (map[txnPart]log.Outcome, error) {
+	clean, err := b.meta.ClosedCleanly()
+	if err != nil {
+		return nil, err
+	}
+	all := map[txnPart]log.Outcome{}
+	add := func(id int64, epoch int16, in []meta.PartitionID, outcome log.Outcome) {
+		for _, p := range in {
+			all[txnPart{txn.Producer{ID: id, Epoch: epoch}, p}] = outcome
+		}
+	}
+	return all, b.meta.Txns(func(_ string, t meta.Txn) error {
+		for _, u := range t.Unfinished {
+			if u.Commit {
+				add(u.ProducerID, u.Epoch, u.Partitions, log.Committed)
+			}
+		}
+		switch state := txn.State(t.State); {
+		case state == txn.PrepareCommit && t.Last != nil:
+			add(t.Last.ProducerID, t.Last.Epoch, t.Partitions, log.Committed)
+		case state == txn.Ongoing && clean: // its remote producer may still commit
+			add(t.ProducerID, t.Epoch, t.Partitions, log.Undecided)
+		}
+		return nil
+	})
+}
+
+// storedOutcomes implements log.Outcomes. It is resolveOpenTxns for a read-only broker.
+type storedOutcomes struct{ p *Partition }
+
+func (s storedOutcomes) Current() error { return s.p.b.checkUnchanged() }
+
+func (s storedOutcomes) Outcome(t log.OpenTxn) (log.Outcome, error) {
+	all, err := s.p.b.outcomes()
+	if outcome, ok := all[txnPart{txn.Producer{ID: t.ProducerID, Epoch: t.Epoch}, s.p.id}]; ok || err != nil {
+		return outcome, err
+	}
+	if s.p.b.decisionLost(t.ProducerID) {
+		return log.Undecided, nil
+	}
+	return log.Aborted, nil
+}

@@ -1,0 +1,170 @@
+package log
+
+import (
+	"path"
+	"sync/atomic"
+
+	"github.com/runnelmq/runnel/index"
+)
+
+// Gate pauses the appends of many logs. An append passes it just before its bytes are written, after any roll or sync,
+// so a pause never waits for the disk. The zero value is open.
+type Gate struct{ paused atomic.Pointer[chan struct{}] }
+
+// Pause runs fn while no append passes the gate. In each log, one that has passed already may still be published. No
+// other append can depend on that one. fn must not wait for a lock, and calls must not be concurrent.
+func (g *Gate) Pause(fn func()) {
+	resume := make(chan struct{})
+	g.paused.Store(&resume)
+	defer close(resume)
+	defer g.paused.Store(nil)
+	fn()
+}
+
+func (g *Gate) pass() {
+	if g == nil {
+		return
+	}
+	if resume := g.paused.Load(); resume != nil {
+		<-*resume
+	}
+}
+
+// Image is a log as it was at one instant, for a backup. Until Release, its files keep their names: retention,
+// compaction, TrimTo and closing wait. Appends and reads go on. An Image is not safe for concurrent use.
+type Image struct {
+	l        *Log
+	released bool
+	segments *segmentList
+	indexes  *indexes // of the active segment
+	size     int64    // of the active segment
+	end      int64
+}
+
+// Hold begins an image. Without wait, it returns nil if segments are being removed or replaced.
+func (l *Log) Hold(wait bool) *Image {
+	if wait {
+		l.segmentsMu.Lock()
+	} else if !l.segmentsMu.TryLock() {
+		return nil
+	}
+	l.held.Store(true)
+	return &Image{l: l}
+}
+
+// Release lets the log remove files again. A second call does nothing.
+func (m *Image) Release() {
+	if !m.released {
+		m.released = true
+		m.l.held.Store(false)
+		m.l.segmentsMu.Unlock()
+	}
+}
+
+// Capture makes the present the image's instant. It takes no lock.
+func (m *Image) Capture() {
+	m.end = m.l.end.Load() // first: it is published last
+	m.segments = m.l.segments.Load()
+	if s := m.segments.active; s != nil {
+		m.end, m.size, m.indexes = max(m.end, s.base), s.written.Load(), s.indexes.Load()
+	}
+}
+
+// End is the log end offset. The files may hold one more batch, which was being published.
+func (m *Image) End() int64 { return m.end }
+
+// TxnIndexes returns the known checksums of the sealed segments' transaction indexes, by base offset. The checkpoints
+// may be ahead of them during a compaction.
+func (m *Image) TxnIndexes() map[int64]TxnIndex {
+	if !m.l.hasMarkers.Load() {
+		return nil
+	}
+	all := map[int64]TxnIndex{}
+	for _, s := range m.segments.sealed() {
+		if t := s.txns.Load(); t != nil {
+			all[s.base] = *t
+		}
+	}
+	return all
+}
+
+// ImageFile is a file of an Image.
+type ImageFile struct {
+	Name   string        // in the partition's directory
+	Path   string        // the file that has the bytes; "" if Encode returns them
+	Encode func() []byte // may be called after Release
+	Size   int64         // bytes at the start of Path that belong to the image
+	Sealed bool          // Path has Size bytes and will not change in place, so it may be linked
+	Hint   bool          // it can be rebuilt, and Path may be removed or rewritten at any time
+}
+
+// Files lists the files of the image. Call it before Release. Errors: kafka.ErrClosed; that of a failed log; those of
+// the file system.
+func (m *Image) Files() ([]ImageFile, error) {
+	l, active := m.l, m.segments.active
+	if l.closing.Load() {
+		return nil, l.closedErr()
+	}
+	if err := l.Err(); err != nil || active == nil {
+		return nil, err
+	}
+	infos, err := l.o.FS.List(l.o.Dir)
+	if err != nil {
+		return nil, err
+	}
+	files := m.encodedFiles()
+	for _, i := range infos {
+		offset, suffix, ok := parseName(i.Name)
+		if !ok || i.Dir {
+			continue
+		}
+		s := m.segments.at(offset)
+		f := ImageFile{Name: i.Name, Path: path.Join(l.o.Dir, i.Name), Size: i.Size, Sealed: s != nil, Hint: true}
+		switch suffix {
+		case suffixSnapshot:
+			ok = s != nil || active.base < offset && offset <= m.end
+		case suffixIndex, suffixTimeIndex, suffixTxnIndex:
+			ok = s != nil && s != active && !s.swapped
+		default:
+			if ok = s != nil && f.Path == s.name(suffixLog); ok {
+				f = m.segmentFile(s, i.Size)
+			}
+		}
+		if ok {
+			files = append(files, f)
+		}
+	}
+	return files, nil
+}
+
+func (m *Image) segmentFile(s *segment, fileSize int64) ImageFile {
+	f := ImageFile{Name: fileName("", s.base, suffixLog), Path: s.name(suffixLog), Size: m.size}
+	if s != m.segments.active {
+		f.Size = s.written.Load()
+		f.Sealed = f.Size == fileSize
+	}
+	return f
+}
+
+// encodedFiles returns partition.metadata and the indexes of the active segment, whose files lag behind memory.
+func (m *Image) encodedFiles() []ImageFile {
+	files := []ImageFile{{Name: fileMetadata, Encode: func() []byte { return []byte(metadataText(m.l.o.TopicID)) }}}
+	x, base := m.indexes, m.segments.active.base
+	if x == nil || x.offsets.Len() == 0 {
+		return files
+	}
+	offsets, times := x.offsets.Len(), x.times.Len()
+	for offsets > 0 && x.offsets.At(offsets-1).Offset >= m.end {
+		offsets--
+	}
+	for times > 0 && x.times.At(times-1).Offset >= m.end {
+		times--
+	}
+	return append(files, ImageFile{
+		Name:   fileName("", base, suffixIndex),
+		Encode: func() []byte { return x.offsets.AppendTo(nil, 0)[:offsets*index.OffsetEntrySize] },
+	}, ImageFile{
+		Name:   fileName("", base, suffixTimeIndex),
+		Encode: func() []byte { return x.times.AppendTo(nil, 0)[:times*index.TimeEntrySize] },
+	})
+}

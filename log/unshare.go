@@ -1,0 +1,52 @@
+package log
+
+import (
+	"errors"
+	"fmt"
+	"path"
+
+	"github.com/runnelmq/runnel/internal/vfs"
+)
+
+// unshare prepares a file for changes in place. If a backup may share it by a hard link, a copy of its first keep bytes
+// durably takes its name. Each file that existed before is passed here before it is opened for writing.
+func unshare(fsys vfs.FS, name string, keep int64) error {
+	if shared, err := vfs.Shared(fsys, name); !shared {
+		return err
+	}
+	tmp := name + suffixCopy
+	err := removeFile(fsys, tmp) // left by a crash
+	if err == nil {
+		err = copyHead(fsys, tmp, name, keep)
+	}
+	if err == nil {
+		err = fsys.Rename(tmp, name)
+	}
+	if err != nil {
+		return errors.Join(fmt.Errorf("copy %s, which has another hard link: %w", name, err), removeFile(fsys, tmp))
+	}
+	return fsys.SyncDir(path.Dir(name))
+}
+
+// copyHead creates and syncs a file with up to n first bytes of another, and with its modification time.
+func copyHead(fsys vfs.FS, to, from string, n int64) (err error) {
+	info, err := fsys.Stat(from)
+	if err != nil {
+		return err
+	}
+	src, err := fsys.OpenRead(from)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, src.Close()) }()
+	dst, err := fsys.Create(to, 0)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, dst.Close()) }()
+	if err := copyRange(dst, src, 0, min(n, info.Size)); err != nil {
+		return err
+	}
+	_ = fsys.SetModTime(to, info.ModTime) // a later time only delays retention
+	return dst.Sync()
+}

@@ -1,0 +1,115 @@
+package stream
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/vfs"
+)
+
+// BackupOptions configures Engine.BackupWith and Restore.
+type BackupOptions struct {
+	// Rate limits copying, comparing and verifying, in bytes a second. 0 means 128 MiB for an engine that can write, and
+	// no limit for a read-only engine and for Restore. Negative: no limit.
+	Rate int64
+	// NoHardLinks gives the backup files of its own even on the source's file system, so that a program that overwrites
+	// a file cannot damage both. Restore always does that. Reflinks are still used.
+	NoHardLinks bool
+	// Progress is called often, on the caller's goroutine. It must not call the engine. It may be nil.
+	Progress func(BackupProgress)
+}
+
+// BackupProgress says how far a backup or a restore is. Done goes from 0 to Total twice: to copy, then to verify.
+type BackupProgress struct {
+	Verifying   bool
+	Done, Total int64 // bytes
+}
+
+// BackupInfo describes a finished backup or restore.
+type BackupInfo struct {
+	Time               time.Time // when the source was captured, by Options.WallClock
+	Topics, Partitions int
+	// Bytes of the partitions' files: written, shared with the source by a hard link or reflink, and taken over from the
+	// older backup.
+	Copied, Linked, Reused int64
+}
+
+const defaultBackupRate = 128 << 20
+
+// Backup copies the engine into dir while it keeps running. Records, topics, committed offsets, transactions, named
+// producers and queues are those of one instant during the call, as if the process had been killed then. So the backup
+// has all that was acknowledged as written or synced before the call. On success it is durable and has been verified.
+// Read it with Options.ReadOnly, or use Restore.
+//
+// dir must be missing, empty, or an older backup of this engine, which is then updated. After an error or a crash it
+// holds the older backup or the new one, whole; an unfinished first backup cannot be opened. On the engine's file
+// system, sealed segments are hard links. An engine from OpenMemory writes to the disk. Concurrent calls take turns,
+// and Close cancels them.
+//
+// Errors: ErrInvalidConfig if dir holds something else, lies inside the data directory, or is a backup that has been
+// opened for writing; ErrLocked if dir is in use, or if this engine is read-only and another has opened its directory;
+// ErrCorrupt for damage that has not been skipped; ErrDiskFull; ErrPartitionFailed; ErrMetaFailed; ErrStorage;
+// ErrUnsupported if dir's file system has no locks; ErrClosed; ctx's.
+func (e *Engine) Backup(ctx context.Context, dir string) error {
+	_, err := e.BackupWith(ctx, dir, BackupOptions{})
+	return err
+}
+
+// BackupWith is Backup with options and a result.
+func (e *Engine) BackupWith(ctx context.Context, dir string, o BackupOptions) (BackupInfo, error) {
+	info, err := e.copyTo(ctx, dir, o, false)
+	if err != nil {
+		return info, fmt.Errorf("back up to %s: %w", dir, err)
+	}
+	return info, nil
+}
+
+// Restore creates the data directory dir from a backup, and verifies it. dir must be missing, empty, or left by an
+// interrupted Restore, which Open refuses. The backup is not changed, and may be on a read-only file system. Any closed
+// data directory can serve as one.
+//
+// Errors: those of Open for the backup, and those of Engine.Backup.
+func Restore(ctx context.Context, backup, dir string, o BackupOptions) (info BackupInfo, err error) {
+	e, err := Open(backup, &Options{ReadOnly: true})
+	if err == nil {
+		info, err = e.copyTo(ctx, dir, o, true)
+		err = errors.Join(err, e.Close())
+	}
+	if err != nil {
+		return BackupInfo{}, fmt.Errorf("restore %s to %s: %w", backup, dir, err)
+	}
+	return info, nil
+}
+
+func (e *Engine) copyTo(ctx context.Context, dir string, o BackupOptions, restore bool) (_ BackupInfo, err error) {
+	if dir == "" {
+		return BackupInfo{}, fmt.Errorf("%w: the directory path is empty", kafka.ErrInvalidConfig)
+	}
+	if e.fs != nil {
+		if dir, err = filepath.Abs(dir); err != nil {
+			return BackupInfo{}, err
+		}
+	}
+	to := broker.BackupOptions{
+		Dir: filepath.ToSlash(filepath.Clean(dir)), Rate: o.Rate, NoLinks: o.NoHardLinks || restore, Restore: restore,
+	}
+	if o.Rate == 0 && !e.o.ReadOnly {
+		to.Rate = defaultBackupRate
+	}
+	if e.fs != nil && !vfs.IsDisk(e.fs) {
+		to.FS = vfs.NewDisk()
+		defer func() { err = errors.Join(err, to.FS.Close()) }()
+	}
+	if o.Progress != nil {
+		to.Progress = func(verifying bool, done, total int64) {
+			e.callRecovering(func() { o.Progress(BackupProgress{verifying, done, total}) })
+		}
+	}
+	info, err := e.b.Backup(ctx, to)
+	return BackupInfo(info), err
+}

@@ -1,0 +1,258 @@
+package stream_test
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/streamtest"
+)
+
+const (
+	backupRecords = 40
+	segmentZero   = "/topics/a-0/00000000000000000000"
+)
+
+func openUntilCleanup(t *testing.T, dir string, o stream.Options) *stream.Engine {
+	t.Helper()
+	eng := testkit.Must(stream.Open(dir, &o))(t)
+	t.Cleanup(func() { _ = eng.Close() })
+	return eng
+}
+
+// backupSource opens an engine whose topic "a" has some sealed segments.
+func backupSource(t *testing.T, dir string, o stream.Options) *stream.Engine {
+	eng := openUntilCleanup(t, dir, o)
+	testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{
+		Partitions: 1, SegmentBytes: 1 << 10, Config: map[string]string{"index.interval.bytes": "100"},
+	}))
+	p := newProducer(t, eng, stream.ProducerConfig{Acks: stream.AcksWritten})
+	for _, v := range numbers(0, backupRecords) {
+		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: []byte(v)}))(t)
+	}
+	return eng
+}
+
+func wantBackup(t *testing.T, fsys vfs.FS, dir string, records int) {
+	t.Helper()
+	eng := openUntilCleanup(t, dir, stream.Options{FS: fsys, ReadOnly: true})
+	testkit.Eq(t, "records in "+dir, values(readAll(t, eng, tp("a", 0))), numbers(0, records))
+}
+
+// filesUnder returns the contents of all files by name.
+func filesUnder(t *testing.T, dir string) map[string]string {
+	all := map[string]string{}
+	testkit.Check(t, filepath.WalkDir(dir, func(name string, d fs.DirEntry, err error) error {
+		if err == nil && !d.IsDir() && d.Name() != "BALLAST" {
+			all[name] = string(testkit.Must(os.ReadFile(name))(t))
+		}
+		return err
+	}))
+	return all
+}
+
+func overwriteAt(t *testing.T, fsys vfs.FS, name string, pos int64) {
+	f := testkit.Must(fsys.Open(name, 0))(t)
+	testkit.Must(f.WriteAt([]byte("damage"), pos))(t)
+	testkit.Check(t, f.Close())
+}
+
+// A destination that is not ours to replace is refused with the reason, and stays as it is. (H2)
+func TestBackupRefusesOtherDestinations(t *testing.T) {
+	t.Chdir(t.TempDir())
+	ctx, eng := t.Context(), backupSource(t, "data", stream.Options{})
+	testkit.Check(t, errors.Join(os.MkdirAll("x/photos", 0o755), os.WriteFile("x/photos/cat", nil, 0o644),
+		eng.Backup(ctx, "x/used"), streamtest.New(t).Backup(ctx, "x/other"),
+		openUntilCleanup(t, "x/plain", stream.Options{}).Close()))
+	used := openUntilCleanup(t, "x/used", stream.Options{})
+	wantErr(t, eng.Backup(ctx, "x/used"), stream.ErrLocked)
+	_, err := stream.Restore(ctx, "x/used", "new", stream.BackupOptions{})
+	wantErr(t, err, stream.ErrLocked)
+	testkit.Check(t, used.Close())
+	reasons := map[string]string{
+		"": "empty", "x/photos": `holds "cat"`, "x/photos/cat": "not a directory", "x/plain": "not a backup",
+		"x/other": "another engine", "x/used": "opened for writing",
+		"data": "in one another", "data/new/backup": "in one another", ".": "in one another",
+	}
+	if os.Symlink("data/topics", "link") == nil {
+		reasons["link/backup"] = "in one another"
+	}
+	before := filesUnder(t, "x")
+	for dir, reason := range reasons {
+		err := eng.Backup(ctx, dir)
+		wantErr(t, err, stream.ErrInvalidConfig)
+		containsAll(t, err, dir, reason)
+	}
+	_, err = stream.Restore(ctx, "x/used", "x/other", stream.BackupOptions{})
+	wantErr(t, err, stream.ErrInvalidConfig)
+	testkit.Eq(t, "files", filesUnder(t, "x"), before)
+}
+
+// Only sealed files are linked, foreign files stay out, and a restored directory shares nothing and goes on with the
+// backup. (H3)
+func TestBackupLinksSealedFilesOnly(t *testing.T) {
+	t.Chdir(t.TempDir())
+	eng := backupSource(t, "data", stream.Options{})
+	testkit.Check(t, errors.Join(os.WriteFile("data/inspect.path", nil, 0o600), eng.Backup(t.Context(), "backup")))
+	testkit.Eq(t, "entries", testkit.Must(fs.Glob(os.DirFS("backup"), "*"))(t),
+		[]string{"BACKUP", "LOCK", "RUNNEL", "meta", "topics"})
+	testkit.Must(stream.Restore(t.Context(), "backup", "restored", stream.BackupOptions{}))(t)
+	names := testkit.Must(fs.Glob(os.DirFS("data"), "topics/a-0/*.log"))(t)
+	for i, name := range names {
+		stat := func(dir string) fs.FileInfo { return testkit.Must(os.Stat(dir + "/" + name))(t) }
+		testkit.Eq(t, name+" is linked", os.SameFile(stat("data"), stat("backup")), i < len(names)-1)
+		testkit.Eq(t, name+" is restored as a link", os.SameFile(stat("restored"), stat("backup")), false)
+		testkit.Eq(t, "time of "+name, stat("restored").ModTime(), stat("data").ModTime())
+	}
+	restored := openUntilCleanup(t, "restored", stream.Options{})
+	fill(t, restored, tp("a", 0), backupRecords, 50)
+	testkit.Check(t, restored.Backup(t.Context(), "backup"))
+	wantBackup(t, nil, "backup", 50)
+}
+
+// An engine never changes a file that has a second name: not by recovery, rebuilds, appends or Close. (H3)
+func TestSharedFilesAreNeverChanged(t *testing.T) {
+	t.Chdir(t.TempDir())
+	testkit.Check(t, errors.Join(backupSource(t, "data", stream.Options{}).Backup(t.Context(), "backup"),
+		os.Mkdir("links", 0o755)))
+	disk, logs := vfs.NewDisk(), testkit.Must(filepath.Glob("backup/topics/a-0/*.log"))(t)
+	last := logs[len(logs)-1]
+	overwriteAt(t, disk, last, testkit.Must(os.Stat(last))(t).Size()) // a torn tail
+	overwriteAt(t, disk, "backup"+segmentZero+".timeindex", 0)
+	for name := range filesUnder(t, "backup/topics") {
+		testkit.Check(t, os.Link(name, "links/"+filepath.Base(name)))
+	}
+	before := filesUnder(t, "links")
+	eng := openUntilCleanup(t, "backup", stream.Options{})
+	testkit.Must(eng.Admin().OffsetsForTime(t.Context(), time.UnixMilli(1), tp("a", 0)))(t)
+	fill(t, eng, tp("a", 0), backupRecords, 45)
+	testkit.Check(t, eng.Verify(t.Context(), func(d *stream.CorruptError) { t.Error(d) }))
+	testkit.Check(t, errors.Join(eng.Close(), disk.Close()))
+	for name, now := range filesUnder(t, "links") {
+		if now != before[name] {
+			t.Errorf("%s was changed in place", name)
+		}
+	}
+	wantBackup(t, nil, "backup", 45)
+}
+
+// An update takes over equal files and replaces damaged ones. A damaged source never replaces a good backup, until the
+// loss is accepted. (H2)
+func TestBackupUpdateAndDamage(t *testing.T) {
+	disk, ctx, o := vfs.NewSim(1), t.Context(), stream.BackupOptions{NoHardLinks: true}
+	eng := backupSource(t, "/data", stream.Options{FS: disk})
+	linked := testkit.Must(eng.BackupWith(ctx, "/backup", stream.BackupOptions{}))(t)
+	copied := testkit.Must(eng.BackupWith(ctx, "/backup", o))(t)
+	again := testkit.Must(eng.BackupWith(ctx, "/backup", o))(t)
+	if linked.Linked == 0 || copied.Copied != linked.Copied+linked.Linked || again.Reused != linked.Linked {
+		t.Fatalf("linked %+v, copied %+v, again %+v", linked, copied, again)
+	}
+	overwriteAt(t, disk, "/backup"+segmentZero+".log", 30)
+	testkit.Must(eng.BackupWith(ctx, "/backup", o))(t)
+	overwriteAt(t, disk, "/data"+segmentZero+".log", 30)
+	var d *stream.CorruptError
+	if err := eng.Backup(ctx, "/backup"); !errors.As(err, &d) || d.File != "/data"+segmentZero+".log" {
+		t.Fatalf("backup of a damaged engine: %v", err)
+	}
+	wantBackup(t, disk, "/backup", backupRecords)
+	testkit.Check(t, errors.Join(eng.SkipCorrupt(ctx, d.TopicPartition, d.From, d.To), eng.Backup(ctx, "/backup")))
+}
+
+// A backup whose last segment was cut short is damaged, and is not restored as if it had a torn tail.
+func TestRestoreNoticesAShortBackup(t *testing.T) {
+	t.Chdir(t.TempDir())
+	eng := streamtest.New(t)
+	create(t, eng, "a", 1)
+	fill(t, eng, tp("a", 0), 0, 3)
+	testkit.Check(t, errors.Join(eng.Backup(t.Context(), "backup"), os.Truncate("backup"+segmentZero+".log", 20)))
+	_, err := stream.Restore(t.Context(), "backup", "restored", stream.BackupOptions{})
+	wantErr(t, err, stream.ErrCorrupt)
+	_, err = stream.Open("restored", nil)
+	containsAll(t, err, "has not finished")
+}
+
+// A slow backup keeps its rate and its instant, and holds up neither writers nor deletions. Cancel and Close end it.
+func TestSlowBackup(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		disk, ctx, done := vfs.NewSim(1), t.Context(), make(chan error)
+		eng := backupSource(t, "/data", stream.Options{FS: disk})
+		var last stream.BackupProgress
+		start := func(ctx context.Context) {
+			go func() {
+				_, err := eng.BackupWith(ctx, "/backup", stream.BackupOptions{
+					Rate: 100, NoHardLinks: true, Progress: func(p stream.BackupProgress) { last = p },
+				})
+				done <- err
+			}()
+			synctest.Wait()
+		}
+		began := time.Now()
+		start(ctx)
+		fill(t, eng, tp("a", 0), backupRecords, 50)
+		testkit.Check(t, eng.Admin().DeleteTopic(ctx, "a"))
+		create(t, eng, "a", 1)
+		fill(t, eng, tp("a", 0), 0, 5)
+		testkit.Eq(t, "seconds that writers took", time.Since(began)/time.Second, 0)
+		testkit.Check(t, <-done)
+		if took := time.Since(began); !last.Verifying || last.Done != last.Total || took.Seconds() < float64(last.Total/100) {
+			t.Errorf("%+v after %v", last, took)
+		}
+		cancelled, cancel := context.WithCancel(ctx)
+		start(cancelled)
+		cancel()
+		wantErr(t, <-done, context.Canceled)
+		start(ctx)
+		testkit.Check(t, eng.Close())
+		wantErr(t, <-done, stream.ErrClosed)
+		wantErr(t, eng.Backup(ctx, "/backup"), stream.ErrClosed)
+		wantBackup(t, disk, "/backup", backupRecords)
+	})
+}
+
+// A backup works without hard links, and stops before it takes the space that appends need.
+func TestBackupOnALimitedFileSystem(t *testing.T) {
+	disk := vfs.NewSim(1)
+	disk.Inject(func(op vfs.Op) error {
+		if op.Kind == vfs.OpLink {
+			return errors.ErrUnsupported
+		}
+		return nil
+	})
+	eng := backupSource(t, "/data", stream.Options{FS: disk, MinFree: 1 << 20})
+	testkit.Check(t, errors.Join(eng.Backup(t.Context(), "/backup"), eng.Backup(t.Context(), "/backup")))
+	disk.SetFree(2<<20 + 1000)
+	wantErr(t, eng.Backup(t.Context(), "/backup"), stream.ErrDiskFull)
+	fill(t, eng, tp("a", 0), backupRecords, 50)
+	testkit.Check(t, eng.Admin().DeleteTopic(t.Context(), "a"))
+	wantBackup(t, disk, "/backup", backupRecords)
+}
+
+// Once a writer has opened the directory, a read-only engine neither guesses outcomes nor makes a backup. (H4)
+func TestReadOnlyEngineNoticesALaterWriter(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		disk, ctx := vfs.NewSim(1), t.Context()
+		config := stream.ConsumerConfig{Isolation: stream.ReadCommitted, Topics: []string{"a"}, Reset: stream.ResetEarliest}
+		testkit.Check(t, backupSource(t, "/data", stream.Options{FS: disk}).Close())
+		reader := openUntilCleanup(t, "/data", stream.Options{FS: disk, ReadOnly: true})
+		c := newConsumer(t, reader, config)
+		testkit.Eq(t, "records", poll(t, c, 0), numbers(0, backupRecords))
+		writer := openUntilCleanup(t, "/data", stream.Options{FS: disk})
+		tx := testkit.Must(newProducer(t, writer, stream.ProducerConfig{TransactionalID: "t"}).Begin(ctx))(t)
+		testkit.Must(tx.ProduceSync(ctx, &stream.Record{Topic: "a"}))(t)
+		time.Sleep(time.Second) // until the reader looks for new records
+		_, err := c.Poll(ctx, 0)
+		wantErr(t, err, stream.ErrLocked)
+		_, err = openUntilCleanup(t, "/data", stream.Options{FS: disk, ReadOnly: true}).NewConsumer(ctx, config)
+		wantErr(t, err, stream.ErrLocked)
+		testkit.Check(t, writer.Close())
+		wantErr(t, reader.Backup(ctx, "/backup"), stream.ErrLocked)
+	})
+}
