@@ -56,12 +56,16 @@ runnel consume ./old --topic orders --json | runnel produce ./data --topic order
 	c.Flags().BoolVar(&p.format.key, "parse-key", false, "each line begins with a key")
 	p.format.separatorFlag(c)
 	c.Flags().BoolVar(&p.format.raw, "raw", false, "split at LF and keep all other bytes as they are")
-	choiceFlag(c, &p.req.Compression, "compression-codec", map[string]stream.Compression{
+	compressionFlag(c, &p.req.Compression, "compression-codec")
+	propertyFlag(c, "reader-property", "parse.key", "key.separator")
+	return c
+}
+
+func compressionFlag(c *cobra.Command, p *stream.Compression, name string) {
+	choiceFlag(c, p, name, map[string]stream.Compression{
 		"none": stream.CompressionNone, "gzip": stream.CompressionGzip, "snappy": stream.CompressionSnappy,
 		"lz4": stream.CompressionLZ4, "zstd": stream.CompressionZstd,
 	}, "the `codec`: none (default), gzip, snappy, lz4 or zstd")
-	propertyFlag(c, "reader-property", "parse.key", "key.separator")
-	return c
 }
 
 func (p *consoleProducer) run(t *ops.Target) error {

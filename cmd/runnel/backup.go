@@ -1,0 +1,77 @@
+package main
+
+import (
+	"errors"
+	"math"
+	"path/filepath"
+	"strings"
+
+	"github.com/dustin/go-humanize"
+	"github.com/dustin/go-humanize/english"
+	"github.com/spf13/cobra"
+
+	"github.com/runnelmq/runnel/internal/ops"
+)
+
+func init() { register((*app).backupCommand, (*app).restoreCommand) }
+
+func (a *app) backupCommand() *cobra.Command {
+	var req ops.BackupRequest
+	c := dirCommand("backup", `Make or update a verified backup
+
+BACKUP must be missing, empty, or an older backup of DIR. An interrupted update keeps the older one.
+A running program writes the backup itself, with its own permissions, at 128 MiB/s by default.
+On the same file system, sealed segments are hard links, which do not protect against a bad disk.`,
+		"runnel backup ./data /mnt/backups/data\nrunnel backup ./data /mnt/backups/data --throttle 20MiB",
+		func(dir string) error {
+			return run(a, dir, ops.Backup, req, func(r ops.Copied) error { return a.showCopied("backed up", r) })
+		})
+	c.Flags().BoolVar(&req.NoHardLinks, "no-hard-links", false, "share no file with DIR")
+	return withDestination(c, "DIR BACKUP", &req)
+}
+
+func (a *app) restoreCommand() *cobra.Command {
+	var req ops.BackupRequest
+	c := dirCommand("restore", `Create a data directory from a backup
+
+DIR must be missing or empty. Run the command as the user that will open DIR. The backup is not changed.`,
+		"runnel restore /mnt/backups/data ./data",
+		func(backup string) error {
+			r, err := ops.Restore(a.ctx, backup, req, a.out)
+			if err != nil {
+				return err
+			}
+			return a.showCopied("restored", r)
+		})
+	return withDestination(c, "BACKUP DIR", &req)
+}
+
+// withDestination gives a command a second directory and --throttle.
+func withDestination(c *cobra.Command, arguments string, req *ops.BackupRequest) *cobra.Command {
+	c.Use = c.Name() + " " + arguments
+	c.Args = func(c *cobra.Command, args []string) error {
+		if len(args) != 2 || args[1] == "" {
+			return usageError(c, "two directories are needed: %s", arguments)
+		}
+		to, err := filepath.Abs(args[1])
+		req.To = ops.Text(to)
+		return err
+	}
+	c.ValidArgsFunction = cobra.FixedCompletions(nil, cobra.ShellCompDirectiveFilterDirs)
+	c.Flags().Func("throttle", "`bytes` a second, such as 50MiB; -1: no limit", func(s string) error {
+		n, err := humanize.ParseBytes(strings.TrimSuffix(s, "/s"))
+		if req.Rate = int64(n); s == "-1" {
+			req.Rate = -1
+		} else if err != nil || n == 0 || n > math.MaxInt64 {
+			return errors.New("want a size above 0, such as 50MiB, or -1")
+		}
+		return nil
+	})
+	return c
+}
+
+func (a *app) showCopied(verb string, r ops.Copied) error {
+	return a.out.result(r, "%s %s with %s to %s, verified: %s copied, %s linked, %s reused", verb,
+		english.Plural(r.Topics, "topic", ""), english.Plural(r.Partitions, "partition", ""), r.To,
+		formatSize(r.Copied), formatSize(r.Linked), formatSize(r.Reused))
+}

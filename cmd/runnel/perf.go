@@ -1,0 +1,132 @@
+package main
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/dustin/go-humanize"
+	"github.com/dustin/go-humanize/english"
+	"github.com/spf13/cobra"
+
+	"github.com/runnelmq/runnel/internal/ops"
+	"github.com/runnelmq/runnel/stream"
+)
+
+func init() { register(perfCommand) }
+
+func perfCommand(a *app) *cobra.Command {
+	c := &cobra.Command{
+		Use: "perf", Short: "Measure throughput and latency",
+		Long: `Measure throughput and latency
+
+If a program has the directory open, the measurement runs inside it, and competes with its work.`,
+		Example: `  runnel perf produce ./scratch --topic test --num-records 1000000
+  runnel perf consume ./scratch --topic test
+  runnel perf e2e ./scratch --topic test`,
+		RunE: func(c *cobra.Command, _ []string) error { return usageError(c, "choose produce, consume or e2e") },
+	}
+	c.AddCommand(perfProduceCommand(a), perfConsumeCommand(a), perfEndToEndCommand(a))
+	return c
+}
+
+func perfProduceCommand(a *app) *cobra.Command {
+	var req ops.PerfRequest
+	c := dirCommand("produce", `Measure a producer, like kafka-producer-perf-test
+
+Values are random capital letters. Latency runs from the call to the acknowledgement.
+A missing directory or topic is created. The records stay, so use a topic of its own.`,
+		`runnel perf produce ./scratch --topic test --num-records 1000000 --record-size 100
+runnel perf produce ./scratch --topic test --throughput 50000 --producer-props acks=1`,
+		func(dir string) error { return a.measure(dir, ops.PerfProduce, req, "sent") })
+	perfWriteFlags(c, &req, 1_000_000)
+	millisFlag(c, &req.Linger, "linger-ms", 0, "`ms` that a batch waits for more records")
+	c.Flags().IntVar(&req.BatchSize, "batch-size", 16<<10, "`bytes` at which a batch is full")
+	nameFlag(c, &req.TransactionalID, "transactional-id", "produce in transactions with this `id`")
+	millisFlag(c, &req.TxnDuration, "transaction-duration-ms", 3000, "`ms` after which a transaction is committed")
+	propertyFlag(c, "producer-props", "acks", "batch.size", "compression.type", "linger.ms")
+	c.Flag("property").Usage = "Kafka's spelling of a flag, as `name=value`: linger.ms=5"
+	return c
+}
+
+func perfConsumeCommand(a *app) *cobra.Command {
+	var req ops.PerfRequest
+	c := dirCommand("consume", `Measure a consumer, like kafka-consumer-perf-test
+
+It reads all partitions without a group, and commits nothing.`,
+		"runnel perf consume ./scratch --topic test",
+		func(dir string) error { return a.measure(dir, ops.PerfConsume, req, "read") })
+	perfFlags(c, &req)
+	c.Flags().Int64Var(&req.Records, "num-records", 0, "`number` of records; default: all that are there")
+	c.Flags().Int64Var(&req.Records, "messages", 0, "the same `number`, as older Kafka spells it")
+	c.Flags().BoolVar(&req.FromLatest, "from-latest", false, "read only new records")
+	millisFlag(c, &req.Timeout, "timeout", 10_000, "`ms` to wait for a record, with --num-records or --from-latest")
+	choiceFlag(c, &req.Isolation, "isolation-level", map[string]stream.Isolation{
+		"read_uncommitted": stream.ReadUncommitted, "read_committed": stream.ReadCommitted,
+	}, "the `level`: read_uncommitted (default) or read_committed")
+	return c
+}
+
+func perfEndToEndCommand(a *app) *cobra.Command {
+	var req ops.PerfRequest
+	c := dirCommand("e2e", `Measure the latency from producer to consumer, like kafka-e2e-latency
+
+It sends one record at a time, waits for the acknowledgement, and then reads and compares it.
+A missing directory or topic is created. The records stay, so use a topic of its own.`,
+		"runnel perf e2e ./scratch --topic test --num-records 10000 --acks 1",
+		func(dir string) error { return a.measure(dir, ops.PerfEndToEnd, req, "sent and read") })
+	perfWriteFlags(c, &req, 10_000)
+	c.Flags().Var(c.Flag("acks").Value, "producer-acks", "the `level` of --acks, as Kafka spells it")
+	return c
+}
+
+func perfFlags(c *cobra.Command, req *ops.PerfRequest) {
+	topicFlag(c, &req.Topic)
+	millisFlag(c, &req.Interval, "reporting-interval", 5000, "`ms` between results; 0: only the total")
+}
+
+func perfWriteFlags(c *cobra.Command, req *ops.PerfRequest, records int64) {
+	perfFlags(c, req)
+	c.PreRunE = func(*cobra.Command, []string) error { return req.CheckWrite() } // before a directory is created
+	c.Flags().Int64Var(&req.Records, "num-records", records, "`number` of records")
+	c.Flags().IntVar(&req.RecordSize, "record-size", 100, "`bytes` of each value")
+	c.Flags().IntVar(&req.Partitions, "partitions", 1, "`number` of partitions, if the topic is created")
+	c.Flags().Float64Var(&req.Throughput, "throughput", -1, "`records` a second at most; -1: no limit")
+	choiceFlag(c, &req.Acks, "acks", map[string]stream.Acks{
+		"0": stream.AcksNone, "1": stream.AcksWritten, "all": stream.AcksSynced, "-1": stream.AcksSynced,
+	}, "the `level`: 0, 1 (written), or all (synced; the default outside transactions)")
+	compressionFlag(c, &req.Compression, "compression-type")
+}
+
+// millisFlag adds a flag for a number of milliseconds.
+func millisFlag(c *cobra.Command, p *time.Duration, name string, def int, usage string) {
+	*p = time.Duration(def) * time.Millisecond
+	c.Flags().Func(name, fmt.Sprintf("%s (default %d)", usage, def), func(s string) error {
+		n, err := parseNumber(s, int32(0))
+		*p = time.Duration(n) * time.Millisecond
+		return err
+	})
+}
+
+func (a *app) measure(dir string, op ops.Op[ops.PerfRequest, ops.PerfResult], req ops.PerfRequest, verb string) error {
+	return run(a, dir, op, req, func(r ops.PerfResult) error {
+		text := fmt.Sprintf("%s %s %s in %.3f s: %s records/s, %s/s", humanize.Comma(r.Records),
+			english.PluralWord(int(min(r.Records, 2)), "record", ""), verb, r.Seconds,
+			humanize.Comma(int64(r.RecordsPerSecond+0.5)), formatSize(int64(r.BytesPerSecond)))
+		if l := r.Latency; l != nil {
+			text += fmt.Sprintf("; latency avg %v, p50 %v, p95 %v, p99 %v, p99.9 %v, max %v", threeDigits(l.Avg),
+				threeDigits(l.P50), threeDigits(l.P95), threeDigits(l.P99), threeDigits(l.P999), threeDigits(l.Max))
+		}
+		if r.Total {
+			text = "total: " + text
+		}
+		return a.out.result(r, "%s", text)
+	})
+}
+
+func threeDigits(d time.Duration) time.Duration {
+	unit := time.Nanosecond
+	for d/unit >= 1000 {
+		unit *= 10
+	}
+	return d.Round(unit)
+}
