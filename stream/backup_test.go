@@ -72,13 +72,15 @@ func TestBackupRefusesOtherDestinations(t *testing.T) {
 	testkit.Check(t, errors.Join(os.MkdirAll("x/photos", 0o755), os.WriteFile("x/photos/cat", nil, 0o644),
 		eng.Backup(ctx, "x/used"), streamtest.New(t).Backup(ctx, "x/other"),
 		openUntilCleanup(t, "x/plain", stream.Options{}).Close()))
+	label := testkit.Must(os.ReadFile("x/used/BACKUP"))(t)
 	used := openUntilCleanup(t, "x/used", stream.Options{})
 	wantErr(t, eng.Backup(ctx, "x/used"), stream.ErrLocked)
 	_, err := stream.Restore(ctx, "x/used", "new", stream.BackupOptions{})
 	wantErr(t, err, stream.ErrLocked)
 	testkit.Check(t, used.Close())
+	testkit.Check(t, os.WriteFile("x/used/BACKUP", label, 0o644)) // as an older version leaves it
 	reasons := map[string]string{
-		"": "empty", "x/photos": `holds "cat"`, "x/photos/cat": "not a directory", "x/plain": "not a backup",
+		"": "empty", "x/photos": `holds "cat"`, "x/photos/cat": "not a directory", "x/plain": "a data directory",
 		"x/other": "another engine", "x/used": "opened for writing",
 		"data": "in one another", "data/new/backup": "in one another", ".": "in one another",
 	}

@@ -24,6 +24,18 @@ const (
 	runnelSwitching = "runnel switching to backup.new\n"
 )
 
+// CheckCopyFinished returns an error if a text of RUNNEL says that a backup or restore into the directory has not
+// finished. Tools that work on the files must leave such a directory alone.
+func CheckCopyFinished(runnel string) error {
+	switch runnel {
+	case runnelUnfinished:
+		return fmt.Errorf("%w: the directory is a backup or restore that has not finished; run that again", kafka.ErrCorrupt)
+	case runnelSwitching:
+		return fmt.Errorf("the files of this backup are still partly in %s; restore it, or update it again", dirStaging)
+	}
+	return nil
+}
+
 // backupDir is the destination of a backup. At every moment it holds the older backup or the new one, whole.
 type backupDir struct {
 	fs  vfs.FS
@@ -37,6 +49,9 @@ func (d backupDir) options() *Options         { return &Options{FS: d.fs, Dir: d
 func refuseDestination(format string, args ...any) error {
 	return fmt.Errorf("%w: the destination %s", kafka.ErrInvalidConfig, fmt.Sprintf(format, args...))
 }
+
+var errNotABackup = refuseDestination("is a data directory, or a backup that was opened for writing, " +
+	"and may hold newer data; move it away or choose another")
 
 // lock creates and locks the directory, if check accepts it.
 func (d backupDir) lock(runnel string, update bool) (io.Closer, error) {
@@ -82,7 +97,7 @@ func (d backupDir) check(runnel string, update bool) error {
 	label, err := readText(d.fs, o.part(fileBackup))
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return refuseDestination("is a data directory, not a backup")
+		return errNotABackup
 	case err != nil:
 		return err
 	case have != runnel:
@@ -90,8 +105,7 @@ func (d backupDir) check(runnel string, update bool) error {
 	}
 	generation, err := meta.Generation(d.fs, o.metaDir())
 	if err == nil && !strings.HasSuffix(label, storeLine(generation)) {
-		return refuseDestination("was opened for writing after the backup, and may hold newer data; " +
-			"remove it or choose another")
+		return errNotABackup // an older version has opened it
 	}
 	return err
 }
@@ -181,6 +195,20 @@ func (d backupDir) finishSwitch() error {
 	}
 	_ = removeAll(d.fs, d.staged("")) // only costs space; the next backup tries again
 	return nil
+}
+
+// promote turns a backup into a data directory, which no backup replaces. It does nothing to other directories.
+func (d backupDir) promote() error {
+	if err := d.finishSwitch(); err != nil {
+		return err
+	}
+	if label, _ := readText(d.fs, d.path(fileBackup)); !strings.Contains(label, "\nstore OPTIONS-") {
+		return nil
+	}
+	if made, _ := d.options().runnelIsMade(); !made {
+		return nil // a format that Open refuses
+	}
+	return errors.Join(d.fs.Remove(d.path(fileBackup)), d.fs.SyncDir(d.dir))
 }
 
 // findStagedParts lets a reader see an interrupted switch as finished. After an error, reading RUNNEL fails or shows

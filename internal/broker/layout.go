@@ -122,7 +122,7 @@ func (o *Options) lockDir() (io.Closer, error) {
 // openMeta opens the metadata store of a locked directory and creates missing directories. needsRecovery becomes
 // meta.Options.NeedsRecovery.
 func (o *Options) openMeta(needsRecovery func()) (*meta.Store, error) {
-	if err := (backupDir{o.FS, o.Dir}).finishSwitch(); err != nil {
+	if err := (backupDir{o.FS, o.Dir}).promote(); err != nil {
 		return nil, err
 	}
 	made, err := o.readRunnel()
@@ -188,7 +188,7 @@ func parseRunnel(text string) (made, known bool, err error) {
 	case ours && strings.HasSuffix(text, metaNew):
 		return false, true, nil
 	case text == runnelUnfinished:
-		return false, false, fmt.Errorf("%w: the directory is a backup or restore that has not finished", kafka.ErrCorrupt)
+		return false, false, CheckCopyFinished(text)
 	case !ours && strings.HasPrefix(text, "runnel "):
 		line, _, _ := strings.Cut(text, "\n")
 		return false, false, fmt.Errorf("%w: the directory has format %q, this version reads %q",

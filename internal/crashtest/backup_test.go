@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/runnelmq/runnel/internal/offline"
 	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
@@ -24,7 +25,8 @@ var (
 // what the restored one sees. (H1)
 func TestBackupUnderLoad(t *testing.T) {
 	testkit.Slow(t)
-	home := t.TempDir()
+	home, disk := t.TempDir(), vfs.NewDisk()
+	defer disk.Close()
 	backup, restored := filepath.Join(home, "backup"), filepath.Join(home, "restored")
 	var expired, compacted atomic.Int64
 	w := newBackupLoad(t, filepath.Join(home, "data"), stream.Options{Events: stream.Events{
@@ -39,6 +41,11 @@ func TestBackupUnderLoad(t *testing.T) {
 				NoHardLinks: i%4 >= 2, Progress: func(stream.BackupProgress) { windDown() },
 			}))(t)
 		})
+		testkit.Must(offline.Check(t.Context(), offline.Options{FS: disk, Dir: backup, Report: func(f offline.Finding) {
+			if f.Damage {
+				t.Errorf("H1: %+v", f)
+			}
+		}}))(t)
 		seen := checkBackup(t, backup, stream.Options{ReadOnly: true}, acked)
 		testkit.Must(stream.Restore(t.Context(), backup, restored, stream.BackupOptions{}))(t)
 		testkit.Eq(t, "H1: restored", checkBackup(t, restored, stream.Options{}, acked), seen)
@@ -57,6 +64,7 @@ func checkInterrupted(t *testing.T, disk *vfs.Sim, older, newer backupSteps) {
 			return
 		}
 		if err != nil {
+			_, _ = offline.Repair(t.Context(), offline.Options{FS: disk, Dir: "/backup", Report: func(offline.Finding) {}})
 			if _, err = stream.Open("/backup", &stream.Options{FS: disk}); !strings.Contains(fmt.Sprint(err), "not finished") {
 				t.Fatalf("H2: open an unfinished backup: %v", err)
 			}

@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"strings"
 
+	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/vfs"
@@ -172,6 +173,9 @@ func (s *survey) readRunnel() (string, error) {
 		return "", err
 	}
 	b, err := readFile(s.FS, s.abs(fileRunnel))
+	if err := broker.CheckCopyFinished(string(b)); err != nil {
+		return "", err
+	}
 	if format := otherFormat.Find(b); format != nil {
 		return "", fmt.Errorf("%w: the directory has format %q, this version reads \"runnel 1\"",
 			kafka.ErrUnsupported, format[:len(format)-1])
