@@ -149,13 +149,14 @@ func (k *backup) copyState() error {
 	if err != nil {
 		return err
 	}
-	logs, err := k.copyMeta(snap)
+	memory := vfs.NewMemory()
+	defer memory.Close()
+	logs, err := k.buildMeta(snap, memory)
+	if err == nil {
+		err = k.copyMeta(memory)
+	}
 	if err != nil {
-		// The store that has failed is not the engine's, so the error must not match kafka.ErrMetaFailed.
-		if vfs.IsNoSpace(err) {
-			return fmt.Errorf("write the metadata: %w: %v", vfs.ErrNoSpace, err)
-		}
-		return fmt.Errorf("write the metadata: %v", err)
+		return fmt.Errorf("write the metadata: %w", err)
 	}
 	for _, c := range logs {
 		if c.err != nil {
@@ -171,10 +172,13 @@ func (k *backup) copyState() error {
 	return k.dst.fs.SyncDir(k.dst.staged(dirTopics))
 }
 
-// copyMeta writes the store, and returns the logs of its topics in order. Their ends become their recovery points, so
+// buildMeta makes the store, and returns the logs of its topics in order. Their ends become their recovery points, so
 // later damage to the backup is never taken for a torn tail.
-func (k *backup) copyMeta(snap *meta.Snapshot) (logs []*capturedLog, err error) {
-	s, err := snap.Create(k.dst.fs, k.dst.staged(dirMeta))
+func (k *backup) buildMeta(snap *meta.Snapshot, memory vfs.FS) (logs []*capturedLog, err error) {
+	if err := memory.Mkdir(dirCopy); err != nil {
+		return nil, err
+	}
+	s, err := snap.Create(memory, dirCopy)
 	if err != nil {
 		return nil, err
 	}

@@ -37,6 +37,29 @@ func (k *backup) checkSpace(need int64) error {
 	return err
 }
 
+// copyMeta durably stages the closed store. It was built in memory, because pebble may leave files open on a disk that
+// fails, which then cannot be unmounted.
+func (k *backup) copyMeta(memory vfs.FS) error {
+	infos, err := memory.List(dirCopy)
+	if err != nil {
+		return err
+	}
+	for _, i := range infos {
+		f, err := memory.OpenRead(path.Join(dirCopy, i.Name))
+		if err != nil {
+			return err
+		}
+		b, err := io.ReadAll(io.NewSectionReader(f, 0, i.Size))
+		if err := errors.Join(err, f.Close(), k.checkSpace(i.Size)); err != nil {
+			return err
+		}
+		if err := createSynced(k.dst.fs, k.dst.staged(path.Join(dirMeta, i.Name)), b); err != nil {
+			return err
+		}
+	}
+	return k.dst.fs.SyncDir(k.dst.staged(dirMeta))
+}
+
 // copyLog durably stages the directory of one partition.
 func (k *backup) copyLog(c *capturedLog) error {
 	defer c.image.Release()
