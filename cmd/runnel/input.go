@@ -49,7 +49,7 @@ func (f *inputFormat) records(r io.Reader, notef func(string, ...any)) iter.Seq[
 			case err == io.EOF:
 				return
 			case err != nil:
-			case f.json && len(bytes.TrimSpace(line)) == 0, f.key && len(line) == 0:
+			case (f.json || f.key && !bytes.Contains(line, []byte(f.separator))) && len(bytes.TrimSpace(line)) == 0:
 				continue
 			case len(line) == 0 && !f.raw:
 				empty++

@@ -59,11 +59,14 @@ func parseJSONRecord(line []byte) (ops.Record, error) {
 	if !utf8.Valid(line) {
 		return r, errors.New(`the line is not UTF-8; convert the file, or write bytes as {"base64": "…"}`)
 	}
+	if line = bytes.TrimSpace(line); bytes.HasPrefix(line, []byte("[")) {
+		return r, errors.New("want one JSON object per line, not an array; jq -c '.[]' converts it")
+	}
 	if !json.Valid(line) {
 		return r, fmt.Errorf("want one JSON object per line: %w", json.Unmarshal(line, new(any)))
 	}
 	var seen []string
-	err := eachMember(bytes.TrimSpace(line), func(name string, v []byte) error {
+	err := eachMember(line, func(name string, v []byte) error {
 		if slices.Contains(seen, name) {
 			return errors.New("it is given twice")
 		}

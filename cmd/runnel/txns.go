@@ -40,7 +40,7 @@ To its producer this looks like a transaction timeout. Readers of committed reco
 		"runnel txns abort ./data --transactional-id checkout-1",
 		func(dir string) error {
 			return run(a, dir, ops.AbortTxn, req, func(r ops.TxnChanged) error {
-				return a.out.result(r, "transaction of %s %s", r.ID, r.Action)
+				return a.out.result(r, "the transaction of %s is %s", r.ID, r.Action)
 			})
 		})
 	txnFlag(c, &req, "the transactional `id` (required)")

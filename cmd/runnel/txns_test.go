@@ -15,7 +15,7 @@ func openTxn(t *testing.T, e *stream.Engine, id string) stream.Txn {
 	return tx
 }
 
-// Ended transactions are listed, and cannot be aborted.
+// Ended transactions are listed, and aborting them changes nothing.
 func TestTxns(t *testing.T) {
 	transcripts(t, "txns", func(t *testing.T, e *stream.Engine) {
 		fillOrders(t, e)

@@ -4,8 +4,10 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net"
+	"os"
 	"time"
 
 	"github.com/runnelmq/runnel/stream"
@@ -29,6 +31,8 @@ func (t *Target) connect(ctx context.Context) (net.Conn, *json.Decoder, error) {
 	switch err = d.Decode(&hello); {
 	case ctx.Err() != nil:
 		err = ctx.Err()
+	case errors.Is(err, os.ErrDeadlineExceeded):
+		err = fmt.Errorf("the program does not answer within %v", greetingTimeout)
 	case err != nil:
 		err = fmt.Errorf("the program does not answer: %w", err)
 	case hello.Version != protocolVersion:

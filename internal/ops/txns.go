@@ -63,7 +63,7 @@ func listTxns(ctx context.Context, e *stream.Engine, req TxnRequest, out Out[Txn
 // TxnChanged is the result of AbortTxn.
 type TxnChanged struct {
 	ID     Text   `json:"transactional_id"`
-	Action string `json:"action"` // aborted, or "already aborted": opening a directory aborts what a kill left open
+	Action string `json:"action"` // aborted, or "not open": opening a directory aborts what a kill left open
 }
 
 func abortTxn(ctx context.Context, e *stream.Engine, req TxnRequest, out Out[TxnChanged]) error {
@@ -75,8 +75,8 @@ func abortTxn(ctx context.Context, e *stream.Engine, req TxnRequest, out Out[Txn
 		return err
 	}
 	t := infos[0]
-	if t.State == "PrepareAbort" || t.State == "CompleteAbort" {
-		return out.Send(TxnChanged{req.ID, "already aborted"})
+	if t.State == "Empty" || t.State == "PrepareAbort" || t.State == "CompleteAbort" {
+		return out.Send(TxnChanged{req.ID, "not open"})
 	}
 	err = fmt.Errorf("%w in any partition: the state of %s is %s",
 		stream.ErrNoTxn, kafka.Printable(t.TransactionalID), t.State)

@@ -107,6 +107,10 @@ func (d *disk) List(dir string) ([]Info, error) {
 	}
 	infos := make([]Info, 0, len(es))
 	for _, e := range es {
+		if e.IsDir() { // saves a system call for each partition
+			infos = append(infos, Info{Name: e.Name(), Dir: true})
+			continue
+		}
 		st, err := e.Info()
 		if errors.Is(err, fs.ErrNotExist) {
 			continue // removed since the directory was read
