@@ -109,6 +109,7 @@ func TestProgress(t *testing.T) {
 		o.Progress(ops.Progress{What: "read", Done: 1 << 20, Total: 4 << 20, Bytes: true})
 		o.Progress(ops.Progress{What: "too soon"})
 		testkit.Check(t, o.textf("done"))
+		time.Sleep(2 * flushDelay)
 		testkit.Check(t, o.close())
 		const line = "read: 1.0 MiB of 4.0 MiB (25%)"
 		testkit.Eq(t, "screen", screen.String(), "\r"+line+"\r"+strings.Repeat(" ", len(line))+"\rdone\n")
