@@ -17,7 +17,8 @@ import (
 type kafkaGo struct{}
 
 func kafkaGoTransport(r *run) *kafka.Transport {
-	t := &kafka.Transport{DialTimeout: *patience, MetadataTTL: time.Second}
+	// MetadataTTL is also the timeout of a metadata request.
+	t := &kafka.Transport{DialTimeout: *patience, MetadataTTL: *patience}
 	r.Cleanup(t.CloseIdleConnections)
 	return t
 }
@@ -137,6 +138,7 @@ func (k kafkaGo) admin(r *run) {
 	defer conn.Close()
 	testkit.Eq(r, "controller", testkit.Must(conn.Controller())(r).ID, 1)
 	partitions := func() int {
+		cl.Transport.(*kafka.Transport).CloseIdleConnections() // drops the cached metadata
 		return len(testkit.Must(cl.Metadata(ctx, &kafka.MetadataRequest{Topics: []string{name}}))(r).Topics[0].Partitions)
 	}
 	topics := []kafka.TopicConfig{{Topic: name, NumPartitions: 1, ReplicationFactor: 1}}

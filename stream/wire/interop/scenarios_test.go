@@ -137,6 +137,9 @@ func (c *consumer) reads(r *run, want ...string) {
 		for _, rec := range c.records {
 			got = append(got, rec.value)
 		}
+		if !slices.Equal(got, want[:min(len(got), len(want))]) {
+			r.Fatalf("values read: got %.40q, want %.40q", got, want)
+		}
 		return strings.Join(got, " ")
 	})
 }
