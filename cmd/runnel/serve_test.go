@@ -1,0 +1,75 @@
+package main
+
+import (
+	"context"
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/json"
+	"encoding/pem"
+	"errors"
+	"io"
+	"net"
+	"os"
+	"path/filepath"
+	"runtime"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/sasl/plain"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+)
+
+// writeCertificate writes a self-signed certificate for loopback and its key to one file, and returns it as a root.
+func writeCertificate(t *testing.T, file string) *x509.CertPool {
+	key := ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
+	c := &x509.Certificate{IPAddresses: []net.IP{{127, 0, 0, 1}}, NotAfter: time.Now().AddDate(1, 0, 0)}
+	der := testkit.Must(x509.CreateCertificate(rand.Reader, c, c, key.Public(), key))(t)
+	certPEM := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
+	keyPEM := pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: testkit.Must(x509.MarshalPKCS8PrivateKey(key))(t)})
+	testkit.Check(t, os.WriteFile(file, append(keyPEM, certPEM...), 0o600))
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM(certPEM)
+	return roots
+}
+
+// A Kafka client with the password writes to the directory, other commands see that meanwhile, and Ctrl-C is no error.
+func TestServe(t *testing.T) {
+	if runtime.GOOS == "windows" {
+		t.Skip("no inspect socket on Windows")
+	}
+	f := newFixture(t, closed, nil)
+	roots := writeCertificate(t, filepath.Join(f.tmp, "pem"))
+	t.Setenv(passwordVariable, "secret")
+	ctx, interrupt := context.WithCancel(t.Context())
+	r, w := io.Pipe()
+	status := make(chan int, 1)
+	go func() {
+		defer w.Close()
+		status <- newApp(ctx, nil, w, t.Output()).execute(f.args(
+			"serve $DIR --json --listen 127.0.0.1:0 --num-partitions 3 --tls-cert $TMP/pem --tls-key $TMP/pem --sasl-user app"))
+	}()
+	defer func() {
+		interrupt()
+		testkit.Eq(t, "exit status", <-status, 0)
+	}()
+	var started struct{ Address string }
+	testkit.Check(t, json.NewDecoder(r).Decode(&started))
+
+	client := func(password string) *kgo.Client {
+		c := testkit.Must(kgo.NewClient(kgo.SeedBrokers(started.Address), kgo.AllowAutoTopicCreation(),
+			kgo.DialTLSConfig(&tls.Config{RootCAs: roots}), kgo.SASL(plain.Auth{User: "app", Pass: password}.AsMechanism())))(t)
+		t.Cleanup(c.Close)
+		return c
+	}
+	if err := client("guess").Ping(ctx); !errors.Is(err, kerr.SaslAuthenticationFailed) {
+		t.Fatalf("with a wrong password: %v", err)
+	}
+	testkit.Check(t, client("secret").ProduceSync(ctx, &kgo.Record{Topic: "orders", Value: []byte("tea")}).FirstErr())
+	t.Setenv(passwordVariable, "")
+	f.transcript("serve")
+}
