@@ -7,8 +7,10 @@
 //
 //	5   cmd/…  bench/…  examples/…  internal/lint     programs; packages of one program may import each other
 //	    internal/installtest
-//	4   stream/wire  stream/cluster  stream/streamtest  internal/crashtest
-//	    stream/inspect ─> internal/ops; internal/crashtest ─> internal/offline
+//	4   stream/streamtest ─> stream/wire, internal/history
+//	    stream/inspect ─> internal/ops
+//	    internal/crashtest ─> internal/offline
+//	    stream/cluster
 //	3   stream ─> internal/broker
 //	2   log  group  txn  internal/queue
 //	1   index  internal/meta

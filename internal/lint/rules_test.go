@@ -49,14 +49,11 @@ var layers = map[string]int{
 	"stream/wire":        4,
 	"stream/cluster":     4,
 	"stream/streamtest":  4,
+	"stream/inspect":     4,
 	"internal/crashtest": 4,
 	"internal/history":   4,
-
-	"stream/watermill": 4,
-	"internal/offline": 4,
-
-	"internal/ops":   4,
-	"stream/inspect": 4,
+	"internal/offline":   4,
+	"internal/ops":       4,
 
 	"cmd/…":         program,
 	"bench/…":       program,
