@@ -23,7 +23,7 @@
 //	layers 0 to 3   mmap-go, x/sys, syscall, unsafe, io/ioutil and the functions of os and path/filepath that touch
 //	                files are used by internal/vfs only
 //	layers 0 to 4   the standard log is not imported, os.Exit is not called
-//	everywhere      franz-go is imported by stream/wire, stream/cluster and examples/kafka_clients only
+//	everywhere      franz-go is imported by stream/wire, stream/cluster, examples/kafka_clients and bench/wire only
 //	everywhere      internal/testkit is imported by internal/crashtest only
 //
 // The rules for all files:
