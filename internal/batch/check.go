@@ -80,17 +80,17 @@ func Validate(b []byte, buf *[]byte, limit int) (plain Batch, err error) {
 // Summary describes the records of a valid batch.
 type Summary struct {
 	MinTimestamp, MaxTimestamp int64
-	Keyless                    int32 // index of the first record with a null key, -1 if there is none
+	Keyless                    bool // some record has a null key
 }
 
 // Admit is Validate, but corrects the max timestamp in b, as Kafka does: some clients leave it unset.
-func (d *Decompressor) Admit(b Batch, buf *[]byte, limit int) (Summary, error) {
-	_, sum, err := d.validate(b, buf, limit)
+func (d *Decompressor) Admit(b Batch, buf *[]byte, limit int) (plain Batch, sum Summary, err error) {
+	plain, sum, err = d.validate(b, buf, limit)
 	if err == nil && b.MaxTimestamp() != sum.MaxTimestamp {
 		b.setTimestamps(b.BaseTimestamp(), sum.MaxTimestamp)
 		b.finish()
 	}
-	return sum, err
+	return plain, sum, err
 }
 
 func (d *Decompressor) validate(b Batch, buf *[]byte, limit int) (plain Batch, sum Summary, err error) {
@@ -138,7 +138,7 @@ func validateHeader(h Batch) error {
 func validateRecords(h Batch) (Summary, error) {
 	var (
 		base, first = h.BaseTimestamp(), h.BaseOffset()
-		sum         = Summary{MinTimestamp: math.MaxInt64, MaxTimestamp: math.MinInt64, Keyless: -1}
+		sum         = Summary{MinTimestamp: math.MaxInt64, MaxTimestamp: math.MinInt64}
 		it          = h.Iter()
 		spans       [32]Span
 		place       int32
@@ -155,9 +155,7 @@ func validateRecords(h Batch) (Summary, error) {
 				return sum, fmt.Errorf("%w: base timestamp %d and delta %d overflow", ErrTimestamp, base, delta)
 			}
 			sum.MinTimestamp, sum.MaxTimestamp = min(sum.MinTimestamp, r.Timestamp), max(sum.MaxTimestamp, r.Timestamp)
-			if sum.Keyless < 0 && r.key.size < 0 {
-				sum.Keyless = place
-			}
+			sum.Keyless = sum.Keyless || r.key.size < 0
 			place++
 		}
 	}

@@ -23,6 +23,7 @@ type produceCall struct {
 	txnID    string
 	acks     int16
 	overhead int // bytes of the request that are no records
+	listed   int // invalid records, for maxListed
 	batches  []producedBatch
 	resp     kmsg.ProduceResponse // has an entry for each batch, in the same order
 }
@@ -39,7 +40,7 @@ var produceCalls = sync.Pool{New: func() any { return new(produceCall) }}
 
 // large reports whether p takes too much memory to be reused, or to overlap with later calls.
 func (p *produceCall) large() bool {
-	return len(p.batches)+len(p.resp.Topics) > 1024 || p.overhead > 32<<10
+	return len(p.batches)+len(p.resp.Topics) > 1024 || p.overhead > 32<<10 || p.listed > 0
 }
 
 func (p *produceCall) free() {
@@ -52,7 +53,7 @@ func (p *produceCall) free() {
 // decode reads the request, and lays out the response. It does not use kmsg: a request may have 100 MiB, so its counts
 // need a tighter bound than its size.
 func (p *produceCall) decode(h header, body []byte) error {
-	p.header, p.batches, p.overhead = h, p.batches[:0], len(body)
+	p.header, p.batches, p.overhead, p.listed = h, p.batches[:0], len(body), 0
 	p.resp = kmsg.ProduceResponse{Version: h.version, Topics: p.resp.Topics[:0]}
 	d := decoder{kbin.Reader{Src: body}, p.resp.IsFlexible()}
 	d.skipTags()

@@ -76,6 +76,35 @@ func TestProduceValidatesBatches(t *testing.T) {
 	testkit.Eq(t, "max timestamp", batch.Batch(got.RecordBatches).MaxTimestamp(), 1)
 }
 
+// A refused batch lists each of its invalid records, or none if the response has no room for all.
+func TestProduceListsInvalidRecords(t *testing.T) {
+	r := newRig(t, rigConfig{})
+	listed := func(b batch.Batch) (places []int32) {
+		for _, e := range r.produced(r.produceRequest(b, 0)).ErrorRecords {
+			places = append(places, e.RelativeOffset)
+		}
+		return places
+	}
+	testkit.Eq(t, "timestamps", listed(stampedBatch(batch.NoProducer(), 1, 5, -2, -1, -3)), []int32{1, 3})
+
+	testkit.Check(t, r.s.b.AlterTopic("t", map[string]string{"cleanup.policy": "compact"}, nil))
+	var b batch.Builder
+	b.Reset(nil)
+	for _, key := range [][]byte{nil, {'k'}, {}, nil} {
+		b.Append(1, key, make([]byte, 100), nil)
+	}
+	mixed := b.Seal(batch.NoProducer())
+	mixed.SetOffset(7, 0)
+	testkit.Eq(t, "keys", listed(mixed), []int32{0, 3})
+	packed := testkit.Must(batch.NewCompressor(batch.Snappy, 0).Compress(nil, mixed))(t)
+	testkit.Eq(t, "compressed", listed(packed), []int32{0, 3})
+
+	many := stampedBatch(batch.NoProducer(), 0, make([]int64, 6000)...)
+	ps := call[*kmsg.ProduceResponse](r.rawClient, r.produceRequest(many, 0, 1)).Topics[0].Partitions
+	testkit.Eq(t, "lengths", []int{len(ps[0].ErrorRecords), len(ps[1].ErrorRecords)}, []int{6000, 0})
+	testkit.Eq(t, "code without a list", ps[1].ErrorCode, kerr.InvalidRecord.Code)
+}
+
 // acks=0 gets no response, and a failure closes the connection.
 func TestProduceWithoutAcks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -48,7 +48,27 @@ func (c *conn) admit(call *produceCall, produced *producedBatch, t *broker.Topic
 		return fmt.Errorf("%w: %s", kafka.ErrUnsupportedCodec, b.Codec())
 	}
 	b.SetOffset(0, 0)
-	sum, err := c.summarize(b)
+	if b.Codec() == batch.None {
+		return c.admitRecords(call, produced, t.Compacted(), new(batch.Decompressor), nil)
+	}
+	if err := c.ctx.Err(); err != nil {
+		return err
+	}
+	v := <-c.validators
+	defer func() {
+		if cap(v.buf) > maxValidatorBuffer {
+			*v = validator{}
+		}
+		c.validators <- v
+	}()
+	return c.admitRecords(call, produced, t.Compacted(), &v.Decompressor, &v.buf)
+}
+
+// admitRecords validates each record of a batch. buf may be nil if the batch is not compressed.
+func (c *conn) admitRecords(
+	call *produceCall, produced *producedBatch, compacted bool, d *batch.Decompressor, buf *[]byte,
+) error {
+	plain, sum, err := d.Admit(produced.records, buf, min(c.o.MaxRequestBytes, log.MaxDecompressed))
 	switch {
 	case errors.Is(err, batch.ErrCRC):
 		return refusef(kerr.CorruptMessage, "%v", err)
@@ -58,32 +78,42 @@ func (c *conn) admit(call *produceCall, produced *producedBatch, t *broker.Topic
 		return fmt.Errorf("%w: %w", kafka.ErrRecordTooLarge, err)
 	case err != nil:
 		return fmt.Errorf("%w: %w", kafka.ErrInvalidRecord, err)
-	case sum.MinTimestamp < kafka.NoTimestamp:
-		return refusef(kerr.InvalidTimestamp, "timestamp %d is before 1970", sum.MinTimestamp)
-	case sum.Keyless >= 0 && t.Compacted():
-		err := fmt.Errorf("%w: a compacted topic needs a key", kafka.ErrInvalidRecord)
-		call.answer(produced).ErrorRecords = []kmsg.ProduceResponseTopicPartitionErrorRecord{
-			{RelativeOffset: sum.Keyless, ErrorMessage: errorMessage(err)},
+	case sum.MinTimestamp < kafka.NoTimestamp, sum.Keyless && compacted:
+		call.listInvalid(produced, plain, compacted)
+		if sum.MinTimestamp < kafka.NoTimestamp {
+			return refusef(kerr.InvalidTimestamp, "timestamp %d is before 1970", sum.MinTimestamp)
 		}
-		return err
+		return fmt.Errorf("%w: %s", kafka.ErrInvalidRecord, needsKey)
 	}
 	return nil
 }
 
-// summarize validates each record of b.
-func (c *conn) summarize(b batch.Batch) (batch.Summary, error) {
-	if b.Codec() == batch.None {
-		return new(batch.Decompressor).Admit(b, nil, 0)
-	}
-	if err := c.ctx.Err(); err != nil {
-		return batch.Summary{}, err
-	}
-	v := <-c.validators
-	defer func() {
-		if cap(v.buf) > maxValidatorBuffer {
-			*v = validator{}
+const (
+	needsKey = "a compacted topic needs a key"
+	// maxListed limits the invalid records that one response lists. It is librdkafka's default batch.num.messages.
+	maxListed = 10_000
+)
+
+// listInvalid puts the records that made a batch fail into its answer (KIP-467). It lists all or none, since clients
+// report the other records as valid.
+func (p *produceCall) listInvalid(b *producedBatch, plain batch.Batch, compacted bool) {
+	var list []kmsg.ProduceResponseTopicPartitionErrorRecord
+	var r batch.Record
+	keyless, early := new(needsKey), new("the timestamp is before 1970")
+	for it := plain.Iter(); it.Next(&r); {
+		why := early
+		if compacted && r.Key == nil {
+			why = keyless
+		} else if r.Timestamp >= kafka.NoTimestamp {
+			continue
 		}
-		c.validators <- v
-	}()
-	return v.Admit(b, &v.buf, min(c.o.MaxRequestBytes, log.MaxDecompressed))
+		if p.listed == maxListed {
+			return
+		}
+		p.listed++
+		list = append(list, kmsg.ProduceResponseTopicPartitionErrorRecord{
+			RelativeOffset: int32(r.Offset), ErrorMessage: why,
+		})
+	}
+	p.answer(b).ErrorRecords = list
 }
