@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/history"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -61,6 +62,7 @@ func withMembers(t testing.TB, eng *stream.Engine, group string, act func(broker
 // the test has already failed, it waits a sixtieth of that.
 func WaitCaughtUp(t testing.TB, c stream.Client, group string, topics ...string) {
 	t.Helper()
+	c = history.Unwrap(c)
 	w := groupWatch{c: c, group: group, topics: topics}
 	if local, ok := c.Admin().(interface{ Broker() *broker.Broker }); ok {
 		w.b = local.Broker()

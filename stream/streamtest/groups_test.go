@@ -122,6 +122,10 @@ func TestWaitCaughtUp(t *testing.T) {
 		f.ok(c.Subscribe("in", "out"))
 		behind("out-0: records not committed", "g")
 		streamtest.WaitCaughtUp(f, f.eng, "g", "in")
+		streamtest.Evict(f, f.eng, "g") // now only the engine knows the subscription
+		failsWith(f, "out-0: records not committed", func(t testing.TB) {
+			streamtest.WaitCaughtUp(t, new(streamtest.History).Wrap(f.eng), "g")
+		})
 
 		streamtest.Go(f, func(ctx context.Context) error {
 			return q.Run(ctx, func(context.Context, *stream.Delivery) error { return nil })
