@@ -161,3 +161,14 @@ func TestGoReportsErrors(t *testing.T) {
 		testkit.Eq(f, "gave up early", time.Since(began) < time.Hour, true)
 	})
 }
+
+// A service may end with the test's context, which comes before the cleanup of Go.
+func TestGoAcceptsTheEndOfTheTest(t *testing.T) {
+	virtually(t, func(f *fixture) {
+		streamtest.Go(f, func(context.Context) error {
+			<-f.ctx.Done()
+			return f.ctx.Err()
+		})
+		f.Cleanup(func() { time.Sleep(time.Second) })
+	})
+}

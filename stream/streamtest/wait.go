@@ -1,6 +1,7 @@
 package streamtest
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,14 +13,14 @@ import (
 
 // Go runs fn, such as a consumer's loop, on a new goroutine. stop ends fn's context and waits for fn to return. It is
 // also called when the test finishes, before an engine that was opened earlier is closed. An error from fn fails the
-// test, except ErrClosed, which follows a crash, and context.Canceled after stop.
+// test, except ErrClosed, which follows a crash, and context.Canceled after stop or the end of t.Context.
 func Go(t testing.TB, fn func(ctx context.Context) error) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
-	done := make(chan struct{})
+	test, done := t.Context(), make(chan struct{})
 	go func() {
 		defer close(done)
 		err := fn(ctx)
-		if err != nil && !errors.Is(err, stream.ErrClosed) && !errors.Is(err, ctx.Err()) {
+		if err != nil && !errors.Is(err, stream.ErrClosed) && !errors.Is(err, cmp.Or(ctx.Err(), test.Err())) {
 			t.Errorf("streamtest: the function of Go has failed: %v", err)
 		}
 	}()
