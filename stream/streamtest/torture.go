@@ -58,6 +58,8 @@ type Trial[S any] struct {
 	source *lockedSource
 }
 
+func (t *Trial[S]) program() *program { return t.p }
+
 // Do changes the state in one atomic, durable step, as a database transaction does. A crash may come just before or
 // after it. After the crash it returns ErrClosed without calling fn. fn must not keep s, or use t or the client.
 func (t *Trial[S]) Do(fn func(s *S)) error { return t.p.useState(true, func() { fn(t.state) }) }
@@ -66,7 +68,7 @@ func (t *Trial[S]) Do(fn func(s *S)) error { return t.p.useState(true, func() { 
 func (t *Trial[S]) View(fn func(s *S)) error { return t.p.useState(false, func() { fn(t.state) }) }
 
 // Go runs fn on a new goroutine, as part of the workload or check, which ends when all its parts have returned.
-// Errors and panics count as those of the workload do. A panic on any other goroutine ends the test binary.
+// Errors and panics count as those of the workload do. A panic under a plain go statement ends the test binary.
 func (t *Trial[S]) Go(fn func() error) { t.p.start(fn) }
 
 // Rand returns a generator that is safe for concurrent use. It starts from the run's seed, so the workload, the resumed

@@ -117,17 +117,20 @@ func (p *program) start(fn func() error) {
 	go func() {
 		defer p.notify()
 		defer p.parts.Add(-1)
-		defer func() {
-			if v := recover(); v != nil {
-				p.fail("%s panicked: %v\n%s", p.role, v, debug.Stack())
-				p.abort()
-			}
-		}()
+		defer p.recoverPanic()
 		if err := fn(); err != nil && (p.ctx.Err() == nil || !errors.Is(err, context.Canceled)) {
 			p.fail("%s returned: %v", p.role, err)
 			p.abort()
 		}
 	}()
+}
+
+// recoverPanic is deferred on the program's goroutines.
+func (p *program) recoverPanic() {
+	if v := recover(); v != nil {
+		p.fail("%s panicked: %v\n%s", p.role, v, debug.Stack())
+		p.abort()
+	}
 }
 
 // await waits until all parts have returned or interrupt is true. It returns false if limit passes first.

@@ -127,6 +127,23 @@ func TestTorturePassesUnusualPrograms(t *testing.T) {
 	}
 }
 
+// A panic under the helper Go counts as the workload's: it fails the run before the crash, and not after it.
+func TestTortureRecoversPanicsUnderGo(t *testing.T) {
+	for _, early := range []bool{true, false} {
+		report := streamtest.TortureReport(t, 1, 0, func(t *shopTrial, _ stream.Client) error {
+			streamtest.Go(t, func(ctx context.Context) error {
+				if !early {
+					<-ctx.Done()
+				}
+				panic("boom")
+			})
+			time.Sleep(time.Second)
+			return nil
+		}, nil)
+		testkit.Eq(t, "reported", strings.Contains(report, "the workload panicked: boom"), early)
+	}
+}
+
 // The state is new in each run, and frozen at the step that the environment's seed names.
 func TestTortureFreezesTheState(t *testing.T) {
 	t.Setenv("RUNNEL_TORTURE_SEED", "10005") // before the third Do

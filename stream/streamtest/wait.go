@@ -19,6 +19,9 @@ func Go(t testing.TB, fn func(ctx context.Context) error) (stop func()) {
 	test, done := t.Context(), make(chan struct{})
 	go func() {
 		defer close(done)
+		if trial, ok := t.(interface{ program() *program }); ok {
+			defer trial.program().recoverPanic()
+		}
 		err := fn(ctx)
 		if err != nil && !errors.Is(err, stream.ErrClosed) && !errors.Is(err, cmp.Or(ctx.Err(), test.Err())) {
 			t.Errorf("streamtest: the function of Go has failed: %v", err)
