@@ -86,7 +86,8 @@ func (s *lockedSource) Uint64() uint64 {
 	return s.Source.Uint64()
 }
 
-// Engine returns the engine under the client, for faults and metrics. Calls on it are not recorded.
+// Engine returns the engine under the client, for faults and metrics. Calls on it are not recorded. Faults are
+// lifted at the crash and at the end of the check.
 func (t *Trial[S]) Engine() *stream.Engine { return t.p.instance.Load().eng }
 
 // SetIdleTimeout sets the virtual time after which t.Context ends if no record is acknowledged or delivered, and Do is

@@ -119,6 +119,7 @@ func (r *tortureRun) perform() {
 	check := r.newProgram(roleCheck)
 	check.supervise(r.check)
 	check.finish()
+	r.current.Load().faults.liftAll()
 	if !r.reopenIfClosed() {
 		return
 	}
@@ -144,6 +145,7 @@ func (r *tortureRun) reopenIfClosed() bool {
 		return true
 	}
 	in.kill()
+	in.faults.liftAll()
 	return r.open(in.disk.Crash(), "open the engine that the program has closed")
 }
 
@@ -157,6 +159,7 @@ func (r *tortureRun) runAndCrash() *vfs.Sim {
 	p.stop()
 	in.kill()
 	p.finish()
+	in.faults.liftAll()
 	if r.crash != powerCut {
 		return in.disk.Crash()
 	}

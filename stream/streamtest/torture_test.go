@@ -109,6 +109,10 @@ func TestTorturePassesUnusualPrograms(t *testing.T) {
 		}, check: func(t *shopTrial, _ stream.Client, db *shopDB) {
 			testkit.Eq(t, "within the steps", db.next < 3000, true)
 		}},
+		"leaves a fault set": {check: resumeOnly, program: func(s shop) {
+			s.feed()
+			streamtest.FlipBit(s, s.Engine(), "in", 0, 0)
+		}},
 		"sleeps long": {check: shippedOnce, program: func(s shop) {
 			s.SetIdleTimeout(time.Hour)
 			time.Sleep(10 * time.Minute)
