@@ -169,10 +169,13 @@ func (c *campaign) nextSeed(first bool) uint64 {
 // run returns the report of the first run that fails, or "".
 func (c *campaign) run(t *testing.T, runs int) string {
 	t.Helper()
-	leaks, skips := 0, 0
+	leaks, skips, failedBefore := 0, 0, t.Failed()
 	for i := range runs {
 		r := newTortureRun(c, c.nextSeed(i == 0))
 		r.inBubble(t)
+		if t.Failed() && !failedBefore {
+			r.fail("the run has failed the test instead of its Trial, so even an error after the crash counts")
+		}
 		if r.failed() {
 			return fmt.Sprintf("Torture: run %d of %d failed\n%s%s", i+1, runs, r.report(), replayLine(t, r.seed))
 		}

@@ -182,6 +182,7 @@ func TestTortureSurvivesMisuse(t *testing.T) {
 		"must not call them":     func() { run(t, 1, func(s shop) { _ = s.Do(func(*shopDB) { s.next() }) }) },
 		"makes its own bubbles":  func() { streamtest.Run(t, func(t *testing.T, _ *stream.Engine) { run(t, 1, nil) }) },
 		"it must be the number":  func() { t.Setenv("RUNNEL_TORTURE_SEED", "x"); run(t, 1, nil) },
+		"instead of its Trial":   func() { run(t, 2, func(shop) { t.Error("wrong t") }) },
 		"does not end": func() {
 			run(t, 1, func(s shop) {
 				for s.Do(func(*shopDB) {}) == nil {
