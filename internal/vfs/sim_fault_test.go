@@ -139,3 +139,29 @@ func TestSimHaltAndFlipBit(t *testing.T) {
 		testkit.Eq(t, "byte", string(got), want)
 	}
 }
+
+// Writes and syncs within a page allocate nothing, and change neither an earlier image nor the durable bytes.
+func TestSimReusesPages(t *testing.T) {
+	s, b := NewSim(1), []byte{0}
+	f := testkit.Must(s.Create("f", 0))(t)
+	defer f.Close()
+	testkit.Check(t, s.SyncDir("/"))
+	step := func() {
+		b[0]++
+		_ = f.Sync()
+		_, _ = f.WriteAt(b, 0)
+	}
+	images := map[*Sim]byte{}
+	for i := range 5 {
+		testkit.Eq(t, "allocations", testing.AllocsPerRun(20, step), 0)
+		if i%2 == 0 {
+			images[s.Cut(Cut{})] = b[0] - 1
+		} else {
+			images[s.Crash()] = b[0]
+		}
+	}
+	for image, want := range images {
+		got := testkit.Must(testkit.Must(image.OpenRead("f"))(t).Window(0, 1, new([]byte)))(t)
+		testkit.Eq(t, "byte", got[0], want)
+	}
+}

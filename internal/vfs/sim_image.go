@@ -123,7 +123,7 @@ func (im *image) cutFile(n, c *simNode) {
 		c.size = n.size
 	}
 	pages, shared := n.durablePages, true
-	n.durableShared = true
+	n.durableShared, n.recent = true, recentPages{}
 	for i, mask := range n.dirty {
 		kept := drawSectors(seed, uint64(i), im.share, mask)
 		if kept == 0 {
@@ -196,7 +196,7 @@ func (im *image) copy(n *simNode) *simNode {
 	}
 	c := new(simNode)
 	im.nodes[n] = c
-	n.shared, n.durableShared = true, true
+	n.shared, n.durableShared, n.recent = true, true, recentPages{}
 	*c = *n
 	c.busy, c.opens = false, 0
 	c.dirty, c.lost = maps.Clone(n.dirty), maps.Clone(n.lost)

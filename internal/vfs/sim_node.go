@@ -44,6 +44,14 @@ type simNode struct {
 	shared, durableShared bool            // with an image: the table must be copied before it changes
 	dirty, lost           map[int32]uint8 // sectors that the next sync writes, and those that a failed one dropped
 	changed               int64           // time of the last change of bytes or size, in nanoseconds
+	recent                recentPages
+}
+
+// recentPages are the last two copies that writablePage has made of one page, the older first. No image has them, so
+// one that is neither live nor durable can be used again.
+type recentPages struct {
+	index int32
+	pages [2]*simPage
 }
 
 func (n *simNode) info(name string) Info {
@@ -96,7 +104,14 @@ func (n *simNode) writablePage(i int32, o *simOwner) *simPage {
 	if p != nil && p.owner == o {
 		return p
 	}
-	fresh := &simPage{owner: o}
+	if n.recent.index != i {
+		n.recent = recentPages{index: i}
+	}
+	fresh := n.recent.pages[0]
+	if fresh == nil || p == nil || fresh == p || fresh == pageAt(n.durablePages, i) {
+		fresh = new(simPage)
+	}
+	fresh.owner, n.recent.pages = o, [2]*simPage{n.recent.pages[1], fresh}
 	if p != nil {
 		fresh.data = p.data
 	}
