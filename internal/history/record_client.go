@@ -16,9 +16,10 @@ type Session struct {
 	// Observer says that the calls are a test's own. Diagnose leaves its reads out.
 	Observer bool
 
-	h        *History
-	stopped  tick
-	progress int
+	h         *History
+	stopped   tick
+	progress  int
+	consumers []stream.Consumer
 }
 
 // Wrap returns c with a recorder around it.

@@ -173,7 +173,17 @@ func (s *Session) NewConsumer(ctx context.Context, c stream.ConsumerConfig) (str
 	if err != nil {
 		return nil, err
 	}
+	s.h.note(func(tick) { s.consumers = append(s.consumers, inner) })
 	return &consumer{Consumer: inner, r: r, stretch: r.opened.began}, nil
+}
+
+// CloseConsumers closes the session's consumers, and ignores their errors.
+func (s *Session) CloseConsumers(ctx context.Context) {
+	var all []stream.Consumer
+	s.h.note(func(tick) { all = s.consumers })
+	for _, c := range all {
+		_ = c.Close(ctx)
+	}
 }
 
 func (c *consumer) beginPoll() *poll {

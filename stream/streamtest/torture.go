@@ -100,6 +100,7 @@ func (t *Trial[S]) LostPower() bool { return t.p.run.crash == powerCut }
 
 // Resume runs the workload again, on the recovered engine and the same state, as the restarted program would. It has no
 // crash, and returns when the workload has ended. If that fails, Resume ends the check. Only a check may call it.
+// Consumers that the workload leaves open are closed without a commit.
 func (t *Trial[S]) Resume() {
 	t.Helper()
 	if t.p.role != roleCheck {

@@ -172,6 +172,10 @@ func (r *tortureRun) resume(check *program) {
 	check.resuming.Add(1)
 	defer check.resuming.Add(-1)
 	p := r.newProgram(roleResumed)
+	p.tb.Cleanup(func() { // the last one: the process ends, and commits nothing more
+		p.stop()
+		p.client.CloseConsumers(p.ctx)
+	})
 	p.supervise(r.workload)
 	p.finish()
 	if p.failed.Load() || r.skipped.Load() || !r.reopenIfClosed() {

@@ -113,6 +113,14 @@ func TestTorturePassesUnusualPrograms(t *testing.T) {
 			s.feed()
 			streamtest.FlipBit(s, s.Engine(), "in", 0, 0)
 		}},
+		"is resumed twice": {program: func(s shop) {
+			s.each(func(stream.Consumer, stream.Record) {})
+		}, check: func(t *shopTrial, c stream.Client, _ *shopDB) {
+			t.Resume()
+			streamtest.Produce(t, c, "in", "late")
+			t.Resume()
+			t.Expect(streamtest.AtLeastOnce("g"))
+		}},
 		"sleeps long": {check: shippedOnce, program: func(s shop) {
 			s.SetIdleTimeout(time.Hour)
 			time.Sleep(10 * time.Minute)
