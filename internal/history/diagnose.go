@@ -241,7 +241,9 @@ func (d *diagnosis) skippedInput() {
 		_, missed := d.final.splitInput(d.readersOf(r.config.Group))
 		for _, x := range missed {
 			_, hasOffset := d.log.offsets[r.config.Group][x.TopicPartition]
-			if r.seek.name != "" {
+			if err := r.paused[x.TopicPartition]; err != nil {
+				d.add("partition not resumed", "%v never got %v. A PartitionError (%v) pauses it until Consumer.Resume.", r, x, err)
+			} else if r.seek.name != "" {
 				d.add("offsets kept by hand", "%v never got %v. %v set the position.", r, x, r.seek)
 			} else if r.config.Reset == stream.ResetLatest && !hasOffset {
 				d.add("start at the log end", "%v never got %v. It had no committed offset, and ResetLatest is the default: "+

@@ -2,6 +2,7 @@ package history
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"iter"
 	"maps"
@@ -31,6 +32,8 @@ type reader struct {
 	blind     bool                // an interceptor has hidden the position of a record
 	seek      call                // the last one; zero: none
 	uncovered []*delivery         // not yet part of a transaction
+
+	paused map[stream.TopicPartition]error // by a PartitionError, with no delivery since
 }
 
 func (r *reader) String() string {
@@ -213,22 +216,31 @@ func (c *consumer) endPoll(p *poll, rs []stream.Record) {
 		c.r.uncovered = append(c.r.uncovered, p.deliveries...)
 		for _, d := range p.deliveries {
 			put(&c.next, d.TopicPartition, d.offset+1)
+			delete(c.r.paused, d.TopicPartition)
 		}
 	})
+}
+
+// polled notes the error of a poll, and returns it.
+func (c *consumer) polled(err error) error {
+	if e, ok := errors.AsType[*stream.PartitionError](err); ok {
+		c.r.session.noteAlive(func(tick) { put(&c.r.paused, e.TopicPartition, err) })
+	}
+	return c.r.session.seen(err)
 }
 
 func (c *consumer) Poll(ctx context.Context, max int) ([]stream.Record, error) {
 	p := c.beginPoll()
 	rs, err := c.Consumer.Poll(ctx, max)
 	c.endPoll(p, rs)
-	return rs, c.r.session.seen(err)
+	return rs, c.polled(err)
 }
 
 func (c *consumer) PollInto(ctx context.Context, dst []stream.Record) (int, error) {
 	p := c.beginPoll()
 	n, err := c.Consumer.PollInto(ctx, dst)
 	c.endPoll(p, dst[:n])
-	return n, c.r.session.seen(err)
+	return n, c.polled(err)
 }
 
 func (c *consumer) Records(ctx context.Context) iter.Seq2[stream.Record, error] {
@@ -245,7 +257,7 @@ func recordLoop[T any](c *consumer, inner iter.Seq2[T, error], records func(T) [
 		p := c.beginPoll()
 		for v, err := range inner {
 			var rs []stream.Record
-			if c.r.session.seen(err) == nil {
+			if c.polled(err) == nil {
 				rs = records(v)
 			}
 			if c.endPoll(p, rs); !yield(v, err) {

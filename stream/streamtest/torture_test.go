@@ -64,6 +64,12 @@ func TestTortureReportsFailingPrograms(t *testing.T) {
 		"the resumed workload returned": {check: resumeOnly, program: func(s shop) {
 			s.Go(func() error { return s.c.Admin().CreateTopic(s.ctx, "a", stream.TopicConfig{}) })
 		}},
+		"likely cause: partition not resumed": {check: shippedOnce, program: func(s shop) {
+			s.feed()
+			lift := streamtest.FlipBit(s, s.Engine(), "in", 0, 0)
+			defer lift()
+			_, _ = s.consumer(shopGroup()).Poll(s.ctx, 1)
+		}},
 		"loss: record": {program: func(s shop) {
 			s.feed()
 			s.ok(s.Engine().Admin().DeleteTopic(s.ctx, "in"))
