@@ -17,6 +17,9 @@ import (
 // retryDelay is the default NackDelay, and the pause after a failed poll.
 const retryDelay = 100 * time.Millisecond
 
+// resumeDelay is how long a failed partition stays paused. The others are read meanwhile.
+const resumeDelay = time.Second
+
 // SubscriberConfig configures a Subscriber. The zero value is valid: each subscription gets all new messages.
 type SubscriberConfig struct {
 	// Consumer configures each subscription's consumer. Set Group to share partitions and to resume after a restart, and
@@ -131,6 +134,9 @@ func (s *Subscriber) consume(ctx context.Context, c stream.Consumer, out chan<- 
 			return
 		case err != nil:
 			logger.Error("cannot read messages", "error", err)
+			if e, ok := errors.AsType[*stream.PartitionError](err); ok && stream.IsRetriable(err) {
+				time.AfterFunc(resumeDelay, func() { c.Resume(e.TopicPartition) }) // harmless after Close
+			}
 			pause(ctx, retryDelay)
 		case !deliver(ctx, r, out):
 			if !pause(ctx, s.c.NackDelay) {

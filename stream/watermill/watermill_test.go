@@ -154,3 +154,20 @@ func TestClosed(t *testing.T) {
 		testkit.Eq(t, "message", <-ms, nil)
 	})
 }
+
+// A subscription goes on when a failed partition has recovered.
+func TestSubscriptionOutlivesAFailedPartition(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		streamtest.ProduceRecords(t, eng, "t", stream.Record{Value: []byte("a"), Acks: stream.AcksWritten})
+		lift := streamtest.TakeOffline(t, eng, "t", 0)
+		ms := subscribe(t, subscriber(t, eng, inGroup("g")))
+		time.Sleep(250 * time.Millisecond)
+		lift()
+		testkit.Check(t, publisher(t, eng).Publish("t", msg("b")))
+		select {
+		case <-ms:
+		case <-time.After(time.Minute):
+			t.Fatal("no message after the recovery")
+		}
+	})
+}
