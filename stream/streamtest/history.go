@@ -56,7 +56,7 @@ func (h *History) check(ctx context.Context, c stream.Client, rules []Rule) (*hi
 }
 
 // Rule is a promise that a program makes, for History.Check and Trial.Expect. Check it when the program has caught up.
-// A rule fails if its topic does not exist, or no recorded client has used its group.
+// A rule fails if it names a missing topic, or a group that no recorded client has used.
 type Rule struct{ rule history.Rule }
 
 // NoDuplicates promises that no two committed records of a topic have the same key, value and headers.
