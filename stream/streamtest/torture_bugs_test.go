@@ -393,3 +393,15 @@ func TestTorturePassesCorrectedTwins(t *testing.T) {
 		t.Run(b.name, func(t *testing.T) { streamtest.Torture(t, *tortureRuns, b.workload(false), b.check, withAnyTopic) })
 	}
 }
+
+// On a failing disk Process gets a record many times, and only the work on its first delivery lasts. The cause must
+// come from that one. The seeds are disk failures between the write and the commit.
+func TestTortureBlamesTheFirstDelivery(t *testing.T) {
+	b := plantedBugs[slices.IndexFunc(plantedBugs, func(b plantedBug) bool { return b.name == "own producer in Process" })]
+	for _, seed := range []uint64{3438634250043, 33941854050047, 15600008730051} {
+		report := streamtest.TortureReport(t, 1, seed, b.workload(true), b.check, withAnyTopic)
+		if report != "" && !strings.Contains(report, b.cause) { // scheduling may move the step
+			t.Errorf("want %q in:\n%s", b.cause, report)
+		}
+	}
+}
