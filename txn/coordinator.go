@@ -31,7 +31,7 @@ type Options struct {
 	Now func() int64
 	// NewProducerID returns a producer id that was never used.
 	NewProducerID func() (int64, error)
-	// Epoch returns the coordinator epoch for markers. It rises after every unclean shutdown.
+	// Epoch returns the coordinator epoch for markers. It rises after every unclean shutdown and failed log.
 	Epoch func() int32
 	// Unclean reports an unclean shutdown, which may have lost records of open remote transactions.
 	Unclean bool

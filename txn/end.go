@@ -157,7 +157,7 @@ func (t *txn) decision(commit, bump bool) (meta.Txn, error) {
 	next.Partitions, next.Started = slices.Clone(t.mu.parts), t.mu.started
 	t.mu.Unlock()
 	next.State, next.Updated, next.Offsets, next.Before = string(PrepareAbort), t.c.o.Now(), nil, nil
-	next.Unfinished = unfinished(t.markers)
+	next.Unfinished, next.Incarnation = unfinished(t.markers), 0
 	if commit {
 		next.State = string(PrepareCommit)
 	}

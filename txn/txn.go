@@ -51,6 +51,7 @@ type txn struct {
 	logs       map[meta.PartitionID]Log
 	markers    []pendingMarker // not known to be durable, in decision order
 	abortCause error           // why the transaction can only be aborted
+	beganIn    int32           // Options.Epoch when the transaction began
 
 	// mu is held only briefly, so readers can take it without busy.
 	mu struct {
@@ -105,7 +106,7 @@ func (t *txn) load(r meta.Txn) {
 	}
 	switch {
 	case t.mu.state == Ongoing:
-		t.mu.parts = r.Partitions
+		t.mu.parts, t.beganIn = r.Partitions, r.Incarnation
 		t.mu.began, t.mu.started = time.Now(), r.Started
 		t.c.o.Wheel.Schedule(&t.timeoutTimer, t.timeout())
 		t.c.setOwnerLocked(r.ProducerID, t)
@@ -201,7 +202,7 @@ func (t *txn) begin() {
 	if t.state() == Ongoing {
 		return
 	}
-	t.logs, t.abortCause = map[meta.PartitionID]Log{}, nil
+	t.logs, t.abortCause, t.beganIn = map[meta.PartitionID]Log{}, nil, t.c.o.Epoch()
 	t.c.setOwner(t.current().ID, t)
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -255,7 +256,7 @@ func (t *txn) saveOngoing(parts []meta.PartitionID) error {
 	}
 	r := t.record()
 	r.State, r.Started, r.Updated = string(Ongoing), t.mu.started, t.c.o.Now()
-	r.Partitions, r.Offsets, r.Before = parts, nil, nil
+	r.Partitions, r.Offsets, r.Before, r.Incarnation = parts, nil, nil, t.beganIn
 	if r.Unfinished = unfinished(t.markers); r.Last != nil && r.Last.MarkerEpoch == r.Last.Epoch {
 		r.Last = nil // it has the same epoch and could be mistaken for this transaction
 	}
@@ -275,8 +276,8 @@ func (t *txn) resume() {
 			o.Partition: {Offset: o.Offset, LeaderEpoch: o.Epoch, Time: o.Time, Metadata: o.Metadata},
 		})
 	}
-	if t.c.o.Unclean {
-		t.abortCause = errors.New("it was open during an unclean shutdown, and its records may be lost")
+	if t.c.o.Unclean || t.beganIn != t.c.o.Epoch() {
+		t.abortCause = errors.New("it was open during an unclean shutdown or a storage error, and its records may be lost")
 	}
 	for _, p := range t.mu.parts {
 		handle, err := t.c.o.Logs.Log(p)

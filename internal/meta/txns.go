@@ -19,6 +19,8 @@ type Txn struct {
 	Before     *TxnProducer  `json:"before,omitempty"`  // requested this state, and may have missed the response
 	Partitions []PartitionID `json:"partitions,omitempty"`
 	Offsets    []TxnOffset   `json:"offsets,omitempty"` // pending offsets of the open transaction
+	// Incarnation is that in which the open transaction began.
+	Incarnation int32 `json:"incarnation,omitempty"`
 	// Unfinished are transactions before Last whose markers may not all be durable.
 	Unfinished []TxnUnfinished `json:"unfinished,omitempty"`
 }
