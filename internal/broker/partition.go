@@ -109,6 +109,11 @@ func (p *Partition) ensureOpen() (*LogHandle, error) {
 // producerExpiryInterval is the time between two checks for idle producers.
 const producerExpiryInterval = time.Hour
 
+// maxSparedProducers is the number of producers up to which a newly opened log skips the first check. That check can
+// only go by record timestamps, and a remote producer may be about to retry a batch of old records. The limit is for
+// engines that never run until the second check.
+const maxSparedProducers = 1000
+
 // expireProducers drops the log's state of long-idle producers, at most once per producerExpiryInterval.
 func (p *Partition) expireProducers(f *LogHandle) {
 	now := p.b.clock.millis()
@@ -222,6 +227,9 @@ func (p *Partition) open(last *LogHandle) (*LogHandle, error) {
 		}
 	}
 	f.l = l
+	if len(l.Producers()) <= maxSparedProducers {
+		f.lastExpiry.Store(b.clock.millis())
+	}
 	f.epochStarts = append(p.mu.epochStarts, epochStart{o.Epoch, l.EndOffset()})
 	return f, nil
 }

@@ -181,3 +181,24 @@ func TestPipelinedProducesShareSyncs(t *testing.T) {
 		}
 	})
 }
+
+// A retry is recognized after the log was reopened, however old the timestamps of its records are.
+func TestRetryOfOldRecordsAfterReopen(t *testing.T) {
+	for name, reopen := range map[string]func(*site){
+		"restart":     func(s *site) { s.restartOn(s.disk) },
+		"crash":       func(s *site) { s.restartOn(s.disk.Crash()) },
+		"failed sync": (*site).failPartition,
+	} {
+		t.Run(name, func(t *testing.T) {
+			onSite(t, func(t *testing.T, s *site) {
+				id := call[*kmsg.InitProducerIDResponse](s.raw, &kmsg.InitProducerIDRequest{}).ProducerID
+				b := stampedBatch(batch.Stamp{ProducerID: id}, 1, time.Now().Add(-48*time.Hour).UnixMilli())
+				s.rig().put(b, 0)
+				reopen(s)
+				s.write(1)
+				time.Sleep(time.Minute)
+				testkit.Eq(t, "offset of the retry", s.rig().produced(s.rig().produceRequest(b, 0)).BaseOffset, 0)
+			})
+		})
+	}
+}
