@@ -22,11 +22,12 @@ type FetchRequest struct {
 	Buffer func(n int) []byte
 }
 
-// Fetched holds consecutive batches of one segment. Their checksums have just been verified.
+// Fetched holds batches of one segment. Their checksums have just been verified.
 type Fetched struct {
 	Bytes   []byte
 	Aborted []index.AbortedTxn
 	s       *segment // set if Bytes alias its file
+	next    int64    // offset after the batches that were read, 0 without any
 }
 
 // Borrowed reports whether Bytes alias the file. They can then fault, and are only for system calls.
@@ -60,10 +61,15 @@ func (h *fetchHints) get(offset int64) (pos int64, ok bool) {
 
 // Fetch reads from the batch that holds r.From on. It stops before damage, which the next Fetch reports. The caller
 // releases the result. The errors are those of Cursor.Next.
+//
+// Empty batches are left out: Kafka's logs have gaps there, and some clients fail on them. Only one that ends at
+// r.Limit is returned, so that the reader gets to that offset.
 func (l *Log) Fetch(r FetchRequest) (Fetched, error) {
 	for {
 		f, err := l.fetch(&r)
-		if !errors.Is(err, errMoved) {
+		if len(f.Bytes) == 0 && f.next > r.From {
+			r.From = f.next
+		} else if !errors.Is(err, errMoved) {
 			return f, err
 		}
 		if l.closing.Load() {
@@ -141,11 +147,18 @@ func (c *Cursor) fetchWindow(r *FetchRequest) (_ Fetched, err error) {
 	if borrowed && (!r.Borrow || len(p) < minBorrow) {
 		p, borrowed = buf[:copy(buf, p)], false
 	}
-	size, next, err := validPrefix(p, c.due, r.Limit, c.l.o.Epoch)
+	size, next, hasEmpty, err := validPrefix(p, c.due, r.Limit, c.l.o.Epoch)
 	if size == 0 {
 		return Fetched{}, err
 	}
-	f := Fetched{Bytes: p[:size]}
+	f := Fetched{Bytes: p[:size], next: next}
+	if hasEmpty {
+		if borrowed {
+			r.Borrow = false
+			return c.fetchWindow(r)
+		}
+		f.Bytes = dropEmpty(f.Bytes, r.Limit)
+	}
 	if r.Committed {
 		if f.Aborted, err = c.l.Aborted(nil, c.due, next); err != nil {
 			return Fetched{}, err
@@ -165,17 +178,29 @@ func (c *Cursor) fetchWindow(r *FetchRequest) (_ Fetched, err error) {
 
 // validPrefix returns the size of the valid batches at the start of p that lie below limit, and the offset after them.
 // err says what is wrong with the next batch.
-func validPrefix(p []byte, due, limit int64, maxEpoch int32) (size int, next int64, err error) {
+func validPrefix(p []byte, due, limit int64, maxEpoch int32) (size int, next int64, hasEmpty bool, err error) {
 	for due < limit && len(p)-size >= batch.HeaderSize {
 		n, err := batch.Peek(p[size:])
 		if err != nil || n > len(p)-size {
-			return size, due, err
+			return size, due, hasEmpty, err
 		}
 		b := batch.Batch(p[size : size+n])
 		if err := errors.Join(batch.Check(b), checkPlace(b, due, maxEpoch)); err != nil {
-			return size, due, err
+			return size, due, hasEmpty, err
 		}
-		size, due = size+n, b.LastOffset()+1
+		size, due, hasEmpty = size+n, b.LastOffset()+1, hasEmpty || b.Empty()
 	}
-	return size, due, nil
+	return size, due, hasEmpty, nil
+}
+
+// dropEmpty removes the empty batches that end before limit from the valid batches in p, in place.
+func dropEmpty(p []byte, limit int64) []byte {
+	kept := p[:0]
+	for len(p) > 0 {
+		b := batch.Batch(p[:batch.Batch(p).Size()])
+		if p = p[len(b):]; !b.Empty() || b.LastOffset()+1 >= limit {
+			kept = append(kept, b...)
+		}
+	}
+	return kept
 }

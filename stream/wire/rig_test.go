@@ -30,6 +30,8 @@ type rigConfig struct {
 	dir string // on the disk
 	sim vfs.FS // with neither, the engine is in memory
 	tcp bool
+
+	cleanInterval time.Duration
 }
 
 type rigLog struct {
@@ -53,6 +55,7 @@ func newRig(t testing.TB, c rigConfig) *rig {
 	t.Helper()
 	r := &rig{logged: new(rigLog), rawClient: &rawClient{t: t}}
 	o := &stream.Options{Logger: slog.New(slog.NewTextHandler(r.logged, nil)), SyncInterval: time.Hour}
+	o.CleanInterval = c.cleanInterval
 	var eng *stream.Engine
 	if c.sim != nil {
 		o.FS, c.dir = c.sim, "/d"

@@ -1,0 +1,103 @@
+package wire
+
+import (
+	"fmt"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/testkit"
+)
+
+// keyedBatch has one record. Its key is unique if survives, and otherwise shared.
+func keyedBatch(i int32, survives bool, size int) batch.Batch {
+	var b batch.Builder
+	b.Reset(nil)
+	key := []byte("shared")
+	if survives {
+		key = fmt.Append(nil, i)
+	}
+	b.Append(time.Now().UnixMilli(), key, make([]byte, size), nil)
+	return b.Seal(batch.Stamp{ProducerID: int64(i / 10), BaseSequence: i % 10})
+}
+
+func (r *rig) compact(segmentBytes string) {
+	testkit.Check(r.t, r.s.b.AlterTopic("t", map[string]string{
+		"cleanup.policy": "compact", "segment.bytes": segmentBytes, "min.cleanable.dirty.ratio": "0.01",
+	}, nil))
+}
+
+// The batches that compaction has emptied are not sent. kafka-go panics at two in a row.
+func TestFetchLeavesOutEmptyBatches(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, rigConfig{})
+		r.compact("2048")
+		for i := range int32(60) {
+			r.put(keyedBatch(i, i == 41 || i == 43, 100), 0)
+		}
+		r.put(keyedBatch(60, true, 2000), 0)
+		time.Sleep(time.Minute)
+		for _, maxBytes := range []int32{1, 200, 1 << 20} {
+			var got []int64
+			for next := int64(0); next <= 60; next = got[len(got)-1] + 1 {
+				req := r.fetchRequest(next, 0)
+				req.MaxBytes = maxBytes
+				p := r.fetched(req)[0]
+				testkit.Eq(t, "records of the first batch", batch.Batch(p.RecordBatches).Count(), 1)
+				got = append(got, r.bases(p)...)
+			}
+			testkit.Eq(t, "batches", got, []int64{41, 43, 59, 60})
+		}
+	})
+}
+
+// Fetches miss no record and get no damage while segments are compacted, trimmed and deleted with their topic.
+func TestFetchBesideCleanup(t *testing.T) {
+	testkit.Slow(t)
+	for _, c := range []rigConfig{{}, {tcp: true, dir: t.TempDir()}} {
+		c.cleanInterval, c.AckBeforeSync = time.Millisecond, true
+		r := newRig(t, c)
+		r.compact("65536")
+		var readers sync.WaitGroup
+		for range 2 {
+			readers.Go(r.another().rereadUntilDeleted)
+		}
+		p := testkit.Must(r.s.b.Topic("t"))(t).Partitions()[0]
+		for i := range int32(150) {
+			r.put(keyedBatch(i, i%3 == 0, 5000), 0)
+			if i%50 == 49 {
+				testkit.Check(t, p.DeleteRecords(t.Context(), int64(i/2)))
+			}
+		}
+		testkit.Check(t, r.s.b.DeleteTopic("t"))
+		readers.Wait()
+	}
+}
+
+// rereadUntilDeleted reads partition 0 again and again. Every third offset must be there.
+func (r *rig) rereadUntilDeleted() {
+	var p kmsg.FetchResponseTopicPartition
+	for next := int64(0); ; {
+		if next >= p.HighWatermark {
+			next = r.listed(listEarliest, 0).Offset
+		}
+		switch p = r.fetched(r.fetchRequest(next, 0))[0]; p.ErrorCode {
+		case kerr.UnknownTopicOrPartition.Code:
+			return
+		case kerr.OffsetOutOfRange.Code:
+			continue
+		}
+		for _, base := range r.bases(p) {
+			if due := (next + 2) / 3 * 3; base < next || base > due {
+				r.t.Errorf("offset %d, want one from %d to %d", base, next, due)
+				return
+			}
+			next = base + 1
+		}
+	}
+}
