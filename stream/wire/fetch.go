@@ -150,6 +150,9 @@ func (c *conn) readPartitions() (size int) {
 		i = (first + i) % len(f.parts)
 		p := &f.parts[i]
 		if p.err == nil && p.offset < p.limit && (size < room || size == 0) {
+			if c.fetchMemory.scarce() { // the rest is for first batches
+				room = min(room, freeFetchBytes)
+			}
 			p.got, p.err = p.f.Fetch(log.FetchRequest{
 				From: p.offset, Limit: p.limit, MaxBytes: min(room-size, int(p.maxBytes), maxPartitionBytes),
 				AtLeastOne: size == 0, Committed: f.req.IsolationLevel == readCommitted, Borrow: socket,

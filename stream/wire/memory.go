@@ -7,7 +7,8 @@ import (
 )
 
 // budget limits the bytes that connections hold together. Whatever fits goes first, so a huge request that waits does
-// not hold up ordinary ones. A claim above the size counts as the size.
+// not hold up ordinary ones. A claim must leave eight times its bytes free, or a quarter of the size. So a few clients
+// that stall with huge claims leave room for ordinary ones.
 type budget struct {
 	size  int
 	mu    sync.Mutex
@@ -15,14 +16,24 @@ type budget struct {
 	freed chan struct{} // closed by the next release; nil without waiters
 }
 
+// counted limits a claim to what fits into an unused budget.
+func (b *budget) counted(n int) int { return min(n, b.size-b.size/4) }
+
+// scarce reports whether more than half is taken.
+func (b *budget) scarce() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.used > b.size/2
+}
+
 // tryAcquire takes n bytes and returns nil, or returns a channel that says when to try again.
 func (b *budget) tryAcquire(n int) <-chan struct{} {
-	if n = min(n, b.size); n == 0 {
+	if n = b.counted(n); n == 0 {
 		return nil
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if n <= b.size-b.used {
+	if n+8*min(n, b.size/32) <= b.size-b.used {
 		b.used += n
 		return nil
 	}
@@ -50,7 +61,7 @@ func (b *budget) release(n int) {
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.used -= min(n, b.size)
+	b.used -= b.counted(n)
 	if b.freed != nil {
 		close(b.freed)
 		b.freed = nil
