@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"bytes"
 	"cmp"
+	"container/list"
 	"context"
 	"crypto/tls"
 	"encoding/binary"
@@ -45,6 +46,7 @@ type conn struct {
 	reserved int           // its share of decodeMemory
 	pause    time.Duration // see throttle
 
+	newcomer   *list.Element // in Server.mu.unused; nil after settle
 	auth       authState
 	loginTimer *time.Timer
 	watchTimer *time.Timer
@@ -55,10 +57,10 @@ type conn struct {
 }
 
 // serve runs a connection to its end.
-func (s *Server) serve(nc net.Conn) {
+func (c *conn) serve() {
+	nc := c.nc // without TLS
 	defer nc.Close()
-	c := &conn{Server: s, nc: nc}
-	c.ctx, c.hangUp = context.WithCancel(s.ctx)
+	defer c.settle()
 	defer c.hangUp()
 	defer context.AfterFunc(c.ctx, func() { _ = nc.Close() })()
 	defer c.stopAcker()
@@ -74,7 +76,7 @@ func (s *Server) serve(nc net.Conn) {
 	}
 	_, lost := errors.AsType[*net.OpError](err)
 	if c.ctx.Err() == nil && err != io.EOF && (!lost || errors.Is(err, os.ErrDeadlineExceeded)) {
-		s.warn("closing Kafka connection", "remote", nc.RemoteAddr(), "error", *errorMessage(err))
+		c.warn("closing Kafka connection", "remote", nc.RemoteAddr(), "error", *errorMessage(err))
 	}
 	_ = c.flush() // earlier requests keep their answers
 }
@@ -114,6 +116,9 @@ func (c *conn) serveRequest() error {
 	frame, err := c.readFrame()
 	if err != nil {
 		return err
+	}
+	if c.auth == authenticated {
+		c.settle()
 	}
 	if c.auth != needBareToken {
 		err = c.dispatch(frame)

@@ -44,7 +44,8 @@ type Options struct {
 	// Decoded requests, and records that are copied for fetches, each get as much again.
 	// Default: 256 MiB, or MaxRequestBytes if that is more.
 	RequestMemory int
-	// MaxConnections limits the open connections (max.connections). Further ones are closed at once. Default: 1024.
+	// MaxConnections limits the open connections (max.connections). A further one replaces one that has sent no
+	// request, or has not authenticated, in its first second. Otherwise it is closed at once. Default: 1024.
 	MaxConnections int
 	// IdleTimeout closes a connection without requests (connections.max.idle.ms). Default: 10 minutes.
 	IdleTimeout time.Duration

@@ -62,5 +62,6 @@ func (c *conn) checkToken(token []byte) bool {
 	}
 	c.auth = authenticated
 	c.loginTimer.Stop()
+	c.settle()
 	return true
 }

@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"container/list"
 	"context"
 	"errors"
 	"fmt"
@@ -49,7 +50,8 @@ type Server struct {
 	}
 	mu struct {
 		sync.Mutex
-		conns int
+		conns  int
+		unused list.List // of newcomer, oldest first
 	}
 }
 
@@ -172,6 +174,35 @@ func (s *Server) accept() {
 	}
 }
 
+// newcomer is a connection that has not authenticated, or has not sent a whole request.
+type newcomer struct {
+	since  time.Time
+	hangUp context.CancelFunc
+}
+
+// newcomerGrace is how long a newcomer keeps its place on a full server.
+const newcomerGrace = time.Second
+
+// displaceNewcomer ends the oldest newcomer, if it has had its time. mu is held.
+func (s *Server) displaceNewcomer() bool {
+	e := s.mu.unused.Front()
+	if e == nil || time.Since(e.Value.(newcomer).since) < newcomerGrace {
+		return false
+	}
+	s.mu.unused.Remove(e).(newcomer).hangUp()
+	return true
+}
+
+// settle ends c's time as a newcomer.
+func (c *conn) settle() {
+	if c.newcomer != nil {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.mu.unused.Remove(c.newcomer)
+		c.newcomer = nil
+	}
+}
+
 // start serves nc on a new goroutine.
 func (s *Server) start(nc net.Conn) error {
 	s.mu.Lock()
@@ -179,19 +210,22 @@ func (s *Server) start(nc net.Conn) error {
 	if s.ctx.Err() != nil {
 		return kafka.ErrClosed
 	}
-	if s.mu.conns >= s.o.MaxConnections {
+	if s.mu.conns >= s.o.MaxConnections && !s.displaceNewcomer() {
 		err := fmt.Errorf("wire.Options.MaxConnections is reached: %d", s.mu.conns)
 		s.warn("connection refused", "error", err)
 		return err
 	}
 	s.mu.conns++
+	c := &conn{Server: s, nc: nc}
+	c.ctx, c.hangUp = context.WithCancel(s.ctx)
+	c.newcomer = s.mu.unused.PushBack(newcomer{time.Now(), c.hangUp})
 	s.running.Go(func() {
 		defer func() {
 			s.mu.Lock()
 			defer s.mu.Unlock()
 			s.mu.conns--
 		}()
-		s.serve(nc)
+		c.serve()
 	})
 	return nil
 }
