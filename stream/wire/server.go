@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -78,7 +79,7 @@ func Serve(eng *stream.Engine, ln net.Listener, o *Options) (_ *Server, err erro
 		return nil, err
 	}
 	if ln != nil && !s.o.AllowRemote {
-		if a, ok := ln.Addr().(*net.TCPAddr); ok && !a.IP.IsLoopback() {
+		if a := ln.Addr(); beyondLoopback(a) {
 			return nil, fmt.Errorf("%w: %s is not a loopback address, and wire.Options.AllowRemote is not set",
 				kafka.ErrInvalidConfig, a)
 		}
@@ -99,6 +100,15 @@ func Serve(eng *stream.Engine, ln net.Listener, o *Options) (_ *Server, err erro
 		s.running.Go(s.accept)
 	}
 	return s, nil
+}
+
+// beyondLoopback reports whether a is a TCP address that other machines may reach.
+func beyondLoopback(a net.Addr) bool {
+	if a == nil || !strings.HasPrefix(a.Network(), "tcp") {
+		return false
+	}
+	host, _, _ := net.SplitHostPort(a.String())
+	return host != "localhost" && !net.ParseIP(host).IsLoopback()
 }
 
 // Dialer returns the Dial method of a new server without a port and with the default options. That server ends with

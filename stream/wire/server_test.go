@@ -109,3 +109,20 @@ func TestBrokenConnections(t *testing.T) {
 		run(t, true)
 	}
 }
+
+// wrappedListener has an address of its own type.
+type wrappedListener struct {
+	wildcardListener
+	addr pipeAddr
+}
+
+func (l *wrappedListener) Addr() net.Addr { return l.addr }
+
+// The loopback guard does not depend on the type of the listener's address.
+func TestServeChecksWrappedListeners(t *testing.T) {
+	eng := newServer(t, nil).eng
+	for addr, refused := range map[pipeAddr]bool{":9092": true, "[::]:9092": true, "[::1]:9092": false, "localhost:1": false} {
+		_, err := Serve(eng, &wrappedListener{addr: addr}, nil)
+		testkit.Eq(t, string(addr)+" refused", errors.Is(err, stream.ErrInvalidConfig), refused)
+	}
+}
