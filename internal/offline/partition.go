@@ -72,7 +72,7 @@ func (s *survey) checkPartition(t meta.Topic, n int32) error {
 		p, err = s.scanPartition(t, n)
 	}
 	if err == nil {
-		err = p.useDonors()
+		err = errors.Join(p.useDonors(), p.checkCommitted())
 	}
 	if err != nil {
 		return err
@@ -133,7 +133,7 @@ func (s *survey) scanPartition(t meta.Topic, n int32) (*partition, error) {
 
 func (p *partition) readKeys() error {
 	store := p.s.store
-	var errs [6]error
+	var errs [5]error
 	p.config, errs[0] = broker.ParseConfig(p.topic.Config)
 	p.Partition, errs[1] = store.Partition(p.id)
 	p.cacheID, errs[2] = store.CacheID(p.id)
@@ -143,11 +143,18 @@ func (p *partition) readKeys() error {
 	}
 	p.RecoveryPoint = max(p.RecoveryPoint, p.LogStart)
 	p.durable = p.RecoveryPoint
-	errs[5] = store.OffsetsIn(p.id, func(_ string, o meta.Offset) error {
-		p.durable = max(p.durable, o.Offset)
+	return errors.Join(errs[:]...)
+}
+
+// checkCommitted notes offsets past the log end. They prove no loss, because a Kafka client may commit any offset.
+func (p *partition) checkCommitted() error {
+	return p.s.store.OffsetsIn(p.id, func(group string, o meta.Offset) error {
+		if o.Offset > p.end {
+			p.note(p.dir, 0, fmt.Sprintf("group %q has committed offset %d, past the log end %d; "+
+				"unless a Kafka client chose that offset, records are lost", group, o.Offset, p.end))
+		}
 		return nil
 	})
-	return errors.Join(errs[:]...)
 }
 
 // checkOwner lists the directory's files, unless they are another partition's.

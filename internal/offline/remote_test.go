@@ -1,0 +1,34 @@
+package offline
+
+import (
+	"testing"
+
+	"github.com/runnelmq/runnel/group"
+	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/stream"
+)
+
+func (d disk) partition(e *stream.Engine, n int) *broker.Partition {
+	return testkit.Must(e.Broker().Topic("t"))(d.t).Partitions()[n]
+}
+
+// An offset that a Kafka client has committed past the log end is a note, and no lost end.
+func TestOffsetPastTheEnd(t *testing.T) {
+	d, killed := newDisk(t), disk{t: t}
+	d.engine(func(e *stream.Engine) {
+		d.produce(e, "a")
+		testkit.Check(t, e.Broker().CommitOffsets(t.Context(), group.Identity{Group: "g", Generation: -1},
+			[]broker.Commit{{Partition: d.partition(e, 0), Offset: 99, LeaderEpoch: -1, Remote: true}}))
+		killed.Sim = d.Crash()
+	})
+	for _, d := range []disk{d, killed} {
+		var found []Finding
+		s := testkit.Must(Check(t.Context(), Options{FS: d, Dir: "data", Report: func(f Finding) {
+			found = append(found, f)
+		}}))(t)
+		if s.Damage+s.Actions > 0 || len(found) != 1 {
+			t.Error(found)
+		}
+	}
+}
