@@ -1,9 +1,11 @@
 package offline
 
 import (
+	"math"
 	"testing"
 
 	"github.com/runnelmq/runnel/group"
+	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
@@ -31,4 +33,24 @@ func TestOffsetPastTheEnd(t *testing.T) {
 			t.Error(found)
 		}
 	}
+}
+
+// appendAs appends a batch as a Kafka client does.
+func (d disk) appendAs(p *broker.Partition, stamp batch.Stamp) {
+	var b batch.Builder
+	b.Reset(nil)
+	b.Append(1000, nil, []byte("r"), nil)
+	testkit.Must(testkit.Must(p.Log())(d.t).Append(b.Seal(stamp)))(d.t)
+}
+
+// A producer id from another broker neither condemns the store nor overflows the next id.
+func TestForeignProducerID(t *testing.T) {
+	d := withLogs(t, "a")
+	d.engine(func(e *stream.Engine) { d.appendAs(d.partition(e, 0), batch.Stamp{ProducerID: math.MaxInt64 - 1}) })
+	testkit.Eq(t, "actions", d.repair().Actions, 0)
+	testkit.Check(t, removeAll(d, "data/meta"))
+	d.repair()
+	d.engine(func(e *stream.Engine) {
+		testkit.Eq(t, "the next id is valid", testkit.Must(e.Broker().NewProducerID())(t) > 0, true)
+	})
 }

@@ -154,7 +154,9 @@ func (sc *segmentScan) span(s log.Span) error {
 		p.add(piece{from: s.From, to: s.To, segment: sc.f, hole: sc.finding(s, err)})
 		return nil
 	}
-	if p.trusted && (!p.Dirty && s.To > p.RecoveryPoint || b.ProducerID() >= p.s.engine.NextProducerID) {
+	// Outside a transaction, a Kafka client may use a producer id that this store has not issued.
+	unissued := b.Transactional() && b.ProducerID() >= p.s.engine.NextProducerID
+	if p.trusted && (!p.Dirty && s.To > p.RecoveryPoint || unissued) {
 		return errOutdated
 	}
 	sc.hints.add(b, s.Pos)
@@ -175,7 +177,10 @@ func (sc *segmentScan) span(s log.Span) error {
 // count notes what later steps need to know of a valid batch.
 func (p *partition) count(b batch.Batch) {
 	id := b.ProducerID()
-	p.bytes, p.s.maxProducer = p.bytes+int64(len(b)), max(p.s.maxProducer, id)
+	p.bytes += int64(len(b))
+	if id < math.MaxInt64/2 { // no engine gets further
+		p.s.maxProducer = max(p.s.maxProducer, id)
+	}
 	if !b.Control() {
 		if p.records += int64(b.Count()); b.Transactional() {
 			p.txnEpochs[id] = b.ProducerEpoch()
