@@ -63,6 +63,9 @@ func (s *Store) Distrust(epoch int32, producerID int64) error {
 	return b.Commit(true)
 }
 
+// MarkUnclean makes the next engine start as after a crash.
+func (b *Batch) MarkUnclean() { b.delete(keyClean) }
+
 // ClosedLog describes a log that is durable, has no damage and needs no recovery.
 type ClosedLog struct {
 	Start, End int64

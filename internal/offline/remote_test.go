@@ -9,6 +9,7 @@ import (
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/txn"
 )
 
 func (d disk) partition(e *stream.Engine, n int) *broker.Partition {
@@ -52,5 +53,30 @@ func TestForeignProducerID(t *testing.T) {
 	d.repair()
 	d.engine(func(e *stream.Engine) {
 		testkit.Eq(t, "the next id is valid", testkit.Must(e.Broker().NewProducerID())(t) > 0, true)
+	})
+}
+
+// A Kafka client cannot commit the rest of an open transaction that has lost records in a repair. (B2)
+func TestOpenRemoteTxn(t *testing.T) {
+	d, ctx := withLogs(t, "", ""), t.Context()
+	var producer txn.Producer
+	d.engine(func(e *stream.Engine) {
+		producer = testkit.Must(e.Broker().InitTxn(ctx, txn.InitRequest{ID: "x"}))(t)
+		for n := range 2 {
+			p := d.partition(e, n)
+			testkit.Check(t, e.Broker().AddToTxn(ctx, "x", producer, p))
+			d.appendAs(p, batch.Stamp{
+				ProducerID: producer.ID, ProducerEpoch: producer.Epoch, Attributes: batch.AttrTransactional,
+			})
+		}
+		d.appendAs(d.partition(e, 0), batch.Stamp{ProducerID: -1, ProducerEpoch: -1, BaseSequence: -1})
+	})
+	d.zero(firstSegment, 1)
+	d.repair()
+	d.engine(func(e *stream.Engine) {
+		_, err := e.Broker().EndTxn(ctx, txn.EndRequest{ID: "x", Producer: producer, Commit: true})
+		if half := d.committed(e, stream.TopicPartition{Topic: "t", Partition: 1}); err == nil || len(half) > 0 {
+			t.Errorf("commit: error %v, %d records", err, len(half))
+		}
 	})
 }

@@ -68,6 +68,9 @@ func (f Finding) String() string {
 // stage writes all new files below root, and lists their moves.
 func (s *survey) stage(root string) error {
 	keys := s.store.NewBatch()
+	if s.unclean {
+		keys.MarkUnclean()
+	}
 	for _, p := range s.rebuild {
 		if err := p.stage(root, keys); err != nil {
 			return fmt.Errorf("%s: %w", p.tp, err)

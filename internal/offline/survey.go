@@ -54,6 +54,8 @@ type survey struct {
 	topics []meta.Topic
 	// metaLost says that any value of the store may be outdated.
 	metaLost bool
+	// unclean says that the repaired store must not have the clean mark.
+	unclean bool
 	// The highest leader epoch and producer id in use.
 	maxEpoch    int32
 	maxProducer int64
@@ -152,6 +154,8 @@ func (s *survey) run() error {
 	}
 	if s.metaLost {
 		s.rebuild = append(s.rebuild, s.undecided...)
+	} else if err := s.abortOngoing(); err != nil {
+		return err
 	}
 	for _, p := range s.rebuild { // last: another partition may show how a transaction has ended
 		if err := p.resolveTxns(); err != nil {

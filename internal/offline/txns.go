@@ -10,6 +10,7 @@ import (
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/log"
+	"github.com/runnelmq/runnel/txn"
 )
 
 // A hole may have held markers. Without an abort marker, the producer's next commit would show aborted records. Without
@@ -39,10 +40,29 @@ type txnTrace struct {
 	markers map[int64]batch.Batch // for the holes, by offset
 }
 
+func (p *partition) hasHoles() bool {
+	return slices.ContainsFunc(p.pieces, func(c piece) bool { return c.hole != nil })
+}
+
+// abortOngoing keeps a remote producer from committing a transaction that a hole may have cut. Such a transaction
+// outlives only a clean shutdown.
+func (s *survey) abortOngoing() error {
+	return s.store.Txns(func(id string, t meta.Txn) error {
+		cut := func(p *partition) bool { return p.hasHoles() && slices.Contains(t.Partitions, p.id) }
+		if s.engine.Clean && txn.State(t.State) == txn.Ongoing && slices.ContainsFunc(s.rebuild, cut) {
+			s.unclean = true
+			s.report(Finding{
+				File: s.abs(dirMeta), Problem: fmt.Sprintf("the open transaction of %q may have lost records", id),
+				Action: "have the next engine abort open transactions, as after a crash",
+			})
+		}
+		return nil
+	})
+}
+
 // resolveTxns gives a marker to every transaction that may have lost its own.
 func (p *partition) resolveTxns() error {
-	if !p.s.metaLost && !slices.ContainsFunc(p.pieces, func(c piece) bool { return c.hole != nil }) ||
-		len(p.txnEpochs)+len(p.lastMarkers)+len(p.donors) == 0 {
+	if !p.s.metaLost && !p.hasHoles() || len(p.txnEpochs)+len(p.lastMarkers)+len(p.donors) == 0 {
 		return nil
 	}
 	p.overruled = map[int64]batch.Batch{}
