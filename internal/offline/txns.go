@@ -163,11 +163,13 @@ func (x *txnTrace) outcome(t *openTxn, before int64) (commit, proved bool) {
 	if _, aborted := x.abortOf(t); aborted {
 		return false, true
 	}
-	if commit, ok := x.s.decisions[txnID{t.ProducerID, t.Epoch}]; ok {
-		return commit, true
+	// The log's own proof comes first. With an older Kafka client, a decision concerns only the last transaction of the
+	// epoch.
+	if before > 0 && x.abortsKnown(t.First, before) {
+		return true, true
 	}
-	proved = before > 0 && x.abortsKnown(t.First, before)
-	return proved, proved
+	commit, proved = x.s.decisions[txnID{t.ProducerID, t.Epoch}]
+	return commit, proved
 }
 
 // closedBySnapshot returns the offset of a snapshot up to end in which t is no longer open, or 0.
