@@ -153,7 +153,7 @@ func (p *partition) unchanged(c piece) bool {
 		}
 	}
 	return c.source == f && c.size == f.Size && f.ext == extLog && p.s.renamed[p.tp] == "" &&
-		(c.to <= p.durable || f.base < p.active)
+		path.Base(f.path) == f.Name && (c.to <= p.durable || f.base < p.active)
 }
 
 func (p *partition) writePiece(w *logWriter, c piece) error {

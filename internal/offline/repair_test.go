@@ -164,6 +164,29 @@ func TestRenamed(t *testing.T) {
 	}
 }
 
+// Segments under wrong names, and a lone batch with a wrong offset, cost no record. Foreign records stay out. (F7)
+func TestMisnamedSegments(t *testing.T) {
+	at := func(base int64) string { return "data/topics/t-0/" + offsetName(base, extLog) }
+	whole, from := newDisk(t), source(t, "a b")
+	from.write("k/t-0/"+offsetName(2, extLog), segment(2, "c d"))
+	from.write("k/t-0/"+offsetName(4, extLog), segment(4, "e"))
+	testkit.Check(t, whole.tryImport(from, "k"))
+	d, lone := disk{whole.Crash(), t}, whole.read(at(4))
+	lone[5] ^= 1
+	d.write(at(0), whole.read(at(2)))
+	d.write(at(2), whole.read(at(0)))
+	d.write(at(4), lone)
+	d.repair()
+	d.want("t", "0:a 1:b 2:c 3:d 4:e")
+
+	other := newDisk(t)
+	other.engine(func(e *stream.Engine) { other.produce(e, "x y") })
+	testkit.Check(t, whole.Remove(at(0)))
+	whole.write(at(2), other.read(at(0)))
+	whole.repair()
+	whole.want("t", "4:e")
+}
+
 // A page that the disk cannot read costs only its own batches. (F3)
 func TestUnreadablePage(t *testing.T) {
 	d := withLogs(t, strings.Repeat("a ", 60)+"b") // the last begins in the second page

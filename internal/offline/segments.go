@@ -49,17 +49,8 @@ func (p *partition) scanSegments() error {
 
 // chooseSegments returns the files that make up the log, as recovery would after it has finished a compaction.
 func (p *partition) chooseSegments() (segments logFiles, err error) {
-	for _, f := range p.files.with(extLog) {
-		first, err := p.firstOffset(f)
-		switch {
-		case err != nil:
-			return nil, err
-		case first != f.base:
-			p.damage(f.path, 0, fmt.Sprintf("the file begins at offset %d, which does not fit its name", first),
-				actionSetAside)
-		default:
-			segments = append(segments, f)
-		}
+	if segments, err = p.placeSegments(); err != nil {
+		return nil, err
 	}
 	for _, f := range p.files.with(extSwap, extCleaned) {
 		if f.ext == extCleaned {
@@ -92,26 +83,6 @@ func (s *survey) scan(f *file, fn func(log.Span) error) error {
 			return cmp.Or(s.ctx.Err(), fn(sp))
 		})
 	})
-}
-
-// firstOffset returns where a file's batches begin. If that is in doubt, the name counts.
-func (p *partition) firstOffset(f *file) (first int64, err error) {
-	first = f.base
-	err = withFile(p.s.FS, f.path, func(r *reader) error {
-		h, err := r.read(0, batch.HeaderSize)
-		size, bad := batch.Peek(h)
-		if err != nil || bad != nil || int64(size) > r.Size() || batch.Batch(h).BaseOffset() == f.base {
-			return err
-		}
-		data, err := r.read(0, int64(size)+batch.HeaderSize)
-		b, next := batch.Batch(data[:size]), batch.Batch(data[size:])
-		if batch.Check(b) == nil &&
-			(isZero(next) || len(next) == batch.HeaderSize && next.BaseOffset() == b.LastOffset()+1) {
-			first = b.BaseOffset()
-		}
-		return err
-	})
-	return first, err
 }
 
 // A segmentScan reads one segment.
