@@ -99,6 +99,9 @@ func (s *survey) commit(work string) error {
 		slices.ContainsFunc(j.Moves, func(name string) bool { return !fs.ValidPath(name) }) {
 		return fmt.Errorf("%w: %s is damaged", kafka.ErrCorrupt, s.abs(work, fileJournal))
 	}
+	if err := s.keepDamagedRunnel(work); err != nil {
+		return err
+	}
 	err = replaceFile(s.FS, s.abs(fileRunnel), strings.NewReader(fmt.Sprintf(interruptedText, work)))
 	if err == nil {
 		err = s.moveAll(work, j.Moves)
@@ -112,6 +115,18 @@ func (s *survey) commit(work string) error {
 	s.Kept = s.abs(work)
 	_ = removeAll(s.FS, s.abs(work, dirNew)) // only copies are left there
 	return nil
+}
+
+// keepDamagedRunnel copies RUNNEL to the old files if the repair will not restore its text.
+func (s *survey) keepDamagedRunnel(work string) error {
+	b, err := readFile(s.FS, s.abs(fileRunnel))
+	if err != nil || validRunnel.Match(b) || interrupted.Match(b) {
+		return ignoreMissing(err)
+	}
+	if err := makeDirs(s.FS, s.abs(work), dirOld); err != nil {
+		return err
+	}
+	return replaceFile(s.FS, s.abs(work, dirOld, fileRunnel), bytes.NewReader(b))
 }
 
 // moveAll makes all old files durable in old/ before any new one takes a name.

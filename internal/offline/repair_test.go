@@ -144,6 +144,20 @@ func TestForeignStates(t *testing.T) {
 	}
 }
 
+// A file named RUNNEL does not make a data directory: where names ignore case, it may be the program. A damaged one in
+// a data directory is kept.
+func TestForeignRunnelFile(t *testing.T) {
+	foreign, d, text := newDisk(t), withLogs(t, "a"), []byte("\x7fELF")
+	foreign.write("data/RUNNEL", text)
+	ops := foreign.Ops()
+	if _, err := foreign.tryRepair(foreign); err == nil || foreign.Ops() != ops {
+		t.Errorf("%d writes, error %v", foreign.Ops()-ops, err)
+	}
+	d.write("data/RUNNEL", text)
+	d.repair()
+	testkit.Eq(t, "the old file", d.read("data/repair/1/old/RUNNEL"), text)
+}
+
 // otherDisk has topics/ on a file system of its own.
 type otherDisk struct{ vfs.FS }
 

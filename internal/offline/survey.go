@@ -166,9 +166,8 @@ func (s *survey) run() error {
 }
 
 var (
-	validRunnel    = regexp.MustCompile(`^runnel 1\nid [0-9a-f]{32}\nmeta (made|new)\n$`)
-	unfinishedCopy = regexp.MustCompile(`^runnel (unfinished|switching) `)
-	otherFormat    = regexp.MustCompile(`^runnel ([2-9]|[1-9]\d+)\n`)
+	validRunnel = regexp.MustCompile(`^runnel 1\nid [0-9a-f]{32}\nmeta (made|new)\n$`)
+	otherFormat = regexp.MustCompile(`^runnel ([2-9]|[1-9]\d+)\n`)
 )
 
 // readRunnel returns the text of RUNNEL, "" if it is missing. It refuses a directory that is not an engine's.
@@ -184,11 +183,12 @@ func (s *survey) readRunnel() (string, error) {
 		return "", fmt.Errorf("%w: the directory has format %q, this version reads \"runnel 1\"",
 			kafka.ErrUnsupported, format[:len(format)-1])
 	}
-	if unfinishedCopy.Match(b) {
-		return "", fmt.Errorf("a backup or restore into %s was interrupted; run it again", s.Dir)
-	}
-	if err == nil || ignoreMissing(err) != nil {
+	if validRunnel.Match(b) || interrupted.Match(b) || ignoreMissing(err) != nil {
 		return string(b), err
+	}
+	lack := "it has no file " + fileRunnel
+	if err == nil {
+		lack = "its file " + fileRunnel + " is not an engine's"
 	}
 	infos, err := list(s.FS, s.abs(dirTopics))
 	signs := []string{s.abs("BALLAST")}
@@ -197,10 +197,10 @@ func (s *survey) readRunnel() (string, error) {
 	}
 	for _, name := range signs {
 		if ok, _ := exists(s.FS, name); ok {
-			return "", nil
+			return string(b), nil
 		}
 	}
-	return "", errors.Join(fmt.Errorf("%s is not a Runnel data directory: it has no file %s", s.Dir, fileRunnel), err)
+	return "", errors.Join(fmt.Errorf("%s is not a Runnel data directory: %s", s.Dir, lack), err)
 }
 
 // checkRunnel reports whether there is more to check.
