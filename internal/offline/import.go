@@ -208,7 +208,11 @@ func (c *logImport) run(t meta.Topic, src sourceLog) error {
 	}
 	defer c.w.close()
 	for i, f := range segments {
-		if err := c.segment(f, i == len(segments)-1); err != nil {
+		next := int64(-1)
+		if i+1 < len(segments) {
+			next = segments[i+1].base
+		}
+		if err := c.segment(f, next); err != nil {
 			return err
 		}
 	}
@@ -225,7 +229,8 @@ func (c *logImport) run(t meta.Topic, src sourceLog) error {
 	return c.w.finish()
 }
 
-func (c *logImport) segment(f *file, last bool) error {
+// segment copies f. next is the base of the segment after it, or -1.
+func (c *logImport) segment(f *file, next int64) error {
 	if err := errors.Join(c.fill(f.base), c.w.seal()); err != nil {
 		return err
 	}
@@ -242,10 +247,14 @@ func (c *logImport) segment(f *file, last bool) error {
 				return c.batch(f, s)
 			}
 			zeros, err := r.reserved(s)
+			if zeros && max(s.From, c.swapEnd) < next { // compaction leaves gaps, but no zeros
+				s.To = next
+				return c.corrupt(f, s, errZeros)
+			}
 			if err = errors.Join(err, r.checkLegacy(s.Pos)); err != nil || zeros {
 				return err
 			}
-			if !last || s.To >= 0 || errors.Is(s.Err, batch.ErrHeader) {
+			if next >= 0 || s.To >= 0 || errors.Is(s.Err, batch.ErrHeader) {
 				return c.corrupt(f, s, s.Err)
 			}
 			c.TornBytes = s.Size

@@ -54,6 +54,9 @@ func TestImportShapes(t *testing.T) {
 			first: segment(0, "a b"), at(2, extLog): segment(2, "c d"),
 			at(0, extSwap): segment(0, "- b - d"), at(4, extLog): nil,
 		}, "1:b 3:d", ""},
+		"zeroed and sealed": {files{
+			first: append(segment(0, "a"), make([]byte, 69)...), at(2, extLog): segment(2, "c"),
+		}, "", "zeros in place"},
 		"other directories": {files{
 			first: segment(0, "a"), "__consumer_offsets-0/x": nil, "t-1.0123-delete/x": nil, "lost+found/x": nil,
 		}, "0:a", ""},

@@ -12,6 +12,8 @@ import (
 	"github.com/runnelmq/runnel/log"
 )
 
+var errZeros = errors.New("zeros in place of batches")
+
 // scanSegments turns the segment files into pieces.
 func (p *partition) scanSegments() error {
 	segments, err := p.chooseSegments()
@@ -231,7 +233,7 @@ func (sc *segmentScan) invalid(s log.Span) error {
 	p := sc.p
 	if zeros, err := sc.r.reserved(s); err != nil || zeros {
 		if sc.next >= 0 && sc.next <= p.RecoveryPoint || s.From < p.durable {
-			p.badEnd = sc.finding(s, errors.New("zeros in place of batches"))
+			p.badEnd = sc.finding(s, errZeros)
 		}
 		return err
 	}
