@@ -26,6 +26,13 @@ type piece struct {
 	hole      *Finding // why the offsets have no batch
 }
 
+// finding describes a hole.
+func (c piece) finding() Finding {
+	f := *c.hole
+	f.From, f.To, f.Action = c.from, c.to, cmp.Or(f.Action, "give up these offsets")
+	return f
+}
+
 // A partition is the survey of one log.
 type partition struct {
 	s      *survey
@@ -66,6 +73,7 @@ type partition struct {
 var errOutdated = errors.New("the store is older than the log")
 
 func (s *survey) checkPartition(t meta.Topic, n int32) error {
+	s.early = map[Finding]bool{}
 	p, err := s.scanPartition(t, n)
 	if errors.Is(err, errOutdated) {
 		s.loseMeta(s.abs(dirMeta), 0, fmt.Sprintf("%v of %s", errOutdated, p.tp))
@@ -83,16 +91,16 @@ func (s *survey) checkPartition(t meta.Topic, n int32) error {
 	}
 	for _, c := range p.pieces {
 		if c.hole != nil {
-			f := *c.hole
-			f.From, f.To, f.Action = c.from, c.to, cmp.Or(f.Action, "give up these offsets")
-			p.findings = append(p.findings, f)
+			p.findings = append(p.findings, c.finding())
 		}
 	}
 	before := s.Actions
 	for _, f := range p.findings {
-		p.report(f)
+		if !s.early[f] {
+			p.report(f)
+		}
 	}
-	if s.Actions > before || !p.trusted && len(p.files) > 0 {
+	if s.Actions > before || len(s.early) > 0 || !p.trusted && len(p.files) > 0 {
 		s.rebuild = append(s.rebuild, p)
 	} else if len(p.txnEpochs) > 0 {
 		s.undecided = append(s.undecided, p)
@@ -202,9 +210,17 @@ func (p *partition) owns(s log.Snapshot) bool {
 	return s.TopicID == p.topic.ID.String() && s.Partition == p.tp.Partition
 }
 
-// add appends a piece, and merges neighbouring batches.
+// add appends a piece, and merges neighbouring batches. It reports damaged batches at once, unless a donor may have
+// them.
 func (p *partition) add(c piece) {
 	p.pieces, p.end = appendPiece(p.pieces, c), c.to
+	if c.hole == nil || c.hole.File == p.dir || c.to <= p.LogStart || len(p.donors)+len(p.s.quarantine[p.tp]) > 0 {
+		return
+	}
+	if f := c.finding(); !p.s.early[f] { // a log may be scanned twice
+		p.s.early[f] = true
+		p.report(f)
+	}
 }
 
 func appendPiece(ps []piece, c piece) []piece {

@@ -201,6 +201,19 @@ func TestMisnamedSegments(t *testing.T) {
 	whole.want("t", "4:e")
 }
 
+// Damaged batches are reported once, before the rest of their log is read.
+func TestFindingsComeEarly(t *testing.T) {
+	d := withLogs(t, "a b c d")
+	d.zero(firstSegment, 1)
+	var read int64
+	var reported []int64
+	testkit.Must(Check(t.Context(), Options{
+		FS: d, Dir: "data", Progress: func(n int64) { read += n },
+		Report: func(Finding) { reported = append(reported, read) },
+	}))(t)
+	testkit.Eq(t, "bytes read at each finding", reported, []int64{read / 2})
+}
+
 // A page that the disk cannot read costs only its own batches. (F3)
 func TestUnreadablePage(t *testing.T) {
 	d := withLogs(t, strings.Repeat("a ", 60)+"b") // the last begins in the second page

@@ -68,6 +68,7 @@ type survey struct {
 	undecided  []*partition               // intact, with open transactions that the store decides
 	recovered  map[string]*recoveredTopic // by the name of the original
 	moves      []string
+	early      map[Finding]bool // of the current partition, reported during its scan
 }
 
 // Check reads everything in a directory and reports what it finds. An error means that the check is incomplete. It
