@@ -77,7 +77,7 @@ func (l *Log) loadReadOnly(c contents) error {
 		return nil
 	}
 	r, err := l.readOnlySegments(old, c)
-	if err == nil && r.active.at < l.o.RecoveryPoint {
+	if err == nil && r.active.at < l.o.RecoveryPoint && !l.Skipped(r.active.at, l.o.RecoveryPoint) {
 		err = l.handleLostEnd(r.active, r.active.at, r.active.written.Load())
 	}
 	if err != nil {
@@ -88,7 +88,7 @@ func (l *Log) loadReadOnly(c contents) error {
 		})
 		return err
 	}
-	end := r.active.at
+	end := max(r.active.at, l.o.RecoveryPoint)
 	l.start.Store(max(l.start.Load(), l.o.LogStart, 0))
 	if l.o.LogStart == UnknownStart || l.start.Load() < c.bases[0] && old.active != nil {
 		l.start.Store(max(l.start.Load(), c.bases[0]))

@@ -168,6 +168,26 @@ func TestBackupUpdateAndDamage(t *testing.T) {
 	testkit.Check(t, errors.Join(eng.SkipCorrupt(ctx, d.TopicPartition, d.From, d.To), eng.Backup(ctx, "/backup")))
 }
 
+// Skipped damage in a log's last batch stops neither a backup, nor its readers, nor its restore. No offset is reused.
+func TestBackupWithASkippedLastBatch(t *testing.T) {
+	disk, ctx := vfs.NewSim(1), t.Context()
+	eng := openUntilCleanup(t, "/data", stream.Options{FS: disk})
+	create(t, eng, "a", 1)
+	fill(t, eng, tp("a", 0), 0, 1)
+	pos := testkit.Must(testkit.Must(eng.Broker().Topic("a"))(t).Partitions()[0].Log())(t).BatchBytes()
+	fill(t, eng, tp("a", 0), 1, 2)
+	overwriteAt(t, disk, "/data"+segmentZero+".log", pos+22)
+	wantErr(t, eng.Backup(ctx, "/backup"), stream.ErrCorrupt)
+	testkit.Check(t, errors.Join(eng.SkipCorrupt(ctx, tp("a", 0), 1, 2), eng.Backup(ctx, "/backup")))
+	wantBackup(t, disk, "/backup", 1)
+	testkit.Check(t, openUntilCleanup(t, "/backup", stream.Options{FS: disk, ReadOnly: true}).Backup(ctx, "/restored"))
+	eng = openUntilCleanup(t, "/restored", stream.Options{FS: disk})
+	fill(t, eng, tp("a", 0), 1, 2)
+	got := readAll(t, eng, tp("a", 0))
+	testkit.Eq(t, "records", values(got), numbers(0, 2))
+	testkit.Eq(t, "last offset", got[len(got)-1].Offset, 2)
+}
+
 // A backup whose last segment was cut short is damaged, and is not restored as if it had a torn tail.
 func TestRestoreNoticesAShortBackup(t *testing.T) {
 	t.Chdir(t.TempDir())
