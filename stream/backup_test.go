@@ -188,6 +188,17 @@ func TestBackupWithASkippedLastBatch(t *testing.T) {
 	testkit.Eq(t, "last offset", got[len(got)-1].Offset, 2)
 }
 
+// A restored engine does not issue the producer ids that Kafka clients got after the backup, and may still use. (C4)
+func TestBackupSkipsProducerIDs(t *testing.T) {
+	o := stream.Options{FS: vfs.NewSim(1)}
+	eng := openUntilCleanup(t, "/data", o)
+	testkit.Check(t, eng.Backup(t.Context(), "/backup"))
+	used := testkit.Must(eng.Broker().NewProducerID())(t)
+	if id := testkit.Must(openUntilCleanup(t, "/backup", o).Broker().NewProducerID())(t); id <= used {
+		t.Errorf("id %d after %d", id, used)
+	}
+}
+
 // A backup whose last segment was cut short is damaged, and is not restored as if it had a torn tail.
 func TestRestoreNoticesAShortBackup(t *testing.T) {
 	t.Chdir(t.TempDir())

@@ -35,10 +35,13 @@ func (e EngineState) MayIssue(id int64) bool {
 // KeysLost reports whether the known damage may have taken any key.
 func (s *Store) KeysLost() bool { return s.knownDamage().find(allKeys) != nil }
 
+// idMargin is more producer ids than an outdated store can have missed.
+const idMargin = 1 << 32
+
 // Distrust makes a store safe in which any value may be outdated, by the rules of Repair. epoch and producerID are the
 // highest known to be used. New ones begin well above them, since others may have left no trace.
 func (s *Store) Distrust(epoch int32, producerID int64) error {
-	const epochMargin, idMargin = 1000, 1 << 32
+	const epochMargin = 1000
 	b := s.NewBatch()
 	b.set(keyIncarnation, binary.BigEndian.AppendUint32(nil, uint32(epoch+epochMargin)))
 	b.set(keyProducerID, putInt64(max(producerID, firstProducerID)+idMargin))

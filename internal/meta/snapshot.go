@@ -47,6 +47,13 @@ func (snap *Snapshot) Create(fsys vfs.FS, dir string) (*Store, error) {
 	if err := s.write(func(db *pebble.DB) error { return db.Apply(&snap.b.b, pebble.NoSync) }); err != nil {
 		return nil, errors.Join(err, s.Close())
 	}
+	next, err := s.nextProducerID()
+	if err == nil { // the source goes on issuing ids, and remote producers keep them across a restore
+		err = s.set(keyProducerID, putInt64(next+idMargin), false)
+	}
+	if err != nil {
+		return nil, errors.Join(err, s.Close())
+	}
 	return s, nil
 }
 
