@@ -48,8 +48,8 @@ const defaultBackupRate = 128 << 20
 //
 // dir must be missing, empty, or an older backup of this engine, which is then updated. After an error or a crash it
 // holds the older backup or the new one, whole; an unfinished first backup cannot be opened. On the engine's file
-// system, sealed segments are hard links. An engine from OpenMemory writes to the disk. Concurrent calls take turns,
-// and Close cancels them.
+// system, sealed segments are hard links. An engine from OpenMemory or streamtest writes to the disk. Concurrent calls
+// take turns, and Close cancels them.
 //
 // Errors: ErrInvalidConfig if dir holds something else, lies inside the data directory, or is a backup that has been
 // opened for writing; ErrLocked if dir is in use, or if this engine is read-only and another has opened its directory;
@@ -90,7 +90,8 @@ func (e *Engine) copyTo(ctx context.Context, dir string, o BackupOptions, restor
 	if dir == "" {
 		return BackupInfo{}, fmt.Errorf("%w: the directory path is empty", kafka.ErrInvalidConfig)
 	}
-	if e.fs != nil {
+	toDisk := e.fs != nil || e.b.Harness.Owner != nil // otherwise dir lies on the caller's Options.FS
+	if toDisk {
 		if dir, err = filepath.Abs(dir); err != nil {
 			return BackupInfo{}, err
 		}
@@ -101,7 +102,7 @@ func (e *Engine) copyTo(ctx context.Context, dir string, o BackupOptions, restor
 	if o.Rate == 0 && !e.o.ReadOnly {
 		to.Rate = defaultBackupRate
 	}
-	if e.fs != nil && !vfs.IsDisk(e.fs) {
+	if toDisk && !vfs.IsDisk(e.fs) {
 		to.FS = vfs.NewDisk()
 		defer func() { err = errors.Join(err, to.FS.Close()) }()
 	}

@@ -250,6 +250,28 @@ func TestSlowBackup(t *testing.T) {
 	})
 }
 
+// An engine of streamtest backs up to the real disk. A crash ends its backup, and leaves the older one.
+func TestCrashDuringBackup(t *testing.T) {
+	dir := t.TempDir()
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		create(t, eng, "a", 1)
+		fill(t, eng, tp("a", 0), 0, 3)
+		testkit.Check(t, eng.Backup(t.Context(), dir))
+		fill(t, eng, tp("a", 0), 3, 5)
+		done := make(chan error)
+		go func() {
+			_, err := eng.BackupWith(t.Context(), dir, stream.BackupOptions{Rate: 1})
+			done <- err
+		}()
+		synctest.Wait()
+		next := streamtest.Restart(t, eng)
+		wantErr(t, <-done, stream.ErrClosed)
+		wantBackup(t, nil, dir, 3)
+		testkit.Check(t, next.Backup(t.Context(), dir))
+		wantBackup(t, nil, dir, 5)
+	})
+}
+
 // A backup works without hard links, and stops before it takes the space that appends need.
 func TestBackupOnALimitedFileSystem(t *testing.T) {
 	disk := vfs.NewSim(1)
