@@ -63,7 +63,8 @@ func TestRepairMutations(t *testing.T) {
 		for end := min(n+250, *repairs); n < end; n++ {
 			g := goldens[r.IntN(len(goldens))]
 			x := &repairTrial{golden: g, m: mutation{Op: opSwap}}
-			for x.m.Op == opSwap { // a segment does not name its partition
+			// A segment does not name its partition, so files are swapped only within a directory.
+			for x.m.Op == opSwap && (path.Dir(x.m.Name) != path.Dir(x.m.Other) || path.Ext(x.m.Name) == "") {
 				x.m = drawMutation(r, g.tree, g.drawTarget(r))
 			}
 			outcome, err := x.run(t.Context())
