@@ -1,10 +1,14 @@
 package broker
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"io/fs"
 	"path"
+	"slices"
 	"strings"
 
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -140,4 +144,29 @@ func (b *Broker) verifyQuarantine(ctx context.Context, report func(*kafka.Corrup
 // Relative returns the path of a file within the engine's directory.
 func (b *Broker) Relative(file string) string {
 	return strings.TrimPrefix(file, path.Clean(b.o.Dir)+"/")
+}
+
+// LooksTorn reports whether a power cut explains an invalid file that was not synced: it lacks whole sectors.
+func LooksTorn(data []byte) bool {
+	const sector = 512
+	for s := range slices.Chunk(data, sector) {
+		if bytes.Count(s, []byte{0}) == len(s) {
+			return true
+		}
+	}
+	return len(data)%sector == 0
+}
+
+// IsTornHint reports whether a finding of Verify is an index or a snapshot that a crash may have torn.
+func (b *Broker) IsTornHint(d *kafka.CorruptError) bool {
+	if d.Topic == "" || d.From != d.To || b.epoch.Load() == 0 || errors.Is(d, kafka.ErrQuarantined) {
+		return false
+	}
+	f, err := b.o.FS.OpenRead(d.File)
+	if err != nil {
+		return errors.Is(err, fs.ErrNotExist)
+	}
+	defer f.Close()
+	data, err := io.ReadAll(io.NewSectionReader(f, 0, f.Size()))
+	return err == nil && LooksTorn(data)
 }

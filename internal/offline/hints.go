@@ -10,6 +10,7 @@ import (
 
 	"github.com/runnelmq/runnel/index"
 	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/log"
 )
 
@@ -25,10 +26,8 @@ var (
 
 // badHint reports a derived file with this content; nil if the file is missing.
 func (p *partition) badHint(base int64, ext string, data []byte, pos int64, reason error) {
-	const sector = 512
 	f := Finding{File: path.Join(p.dir, offsetName(base, ext)), Pos: pos, Action: actionDerive}
-	torn := len(data)%sector == 0 || reason == errShort ||
-		slices.ContainsFunc(slices.Collect(slices.Chunk(data, sector)), isZero)
+	torn := reason == errShort || broker.LooksTorn(data)
 	switch {
 	case p.files.find(base, ext) == nil:
 		f.Problem = "missing; the engine does without it"

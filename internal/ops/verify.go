@@ -30,6 +30,9 @@ func verify(ctx context.Context, e *stream.Engine, _ struct{}, out Out[Finding])
 			Damage: !errors.Is(d, stream.ErrQuarantined), Topic: d.Topic, File: Text(e.Broker().Relative(d.File)), Pos: d.Pos,
 			Problem: fmt.Sprint(d.Reason),
 		}
+		if e.Broker().IsTornHint(d) {
+			f.Damage, f.Problem = false, "incomplete, as a crash can leave it; the engine does without it"
+		}
 		if d.Topic != "" {
 			f.Partition, f.From, f.To = &d.Partition, d.From, d.To
 		}
