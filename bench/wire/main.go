@@ -6,7 +6,7 @@
 // The brokers take turns within each round, each time with a new topic of one partition. Every record is read back and
 // compared. A difference gives exit status 1 and no result. Warm up a JVM first:
 //
-//	go run ./bench/wire -kafka 127.0.0.1:9092 -brokers kafka -rounds 40
+//	go run ./bench/wire -kafka 127.0.0.1:9092 -brokers kafka -rounds 100
 package main
 
 import (
