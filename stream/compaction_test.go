@@ -146,6 +146,23 @@ func TestDirtyRatio(t *testing.T) {
 	}
 }
 
+// Segments that are sealed during a pass are compacted right after it, without a wait for CleanInterval.
+func TestSegmentsSealedDuringAPass(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, g *timedDir) {
+		a := tp("a", 0)
+		g.reopen(func(o *stream.Options) { o.CleanRate, o.CleanInterval = 100, 24*time.Hour })
+		g.topic("a", stream.TopicConfig{Cleanup: stream.CleanupCompact, SegmentBytes: 1024})
+		g.keyed(a, 50, 2)
+		g.wait(time.Second)
+		testkit.Eq(t, "passes that have ended", len(g.seen.compactions()), 0)
+		g.keyed(a, 200, 2)
+		g.wait(time.Hour)
+		if n := len(readAll(t, g.eng, a)); n > 50 {
+			t.Errorf("%d records are left for 2 keys", n)
+		}
+	})
+}
+
 // CleanRate sets the duration of a pass. No other work waits for the pass, and Close ends it immediately.
 func TestCleanRate(t *testing.T) {
 	const rate = 10_000

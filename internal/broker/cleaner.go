@@ -38,6 +38,7 @@ type cleaner struct {
 	offsetsChecked, txnsChecked time.Time // last expiry check of offsets and of transactional ids
 	clock                       jumpDetector
 	jumped                      bool // the jump has been reported
+	roundOwed                   bool // a compaction took a request for a round, and ran only retention
 	limiter                     rateLimiter
 }
 

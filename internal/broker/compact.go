@@ -53,6 +53,10 @@ func (c *cleaner) compact() bool {
 		}
 		c.compactPartition(w)
 	}
+	if c.roundOwed {
+		c.roundOwed = false
+		c.wake()
+	}
 	return any
 }
 
@@ -107,6 +111,7 @@ func (c *cleaner) compactionFailed(w dirtyPartition, err error) {
 		return
 	}
 	w.p.clean.rolled.Store(true) // retry in the next round
+	c.roundOwed = false          // but not at once
 	c.b.o.Logger.Warn("cannot compact partition; will retry", "partition", w.p.tp, "error", err)
 }
 
@@ -123,6 +128,7 @@ func (c *cleaner) beforeSwap(p *Partition) error {
 func (c *cleaner) throttleCompaction(n int) error {
 	select {
 	case <-c.kick:
+		c.roundOwed = true
 		c.applyRetention()
 		c.b.wheel.Schedule(&c.timer, c.b.o.Clean.Interval)
 	default:
