@@ -31,10 +31,10 @@ func PowerCut(t testing.TB, eng *stream.Engine) *stream.Engine {
 func crash(t testing.TB, eng *stream.Engine, image func(*vfs.Sim) *vfs.Sim) *stream.Engine {
 	t.Helper()
 	in := instanceOf(t, eng)
-	m := in.machine
-	if m == nil {
+	if in.machine == nil {
 		t.Fatalf("streamtest: only an engine of New or Run can be restarted")
 	}
+	m := in.machine
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.current != in {
@@ -45,6 +45,9 @@ func crash(t testing.TB, eng *stream.Engine, image func(*vfs.Sim) *vfs.Sim) *str
 	eng, err := m.boot(image(in.disk))
 	if err != nil {
 		t.Fatalf("streamtest: open the engine after the crash: %v", err)
+	}
+	if m.kafka != nil {
+		m.kafka.restart(t, eng)
 	}
 	return eng
 }
@@ -65,6 +68,7 @@ func instanceOf(t testing.TB, eng *stream.Engine) *instance {
 
 // machine runs the engine of one call of New, and its successors.
 type machine struct {
+	kafka   *kafkaServer // nil unless Kafka has created the machine
 	o       stream.Options
 	mu      sync.Mutex
 	faults  faults

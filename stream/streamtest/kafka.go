@@ -1,9 +1,9 @@
 package streamtest
 
 import (
-	"bytes"
+	"context"
 	"net"
-	"runtime/debug"
+	"sync/atomic"
 	"testing"
 
 	"github.com/runnelmq/runnel/stream"
@@ -23,25 +23,55 @@ type KafkaBroker struct {
 
 // Kafka returns an engine as New does, with Kafka's protocol in front of it. Both end with the test. Topics may ask for
 // any replication factor. For other wire.Options, call wire.Serve on an engine from New.
+//
+// After k.Engine = Restart(t, k.Engine), or PowerCut, clients lose their connections, and Addr and Dial lead to the new
+// engine.
 func Kafka(t testing.TB, opts ...Option) *KafkaBroker {
 	t.Helper()
 	eng := New(t, opts...)
 	var ln net.Listener
-	if !forbidsSockets() {
+	if !inVirtualTime() {
 		var err error
 		if ln, err = net.Listen("tcp", "127.0.0.1:0"); err != nil {
 			t.Logf("cannot listen on loopback, so only Dial reaches the broker: %v", err)
 		}
 	}
+	s := &kafkaServer{hasPort: ln != nil}
+	s.serve(t, eng, ln)
+	instanceOf(t, eng).machine.kafka = s
+	return &KafkaBroker{Addr: s.current.Load().Addr(), Dial: s.dial, Engine: eng}
+}
+
+// kafkaServer serves a machine's current engine at one address.
+type kafkaServer struct {
+	hasPort bool
+	current atomic.Pointer[wire.Server]
+}
+
+func (s *kafkaServer) serve(t testing.TB, eng *stream.Engine, ln net.Listener) {
+	t.Helper()
 	srv, err := wire.Serve(eng, ln, &wire.Options{ClampReplication: true})
 	if err != nil {
 		t.Fatalf("serve Kafka's protocol: %v", err)
 	}
-	return &KafkaBroker{Addr: srv.Addr(), Dial: srv.Dial, Engine: eng}
+	s.current.Store(srv)
 }
 
-// forbidsSockets reports whether the caller is in a synctest bubble. Only the head of its stack trace says so.
-func forbidsSockets() bool {
-	head, _, _ := bytes.Cut(debug.Stack(), []byte("\n"))
-	return bytes.Contains(head, []byte("synctest"))
+func (s *kafkaServer) dial(ctx context.Context, network, address string) (net.Conn, error) {
+	return s.current.Load().Dial(ctx, network, address)
+}
+
+// restart serves the successor of a stopped engine.
+func (s *kafkaServer) restart(t testing.TB, eng *stream.Engine) {
+	t.Helper()
+	old := s.current.Load()
+	_ = old.Close() // waits until the port is free
+	var ln net.Listener
+	if s.hasPort {
+		var err error
+		if ln, err = net.Listen("tcp", old.Addr()); err != nil {
+			t.Fatalf("streamtest: listen again after the crash: %v", err)
+		}
+	}
+	s.serve(t, eng, ln)
 }

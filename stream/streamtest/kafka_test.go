@@ -3,6 +3,8 @@ package streamtest_test
 import (
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -22,4 +24,29 @@ func TestKafkaListens(t *testing.T) {
 	client := testkit.Must(kgo.NewClient(kgo.SeedBrokers(k.Addr)))(t)
 	defer client.Close()
 	testkit.Check(t, client.ProduceSync(t.Context(), &kgo.Record{Topic: "t"}).FirstErr())
+}
+
+// A Kafka client goes on after a power cut, on the port and in memory, and keeps what was acknowledged.
+func TestKafkaSurvivesPowerCut(t *testing.T) {
+	run := func(t *testing.T, inMemory bool) {
+		k := streamtest.Kafka(t)
+		streamtest.CreateTopic(t, k.Engine, "t", 1)
+		opts := []kgo.Opt{kgo.SeedBrokers(k.Addr), kgo.DefaultProduceTopic("t"), kgo.MetadataMinAge(10 * time.Millisecond)}
+		if inMemory {
+			opts = append(opts, kgo.Dialer(k.Dial))
+		}
+		c := testkit.Must(kgo.NewClient(opts...))(t)
+		defer c.Close()
+		defer time.AfterFunc(time.Minute, c.Close).Stop() // ends a hang
+		for _, v := range []string{"a", "b"} {
+			testkit.Check(t, c.ProduceSync(t.Context(), kgo.StringRecord(v)).FirstErr())
+			k.Engine = streamtest.PowerCut(t, k.Engine)
+		}
+		streamtest.RequireValues(t, streamtest.ReadAll(t, k.Engine, "t"), "a", "b")
+	}
+	synctest.Test(t, func(t *testing.T) { run(t, true) })
+	t.Run("port", func(t *testing.T) {
+		testkit.LongOnly(t, "needs loopback TCP")
+		run(t, false)
+	})
 }
