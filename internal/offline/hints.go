@@ -91,8 +91,22 @@ func (c *indexCheck) add(b batch.Batch, pos int64) {
 // finish reports on the indexes of an intact segment.
 func (c *indexCheck) finish(sealed bool) {
 	p, base := c.p, c.f.base
-	if c.f.ext == extSwap || c.last < 0 || !sealed && (p.Dirty || !p.trusted) {
-		return // they describe another file, or recovery replaces them
+	if c.f.ext == extSwap || c.last < 0 || !sealed && !p.trusted {
+		return // they describe another file, or a repair replaces them
+	}
+	if !sealed && p.Dirty { // recovery keeps only the entries below the recovery point, and does not check them all
+		wrong := func(ext string, pos int) {
+			p.findings = append(p.findings, Finding{
+				File: p.files.find(base, ext).path, Pos: int64(pos), Problem: errRefuted.Error(), Action: actionDerive,
+			})
+		}
+		if c.i < c.offsets.Len() && c.offsets.At(c.i).Offset < p.RecoveryPoint {
+			wrong(extIndex, c.i*index.OffsetEntrySize)
+		}
+		if c.j < c.times.Len() && c.times.At(c.j).Offset < p.RecoveryPoint {
+			wrong(extTimeIndex, c.j*index.TimeEntrySize)
+		}
+		return
 	}
 	switch at := int64(c.i) * index.OffsetEntrySize; {
 	case c.errs[0] != nil:

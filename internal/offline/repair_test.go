@@ -214,6 +214,23 @@ func TestFindingsComeEarly(t *testing.T) {
 	testkit.Eq(t, "bytes read at each finding", reported, []int64{read / 2})
 }
 
+// After a crash, a wrong entry that recovery would keep in the active segment's index is found and repaired. (F7)
+func TestActiveIndexAfterACrash(t *testing.T) {
+	live, d := newDisk(t), disk{t: t}
+	live.engine(func(e *stream.Engine) {
+		config := stream.TopicConfig{Config: map[string]string{"index.interval.bytes": "1"}}
+		testkit.Check(t, e.Admin().CreateTopic(t.Context(), "t", config))
+		live.produce(e, "a b c")
+	})
+	live.engine(func(e *stream.Engine) { live.produce(e, "d"); d.Sim = live.Crash() })
+	name := strings.TrimSuffix(firstSegment, extLog) + extIndex
+	data := d.read(name)
+	data[7] ^= 1
+	d.write(name, data)
+	testkit.Eq(t, "actions", d.repair().Actions, 1)
+	d.want("t", "0:a 1:b 2:c 3:d")
+}
+
 // A page that the disk cannot read costs only its own batches. (F3)
 func TestUnreadablePage(t *testing.T) {
 	d := withLogs(t, strings.Repeat("a ", 60)+"b") // the last begins in the second page
