@@ -74,8 +74,10 @@ func (o *Options) Validate() error {
 	}
 	errs = append(errs, notNegative("SyncInterval", o.SyncInterval), notNegative("SyncBytes", o.SyncBytes),
 		notNegative("CloseTimeout", o.CloseTimeout), notNegative("LockTimeout", o.LockTimeout),
-		notNegative("CleanInterval", o.CleanInterval), notNegative("CleanMemory", o.CleanMemory),
-		notNegative("OffsetRetention", o.OffsetRetention))
+		notNegative("CleanMemory", o.CleanMemory), notNegative("OffsetRetention", o.OffsetRetention))
+	if o.CleanInterval != broker.NoCleaning {
+		errs = append(errs, notNegative("CleanInterval", o.CleanInterval))
+	}
 	if o.AutoCreate != nil {
 		errs = append(errs, o.AutoCreate.Validate())
 	}

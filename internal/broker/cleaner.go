@@ -2,6 +2,7 @@ package broker
 
 import (
 	"context"
+	"math"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -17,6 +18,9 @@ type CleanOptions struct {
 	Rate   int64
 	Memory int64 // bytes for the keys of a compaction (log.cleaner.dedupe.buffer.size)
 }
+
+// NoCleaning, as the Interval, turns off retention, compaction and expiry. It is for the runnel command.
+const NoCleaning = time.Duration(math.MinInt64)
 
 // doubtfulInterval is the time between two removals of segments that have expired only because of a clock jump.
 const doubtfulInterval = 5 * time.Minute
@@ -77,9 +81,9 @@ func (c *cleaner) stop() {
 	})
 }
 
-// wake requests a round. It does nothing in a read-only broker.
+// wake requests a round. It does nothing in a read-only broker, or with NoCleaning.
 func (c *cleaner) wake() {
-	if c.b.o.ReadOnly {
+	if c.b.o.ReadOnly || c.b.o.Clean.Interval == NoCleaning {
 		return
 	}
 	select {

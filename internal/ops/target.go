@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -24,7 +25,7 @@ type Target struct {
 // Options configures Open.
 type Options struct {
 	Observer Observer       // required
-	Engine   stream.Options // for an engine that Open opens; Open sets ReadOnly
+	Engine   stream.Options // for an engine that Open opens; Open sets ReadOnly and CleanInterval
 	NoSocket bool           // do not ask a running program
 }
 
@@ -61,6 +62,7 @@ func Open(ctx context.Context, dir string, access Access, o Options) (*Target, e
 		return nil, err
 	}
 	o.Engine.ReadOnly = access < Write
+	o.Engine.CleanInterval = broker.NoCleaning // the command may be about to raise a retention
 	if t.engine, err = stream.Open(dir, &o.Engine); err != nil {
 		return nil, err
 	}

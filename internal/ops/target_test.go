@@ -1,0 +1,26 @@
+package ops
+
+import (
+	"testing"
+	"testing/synctest"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// A command's engine removes no expired records, so that a retention can be raised before the program starts.
+func TestOpenAppliesNoRetention(t *testing.T) {
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		ctx, tp := t.Context(), stream.TopicPartition{Topic: "t"}
+		target := testkit.Must(Open(ctx, dir, Create, Options{}))(t)
+		defer target.Close()
+		admin := target.Engine().Admin()
+		testkit.Check(t, admin.CreateTopic(ctx, "t", stream.TopicConfig{}))
+		produceTo(t, target.Engine(), Record{Timestamp: 1})
+		testkit.Check(t, admin.AlterTopic(ctx, "t", map[string]string{"retention.ms": "1000"}))
+		synctest.Wait()
+		p := testkit.Must(target.Engine().Broker().Partition(tp))(t)
+		testkit.Eq(t, "log start", *testkit.Must(describePartition(p))(t).Start, 0)
+	})
+}
