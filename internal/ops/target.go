@@ -115,6 +115,10 @@ func CheckDir(dir string, access Access) error {
 	if access < Write {
 		return nil
 	}
+	if has("BACKUP") {
+		return fmt.Errorf("%s is a backup, which this command would turn into a data directory: "+
+			"'runnel restore' makes a copy to work on", dir)
+	}
 	return CheckOwner(dir)
 }
 
