@@ -2,7 +2,9 @@ package ops
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io/fs"
 	"path/filepath"
 
 	"github.com/runnelmq/runnel/stream"
@@ -42,6 +44,9 @@ func backup(ctx context.Context, e *stream.Engine, req BackupRequest, out Out[Co
 // Restore restores the backup in dir. It always runs in this process.
 func Restore(ctx context.Context, dir string, req BackupRequest, o Observer) (Copied, error) {
 	if err := CheckDir(dir, ReadAll); err != nil {
+		return Copied{}, err
+	}
+	if err := CheckOwner(string(req.To)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return Copied{}, err
 	}
 	info, err := stream.Restore(ctx, dir, string(req.To), req.options(o))

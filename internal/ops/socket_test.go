@@ -93,4 +93,9 @@ func TestRootDoesNotWriteForOthers(t *testing.T) {
 	testkit.Check(t, os.Chown(filepath.Join(dir, "RUNNEL"), 1234, 1234))
 	testkit.Check(t, CheckDir(dir, ReadAll))
 	testkit.Eq(t, "refused", CheckDir(dir, Write) != nil, true)
+
+	empty := t.TempDir()
+	testkit.Check(t, os.Chown(empty, 1234, 1234))
+	_, err := Restore(t.Context(), dir, BackupRequest{To: Text(empty)}, new(noteList))
+	testkit.Eq(t, "restore refused", err != nil && strings.Contains(err.Error(), "sudo"), true)
 }
