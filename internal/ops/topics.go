@@ -138,6 +138,12 @@ func alterTopic(ctx context.Context, e *stream.Engine, req TopicChange, out Out[
 		return fmt.Errorf("%w: %s has %d, and can only grow, up to %d",
 			stream.ErrInvalidPartitions, req.Topic, has, broker.MaxPartitions)
 	}
+	for _, name := range req.DeleteConfig {
+		if _, ok := t.Config()[name]; !ok {
+			return fmt.Errorf("%w: %q is not set for %s; 'runnel topics' shows what is",
+				stream.ErrInvalidConfig, name, req.Topic)
+		}
+	}
 	if len(req.Config)+len(req.DeleteConfig) > 0 {
 		err = e.Admin().AlterTopic(ctx, req.Topic, req.Config, req.DeleteConfig...)
 	}
