@@ -85,6 +85,10 @@ func newPerfWriter(ctx context.Context, e *stream.Engine, req PerfRequest, o Obs
 		o.Notef("topic %s created; it stays, with its records", req.Topic)
 	case !errors.Is(err, stream.ErrTopicExists):
 		return nil, err
+	default:
+		if err := checkPerfTopic(ctx, e, req.Topic, o); err != nil {
+			return nil, err
+		}
 	}
 	letters := make([]byte, min(min(req.Records, perfLetters)*int64(req.RecordSize), perfLetters)+int64(req.RecordSize))
 	for i := range letters {
@@ -95,6 +99,19 @@ func newPerfWriter(ctx context.Context, e *stream.Engine, req PerfRequest, o Obs
 		TransactionalID: string(req.TransactionalID), MaxMessageBytes: max(req.RecordSize, req.BatchSize, 1<<20) + 1<<10,
 	})
 	return &perfWriter{p, req, letters}, err
+}
+
+// checkPerfTopic refuses a topic whose newest records are not generated ones. Appended records cannot be taken back,
+// and may push the real ones out of retention.
+func checkPerfTopic(ctx context.Context, e *stream.Engine, topic string, o Observer) error {
+	return Consume.runOn(ctx, e, ConsumeRequest{Topic: topic, Last: new(int64(10))}, o, func(rs []Record) error {
+		for _, r := range rs {
+			if r.Key != nil || r.Headers != nil || len(bytes.TrimLeft(r.Value, "ABCDEFGHIJKLMNOPQRSTUVWXYZ")) > 0 {
+				return fmt.Errorf("topic %s holds records that perf did not write; name a new topic", topic)
+			}
+		}
+		return nil
+	})
 }
 
 // next waits until record i is due, and sets r to it. It returns meter.elapsed.
