@@ -47,6 +47,16 @@ func nameFlag[T ~string](c *cobra.Command, p *T, name, usage string) {
 	})
 }
 
+// namesFlag is nameFlag for names that are separated by commas. It may be repeated.
+func namesFlag(c *cobra.Command, p *[]string, name, usage string) {
+	c.Flags().Func(name, usage, func(s string) error {
+		if *p = append(*p, strings.Split(s, ",")...); slices.Contains(*p, "") {
+			return errors.New("a name is empty")
+		}
+		return nil
+	})
+}
+
 // choiceFlag adds a flag that takes one of the keys of choices.
 func choiceFlag[T any](c *cobra.Command, p *T, name string, choices map[string]T, usage string) {
 	names := slices.Sorted(maps.Keys(choices))

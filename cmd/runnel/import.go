@@ -42,8 +42,8 @@ The topics have no retention. Open transactions are aborted.`,
 			return a.importTopics(args, o)
 		},
 	}
-	c.Flags().StringSliceVar(&o.topics, "topic", nil, "import only these `topics`")
-	c.Flags().StringVar(&o.as, "as", "", "give the topic this `name`")
+	namesFlag(c, &o.topics, "topic", "import only these `topics`")
+	nameFlag(c, &o.as, "as", "give the topic this `name`")
 	c.Flags().IntVar(&o.partitions, "partitions", 0, "`number` of partitions (default: up to the last one found)")
 	return c
 }

@@ -88,7 +88,7 @@ runnel topics alter ./data --topic orders --partitions 8 --delete-config retenti
 	topicFlag(c, &req.Topic)
 	partitionsFlag(c, &req, "the new `number` of partitions; keys may move to other partitions")
 	c.Flags().Var(settings(req.Config), "config", "a setting, by Kafka's name; may be repeated")
-	c.Flags().StringSliceVar(&req.DeleteConfig, "delete-config", nil, "`names` of settings that return to their defaults")
+	namesFlag(c, &req.DeleteConfig, "delete-config", "`names` of settings that return to their defaults")
 	c.Flags().BoolVar(&ifExists, "if-exists", false, "do nothing if the topic does not exist")
 	c.MarkFlagsOneRequired("partitions", "config", "delete-config")
 	return c
@@ -138,7 +138,7 @@ func topicFlag(c *cobra.Command, topic *string) {
 
 // topicsFlag adds a --topic that selects topics.
 func topicsFlag(c *cobra.Command, topics *[]string) {
-	c.Flags().StringSliceVar(topics, "topic", nil, "only the topics with these `names`")
+	namesFlag(c, topics, "topic", "only the topics with these `names`")
 	completeTopics(c)
 }
 
