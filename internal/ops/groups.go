@@ -102,6 +102,9 @@ func describeGroups(ctx context.Context, e *stream.Engine, req GroupRequest, out
 	}
 	var failed failures
 	for _, info := range infos {
+		if len(info.Members) > 0 && !out.inProgram() {
+			noteStoredMembers(out, info.Group)
+		}
 		failed.add(e.Broker().CheckOffsets(info.Group))
 		if err := out.Send(groupOf(e, info, &failed)); err != nil {
 			return err
@@ -169,6 +172,9 @@ func explainGroups(ctx context.Context, e *stream.Engine, req GroupRequest, out 
 		if failed.add(err); err == nil && len(xs) == 0 {
 			out.Notef("%s has no assigned partitions and no committed offsets", kafka.Printable(name))
 		}
+		if !out.inProgram() && slices.ContainsFunc(xs, func(x stream.Explanation) bool { return x.Member != "" }) {
+			noteStoredMembers(out, name)
+		}
 		for _, x := range xs {
 			if err := out.Send(Explanation{Text(name), x.Topic, x.Partition, Text(x.Member), x.Text}); err != nil {
 				return err
@@ -187,6 +193,11 @@ type GroupChanged struct {
 func deleteGroup(ctx context.Context, e *stream.Engine, req GroupRequest, out Out[GroupChanged]) error {
 	if _, err := req.names(e); err != nil {
 		return err
+	}
+	if !out.inProgram() {
+		if err := removeStoredMembers(e, string(req.Group)); err != nil {
+			return err
+		}
 	}
 	if err := e.Admin().DeleteGroup(ctx, string(req.Group)); err != nil {
 		return err

@@ -52,10 +52,13 @@ func (r offsetResetter) run(ctx context.Context, e *stream.Engine, req ResetRequ
 	case named && errors.Is(err, stream.ErrCorrupt): // a reset replaces lost offsets
 	case err != nil:
 		return err
-	case len(d.Members) > 0:
+	case len(d.Members) > 0 && out.inProgram():
 		return fmt.Errorf("%w: close the consumers of %s first", stream.ErrGroupNotEmpty, kafka.Printable(name))
 	}
 	moves, err := req.plan(ctx, e, d.Offsets)
+	if err == nil && r.execute && !out.inProgram() {
+		err = removeStoredMembers(e, name)
+	}
 	if err == nil && r.execute {
 		offsets := stream.Offsets{}
 		for _, m := range moves {

@@ -56,6 +56,12 @@ type Out[Result any] struct {
 	Send func(Result) error
 }
 
+// inProgram reports whether the operation runs in the program that owns the directory, and not in the command.
+func (o Out[Result]) inProgram() bool {
+	_, ok := o.Observer.(*replier)
+	return ok
+}
+
 // Op is an operation.
 type Op[Request, Result any] struct {
 	Access Access
