@@ -120,7 +120,7 @@ func (r *topicReader) read(ctx context.Context) error {
 func (r *topicReader) spans(ctx context.Context, ps []*broker.Partition) (spans []span, err error) {
 	var committed stream.Offsets
 	if r.req.Group != "" {
-		groups, err := r.e.Admin().Groups(ctx, string(r.req.Group))
+		groups, err := GroupRequest{Group: r.req.Group}.describe(ctx, r.e)
 		if err != nil {
 			return nil, err
 		}
@@ -130,7 +130,11 @@ func (r *topicReader) spans(ctx context.Context, ps []*broker.Partition) (spans 
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
-		s, err := r.spanOf(p, committed[p.TopicPartition()].Offset)
+		at, ok := committed[p.TopicPartition()]
+		if !ok && r.req.Group != "" {
+			r.out.Notef("%s: the group has no committed offset, so reading begins at the log start", p.TopicPartition())
+		}
+		s, err := r.spanOf(p, at.Offset)
 		if err == nil {
 			spans = append(spans, s)
 		} else if len(ps) == 1 {
