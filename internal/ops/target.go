@@ -63,7 +63,9 @@ func Open(ctx context.Context, dir string, access Access, o Options) (*Target, e
 	}
 	o.Engine.ReadOnly = access < Write
 	o.Engine.CleanInterval = broker.NoCleaning // the command may be about to raise a retention
-	if t.engine, err = stream.Open(dir, &o.Engine); err != nil {
+	if t.engine, err = stream.Open(dir, &o.Engine); errors.Is(err, stream.ErrCorrupt) {
+		return nil, fmt.Errorf("%w; 'runnel repair' shows what can be done, and 'runnel dump' still reads records", err)
+	} else if err != nil {
 		return nil, err
 	}
 	if t.engine.Broker().LockedByOther() {

@@ -1,6 +1,10 @@
 package ops
 
 import (
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
 	"testing"
 	"testing/synctest"
 
@@ -23,4 +27,15 @@ func TestOpenAppliesNoRetention(t *testing.T) {
 		p := testkit.Must(target.Engine().Broker().Partition(tp))(t)
 		testkit.Eq(t, "log start", *testkit.Must(describePartition(p))(t).Start, 0)
 	})
+}
+
+// If damage keeps the engine from opening, the error names the commands that still work.
+func TestOpenPointsToRepair(t *testing.T) {
+	dir := t.TempDir()
+	testkit.Check(t, testkit.Must(stream.Open(dir, nil))(t).Close())
+	testkit.Check(t, os.RemoveAll(filepath.Join(dir, "meta")))
+	_, err := Open(t.Context(), dir, ReadLogs, Options{})
+	if !errors.Is(err, stream.ErrCorrupt) || !strings.Contains(err.Error(), "runnel repair") {
+		t.Fatal(err)
+	}
 }
