@@ -32,10 +32,13 @@ func (t *table) row(v any, cells ...any) error {
 	}
 	row := make([]string, len(cells))
 	for i, c := range cells {
+		text, isString := c.(string)
 		if n, ok := c.(*int64); ok {
-			c = optional(n, func(n int64) string { return fmt.Sprint(n) })
+			text = optional(n, func(n int64) string { return fmt.Sprint(n) })
+		} else if !isString {
+			text = fmt.Sprint(c)
 		}
-		row[i] = cmp.Or(escape(fmt.Sprint(c)), "-")
+		row[i] = cmp.Or(escape(text), "-")
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()

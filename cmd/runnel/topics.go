@@ -157,6 +157,9 @@ func (s settings) Set(text string) error {
 }
 
 func (s settings) String() string {
+	if len(s) == 0 {
+		return ""
+	}
 	var pairs []string
 	for _, name := range slices.Sorted(maps.Keys(s)) {
 		pairs = append(pairs, name+"="+s[name])

@@ -60,6 +60,9 @@ func ParseConfig(m map[string]string) (Config, error) {
 		MaxLag:          forever,
 		DirtyRatio:      0.5,
 	}
+	if len(m) == 0 {
+		return c, nil
+	}
 	var errs []error
 	for _, name := range slices.Sorted(maps.Keys(m)) {
 		v := m[name]

@@ -133,7 +133,11 @@ func (b *Broker) reportMissingDirs() {
 	if err != nil {
 		return // each partition reports its own error when it is used
 	}
-	missing := func(p *Partition) bool { return !listed(infos, p.tp.String()) }
+	names := make(map[string]bool, len(infos))
+	for _, i := range infos {
+		names[i.Name] = true
+	}
+	missing := func(p *Partition) bool { return !names[p.tp.String()] }
 	for _, t := range b.sortedTopics() {
 		if !slices.ContainsFunc(t.Partitions(), missing) {
 			continue

@@ -71,11 +71,11 @@ func openReadOnly(o Options) (_ *Broker, err error) {
 	b.flusher.start(b)
 	b.cleaner.start(b)
 	if b.lockedByOther {
-		if err := b.findTopics(); err != nil {
-			return nil, err
-		}
+		err = b.findTopics()
+	} else {
+		err = b.loadTopics()
 	}
-	if err := b.loadTopics(); err != nil {
+	if err != nil {
 		return nil, err
 	}
 	b.groups, err = b.newCoordinator()
@@ -170,7 +170,7 @@ func copyFile(dst vfs.FS, to string, src vfs.FS, from string) (err error) {
 	return err
 }
 
-// findTopics fills the empty store with topics derived from the partition directories.
+// findTopics derives the topics from the partition directories. The store stays empty.
 func (b *Broker) findTopics() error {
 	topics := b.inTopics("")
 	infos, err := b.o.FS.List(topics)
@@ -182,9 +182,9 @@ func (b *Broker) findTopics() error {
 		tps[i] = parseDir(infos[i].Name)
 	}
 	slices.SortFunc(tps, kafka.TopicPartition.Compare)
-	found := map[string]meta.Topic{}
+	var found []meta.Topic
 	for _, tp := range slices.Backward(tps) { // the highest partition tells all, so one file is read for a topic
-		if _, ok := found[tp.Topic]; ok || tp.Topic == "" {
+		if tp.Topic == "" || len(found) > 0 && found[len(found)-1].Name == tp.Topic {
 			continue
 		}
 		text, err := log.ReadTopicID(b.o.FS, path.Join(topics, tp.String()))
@@ -198,14 +198,9 @@ func (b *Broker) findTopics() error {
 		if t.ID, err = meta.ParseTopicID(text); err != nil {
 			return err
 		}
-		found[tp.Topic] = t
+		found = append(found, t)
 	}
-	for _, t := range found {
-		if err := b.meta.PutTopic(t); err != nil {
-			return err
-		}
-	}
-	return nil
+	return b.setTopics(found)
 }
 
 // txnsOnDisk describes all transactional ids, in order, from the store and the logs. An open transaction that the next

@@ -338,7 +338,16 @@ func (b *Broker) loadTopics() error {
 	if err != nil {
 		return err
 	}
-	b.topics.byName, b.topics.byID = map[string]*Topic{}, map[meta.TopicID]*Topic{}
+	if err := b.setTopics(infos); err != nil {
+		return err
+	}
+	b.startCleanup()
+	return nil
+}
+
+// setTopics registers the topics that exist at open.
+func (b *Broker) setTopics(infos []meta.Topic) error {
+	b.topics.byName, b.topics.byID = make(map[string]*Topic, len(infos)), make(map[meta.TopicID]*Topic, len(infos))
 	for _, info := range infos {
 		if info.State == meta.Deleting {
 			b.cleanup.add(&deletion{topic: info}) // written by an older version
@@ -352,7 +361,6 @@ func (b *Broker) loadTopics() error {
 		b.topics.byID[info.ID] = t
 	}
 	b.topics.changes.Store(1) // topics loaded at open are older than any group's first member
-	b.startCleanup()
 	return nil
 }
 

@@ -29,6 +29,11 @@ const (
 // pausable are the operations without a replyTimeout. They hold no more than an idle consumer, and are read in pagers.
 var pausable = map[string]bool{"consume": true, "queues.dead_letters": true, "topics.describe": true}
 
+// batched are the operations that have all their results at once. These are written batchBytes at a time.
+var batched = map[string]bool{"topics.list": true}
+
+const batchBytes = 16 << 10
+
 // Server runs operations for the peers of a listener.
 type Server struct {
 	engine   *stream.Engine
@@ -147,6 +152,7 @@ func (s *Server) handle(ctx context.Context, req request, r *replier) (err error
 	if r.timeout = replyTimeout; pausable[req.Op] {
 		r.timeout = 0
 	}
+	r.batched = batched[req.Op]
 	return handlers[req.Op](ctx, s.engine, req.Body, r)
 }
 
@@ -154,9 +160,11 @@ func (s *Server) handle(ctx context.Context, req request, r *replier) (err error
 type replier struct {
 	conn    net.Conn
 	timeout time.Duration // of one reply; 0: none
+	batched bool
 
 	mu           sync.Mutex
 	lastProgress time.Time
+	unsent       []byte
 }
 
 func (r *replier) send(v reply) error {
@@ -166,10 +174,16 @@ func (r *replier) send(v reply) error {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	if b = append(b, '\n'); r.batched {
+		if r.unsent = append(r.unsent, b...); v.Result != nil && len(r.unsent) < batchBytes {
+			return nil
+		}
+		b, r.unsent = r.unsent, r.unsent[:0]
+	}
 	if r.timeout > 0 {
 		_ = r.conn.SetWriteDeadline(time.Now().Add(r.timeout))
 	}
-	if _, err := r.conn.Write(append(b, '\n')); err != nil {
+	if _, err := r.conn.Write(b); err != nil {
 		return errors.Join(err, r.conn.Close()) // this cancels the operation
 	}
 	return nil

@@ -163,3 +163,19 @@ func FuzzRequest(f *testing.F) {
 		testkit.Eq(t, "text", text, Text(b))
 	})
 }
+
+// Results that are written in batches arrive whole and in order.
+func TestServerBatchesResults(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, e *stream.Engine) {
+		var got, want []string
+		for i := range 2 * batchBytes / 240 {
+			want = append(want, fmt.Sprintf("%0240d", i))
+			testkit.Check(t, e.Admin().CreateTopic(t.Context(), want[i], stream.TopicConfig{}))
+		}
+		testkit.Check(t, ListTopics.Run(t.Context(), servePipes(t, e), TopicsRequest{}, func(r Topic) error {
+			got = append(got, r.Topic)
+			return nil
+		}))
+		testkit.Eq(t, "topics", got, want)
+	})
+}
