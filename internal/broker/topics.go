@@ -206,10 +206,8 @@ func (b *Broker) checkNewTopic(name string, s TopicSpec) error {
 	if err := checkPartitions(name, s.Partitions); err != nil {
 		return err
 	}
-	for _, t := range b.sortedTopics() {
-		if strings.EqualFold(t.info.Name, name) {
-			return fmt.Errorf("%w: %q", kafka.ErrTopicExists, t.info.Name)
-		}
+	if t := b.topicIgnoringCase(name); t != nil {
+		return fmt.Errorf("%w: %q", kafka.ErrTopicExists, t.info.Name)
 	}
 	if _, err := ParseConfig(s.Config); err != nil {
 		return fmt.Errorf("topic %s: %w", name, err)
