@@ -31,7 +31,7 @@ type ConsumeRequest struct {
 	Idle   time.Duration `json:"idle,omitzero"` // ends Follow after this long without a record; 0: never
 }
 
-// Limits of one poll, and so of one result.
+// Limits of one poll. A result has about pollBytes at most.
 const (
 	pollRecords = 500
 	pollBytes   = 1 << 20
@@ -99,19 +99,15 @@ func (r *topicReader) read(ctx context.Context) error {
 	if err != nil || r.req.Max != nil && *r.req.Max <= 0 {
 		return err
 	}
-	backlog := spans
 	if r.req.Last != nil {
-		if backlog, err = r.lastSpans(ctx, spans, int(*r.req.Last)); err != nil {
-			return err
+		err = r.sendLast(ctx, spans, int(*r.req.Last))
+	} else {
+		for i := 0; err == nil && i < len(spans); i++ {
+			err = r.scan(ctx, spans[i], r.send)
 		}
 	}
-	for _, s := range backlog {
-		if err := r.scan(ctx, s, r.send); err != nil {
-			return err
-		}
-	}
-	if !r.req.Follow || len(spans) == 0 {
-		return nil
+	if err != nil || !r.req.Follow || len(spans) == 0 {
+		return err
 	}
 	return r.follow(ctx, t, len(ps), spans)
 }
@@ -230,15 +226,19 @@ func (r *topicReader) report(err error) {
 	}
 }
 
-func (r *topicReader) send(rs []stream.Record) (enough error) {
-	if r.req.Max != nil && int64(len(rs)) >= *r.req.Max-r.sent {
-		rs, enough = rs[:*r.req.Max-r.sent], errEnough
-	}
+func (r *topicReader) send(rs []stream.Record) error {
 	records := make([]Record, len(rs))
 	for i := range rs {
 		records[i] = recordOf(&rs[i])
 	}
-	r.sent += int64(len(rs))
+	return r.sendRecords(records)
+}
+
+func (r *topicReader) sendRecords(records []Record) (enough error) {
+	if r.req.Max != nil && int64(len(records)) >= *r.req.Max-r.sent {
+		records, enough = records[:*r.req.Max-r.sent], errEnough
+	}
+	r.sent += int64(len(records))
 	if err := r.out.Send(records); err != nil {
 		return err
 	}

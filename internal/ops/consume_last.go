@@ -1,6 +1,7 @@
 package ops
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"slices"
@@ -16,16 +17,17 @@ type recordRef struct {
 	time      int64
 	partition int32
 	offset    int64
+	weight    int // see Record.Weight
 }
 
-// lastSpans returns spans that hold the newest n records of all partitions, oldest first. Timestamps order records of
+// sendLast sends the newest n records of all partitions, oldest first. Timestamps order records of
 // different partitions, and offsets those of one.
-func (r *topicReader) lastSpans(ctx context.Context, spans []span, n int) (last []span, err error) {
+func (r *topicReader) sendLast(ctx context.Context, spans []span, n int) error {
 	var refs []recordRef
 	for i, s := range spans {
 		tail, err := r.tail(ctx, s, n)
 		if err != nil {
-			return nil, err
+			return err
 		}
 		for j := 1; j < len(tail); j++ {
 			tail[j].time = max(tail[j].time, tail[j-1].time)
@@ -38,14 +40,55 @@ func (r *topicReader) lastSpans(ctx context.Context, spans []span, n int) (last 
 			refs = lastOf(refs, n)
 		}
 	}
+	from, weight := 0, 0
 	for i, ref := range refs {
-		if i == 0 || ref.partition != refs[i-1].partition {
-			tp := stream.TopicPartition{Topic: r.req.Topic, Partition: ref.partition}
-			last = append(last, span{tp: tp, from: ref.offset})
+		if weight += ref.weight; weight >= pollBytes || i == len(refs)-1 {
+			if err := r.sendRefs(ctx, refs[from:i+1]); err != nil {
+				return err
+			}
+			from, weight = i+1, 0
 		}
-		last[len(last)-1].to = ref.offset + 1
 	}
-	return last, nil
+	return nil
+}
+
+// sendRefs reads each partition once, and sends the records in the order of refs. Those removed meanwhile are left out.
+func (r *topicReader) sendRefs(ctx context.Context, refs []recordRef) error {
+	ends := map[int32]int64{}
+	for _, ref := range refs {
+		ends[ref.partition] = ref.offset + 1
+	}
+	var merged []Record
+	unsent := map[int32][]Record{}
+	for _, ref := range refs {
+		records, ok := unsent[ref.partition]
+		if !ok {
+			s := span{stream.TopicPartition{Topic: r.req.Topic, Partition: ref.partition}, ref.offset, ends[ref.partition]}
+			if err := r.scan(ctx, s, func(rs []stream.Record) error {
+				for i := range rs {
+					records = append(records, copyOf(&rs[i]))
+				}
+				return nil
+			}); err != nil {
+				return err
+			}
+		}
+		for ; len(records) > 0 && records[0].Offset <= ref.offset; records = records[1:] {
+			merged = append(merged, records[0])
+		}
+		unsent[ref.partition] = records
+	}
+	return r.sendRecords(merged)
+}
+
+// copyOf is recordOf, but does not keep the record's whole batch in memory.
+func copyOf(r *stream.Record) Record {
+	c := recordOf(r)
+	c.Key, c.Value = bytes.Clone(c.Key), bytes.Clone(c.Value)
+	for i, h := range c.Headers {
+		c.Headers[i].Value = bytes.Clone(h.Value)
+	}
+	return c
 }
 
 // tail finds the last n records of a span. Markers, aborts and compaction leave offsets without a record, so it reads
@@ -56,7 +99,8 @@ func (r *topicReader) tail(ctx context.Context, s span, n int) (refs []recordRef
 		window := span{s.tp, max(s.from, s.to-step), s.to}
 		if err := r.scan(ctx, window, func(rs []stream.Record) error {
 			for i := range rs {
-				found = append(found, recordRef{rs[i].Timestamp.UnixMilli(), s.tp.Partition, rs[i].Offset})
+				rec := recordOf(&rs[i])
+				found = append(found, recordRef{rec.Timestamp, rec.Partition, rec.Offset, rec.Weight()})
 			}
 			found = lastOf(found, n-len(refs))
 			return nil

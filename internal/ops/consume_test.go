@@ -2,6 +2,7 @@ package ops
 
 import (
 	"errors"
+	"reflect"
 	"testing"
 	"time"
 
@@ -57,4 +58,22 @@ func TestConsumeLastKeepsOrder(t *testing.T) {
 		return nil
 	}))
 	testkit.Eq(t, "timestamps", times, []int64{5, 9, 1})
+}
+
+// Last merges partitions that alternate in a few reads. A read for each record would decode its whole batch each time.
+func TestConsumeLastReadsInBulk(t *testing.T) {
+	e := streamtest.New(t)
+	testkit.Check(t, e.Admin().CreateTopic(t.Context(), "t", stream.TopicConfig{Partitions: 3}))
+	var all, got []Record
+	for i := range int64(150) {
+		all = append(all, Record{int32(i % 3), i / 3, i, []byte{}, make([]byte, pollBytes/100), []Header{{Key: []byte("h")}}})
+	}
+	produceTo(t, e, all...)
+	results, req := 0, ConsumeRequest{Topic: "t", Last: new(int64(140)), Max: new(int64(130))}
+	testkit.Check(t, Consume.Run(t.Context(), &Target{engine: e}, req, func(rs []Record) error {
+		got, results = append(got, rs...), results+1
+		return nil
+	}))
+	testkit.Eq(t, "same records", reflect.DeepEqual(got, all[10:140]), true)
+	testkit.Eq(t, "results", results, 2)
 }
