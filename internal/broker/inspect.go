@@ -10,6 +10,3 @@ func (b *Broker) OwnedDir() (dir string, ok bool) {
 // LockedByOther reports whether this broker is read-only and lacks the metadata, because another engine had the
 // directory open first.
 func (b *Broker) LockedByOther() bool { return b.lockedByOther }
-
-// SegmentBytes is log.Log.SegmentBytes.
-func (f *LogHandle) SegmentBytes() int64 { return f.l.SegmentBytes() }

@@ -83,7 +83,7 @@ func describePartition(p *broker.Partition) (Partition, error) {
 	l, err := p.Log()
 	if err == nil {
 		start, end, _ := l.Bounds()
-		d.Start, d.End, d.Bytes = &start, &end, new(l.SegmentBytes())
+		d.Start, d.End, d.Bytes = &start, &end, new(l.BatchBytes())
 	}
 	state, why := p.Health()
 	if d.State = state.String(); why != nil {
