@@ -23,17 +23,19 @@ type output struct {
 	terminal bool     // standard output is one
 	pipe     *os.File // standard output, if it is a pipe
 	stderr   io.Writer
-	onError  func() // called when standard output fails
+	rowDelay time.Duration // how long a table collects rows
+	onError  func()        // called when standard output fails
 
 	mu       sync.Mutex
 	stdout   *bufio.Writer // keeps its first error
 	flusher  *time.Timer   // nil unless a flush is due
 	pending  *table        // has rows that are not printed yet
+	rowTimer *time.Timer   // prints pending
 	progress progressLine
 }
 
 func newOutput(stdout, stderr io.Writer, onError func()) *output {
-	o := &output{stdout: bufio.NewWriterSize(stdout, 64<<10), stderr: stderr, onError: onError}
+	o := &output{stdout: bufio.NewWriterSize(stdout, 64<<10), stderr: stderr, rowDelay: time.Second / 2, onError: onError}
 	o.terminal = terminalWidth(stdout) > 0
 	o.progress = progressLine{w: stderr, width: terminalWidth(stderr), began: time.Now()}
 	if f, ok := stdout.(*os.File); ok {

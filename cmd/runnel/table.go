@@ -10,7 +10,7 @@ import (
 	"github.com/dustin/go-humanize"
 )
 
-// tableRows is how many rows a table collects to measure its columns. Results that come slowly are better as lines.
+// tableRows is how many rows a table collects to measure its columns.
 const tableRows = 200
 
 // table prints results in columns. A table without rows prints nothing.
@@ -44,6 +44,11 @@ func (t *table) row(v any, cells ...any) error {
 	defer o.mu.Unlock()
 	if o.pending != t || len(t.rows) >= tableRows {
 		o.printPending()
+		o.rowTimer = time.AfterFunc(o.rowDelay, func() {
+			o.mu.Lock()
+			defer o.mu.Unlock()
+			o.printPending()
+		})
 	}
 	o.pending, t.rows = t, append(t.rows, row)
 	_, err := o.stdout.Write(nil)
@@ -70,6 +75,7 @@ func (o *output) printPending() {
 		b.WriteString(row[last] + "\n")
 	}
 	_, _ = o.write(b.Bytes())
+	o.rowTimer.Stop()
 	o.pending, t.rows = nil, nil
 }
 

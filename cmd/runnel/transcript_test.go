@@ -92,7 +92,7 @@ func unquote(s string) string {
 
 func (f *fixture) execute(line, stdin string, stdout, stderr io.Writer) int {
 	a := newApp(f.t.Context(), strings.NewReader(stdin), stdout, stderr)
-	a.clock = testClock
+	a.clock, a.out.rowDelay = testClock, time.Hour
 	return a.execute(f.args(line))
 }
 

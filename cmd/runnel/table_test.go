@@ -1,0 +1,27 @@
+package main
+
+import (
+	"io"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+)
+
+// A row does not wait for slow ones after it.
+func TestSlowTablePrintsAsItGoes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var got strings.Builder
+		table := newOutput(&got, io.Discard, nil).table("A", "B")
+		want := "A  B\n"
+		for range 2 {
+			testkit.Check(t, table.row(nil, 1, 2))
+			time.Sleep(time.Second)
+			synctest.Wait()
+			want += "1  2\n"
+			testkit.Eq(t, "output", got.String(), want)
+		}
+	})
+}
