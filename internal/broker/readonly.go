@@ -114,7 +114,7 @@ func (o *Options) copyMeta(memFS vfs.FS, needsRecovery func()) (s *meta.Store, e
 			return nil, lerr
 		}
 		if held {
-			return nil, fmt.Errorf("%w by process %d", kafka.ErrLocked, pid)
+			return nil, fmt.Errorf("%w (process %d)", kafka.ErrLocked, pid)
 		}
 		dir := fmt.Sprint(dirCopy, i)
 		if err = copyDir(memFS, dir, o.FS, o.metaDir()); errors.Is(err, fs.ErrNotExist) {

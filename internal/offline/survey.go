@@ -108,7 +108,7 @@ func (s *survey) close() (err error) {
 func (s *survey) checkUnlocked() error {
 	held, pid, err := s.FS.Locked(s.abs(fileLock))
 	if held {
-		return fmt.Errorf("%w by process %d", kafka.ErrLocked, pid)
+		return fmt.Errorf("%w (process %d)", kafka.ErrLocked, pid)
 	}
 	if errors.Is(err, vfs.ErrNoLocks) {
 		return nil
