@@ -68,12 +68,14 @@ func TestProduceValidatesBatches(t *testing.T) {
 		r.put(testkit.Must(z.Compress(nil, sizedBatch(500)))(t), 1)
 	}
 	r.put(patchedBatch(sizedBatch(1), 35, bytes.Repeat([]byte{0xff}, 8)...), 0)
-	testkit.Check(t, r.s.b.AlterTopic("t", map[string]string{"cleanup.policy": "compact"}, nil))
-	refused("no key", sizedBatch(1), kerr.InvalidRecord)
 
 	got := r.fetched(r.fetchRequest(0, 0))[0]
 	testkit.Eq(t, "batches", r.bases(got), []int64{0})
 	testkit.Eq(t, "max timestamp", batch.Batch(got.RecordBatches).MaxTimestamp(), 1)
+
+	// Last, because compaction removes the records above.
+	testkit.Check(t, r.s.b.AlterTopic("t", map[string]string{"cleanup.policy": "compact"}, nil))
+	refused("no key", sizedBatch(1), kerr.InvalidRecord)
 }
 
 // A refused batch lists each of its invalid records, or none if the response has no room for all.
