@@ -70,6 +70,10 @@ func (l *Log) completeSwap(infos []vfs.Info, base int64) error {
 		// It was complete and durable before the rename, so the disk has damaged it.
 		return l.quarantineFile(name, base, err)
 	}
+	if isDamage(err) && end == base && lastSegment(infos) == base {
+		// Compaction never replaces the active segment, so a user has put the file there.
+		return l.quarantineFile(name, base, err)
+	}
 	bases := []int64{base}
 	for _, i := range infos {
 		if b, suffix, ok := parseName(i.Name); ok && suffix == suffixLog && b > base && b < end {
@@ -84,6 +88,17 @@ func (l *Log) completeSwap(infos []vfs.Info, base int64) error {
 func (l *Log) sourcesAreThere(infos []vfs.Info, base int64) bool {
 	end, err := l.wholeUpTo(fileName(l.o.Dir, base, suffixLog), base)
 	return err == nil && followed(infos, base, end)
+}
+
+// lastSegment returns the highest base offset of a segment, or -1.
+func lastSegment(infos []vfs.Info) int64 {
+	last := int64(-1)
+	for _, i := range infos {
+		if b, suffix, ok := parseName(i.Name); ok && suffix == suffixLog {
+			last = max(last, b)
+		}
+	}
+	return last
 }
 
 // followed reports whether a segment begins at the end of the one that starts at base.

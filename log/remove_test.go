@@ -195,3 +195,15 @@ func (r refuses) Remove(name string) error {
 	}
 	return r.FS.Remove(name)
 }
+
+// A copy of another segment, named as a swap of the active one, does not replace it. (A8)
+func TestForeignSwapOfTheActiveSegment(t *testing.T) {
+	e, logs := severalSegments(t)
+	active := logs[len(logs)-1]
+	want := e.read(active)
+	e.put(active+".swap", string(e.read(logs[0])))
+	e.close(e.open())
+	if !bytes.Equal(e.read(active), want) {
+		t.Error("the active segment was changed")
+	}
+}
