@@ -1,6 +1,7 @@
 package reminders
 
 import (
+	"context"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -16,7 +17,7 @@ func TestReminderComesAfterAnHour(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		k := streamtest.Kafka(t, streamtest.WithOptions(stream.Options{AutoCreate: &stream.TopicConfig{}}))
 		opts := []kgo.Opt{kgo.SeedBrokers(k.Addr), kgo.Dialer(k.Dial), kgo.AllowAutoTopicCreation()}
-		go Run(t.Context(), opts...)
+		streamtest.Go(t, func(ctx context.Context) error { return Run(ctx, opts...) })
 
 		client, err := kgo.NewClient(append(opts, kgo.ConsumeTopics("reminders"))...)
 		if err != nil {
