@@ -127,7 +127,7 @@ func (c *consumer) nextStep() (step func(context.Context) error, err error) {
 		return nil, m.fatal
 	case !c.needsMembership():
 		return nil, nil
-	case m.backoff > 0 && time.Now().Before(m.backoffUntil):
+	case m.backingOff():
 		return nil, nil
 	}
 	switch {
@@ -147,6 +147,13 @@ func (c *consumer) nextStep() (step func(context.Context) error, err error) {
 		return c.rejoin, nil
 	}
 	return nil, nil
+}
+
+func (m *membership) backingOff() bool { return m.backoff > 0 && time.Now().Before(m.backoffUntil) }
+
+// heartbeatDue reports whether the next poll would answer notifyRebalance; c.mu is held.
+func (c *consumer) heartbeatDue() bool {
+	return c.rebalanceNotified.Load() && c.mu.member.state == memberStable && !c.mu.member.backingOff()
 }
 
 // notifyRebalance is the coordinator's callback that asks for a heartbeat. Local members send no periodic ones: they

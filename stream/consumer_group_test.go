@@ -725,3 +725,40 @@ func TestWaitingMembersRebalanceAtOnce(t *testing.T) {
 		wg.Wait()
 	})
 }
+
+// onEachFetch is an interceptor that calls a function for each fetch.
+type onEachFetch func()
+
+func (f onEachFetch) OnConsume([]stream.Record) { f() }
+func (onEachFetch) OnCommit(stream.Offsets)     {}
+
+// Records does not spin while its member backs off from a rebalance that the failed store could not save.
+func TestRecordsDuringRejoinBackoff(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		streamtest.Produce(t, eng, "t", "a")
+		fetches := 0
+		config := stream.ConsumerConfig{
+			Group: "g", Topics: []string{"t"}, Reset: stream.ResetEarliest, ManualCommit: true, MaxWait: -1,
+			Interceptors: []stream.ConsumerInterceptor{onEachFetch(func() {
+				if fetches++; fetches > 100 {
+					cancel()
+				}
+			})},
+		}
+		c := testkit.Must(eng.NewConsumer(ctx, config))(t)
+		testkit.Check(t, c.SeekToStart())
+		defer streamtest.FailMetadata(t, eng)()
+		testkit.Must(eng.NewConsumer(ctx, config))(t)
+		if _, err := c.Poll(ctx, 1); !errors.Is(err, stream.ErrMetaFailed) {
+			t.Fatalf("poll during the rebalance: %v", err)
+		}
+		for _, err := range c.Records(ctx) {
+			if err != nil {
+				t.Fatalf("no record after %d fetches: %v", fetches, err)
+			}
+			break
+		}
+	})
+}

@@ -382,7 +382,7 @@ func (c *consumer) yieldRecords(rs, intercepted []Record, runs []fetchedRun, yie
 			c.mu.Lock()
 			// Stop this run if the loop body repositioned, paused or unassigned the partition, or if the group is waiting for
 			// the consumer to rejoin.
-			if !c.isCurrentRun(r) || !r.pc.fetchable() || c.mu.member.state == memberStable && c.rebalanceNotified.Load() {
+			if !c.isCurrentRun(r) || !r.pc.fetchable() || c.heartbeatDue() {
 				c.mu.Unlock()
 				break
 			}
