@@ -3,14 +3,14 @@
 //
 // The layers. A package may import the module's packages on lower layers and the base. Imports within one layer, and
 // the packages of each, are listed in rules_test.go; a package that is not placed there is an error. Test files may
-// import stream/streamtest and internal/crashtest from any layer.
+// import stream/streamtest, internal/crashtest and internal/realkafka from any layer.
 //
 //	5   cmd/…  bench/…  examples/…  internal/lint     programs; packages of one program may import each other
 //	    internal/installtest
 //	4   stream/streamtest ─> stream/wire, internal/history
 //	    stream/inspect ─> internal/ops
 //	    internal/crashtest ─> internal/offline
-//	    stream/cluster
+//	    stream/cluster  internal/realkafka
 //	3   stream ─> internal/broker
 //	2   log  group  txn  internal/queue
 //	1   index  internal/meta

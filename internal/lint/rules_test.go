@@ -54,6 +54,7 @@ var layers = map[string]int{
 	"internal/history":   4,
 	"internal/offline":   4,
 	"internal/ops":       4,
+	"internal/realkafka": 4,
 
 	"cmd/…":         program,
 	"bench/…":       program,
@@ -73,7 +74,7 @@ var sameLayer = map[string][]string{
 }
 
 // helpers are packages that test files import from any layer.
-var helpers = []string{"stream/streamtest", "internal/crashtest", "internal/testkit"}
+var helpers = []string{"stream/streamtest", "internal/crashtest", "internal/testkit", "internal/realkafka"}
 
 // fileFuncs are the functions that touch files.
 var fileFuncs = map[string][]string{

@@ -15,7 +15,7 @@ import (
 
 // A group's second consumer resumes at the first one's committed offset. Nothing is skipped, and uncommitted records
 // are redelivered.
-func TestCommitAndResume(t *testing.T) { onBoth(t, scenarioCommitAndResume) }
+func TestCommitAndResume(t *testing.T) { everywhere(t, scenarioCommitAndResume) }
 
 func scenarioCommitAndResume(t *testing.T, c stream.Client, dial func() stream.Client) {
 	create(t, c, "t", 1)
@@ -67,7 +67,7 @@ func newResumed(t testing.TB, c stream.Consumer) stream.Consumer {
 
 // The automatic commit in Close covers the polled records, except one whose loop body exited early. A Commit in the
 // body covers that one.
-func TestAutomaticCommits(t *testing.T) { onBoth(t, scenarioAutomaticCommits) }
+func TestAutomaticCommits(t *testing.T) { everywhere(t, scenarioAutomaticCommits) }
 
 func scenarioAutomaticCommits(t *testing.T, c stream.Client, _ func() stream.Client) {
 	create(t, c, "t", 1)
@@ -100,7 +100,7 @@ func scenarioAutomaticCommits(t *testing.T, c stream.Client, _ func() stream.Cli
 }
 
 // The next read call of any kind returns the records that a loop fetched but did not yield.
-func TestLoopLeavesNothingBehind(t *testing.T) { onBoth(t, scenarioLoop) }
+func TestLoopLeavesNothingBehind(t *testing.T) { everywhere(t, scenarioLoop) }
 
 func scenarioLoop(t *testing.T, c stream.Client, _ func() stream.Client) {
 	create(t, c, "t", 1)
@@ -124,7 +124,7 @@ func scenarioLoop(t *testing.T, c stream.Client, _ func() stream.Client) {
 }
 
 // A consumer can seek by offset, by time and to either end. A paused partition returns no records and loses none.
-func TestSeek(t *testing.T) { onBoth(t, scenarioSeek) }
+func TestSeek(t *testing.T) { everywhere(t, scenarioSeek) }
 
 func scenarioSeek(t *testing.T, c stream.Client, _ func() stream.Client) {
 	create(t, c, "t", 2)
@@ -167,7 +167,7 @@ func scenarioSeek(t *testing.T, c stream.Client, _ func() stream.Client) {
 }
 
 // A loop body that pauses a partition gets no more of its records. After Resume it gets those already fetched.
-func TestPauseInLoop(t *testing.T) { onBoth(t, scenarioPauseInLoop) }
+func TestPauseInLoop(t *testing.T) { everywhere(t, scenarioPauseInLoop) }
 
 func scenarioPauseInLoop(t *testing.T, c stream.Client, _ func() stream.Client) {
 	create(t, c, "t", 2)
@@ -199,7 +199,7 @@ func scenarioPauseInLoop(t *testing.T, c stream.Client, _ func() stream.Client) 
 }
 
 // A poll returns without an error after MaxWait, and with one when its context ends. Neither moves a position.
-func TestPollWaits(t *testing.T) { onBoth(t, scenarioPollWaits) }
+func TestPollWaits(t *testing.T) { everywhere(t, scenarioPollWaits) }
 
 func scenarioPollWaits(t *testing.T, c stream.Client, _ func() stream.Client) {
 	create(t, c, "t", 1)
@@ -220,7 +220,7 @@ func scenarioPollWaits(t *testing.T, c stream.Client, _ func() stream.Client) {
 }
 
 // With ResetNone, a partition without a committed offset causes an error that names it.
-func TestResetNone(t *testing.T) { onBoth(t, scenarioResetNone) }
+func TestResetNone(t *testing.T) { everywhere(t, scenarioResetNone) }
 
 func scenarioResetNone(t *testing.T, c stream.Client, _ func() stream.Client) {
 	create(t, c, "t", 1)
@@ -243,7 +243,7 @@ func scenarioResetNone(t *testing.T, c stream.Client, _ func() stream.Client) {
 }
 
 // A pattern subscribes to every topic whose whole name matches, and to no other.
-func TestSubscribeRegexp(t *testing.T) { onBoth(t, scenarioSubscribeRegexp) }
+func TestSubscribeRegexp(t *testing.T) { everywhere(t, scenarioSubscribeRegexp) }
 
 func scenarioSubscribeRegexp(t *testing.T, c stream.Client, _ func() stream.Client) {
 	for i, topic := range []string{"in-1", "in-2", "in-1-other", "not-in-1"} {
@@ -262,7 +262,7 @@ func scenarioSubscribeRegexp(t *testing.T, c stream.Client, _ func() stream.Clie
 }
 
 // Topics are created, described, given more partitions and deleted. Invalid requests return specific errors.
-func TestTopics(t *testing.T) { onBoth(t, scenarioTopics) }
+func TestTopics(t *testing.T) { everywhere(t, scenarioTopics) }
 
 func scenarioTopics(t *testing.T, c stream.Client, _ func() stream.Client) {
 	a := c.Admin()

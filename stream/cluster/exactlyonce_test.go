@@ -17,7 +17,7 @@ import (
 // Consume, transform, produce: read-committed consumers see each input transformed exactly once in every topic, despite
 // a failed transformation and a crash before the commit. Read-uncommitted consumers see that both failures happened.
 func TestExactlyOnce(t *testing.T) {
-	onBoth(t, scenarioExactlyOnce)
+	everywhere(t, scenarioExactlyOnce)
 }
 
 var errBoom = errors.New("the transformation failed")

@@ -3,7 +3,6 @@ package cluster_test
 import (
 	"context"
 	"errors"
-	"slices"
 	"testing"
 	"time"
 
@@ -13,13 +12,13 @@ import (
 
 	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/cluster"
 )
 
 // onFaults runs fn on a cluster into which fn injects faults.
-func onFaults(t *testing.T, fn func(t *testing.T, k *kfake.Cluster, c *client)) {
-	onFake(t, func(t *testing.T, k *kfake.Cluster) {
-		c := testkit.Must(connect(k.ListenAddrs()...))(t)
-		t.Cleanup(func() { testkit.Check(t, c.Close()) })
+func onFaults(t *testing.T, fn func(t *testing.T, k *kfake.Cluster, c stream.Client)) {
+	onFake(t, func(t *testing.T, k *kfake.Cluster, dial dialFunc) {
+		c := connect(t, k.ListenAddrs(), cluster.Options{Dial: dial})
 		create(t, c, "t", 2)
 		fn(t, k, c)
 	})
@@ -46,7 +45,7 @@ func holdProduce(k *kfake.Cluster) (arrived chan struct{}, release func()) {
 // A context bounds its call even if the cluster does not respond. The record is in flight, so the error reports an
 // unknown outcome.
 func TestContextBoundsItsCall(t *testing.T) {
-	onFaults(t, func(t *testing.T, k *kfake.Cluster, c *client) {
+	onFaults(t, func(t *testing.T, k *kfake.Cluster, c stream.Client) {
 		arrived, release := holdProduce(k)
 		p := newProducer(t, c, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()})
 		ctx, cancel := context.WithCancel(t.Context())
@@ -65,9 +64,9 @@ func TestContextBoundsItsCall(t *testing.T) {
 	})
 }
 
-// Records that Close has no time for fail with ErrClosed and an unknown outcome. Each callback runs once.
+// Records that Close has no time for fail with ErrClosed. Each callback runs once.
 func TestCloseCutsShort(t *testing.T) {
-	onFaults(t, func(t *testing.T, k *kfake.Cluster, c *client) {
+	onFaults(t, func(t *testing.T, k *kfake.Cluster, c stream.Client) {
 		arrived, release := holdProduce(k)
 		defer release()
 		p := newProducer(t, c, stream.ProducerConfig{})
@@ -79,17 +78,17 @@ func TestCloseCutsShort(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		is(t, "Close", p.Close(ctx), stream.ErrClosed)
-		testkit.Eq(t, "promises", len(errs), 3)
+		testkit.Eq(t, "callbacks", len(errs), 3)
 		for _, err := range errs {
-			is(t, "promise", err, stream.ErrClosed)
-			is(t, "promise", err, stream.ErrOutcomeUnknown)
+			is(t, "callback", err, stream.ErrClosed)
 		}
+		is(t, "the record in flight", errs[0], stream.ErrOutcomeUnknown)
 	})
 }
 
 // A batch is in the log once, even if the broker wrote it and then reported a failure.
 func TestRetriesWriteOnce(t *testing.T) {
-	onFaults(t, func(t *testing.T, k *kfake.Cluster, c *client) {
+	onFaults(t, func(t *testing.T, k *kfake.Cluster, c stream.Client) {
 		h := k.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Err: kerr.NotEnoughReplicasAfterAppend, Count: 2})
 		p := newProducer(t, c, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()})
 		rec := testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "t", Value: []byte("once")}))(t)
@@ -102,9 +101,8 @@ func TestRetriesWriteOnce(t *testing.T) {
 
 // A record that no broker accepts fails at DeliveryTimeout, and is known not to be stored.
 func TestDeliveryTimeout(t *testing.T) {
-	onFaults(t, func(t *testing.T, k *kfake.Cluster, c *client) {
-		h := k.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Err: kerr.NotLeaderForPartition, Count: -1})
-		// kgo's minimum
+	onFaults(t, func(t *testing.T, k *kfake.Cluster, c stream.Client) {
+		h := k.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Err: kerr.NotEnoughReplicas, Count: -1})
 		p := newProducer(t, c, stream.ProducerConfig{DeliveryTimeout: time.Second, Partitioner: stream.ManualPartitioner()})
 		_, err := p.ProduceSync(t.Context(), &stream.Record{Topic: "t"})
 		is(t, "ProduceSync", err, stream.ErrTimeout)
@@ -118,7 +116,7 @@ func TestDeliveryTimeout(t *testing.T) {
 
 // An unreadable partition is reported and paused, and keeps its position. The others continue, and Resume retries it.
 func TestPartitionError(t *testing.T) {
-	onFaults(t, func(t *testing.T, k *kfake.Cluster, c *client) {
+	onFaults(t, func(t *testing.T, k *kfake.Cluster, c stream.Client) {
 		fill(t, c, tp("t", 0), 0, 3)
 		fill(t, c, tp("t", 1), 3, 6)
 		h := k.Fault(kfake.Fault{
@@ -155,7 +153,7 @@ func TestPartitionError(t *testing.T) {
 
 // A commit that the group refuses has no effect. The error's kind shows how to react.
 func TestCommitErrors(t *testing.T) {
-	onFaults(t, func(t *testing.T, k *kfake.Cluster, c *client) {
+	onFaults(t, func(t *testing.T, k *kfake.Cluster, c stream.Client) {
 		fill(t, c, tp("t", 0), 0, 3)
 		co := newConsumer(t, c, stream.ConsumerConfig{
 			Group: "g", Topics: []string{"t"}, Reset: stream.ResetEarliest, ManualCommit: true,
@@ -167,7 +165,7 @@ func TestCommitErrors(t *testing.T) {
 			retriable bool
 		}{
 			{kerr.RebalanceInProgress, stream.ErrRebalance, true},
-			{kerr.IllegalGeneration, stream.ErrRebalance, true},
+			{kerr.IllegalGeneration, stream.ErrIllegalGeneration, false},
 			{kerr.UnknownMemberID, stream.ErrUnknownMember, false},
 			{kerr.FencedInstanceID, stream.ErrFenced, false},
 		} {
@@ -182,37 +180,47 @@ func TestCommitErrors(t *testing.T) {
 	})
 }
 
-// Cluster errors that have no kind in package stream yet. A program can print them but cannot branch on them.
-var nameless = []*kerr.Error{
-	kerr.TopicAuthorizationFailed, kerr.GroupAuthorizationFailed, kerr.ClusterAuthorizationFailed,
-	kerr.TransactionalIDAuthorizationFailed, kerr.SaslAuthenticationFailed,
-	kerr.LeaderNotAvailable, kerr.NotLeaderForPartition, kerr.BrokerNotAvailable, kerr.CoordinatorNotAvailable,
-	kerr.CoordinatorLoadInProgress, kerr.NotCoordinator,
-	kerr.NotEnoughReplicas, kerr.NotEnoughReplicasAfterAppend, kerr.NetworkException, kerr.UnknownLeaderEpoch,
-	kerr.ThrottlingQuotaExceeded,
-	kerr.NonEmptyGroup, kerr.GroupIDNotFound, kerr.GroupMaxSizeReached, kerr.GroupSubscribedToTopic,
-	kerr.InvalidSessionTimeout, kerr.OffsetMetadataTooLarge,
-	kerr.InvalidProducerIDMapping, kerr.UnknownProducerID, kerr.ConcurrentTransactions, kerr.TransactionAbortable,
-	kerr.PolicyViolation, kerr.ReassignmentInProgress,
-	kerr.UnknownServerError,
+// A full buffer blocks for MaxBlock, and then refuses the record.
+func TestBufferFull(t *testing.T) {
+	onFaults(t, func(t *testing.T, k *kfake.Cluster, c stream.Client) {
+		arrived, release := holdProduce(k)
+		p := newProducer(t, c, stream.ProducerConfig{BufferMemory: 1000, BatchSize: 1000, MaxBlock: time.Second})
+		r := &stream.Record{Topic: "t", Value: make([]byte, 600)}
+		p.Produce(t.Context(), r, nil)
+		<-arrived
+		_, err := p.ProduceSync(t.Context(), r)
+		is(t, "ProduceSync", err, stream.ErrBufferFull)
+		release()
+		testkit.Must(p.ProduceSync(t.Context(), r))(t)
+		m := p.Metrics()
+		testkit.Eq(t, "metrics", []any{m.Failed, m.WaitTime, m.BufferBytes}, []any{1, time.Second, 0})
+	})
 }
 
-// Each error in the table matches both its stream kind and the cluster's own error. Those without a kind are listed.
-func TestKindsOfErrors(t *testing.T) {
-	for _, k := range kinds {
-		err := fault(k.from)
-		is(t, k.from.Error(), err, k.kind)
-		is(t, k.from.Error(), err, k.from)
-	}
-	for _, e := range nameless {
-		if fault(e) != e {
-			t.Errorf("%v has a kind: take it off the list", e)
-		}
-		if stream.IsRetriable(fault(e)) || stream.IsFatal(fault(e)) || stream.NeedsAbort(fault(e)) {
-			t.Errorf("%v can be decided on: take it off the list", e)
-		}
-	}
-	if i := slices.IndexFunc(nameless, func(e *kerr.Error) bool { return e.Retriable }); i < 0 {
-		t.Error("none of them is retriable")
-	}
+// After a batch with an unknown outcome, the broker does not take the next one for its retry.
+func TestBatchAfterUnknownOutcome(t *testing.T) {
+	onFaults(t, func(t *testing.T, k *kfake.Cluster, c stream.Client) {
+		_, release := holdProduce(k)
+		p := newProducer(t, c, stream.ProducerConfig{DeliveryTimeout: time.Second, Partitioner: stream.ManualPartitioner()})
+		_, err := p.ProduceSync(t.Context(), &stream.Record{Topic: "t", Value: []byte("0")})
+		is(t, "ProduceSync", err, stream.ErrOutcomeUnknown)
+		release()
+		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "t", Value: []byte("1")}))(t)
+		testkit.Eq(t, "the log", values(drain(t, c, stream.ReadUncommitted, tp("t", 0))), numbers(0, 2))
+	})
+}
+
+// The sequence of a round that was rolled back does not count.
+func TestSequenceRolledBack(t *testing.T) {
+	onFaults(t, func(t *testing.T, k *kfake.Cluster, c stream.Client) {
+		p := newProducer(t, c, stream.ProducerConfig{
+			Name: "n", DeliveryTimeout: time.Second, Partitioner: stream.ManualPartitioner(),
+		})
+		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "t", Sequence: 1}))(t)
+		h := k.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Topic: "t", Err: kerr.NotEnoughReplicas, Count: -1})
+		_, err := p.ProduceSync(t.Context(), &stream.Record{Topic: "t", Sequence: 2})
+		is(t, "ProduceSync", err, stream.ErrTimeout)
+		h.Remove()
+		testkit.Eq(t, "last sequence", testkit.Must(p.LastSequence(t.Context(), tp("t", 0)))(t), 1)
+	})
 }

@@ -10,7 +10,7 @@ import (
 )
 
 // An operator describes a group, sets its offsets while it is empty, and deletes it. Consumers start at those offsets.
-func TestGroupAdmin(t *testing.T) { onBoth(t, scenarioGroupAdmin) }
+func TestGroupAdmin(t *testing.T) { everywhere(t, scenarioGroupAdmin) }
 
 func scenarioGroupAdmin(t *testing.T, c stream.Client, _ func() stream.Client) {
 	create(t, c, "t", 2)
@@ -32,7 +32,7 @@ func scenarioGroupAdmin(t *testing.T, c stream.Client, _ func() stream.Client) {
 	testkit.Eq(t, "records", len(gather(t, co, 3)), 3)
 	testkit.Eq(t, "state", testkit.Must(a.Groups(t.Context(), "g"))(t)[0].State, "Stable")
 	is(t, "set under a member", a.SetOffsets(t.Context(), "g", stream.Offsets{tp("t", 0): {Offset: 1}}),
-		stream.ErrUnknownMember)
+		stream.ErrGroupNotEmpty)
 	testkit.Check(t, co.Close(t.Context()))
 
 	testkit.Check(t, a.DeleteOffsets(t.Context(), "g", tp("t", 0)))
@@ -53,7 +53,7 @@ func scenarioGroupAdmin(t *testing.T, c stream.Client, _ func() stream.Client) {
 }
 
 // Two members share the partitions of a group. When one leaves, the other gets its uncommitted records.
-func TestTwoMembers(t *testing.T) { onBoth(t, scenarioTwoMembers) }
+func TestTwoMembers(t *testing.T) { everywhere(t, scenarioTwoMembers) }
 
 func scenarioTwoMembers(t *testing.T, c stream.Client, dial func() stream.Client) {
 	create(t, c, "t", 4)

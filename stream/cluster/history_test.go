@@ -11,7 +11,7 @@ import (
 
 // A History passes a correct program on several clients, and notices records that have gone.
 func TestHistoryOfSeveralClients(t *testing.T) {
-	onBoth(t, func(t *testing.T, raw stream.Client, dial func() stream.Client) {
+	everywhere(t, func(t *testing.T, raw stream.Client, dial func() stream.Client) {
 		var h streamtest.History
 		ctx, c := t.Context(), h.Wrap(raw)
 		create(t, c, "in", 2)

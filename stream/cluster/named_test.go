@@ -1,6 +1,7 @@
 package cluster_test
 
 import (
+	"context"
 	"encoding/binary"
 	"errors"
 	"strconv"
@@ -11,7 +12,7 @@ import (
 )
 
 // A named producer's sequences prevent duplicates across a restart and a second instance, which fences the first.
-func TestNamedProducer(t *testing.T) { onBoth(t, scenarioNamed) }
+func TestNamedProducer(t *testing.T) { everywhere(t, scenarioNamed) }
 
 func scenarioNamed(t *testing.T, c stream.Client, dial func() stream.Client) {
 	create(t, c, "t", 1)
@@ -58,4 +59,26 @@ func scenarioNamed(t *testing.T, c stream.Client, dial func() stream.Client) {
 		testkit.Eq(t, "header", r.Headers[0].Key, "runnel.seq")
 		testkit.Eq(t, "sequence", strconv.FormatUint(binary.BigEndian.Uint64(r.Headers[0].Value), 10), string(r.Value))
 	}
+}
+
+// A failed sequence blocks higher ones until it is resent. A record that can never be written blocks nothing.
+func TestFailedSequence(t *testing.T) {
+	everywhere(t, func(t *testing.T, c stream.Client, dial func() stream.Client) {
+		create(t, c, "t", 1)
+		p := newProducer(t, c, stream.ProducerConfig{Name: "n", MaxMessageBytes: 200})
+		send := func(ctx context.Context, sequence int64, size int) error {
+			_, err := p.ProduceSync(ctx, &stream.Record{Topic: "t", Sequence: sequence, Value: make([]byte, size)})
+			return err
+		}
+		ended, cancel := context.WithCancel(t.Context())
+		cancel()
+		is(t, "too large", send(t.Context(), 1, 200), stream.ErrRecordTooLarge)
+		testkit.Check(t, send(t.Context(), 2, 0))
+		is(t, "canceled", send(ended, 3, 0), context.Canceled)
+		is(t, "blocked", send(t.Context(), 4, 0), context.Canceled)
+		for sequence := int64(3); sequence <= 5; sequence++ {
+			testkit.Check(t, send(t.Context(), sequence, 0))
+		}
+		testkit.Eq(t, "records", len(drain(t, c, stream.ReadCommitted, tp("t", 0))), 4)
+	})
 }

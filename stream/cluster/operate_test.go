@@ -2,6 +2,7 @@ package cluster_test
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -17,7 +18,7 @@ import (
 // An operator finds and aborts the transaction that blocks readers. The readers continue, and the producer can no
 // longer commit it.
 func TestHangingTransaction(t *testing.T) {
-	onBoth(t, scenarioHanging)
+	everywhere(t, scenarioHanging)
 }
 
 func scenarioHanging(t *testing.T, c stream.Client, _ func() stream.Client) {
@@ -32,13 +33,13 @@ func scenarioHanging(t *testing.T, c stream.Client, _ func() stream.Client) {
 
 	why := testkit.Must(c.Admin().Explain(t.Context(), "g"))(t)
 	testkit.Eq(t, "explanations", len(why), 1)
-	for _, s := range either(c, []string{"no member", "3 records wait", "open transaction stuck"},
-		[]string{"Empty", "3 records behind", "open transaction"}) {
+	for _, s := range []string{"no member", "3 records wait", "open transaction stuck"} {
 		if !strings.Contains(why[0].Text, s) {
 			t.Errorf("%q does not say %q", why[0].Text, s)
 		}
 	}
 	ts := testkit.Must(c.Admin().Transactions(t.Context()))(t)
+	ts = slices.DeleteFunc(ts, func(i stream.TxnInfo) bool { return i.Started.IsZero() })
 	testkit.Eq(t, "transactions", len(ts), 1)
 	testkit.Eq(t, "transaction", []string{ts[0].TransactionalID, ts[0].State}, []string{"stuck", "Ongoing"})
 	ps := testkit.Must(c.Admin().Producers(t.Context(), at))(t)
@@ -50,14 +51,14 @@ func scenarioHanging(t *testing.T, c stream.Client, _ func() stream.Client) {
 	is(t, "of another producer", c.Admin().AbortTransaction(t.Context(), at, ts[0].ProducerID+1), stream.ErrNoTxn)
 	testkit.Check(t, c.Admin().AbortTransaction(t.Context(), at, ts[0].ProducerID))
 	testkit.Eq(t, "seen", values(drain(t, c, stream.ReadCommitted, at)), numbers(0, 2))
-	is(t, "Commit", tx.Commit(t.Context()), either(c, stream.ErrTxnAborted, stream.ErrFenced))
+	is(t, "Commit", tx.Commit(t.Context()), stream.ErrTxnAborted)
 	_ = p.Close(t.Context())
 }
 
 // Topic settings are changed and reset, and records are deleted. A reader before the new log start follows its reset
 // policy.
 func TestAlterAndDeleteRecords(t *testing.T) {
-	onBoth(t, scenarioAlter)
+	everywhere(t, scenarioAlter)
 }
 
 func scenarioAlter(t *testing.T, c stream.Client, _ func() stream.Client) {
@@ -84,7 +85,7 @@ func scenarioAlter(t *testing.T, c stream.Client, _ func() stream.Client) {
 }
 
 // CommitAsync commits the same offsets as Commit and reports completion.
-func TestCommitAsync(t *testing.T) { onBoth(t, scenarioCommitAsync) }
+func TestCommitAsync(t *testing.T) { everywhere(t, scenarioCommitAsync) }
 
 func scenarioCommitAsync(t *testing.T, c stream.Client, _ func() stream.Client) {
 	create(t, c, "t", 1)
@@ -107,7 +108,7 @@ func scenarioCommitAsync(t *testing.T, c stream.Client, _ func() stream.Client) 
 }
 
 // Closing the client flushes its producers: every callback has run, and every record is in the log.
-func TestClientClose(t *testing.T) { onBoth(t, scenarioClose) }
+func TestClientClose(t *testing.T) { everywhere(t, scenarioClose) }
 
 func scenarioClose(t *testing.T, c stream.Client, dial func() stream.Client) {
 	const n = 200
@@ -125,7 +126,7 @@ func scenarioClose(t *testing.T, c stream.Client, dial func() stream.Client) {
 	}
 	co := newConsumer(t, other, stream.ConsumerConfig{Group: "g", Topics: []string{"t"}})
 	testkit.Check(t, other.Close())
-	testkit.Eq(t, "promises, failures", []int32{ran.Load(), failed.Load()}, []int32{n, 0})
+	testkit.Eq(t, "callbacks, failures", []int32{ran.Load(), failed.Load()}, []int32{n, 0})
 	_, err := p.ProduceSync(t.Context(), &stream.Record{Topic: "t"})
 	is(t, "producer", err, stream.ErrClosed)
 	_, err = co.Poll(t.Context(), 1)
@@ -136,7 +137,7 @@ func scenarioClose(t *testing.T, c stream.Client, dial func() stream.Client) {
 }
 
 // Flush waits for the records before it, and not for those that others continue producing.
-func TestFlushEnds(t *testing.T) { onBoth(t, scenarioFlush) }
+func TestFlushEnds(t *testing.T) { everywhere(t, scenarioFlush) }
 
 func scenarioFlush(t *testing.T, c stream.Client, _ func() stream.Client) {
 	create(t, c, "t", 1)
@@ -176,9 +177,9 @@ func TestHealth(t *testing.T) {
 		_, err := c.Admin().Health(t.Context(), tp("t", 2))
 		is(t, "unknown", err, stream.ErrUnknownTopic)
 	}
-	onBoth(t, scenarioHealth)
+	everywhere(t, scenarioHealth)
 	t.Run("no leader", func(t *testing.T) {
-		onFaults(t, func(t *testing.T, k *kfake.Cluster, c *client) {
+		onFaults(t, func(t *testing.T, k *kfake.Cluster, c stream.Client) {
 			h := k.Fault(kfake.Fault{
 				Keys: []kmsg.Key{kmsg.Metadata}, Topic: "t", Partitions: []int32{1}, Err: kerr.LeaderNotAvailable, Count: -1,
 			})

@@ -16,7 +16,7 @@ import (
 )
 
 // Key, value, headers, timestamp, partition and offset round-trip, in order within each partition.
-func TestRoundTrip(t *testing.T) { onBoth(t, scenarioRoundTrip) }
+func TestRoundTrip(t *testing.T) { everywhere(t, scenarioRoundTrip) }
 
 func scenarioRoundTrip(t *testing.T, c stream.Client, _ func() stream.Client) {
 	rnd := testkit.Rand(t)
@@ -66,7 +66,7 @@ func describe(r *stream.Record) string {
 }
 
 // A nil value is a tombstone. Nil keys and values stay distinct from empty ones.
-func TestTombstones(t *testing.T) { onBoth(t, scenarioTombstones) }
+func TestTombstones(t *testing.T) { everywhere(t, scenarioTombstones) }
 
 func scenarioTombstones(t *testing.T, c stream.Client, _ func() stream.Client) {
 	create(t, c, "t", 1)
@@ -88,7 +88,7 @@ func scenarioTombstones(t *testing.T, c stream.Client, _ func() stream.Client) {
 }
 
 // A receipt reports at least the requested acks level. AcksNone does not wait, but the record still arrives.
-func TestAcks(t *testing.T) { onBoth(t, scenarioAcks) }
+func TestAcks(t *testing.T) { everywhere(t, scenarioAcks) }
 
 func scenarioAcks(t *testing.T, c stream.Client, _ func() stream.Client) {
 	create(t, c, "t", 1)
@@ -121,9 +121,9 @@ func scenarioAcks(t *testing.T, c stream.Client, _ func() stream.Client) {
 
 // Callbacks run once each, one at a time, in offset order. A callback may produce, and a panic in one does not affect
 // the others. Flush waits for them. Produce does not retain the record.
-func TestPromises(t *testing.T) { onBoth(t, scenarioPromises) }
+func TestCallbacks(t *testing.T) { everywhere(t, scenarioCallbacks) }
 
-func scenarioPromises(t *testing.T, c stream.Client, _ func() stream.Client) {
+func scenarioCallbacks(t *testing.T, c stream.Client, _ func() stream.Client) {
 	create(t, c, "t", 1)
 	p := newProducer(t, c, stream.ProducerConfig{})
 	const n = 500
@@ -131,9 +131,9 @@ func scenarioPromises(t *testing.T, c stream.Client, _ func() stream.Client) {
 	next := int64(-1)
 	// block the first callback until all outcomes are known, to give others a chance to overlap with it
 	first, gate := make(chan struct{}), make(chan struct{})
-	promise := func(rec stream.Receipt, err error) {
+	callback := func(rec stream.Receipt, err error) {
 		if running.Add(1) != 1 {
-			t.Error("two promises at a time")
+			t.Error("two callbacks at a time")
 		}
 		defer running.Add(-1)
 		if ran.Add(1) == 1 {
@@ -151,16 +151,16 @@ func scenarioPromises(t *testing.T, c stream.Client, _ func() stream.Client) {
 		switch i {
 		case 10:
 			p.Produce(t.Context(), &r, func(rec stream.Receipt, err error) {
-				promise(rec, err)
-				p.Produce(t.Context(), &stream.Record{Topic: "t", Value: []byte("more")}, promise)
+				callback(rec, err)
+				p.Produce(t.Context(), &stream.Record{Topic: "t", Value: []byte("more")}, callback)
 			})
 		case 20:
 			p.Produce(t.Context(), &r, func(rec stream.Receipt, err error) {
-				promise(rec, err)
-				panic("in a promise")
+				callback(rec, err)
+				panic("in a callback")
 			})
 		default:
-			p.Produce(t.Context(), &r, promise)
+			p.Produce(t.Context(), &r, callback)
 		}
 		if i == 0 {
 			<-first
@@ -173,10 +173,10 @@ func scenarioPromises(t *testing.T, c stream.Client, _ func() stream.Client) {
 	close(gate)
 	testkit.Check(t, p.Flush(t.Context()))
 	if ran.Load() < n {
-		t.Fatalf("Flush came after %d of %d promises", ran.Load(), n)
+		t.Fatalf("Flush came after %d of %d callbacks", ran.Load(), n)
 	}
 	testkit.Check(t, p.Flush(t.Context()))
-	testkit.Eq(t, "promises", ran.Load(), n+1)
+	testkit.Eq(t, "callbacks", ran.Load(), n+1)
 	got := slices.DeleteFunc(values(drain(t, c, stream.ReadUncommitted, tp("t", 0))), func(v string) bool {
 		return v == "more"
 	})
@@ -189,9 +189,8 @@ func scenarioPromises(t *testing.T, c stream.Client, _ func() stream.Client) {
 
 // A program's keys go to the same partitions on the engine and on a cluster, where the Java client would send them.
 func TestSamePartitions(t *testing.T) {
-	testkit.LongOnly(t, "compares the engine with the fake cluster")
 	var placed [][]int32
-	onBoth(t, func(t *testing.T, c stream.Client, _ func() stream.Client) {
+	everywhere(t, func(t *testing.T, c stream.Client, _ func() stream.Client) {
 		create(t, c, "t", 7)
 		p := newProducer(t, c, stream.ProducerConfig{})
 		var rs []stream.Record
@@ -205,11 +204,13 @@ func TestSamePartitions(t *testing.T) {
 		placed = append(placed, at)
 		testkit.Check(t, p.Close(t.Context()))
 	})
-	testkit.Eq(t, "partitions", placed[0], placed[1])
+	for _, at := range placed {
+		testkit.Eq(t, "partitions", at, placed[0])
+	}
 }
 
 // A record that cannot be written gets its own error. The other records of the call are written.
-func TestProduceErrors(t *testing.T) { onBoth(t, scenarioProduceErrors) }
+func TestProduceErrors(t *testing.T) { everywhere(t, scenarioProduceErrors) }
 
 func scenarioProduceErrors(t *testing.T, c stream.Client, _ func() stream.Client) {
 	testkit.Check(t, c.Admin().CreateTopic(t.Context(), "small",

@@ -2,6 +2,7 @@ package cluster_test
 
 import (
 	"testing"
+	"time"
 
 	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
@@ -9,7 +10,7 @@ import (
 
 // Transactions are atomic across partitions and offsets. An older instance is fenced and its open transaction is
 // aborted.
-func TestTransactions(t *testing.T) { onBoth(t, scenarioTransactions) }
+func TestTransactions(t *testing.T) { everywhere(t, scenarioTransactions) }
 
 func scenarioTransactions(t *testing.T, c stream.Client, dial func() stream.Client) {
 	create(t, c, "a", 1)
@@ -82,7 +83,7 @@ func scenarioTransactions(t *testing.T, c stream.Client, dial func() stream.Clie
 }
 
 // A member sends offsets with its generation. A stale generation is refused, and the transaction cannot commit.
-func TestOffsetsAreFencedByGeneration(t *testing.T) { onBoth(t, scenarioGeneration) }
+func TestOffsetsAreFencedByGeneration(t *testing.T) { everywhere(t, scenarioGeneration) }
 
 func scenarioGeneration(t *testing.T, c stream.Client, _ func() stream.Client) {
 	create(t, c, "in", 1)
@@ -113,9 +114,69 @@ func scenarioGeneration(t *testing.T, c stream.Client, _ func() stream.Client) {
 	testkit.Check(t, pass(co.Group()))
 	old := co.Group()
 	old.Generation--
-	is(t, "an older generation", pass(old), either(c, stream.ErrIllegalGeneration, stream.ErrRebalance))
+	is(t, "an older generation", pass(old), stream.ErrIllegalGeneration)
 	testkit.Eq(t, "committed", testkit.Must(co.Committed(t.Context()))(t)[tp("in", 0)].Offset, int64(2))
 	testkit.Eq(t, "seen", values(drain(t, c, stream.ReadCommitted, tp("out", 0))), []string{"1"})
 	testkit.Check(t, p.Close(t.Context()))
 	testkit.Check(t, co.Close(t.Context()))
+}
+
+// After a timeout or a failed record, a transaction can only be aborted, and its producer goes on.
+func TestAbortableTransactions(t *testing.T) {
+	everywhere(t, func(t *testing.T, c stream.Client, dial func() stream.Client) {
+		ctx, r := t.Context(), &stream.Record{Topic: "t"}
+		create(t, c, "t", 1)
+		p := newProducer(t, c, stream.ProducerConfig{TransactionalID: "late", TransactionTimeout: 2 * time.Second})
+		expire := func(stream.Txn) {
+			eventually(t, "the transaction times out", func() bool { return txnOf(t, c, "late").Started.IsZero() })
+		}
+		for _, spoil := range []func(stream.Txn){
+			func(tx stream.Txn) { tx.Produce(ctx, &stream.Record{Topic: "t", Timestamp: time.UnixMilli(-5)}, nil) },
+			expire,
+			func(tx stream.Txn) {
+				expire(tx)
+				_, err := tx.ProduceSync(ctx, r)
+				is(t, "a late record", err, stream.ErrTxnAborted)
+			},
+		} {
+			tx := testkit.Must(p.Begin(ctx))(t)
+			_, err := p.Begin(ctx)
+			is(t, "a second transaction", err, stream.ErrInvalidTxnState)
+			testkit.Must(tx.ProduceSync(ctx, r))(t)
+			spoil(tx)
+			is(t, "Commit", tx.Commit(ctx), stream.ErrTxnAborted)
+			testkit.Check(t, tx.Abort(ctx))
+		}
+		tx := testkit.Must(p.Begin(ctx))(t)
+		testkit.Must(tx.ProduceSync(ctx, r))(t)
+		testkit.Check(t, tx.Commit(ctx))
+		testkit.Eq(t, "records", len(drain(t, c, stream.ReadCommitted, tp("t", 0))), 1)
+	})
+}
+
+// txnOf describes a transactional id. The zero value means that it is unknown.
+func txnOf(t *testing.T, c stream.Client, id string) stream.TxnInfo {
+	for _, info := range testkit.Must(c.Admin().Transactions(t.Context()))(t) {
+		if info.TransactionalID == id {
+			return info
+		}
+	}
+	return stream.TxnInfo{}
+}
+
+// Offsets are visible as soon as Commit returns, although Kafka writes its markers after it has responded.
+func TestCommitIsVisible(t *testing.T) {
+	everywhere(t, func(t *testing.T, c stream.Client, dial func() stream.Client) {
+		ctx, at, n := t.Context(), tp("t", 0), testkit.Size(5, 30)
+		create(t, c, "t", 1)
+		fill(t, c, at, 0, n)
+		p := newProducer(t, c, stream.ProducerConfig{TransactionalID: "tx"})
+		co := newConsumer(t, c, stream.ConsumerConfig{Group: "g"})
+		for i := range int64(n) {
+			tx := testkit.Must(p.Begin(ctx))(t)
+			testkit.Check(t, tx.SendOffsets(ctx, co.Group(), stream.Offsets{at: {Offset: i + 1}}))
+			testkit.Check(t, tx.Commit(ctx))
+			testkit.Eq(t, "offset", testkit.Must(co.Committed(ctx, at))(t)[at].Offset, i+1)
+		}
+	})
 }

@@ -1,6 +1,3 @@
-// Package cluster_test shows that one program runs on an engine in this process and on a Kafka cluster: scenarios are
-// written against stream.Client and run on both. The client of the cluster (spike_*_test.go) is a spike, over franz-go;
-// the cluster is franz-go's in-process fake.
 package cluster_test
 
 import (
@@ -10,61 +7,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kfake"
-	"go.uber.org/goleak"
-
 	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
-
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
-
-// A scenario is a test program. dial returns another client of the same data; for the engine, it returns the engine
-// itself.
-type scenario func(t *testing.T, c stream.Client, dial func() stream.Client)
-
-// onBoth runs a scenario on the engine and on the cluster.
-func onBoth(t *testing.T, s scenario) {
-	t.Helper()
-	t.Run("engine", func(t *testing.T) { onEngine(t, s) })
-	t.Run("cluster", func(t *testing.T) { onCluster(t, s) })
-}
-
-// either picks the expected result for the engine or for the cluster, which may report less or word it differently.
-func either[T any](c stream.Client, engine, cluster T) T {
-	if _, ok := c.(*stream.Engine); ok {
-		return engine
-	}
-	return cluster
-}
-
-func onEngine(t *testing.T, s scenario) {
-	t.Helper()
-	e := testkit.Must(stream.OpenMemory(nil))(t)
-	defer func() { testkit.Check(t, e.Close()) }()
-	s(t, e, func() stream.Client { return e })
-}
-
-func onCluster(t *testing.T, s scenario) {
-	t.Helper()
-	onFake(t, func(t *testing.T, k *kfake.Cluster) {
-		dial := func() stream.Client {
-			c := testkit.Must(connect(k.ListenAddrs()...))(t)
-			t.Cleanup(func() { testkit.Check(t, c.Close()) })
-			return c
-		}
-		s(t, dial(), dial)
-	})
-}
-
-// onFake runs fn with a cluster of three brokers, which outlives every cleanup of t.
-func onFake(t *testing.T, fn func(t *testing.T, k *kfake.Cluster)) {
-	t.Helper()
-	testkit.LongOnly(t, "needs loopback TCP, and waits in real time")
-	k := testkit.Must(kfake.NewCluster(kfake.NumBrokers(3)))(t)
-	t.Cleanup(k.Close)
-	fn(t, k)
-}
 
 // is fails the test unless err matches want.
 func is(t testing.TB, what string, err, want error) {
@@ -131,12 +76,10 @@ func drain(t testing.TB, cl stream.Client, iso stream.Isolation, tps ...stream.T
 	})
 	testkit.Check(t, c.Assign(tps...))
 	var rs []stream.Record
-	for quiet := 0; quiet < 4; quiet++ { // trailing markers move no position, so rely on empty polls
-		got := testkit.Must(c.Poll(t.Context(), 0))(t)
-		if len(got) > 0 {
-			quiet = -1
+	for _, at := range tps {
+		for testkit.Must(c.Lag(t.Context(), at))(t)[at].Records > 0 {
+			rs = append(rs, testkit.Must(c.Poll(t.Context(), 10_000))(t)...)
 		}
-		rs = append(rs, got...)
 	}
 	testkit.Check(t, c.Close(t.Context()))
 	return rs

@@ -1,0 +1,9 @@
+package realkafka
+
+import (
+	"os/exec"
+	"syscall"
+)
+
+// dieWithParent keeps a broker from outliving a test that panics or is killed.
+func dieWithParent(cmd *exec.Cmd) { cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} }

@@ -1,0 +1,223 @@
+// Package realkafka runs Apache Kafka for tests: brokers from Maven's artifacts, on free loopback ports. It needs Maven
+// and Java 17 or later.
+package realkafka
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"time"
+)
+
+// Options configures a cluster.
+type Options struct {
+	Version  string   // of Kafka; default: 4.4.0
+	Brokers  int      // each is also a controller, and holds a replica of every partition; default: 1
+	Settings []string // further lines of server.properties
+}
+
+// Cluster is a running cluster. It is not safe for concurrent use.
+type Cluster struct {
+	Addrs     []string // by node id
+	dir       string
+	classpath string
+	nodes     []*node // nil while killed
+}
+
+type node struct {
+	cmd    *exec.Cmd
+	exited chan struct{}
+}
+
+// Start returns once all brokers serve requests. Their data is in a temporary directory. The error matches
+// exec.ErrNotFound if Maven or Java is missing.
+func Start(ctx context.Context, o Options) (*Cluster, error) {
+	if _, err := exec.LookPath("java"); err != nil {
+		return nil, err
+	}
+	dir, err := os.MkdirTemp("", "kafka")
+	if err != nil {
+		return nil, err
+	}
+	c := &Cluster{dir: dir, nodes: make([]*node, max(o.Brokers, 1))}
+	if err := c.start(ctx, o); err != nil {
+		return nil, errors.Join(err, c.Close())
+	}
+	return c, nil
+}
+
+func (c *Cluster) start(ctx context.Context, o Options) error {
+	if err := c.resolve(ctx, cmp.Or(o.Version, "4.4.0")); err != nil {
+		return err
+	}
+	n := len(c.nodes)
+	addrs, release, err := reserve(2 * n)
+	defer release()
+	if err != nil {
+		return err
+	}
+	c.Addrs = addrs[:n:n]
+	var voters []string
+	for id, addr := range addrs[n:] {
+		voters = append(voters, fmt.Sprintf("%d@%s", id, addr))
+	}
+	for id := range n {
+		text := fmt.Sprintf(properties, id, addrs[id], addrs[n+id], strings.Join(voters, ","), n, n/2+1) +
+			strings.Join(o.Settings, "\n")
+		if err := os.WriteFile(c.file(id, "properties"), []byte(text), 0o600); err != nil {
+			return err
+		}
+		format := c.java(ctx, "kafka.tools.StorageTool", "format", "-t", "cnVubmVsLXRlc3Qta2Fmaw", "-c",
+			c.file(id, "properties"))
+		if out, err := format.CombinedOutput(); err != nil {
+			return fmt.Errorf("format the storage: %w\n%s", err, out)
+		}
+	}
+	release()
+	return c.Revive(ctx)
+}
+
+// properties shortens the waits that only slow tests down.
+const properties = `process.roles=broker,controller
+node.id=%[1]d
+log.dirs=%[1]d.data
+listeners=PLAINTEXT://%[2]s,CONTROLLER://%[3]s
+advertised.listeners=PLAINTEXT://%[2]s
+controller.listener.names=CONTROLLER
+controller.quorum.voters=%[4]s
+default.replication.factor=%[5]d
+offsets.topic.replication.factor=%[5]d
+transaction.state.log.replication.factor=%[5]d
+min.insync.replicas=%[6]d
+transaction.state.log.min.isr=%[6]d
+offsets.topic.num.partitions=3
+transaction.state.log.num.partitions=3
+group.initial.rebalance.delay.ms=0
+transaction.abort.timed.out.transaction.cleanup.interval.ms=250
+log.cleaner.dedupe.buffer.size=8388608
+`
+
+const pom = `<project><modelVersion>4.0.0</modelVersion>
+<groupId>test</groupId><artifactId>broker</artifactId><version>0</version>
+<dependencies>
+<dependency><groupId>org.apache.kafka</groupId><artifactId>kafka_2.13</artifactId><version>%s</version></dependency>
+<dependency><groupId>org.slf4j</groupId><artifactId>slf4j-simple</artifactId><version>1.7.36</version></dependency>
+</dependencies></project>
+`
+
+// resolve has Maven fetch the jars into its local repository.
+func (c *Cluster) resolve(ctx context.Context, version string) error {
+	if err := os.WriteFile(filepath.Join(c.dir, "pom.xml"), fmt.Appendf(nil, pom, version), 0o600); err != nil {
+		return err
+	}
+	mvn := exec.CommandContext(ctx, "mvn", "-B", "-q", "-Dmdep.outputFile=classpath",
+		"org.apache.maven.plugins:maven-dependency-plugin:3.8.1:build-classpath")
+	mvn.Dir = c.dir
+	if out, err := mvn.CombinedOutput(); err != nil {
+		return fmt.Errorf("fetch Kafka %s: %w\n%s", version, err, out)
+	}
+	path, err := os.ReadFile(filepath.Join(c.dir, "classpath"))
+	c.classpath = strings.TrimSpace(string(path))
+	return err
+}
+
+// reserve holds n free loopback ports until release is called.
+func reserve(n int) (addrs []string, release func(), err error) {
+	var held []net.Listener
+	for len(held) < n && err == nil {
+		var ln net.Listener
+		if ln, err = net.Listen("tcp", "127.0.0.1:0"); err == nil {
+			held, addrs = append(held, ln), append(addrs, ln.Addr().String())
+		}
+	}
+	return addrs, func() {
+		for _, ln := range held {
+			_ = ln.Close()
+		}
+	}, err
+}
+
+func (c *Cluster) file(id int, kind string) string {
+	return filepath.Join(c.dir, fmt.Sprintf("%d.%s", id, kind))
+}
+
+func (c *Cluster) java(ctx context.Context, args ...string) *exec.Cmd {
+	flags := []string{"-Xmx512m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:-UsePerfData", "-cp", c.classpath}
+	cmd := exec.CommandContext(ctx, "java", append(flags, args...)...)
+	cmd.Dir = c.dir
+	dieWithParent(cmd)
+	return cmd
+}
+
+// Revive starts the brokers that are not running, and waits until they serve requests.
+func (c *Cluster) Revive(ctx context.Context) error {
+	for id, n := range c.nodes {
+		if n != nil {
+			continue
+		}
+		out, err := os.Create(c.file(id, "log"))
+		if err != nil {
+			return err
+		}
+		n = &node{c.java(context.Background(), "kafka.Kafka", c.file(id, "properties")), make(chan struct{})}
+		n.cmd.Stdout, n.cmd.Stderr = out, out
+		err = n.cmd.Start()
+		_ = out.Close()
+		if err != nil {
+			return err
+		}
+		c.nodes[id] = n
+		go func() {
+			defer close(n.exited)
+			_ = n.cmd.Wait()
+		}()
+	}
+	for id := range c.nodes {
+		if err := c.awaitStart(ctx, id); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (c *Cluster) awaitStart(ctx context.Context, id int) (failure error) {
+	for {
+		out, err := os.ReadFile(c.file(id, "log"))
+		if err != nil || strings.Contains(string(out), "Kafka Server started") {
+			return err
+		}
+		if failure != nil {
+			return fmt.Errorf("start broker %d: %w; its log ends with:\n%s", id, failure, out[max(len(out)-4000, 0):])
+		}
+		select {
+		case <-c.nodes[id].exited:
+			failure = errors.New("it has exited")
+		case <-ctx.Done():
+			failure = ctx.Err()
+		case <-time.After(100 * time.Millisecond):
+		}
+	}
+}
+
+// Kill ends a broker as kill -9 does. Its data stays.
+func (c *Cluster) Kill(id int) {
+	if n := c.nodes[id]; n != nil {
+		_ = n.cmd.Process.Kill()
+		<-n.exited
+		c.nodes[id] = nil
+	}
+}
+
+// Close kills the brokers and removes their data.
+func (c *Cluster) Close() error {
+	for id := range c.nodes {
+		c.Kill(id)
+	}
+	return os.RemoveAll(c.dir)
+}

@@ -1,0 +1,288 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// admin implements stream.Admin.
+type admin struct{ c *client }
+
+// engineDefaults are set on every new topic, because a cluster's defaults would delete or refuse records that the
+// engine keeps.
+var engineDefaults = map[string]string{
+	"retention.ms": "-1", "retention.bytes": "-1", "cleanup.policy": "delete",
+	"message.timestamp.after.max.ms": strconv.FormatInt(math.MaxInt64, 10),
+}
+
+// namedSettings returns the settings that c names, by Kafka's names.
+func namedSettings(c stream.TopicConfig) map[string]string {
+	m := map[string]string{}
+	maps.Copy(m, c.Config)
+	for name, n := range map[string]int64{
+		"segment.bytes": c.SegmentBytes, "retention.bytes": c.RetentionBytes,
+		"retention.ms": ceilMillis(c.Retention), "delete.retention.ms": ceilMillis(c.DeleteRetention),
+	} {
+		if n != 0 {
+			m[name] = strconv.FormatInt(n, 10)
+		}
+	}
+	policies := map[stream.Cleanup]string{stream.CleanupCompact: "compact", stream.CleanupCompactDelete: "compact,delete"}
+	if policy, ok := policies[c.Cleanup]; ok {
+		m["cleanup.policy"] = policy
+	}
+	return m
+}
+
+func (a admin) CreateTopic(ctx context.Context, name string, c stream.TopicConfig) error {
+	if err := cmp.Or(c.Validate(), kafka.CheckTopicName(name)); err != nil {
+		return err
+	}
+	t := kmsg.CreateTopicsRequestTopic{
+		Topic: name, NumPartitions: int32(max(c.Partitions, 1)), ReplicationFactor: int16(a.c.o.ReplicationFactor),
+	}
+	settings := maps.Clone(a.c.o.TopicDefaults)
+	maps.Copy(settings, namedSettings(c))
+	for k, v := range settings {
+		t.Configs = append(t.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: k, Value: &v})
+	}
+	req := kmsg.NewPtrCreateTopicsRequest()
+	req.Topics = append(req.Topics, t)
+	err := update(ctx, a.c.conn, req, func(resp *kmsg.CreateTopicsResponse) error {
+		for _, t := range resp.Topics {
+			return codeError(t.ErrorCode, name, t.ErrorMessage)
+		}
+		return errNoResponse
+	})
+	if err != nil {
+		return err
+	}
+	return a.awaitPartitions(ctx, name, int(t.NumPartitions))
+}
+
+// awaitBrokers waits until every reachable broker shows a change of a topic. The controller responds earlier.
+func (a admin) awaitBrokers(
+	ctx context.Context, topic string, shows func(context.Context, kmsg.Requestor) (bool, error),
+) error {
+	defer a.c.topicChanged(topic)
+	err := a.c.conn.retry(ctx, func(ctx context.Context) error {
+		brokers, err := a.c.conn.brokers(ctx)
+		for _, b := range brokers {
+			if ok, err := shows(ctx, a.c.conn.Broker(int(b.NodeID))); (!ok || err != nil) && !errors.Is(err, errConnect) {
+				return cmp.Or(err, errNotYet)
+			}
+		}
+		return err
+	})
+	if err != nil {
+		return kafka.OutcomeUnknown(err)
+	}
+	return nil
+}
+
+func (a admin) awaitPartitions(ctx context.Context, topic string, n int) error {
+	return a.awaitBrokers(ctx, topic, func(ctx context.Context, broker kmsg.Requestor) (bool, error) {
+		m, err := readMetadata(ctx, broker, []string{topic})
+		return len(m[topic].leaders) >= n, err
+	})
+}
+
+func (a admin) EnsureTopic(ctx context.Context, name string, c stream.TopicConfig) (stream.TopicChange, error) {
+	var none stream.TopicChange
+	if err := c.Validate(); err != nil {
+		return none, err
+	}
+	set := namedSettings(c)
+	m, err := a.c.conn.lookup(ctx, partition(name, 0))
+	if errors.Is(err, kafka.ErrUnknownTopic) {
+		if err = a.CreateTopic(ctx, name, c); err == nil {
+			return stream.TopicChange{
+				Created: true, PartitionsAdded: max(c.Partitions, 1), Settings: settingChanges(nil, set),
+			}, nil
+		}
+		if errors.Is(err, kafka.ErrTopicExists) && a.awaitPartitions(ctx, name, 1) == nil { // another client was faster
+			m, err = a.c.conn.lookup(ctx, partition(name, 0))
+		}
+	}
+	if err != nil {
+		return none, err
+	}
+	have := len(m[name].leaders)
+	if c.Partitions != 0 && c.Partitions < have {
+		return none, fmt.Errorf("%w: %s has %d, not %d", kafka.ErrInvalidPartitions, name, have, c.Partitions)
+	}
+	_, own, err := a.c.conn.settings(ctx, name)
+	if err != nil {
+		return none, err
+	}
+	change := stream.TopicChange{PartitionsAdded: max(c.Partitions-have, 0), Settings: settingChanges(own, set)}
+	if len(change.Settings) > 0 {
+		if err := a.AlterTopic(ctx, name, set); err != nil {
+			return none, err
+		}
+	}
+	if change.PartitionsAdded > 0 {
+		err := a.AddPartitions(ctx, name, c.Partitions)
+		if errors.Is(err, kafka.ErrInvalidPartitions) && a.awaitPartitions(ctx, name, c.Partitions) == nil {
+			change.PartitionsAdded = 0 // another client was faster
+		} else if err != nil && len(change.Settings) > 0 {
+			return none, kafka.OutcomeUnknown(err)
+		} else if err != nil {
+			return none, err
+		}
+	}
+	return change, nil
+}
+
+func settingChanges(old, set map[string]string) (changes []stream.SettingChange) {
+	shown := withoutDefaults(old)
+	for _, k := range slices.Sorted(maps.Keys(set)) {
+		if !sameSetting(old[k], set[k]) {
+			changes = append(changes, stream.SettingChange{Name: k, Old: shown[k], New: set[k]})
+		}
+	}
+	return changes
+}
+
+// sameSetting compares values, which a broker reports in a spelling of its own.
+func sameSetting(a, b string) bool {
+	x, errX := strconv.ParseFloat(a, 64)
+	y, errY := strconv.ParseFloat(b, 64)
+	return errX == nil && errY == nil && x == y || strings.ReplaceAll(a, " ", "") == strings.ReplaceAll(b, " ", "")
+}
+
+func withoutDefaults(settings map[string]string) map[string]string {
+	m := maps.Clone(settings)
+	maps.DeleteFunc(m, func(k, v string) bool { return engineDefaults[k] == v })
+	return m
+}
+
+func (a admin) DeleteTopic(ctx context.Context, name string) error {
+	old, err := a.c.conn.lookup(ctx, partition(name, 0))
+	if err != nil {
+		return err
+	}
+	req := kmsg.NewPtrDeleteTopicsRequest()
+	req.TopicNames, req.Topics = []string{name}, []kmsg.DeleteTopicsRequestTopic{{Topic: &name}}
+	err = update(ctx, a.c.conn, req, func(resp *kmsg.DeleteTopicsResponse) error {
+		for _, t := range resp.Topics {
+			return codeError(t.ErrorCode, name, t.ErrorMessage)
+		}
+		return errNoResponse
+	})
+	if err != nil {
+		return err
+	}
+	return a.awaitBrokers(ctx, name, func(ctx context.Context, broker kmsg.Requestor) (bool, error) {
+		m, err := readMetadata(ctx, broker, []string{name})
+		return m[name].id != old[name].id, err
+	})
+}
+
+func (a admin) Topics(ctx context.Context, names ...string) ([]stream.TopicInfo, error) {
+	all := len(names) == 0
+	if all {
+		names = nil
+	}
+	m, err := a.c.conn.metadata(ctx, names)
+	if err != nil {
+		return nil, err
+	}
+	if all {
+		names = slices.Sorted(maps.Keys(m))
+	}
+	var out []stream.TopicInfo
+	for _, name := range names {
+		if err := m.check(partition(name, 0)); err != nil {
+			return nil, err
+		}
+		switch _, own, err := a.c.conn.settings(ctx, name); {
+		case all && errors.Is(err, kafka.ErrUnknownTopic): // deleted meanwhile
+		case err != nil:
+			return nil, err
+		default:
+			out = append(out, stream.TopicInfo{
+				Name: name, ID: m[name].id, Partitions: len(m[name].leaders), Config: withoutDefaults(own),
+			})
+		}
+	}
+	return out, nil
+}
+
+func (a admin) AddPartitions(ctx context.Context, topic string, total int) error {
+	if err := (&stream.TopicConfig{Partitions: total}).Validate(); err != nil {
+		return err
+	}
+	m, err := a.c.conn.lookup(ctx, partition(topic, 0))
+	if err != nil {
+		return err
+	}
+	if have := len(m[topic].leaders); total <= have {
+		return fmt.Errorf("%w: topic %s has %d partitions, %d requested", kafka.ErrInvalidPartitions, topic, have, total)
+	}
+	req := kmsg.NewPtrCreatePartitionsRequest()
+	req.Topics = []kmsg.CreatePartitionsRequestTopic{{Topic: topic, Count: int32(total)}}
+	err = update(ctx, a.c.conn, req, func(resp *kmsg.CreatePartitionsResponse) error {
+		for _, t := range resp.Topics {
+			return codeError(t.ErrorCode, topic, t.ErrorMessage)
+		}
+		return errNoResponse
+	})
+	if err != nil {
+		return err
+	}
+	return a.awaitPartitions(ctx, topic, total)
+}
+
+func (a admin) AlterTopic(ctx context.Context, topic string, set map[string]string, unset ...string) error {
+	if _, err := a.c.conn.lookup(ctx, partition(topic, 0)); err != nil {
+		return err
+	}
+	errs := []error{(&stream.TopicConfig{Config: set}).Validate()} // Kafka reports only the first fault
+	want := map[string]string{}                                    // "": not set on the topic
+	maps.Copy(want, set)
+	for _, k := range unset {
+		if _, both := set[k]; both {
+			errs = append(errs, fmt.Errorf("%w: %s is both set and unset", kafka.ErrInvalidConfig, kafka.Printable(k)))
+		}
+		want[k] = a.c.o.TopicDefaults[k]
+	}
+	if err := errors.Join(errs...); err != nil {
+		return err
+	}
+	r := kmsg.IncrementalAlterConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: topic}
+	for k, v := range want {
+		change := kmsg.IncrementalAlterConfigsRequestResourceConfig{Name: k, Value: nullable(v)}
+		if v == "" {
+			change.Op = kmsg.IncrementalAlterConfigOpDelete
+		}
+		r.Configs = append(r.Configs, change)
+	}
+	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
+	req.Resources = append(req.Resources, r)
+	err := update(ctx, a.c.conn, req, func(resp *kmsg.IncrementalAlterConfigsResponse) error {
+		for _, r := range resp.Resources {
+			return codeError(r.ErrorCode, topic, r.ErrorMessage)
+		}
+		return errNoResponse
+	})
+	if err != nil {
+		return err
+	}
+	return a.awaitBrokers(ctx, topic, func(ctx context.Context, broker kmsg.Requestor) (bool, error) {
+		_, own, err := readSettings(ctx, broker, topic)
+		return len(settingChanges(own, want)) == 0, err
+	})
+}

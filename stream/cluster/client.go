@@ -1,0 +1,117 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// Connect returns a client of the cluster that has brokers at seeds, each "host:port" (bootstrap.servers). o may be
+// nil. ctx limits only this call, which fails unless a seed responds. Later the client reconnects by itself. It is safe
+// for concurrent use. Errors: stream.ErrInvalidConfig, ErrAccessDenied, and those of the network.
+func Connect(ctx context.Context, seeds []string, o *Options) (stream.Client, error) {
+	full, err := o.withDefaults()
+	if len(seeds) == 0 || slices.Contains(seeds, "") {
+		err = errors.Join(err, fmt.Errorf("%w: there is no seed broker, or an empty one", kafka.ErrInvalidConfig))
+	}
+	if err != nil {
+		return nil, err
+	}
+	c := &client{o: full, seeds: slices.Clone(seeds), decompressor: &decompressor{others: kgo.DefaultDecompressor()}}
+	c.mu.open = map[child]struct{}{}
+	if c.conn, err = c.newConn(); err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, full.RequestTimeout)
+	defer cancel()
+	if err := c.conn.Ping(ctx); err != nil {
+		c.conn.Close()
+		return nil, fmt.Errorf("cluster at %v: %w", seeds, requestError(err))
+	}
+	return c, nil
+}
+
+// client implements stream.Client.
+type client struct {
+	o            Options
+	seeds        []string
+	conn         *conn // for requests that a broker answers without waiting
+	decompressor kgo.Decompressor
+	topics       sync.Map     // name → *cachedTopic
+	topicChanges atomic.Int64 // counts this client's changes, which its consumers follow at once
+	mu           struct {
+		sync.Mutex
+		closed chan struct{} // nil until Close is called; closed when it has finished
+		open   map[child]struct{}
+	}
+}
+
+// child is a producer or a consumer.
+type child interface {
+	Close(ctx context.Context) error
+}
+
+func (c *client) register(ch child) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.mu.closed != nil {
+		return kafka.ErrClosed
+	}
+	c.mu.open[ch] = struct{}{}
+	return nil
+}
+
+func (c *client) unregister(ch child) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	delete(c.mu.open, ch)
+}
+
+func (c *client) Close() error {
+	ctx, cancel := context.WithTimeout(context.Background(), c.o.RequestTimeout)
+	defer cancel()
+	c.mu.Lock()
+	if closed := c.mu.closed; closed != nil {
+		c.mu.Unlock()
+		return await(ctx, closed)
+	}
+	c.mu.closed = make(chan struct{})
+	defer close(c.mu.closed)
+	open := slices.Collect(maps.Keys(c.mu.open))
+	c.mu.Unlock()
+	var errs []error
+	for _, producers := range []bool{true, false} { // output is flushed before its input is committed
+		for _, ch := range open {
+			if _, ok := ch.(*producer); ok == producers {
+				errs = append(errs, ch.Close(ctx))
+			}
+		}
+	}
+	c.conn.Close()
+	return errors.Join(errs...)
+}
+
+func (c *client) Admin() stream.Admin { return admin{c} }
+
+func (c *client) NewQueue(context.Context, stream.QueueConfig) (stream.Queue, error) {
+	return nil, errNoQueues
+}
+
+// callRecovering runs application code, and logs a panic in it.
+func (c *client) callRecovering(fn func()) {
+	defer func() {
+		if v := recover(); v != nil {
+			c.o.Logger.Error("callback panicked", "panic", v)
+		}
+	}()
+	fn()
+}

@@ -1,0 +1,143 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+)
+
+// conn is a set of connections to the brokers. A broker serves a connection's requests one by one, so each producer and
+// consumer has its own set.
+type conn struct {
+	*kgo.Client
+	timeout time.Duration
+}
+
+// maxVersions selects the transaction protocol that Kafka 3 and 4 share, and requests that name their topics. Fetch
+// uses topic ids, so that a position is never applied to a new topic of the same name.
+var maxVersions = map[kmsg.Key]int16{
+	kmsg.Produce: 11, kmsg.AddPartitionsToTxn: 3, kmsg.EndTxn: 4, kmsg.TxnOffsetCommit: 4, kmsg.InitProducerID: 5,
+	kmsg.OffsetCommit: 9, kmsg.OffsetFetch: 7, kmsg.OffsetDelete: 0, kmsg.Fetch: 13,
+}
+
+func (c *client) newConn(opts ...kgo.Opt) (*conn, error) {
+	versions := kversion.Stable()
+	for key, v := range maxVersions {
+		versions.SetMaxKeyVersion(int16(key), v)
+	}
+	opts = append(opts, kgo.SeedBrokers(c.seeds...), kgo.ClientID(c.o.ClientID), kgo.Dialer(c.o.dial),
+		kgo.MaxVersions(versions), kgo.DisableClientMetrics(), kgo.MetadataMinAge(10*time.Millisecond),
+		kgo.RetryBackoffFn(backoff), kgo.RequestRetries(5), kgo.BrokerMaxReadBytes(1<<30))
+	if m := c.o.SASL.mechanism; m != nil {
+		opts = append(opts, kgo.SASL(m))
+	}
+	cl, err := kgo.NewClient(opts...)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", kafka.ErrInvalidConfig, err)
+	}
+	return &conn{cl, c.o.RequestTimeout}, nil
+}
+
+// backoff is the pause after a number of failed attempts.
+func backoff(failures int) time.Duration { return 2 * time.Millisecond << min(failures, 8) }
+
+// retry repeats attempt while its error is transient, until ctx ends or RequestTimeout passes.
+func (c *conn) retry(ctx context.Context, attempt func(ctx context.Context) error) error {
+	limited, cancel := context.WithTimeout(ctx, c.timeout)
+	defer cancel()
+	last := errNoResponse
+	for failures := 0; limited.Err() == nil; failures++ {
+		if c.Context().Err() != nil {
+			return kafka.ErrClosed
+		}
+		err := attempt(limited)
+		if err != nil && limited.Err() != nil {
+			break
+		}
+		if !isTransient(err) {
+			return err
+		}
+		last = err
+		sleep(limited, backoff(failures))
+	}
+	if ctx.Err() != nil {
+		return kafka.ContextError(ctx)
+	}
+	return fmt.Errorf("%w: Options.RequestTimeout, %v, has passed: %v", kafka.ErrTimeout, c.timeout, last)
+}
+
+// query sends a request, with retries. handle reads each response and returns the error in it.
+func query[R kmsg.Response](ctx context.Context, c *conn, req kmsg.Request, handle func(R) error) error {
+	return c.retry(ctx, func(ctx context.Context) error {
+		resp, err := c.Request(ctx, req)
+		if err != nil {
+			return requestError(err)
+		}
+		return handle(resp.(R))
+	})
+}
+
+// update is query for a request that changes the cluster. Without a final response its outcome is unknown.
+func update[R kmsg.Response](ctx context.Context, c *conn, req kmsg.Request, handle func(R) error) error {
+	if ctx.Err() != nil {
+		return kafka.ContextError(ctx)
+	}
+	if c.Context().Err() != nil {
+		return kafka.ErrClosed
+	}
+	err := query(ctx, c, req, handle)
+	if isAny(err, kafka.ErrTimeout, kafka.ErrClosed) || err != nil && errors.Is(err, ctx.Err()) {
+		return kafka.OutcomeUnknown(err)
+	}
+	return err
+}
+
+// millis converts a timeout for a request, rounding up.
+func millis(d time.Duration) int32 { return int32(min(ceilMillis(d), math.MaxInt32)) }
+
+func ceilMillis(d time.Duration) int64 {
+	return kafka.SaturatingAdd(d, time.Millisecond-1).Milliseconds()
+}
+
+// nullable returns nil for the empty string.
+func nullable(s string) *string {
+	if s == "" {
+		return nil
+	}
+	return &s
+}
+
+func orEmpty(s *string) string {
+	if s == nil {
+		return ""
+	}
+	return *s
+}
+
+// checkLength refuses names that the protocol cannot carry.
+func checkLength(what string, names ...string) error {
+	const limit = 32_000
+	for _, name := range names {
+		if len(name) > limit {
+			return fmt.Errorf("%w: %s has more than %d bytes", kafka.ErrInvalidConfig, what, limit)
+		}
+	}
+	return nil
+}
+
+// brokers asks once for the brokers that are alive.
+func (c *conn) brokers(ctx context.Context) ([]kmsg.MetadataResponseBroker, error) {
+	resp, err := (&kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{}}).RequestWith(ctx, c)
+	if err != nil {
+		return nil, requestError(err)
+	}
+	return resp.Brokers, nil
+}

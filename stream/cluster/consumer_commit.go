@@ -1,0 +1,213 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// commitCall is a commit in the consumer's queue.
+type commitCall struct {
+	offsets   stream.Offsets
+	owners    map[stream.TopicPartition]*partitionConsumer // when it was queued
+	verified  bool                                         // the offsets are known to lie in their logs
+	automatic bool                                         // it must not move an offset backwards
+}
+
+// newCommit returns a commit of o, or of the positions if o is nil; mu is held.
+func (c *consumer) newCommit(o stream.Offsets) commitCall {
+	call := commitCall{offsets: maps.Clone(o), owners: maps.Clone(c.mu.partitions)}
+	if o == nil {
+		call.offsets, call.verified = stream.Offsets{}, true
+		for tp, pc := range c.mu.partitions {
+			if pc.position >= 0 && !pc.deleted {
+				call.offsets[tp] = stream.OffsetMetadata{Offset: pc.position, LeaderEpoch: pc.epoch}
+				call.verified = call.verified && pc.verified
+			}
+		}
+	}
+	return call
+}
+
+func (c *consumer) Commit(ctx context.Context) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.commitAndWait(ctx, c.newCommit(nil))
+}
+
+func (c *consumer) CommitRecords(ctx context.Context, rs ...stream.Record) error {
+	return c.CommitOffsets(ctx, offsetsAfter(rs))
+}
+
+func (c *consumer) CommitOffsets(ctx context.Context, o stream.Offsets) error {
+	if o == nil {
+		o = stream.Offsets{}
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.commitAndWait(ctx, c.newCommit(o))
+}
+
+func (c *consumer) CommitAsync(o stream.Offsets, done func(stream.Offsets, error)) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	call := c.newCommit(o)
+	c.commits.add(func() {
+		if err := c.sendCommit(context.Background(), call); done != nil {
+			c.c.callRecovering(func() { done(call.offsets, err) })
+		} else {
+			c.logCommit(err)
+		}
+	})
+}
+
+// commitAndWait queues a commit behind the earlier ones. mu is held, and released meanwhile.
+func (c *consumer) commitAndWait(ctx context.Context, call commitCall) (err error) {
+	if c.commits.runner.isCurrent() {
+		return errInCallback
+	}
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	result := make(chan error, 1)
+	c.commits.add(func() { result <- c.sendCommit(ctx, call) })
+	c.unlocked(func() {
+		select {
+		case err = <-result:
+		case <-ctx.Done():
+			err = kafka.OutcomeUnknown(ctx.Err())
+		}
+	})
+	return err
+}
+
+func (c *consumer) sendCommit(ctx context.Context, call commitCall) error {
+	g, err := c.committer(call)
+	if err == nil && !call.verified {
+		err = c.conn.checkOffsets(ctx, call.offsets)
+	}
+	if err == nil && call.automatic {
+		var old stream.Offsets
+		old, err = c.conn.committed(ctx, g.Group, partitionsOf(call.offsets), true)
+		for tp, at := range old {
+			if at.Offset == unstable || at.Offset >= call.offsets[tp].Offset {
+				delete(call.offsets, tp)
+			}
+		}
+	}
+	if err != nil || len(call.offsets) == 0 {
+		return err
+	}
+	if err := c.conn.commit(ctx, g, call.offsets); err != nil {
+		return err
+	}
+	for _, i := range c.cfg.Interceptors {
+		c.c.callRecovering(func() { i.OnCommit(maps.Clone(call.offsets)) })
+	}
+	return nil
+}
+
+// committer returns the identity for a commit. Kafka lets a member commit any partition, so ownership is checked here.
+func (c *consumer) committer(call commitCall) (stream.GroupMetadata, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	g, grouped := c.identity(), c.usesGroup(c.mu.subscription)
+	switch {
+	case c.mu.closed:
+		return g, kafka.ErrClosed
+	case g.Group == "":
+		return g, errNoGroup
+	case c.mu.fenced != nil:
+		return g, c.mu.fenced
+	case grouped && g.Generation < 0 && (len(call.offsets) > 0 || c.mu.lastOffset >= 0):
+		return g, fmt.Errorf("%w: the consumer is not in group %s now", kafka.ErrUnknownMember, kafka.Printable(g.Group))
+	}
+	for tp := range call.offsets {
+		switch pc := c.mu.partitions[tp]; {
+		case grouped && (pc == nil || pc != call.owners[tp]):
+			return g, fmt.Errorf("%w: %s", kafka.ErrNotAssigned, tp)
+		case pc != nil && pc.deleted:
+			return g, fmt.Errorf("%w: %s was deleted", kafka.ErrUnknownTopic, tp.Topic)
+		}
+	}
+	return g, nil
+}
+
+// checkOwner returns ErrNotAssigned if g is a consumer of this client that lacks a partition of o.
+func (c *client) checkOwner(g stream.GroupMetadata, o stream.Offsets) error {
+	c.mu.Lock()
+	open := slices.Collect(maps.Keys(c.mu.open))
+	c.mu.Unlock()
+	for _, ch := range open {
+		if co, ok := ch.(*consumer); ok && g.MemberID != "" && co.Group().MemberID == g.MemberID {
+			if others := without(partitionsOf(o), co.Assignment()); len(others) > 0 {
+				return fmt.Errorf("%w: %s", kafka.ErrNotAssigned, others[0])
+			}
+		}
+	}
+	return nil
+}
+
+// autoCommit commits the finished records, unless commits are manual. mu is held, and released meanwhile.
+func (c *consumer) autoCommit(ctx context.Context) (err error) {
+	c.mu.lastCommit = time.Now()
+	if c.cfg.Group == "" || c.cfg.ManualCommit {
+		return nil
+	}
+	call := c.newCommit(nil)
+	var sought []stream.TopicPartition
+	for tp, at := range call.offsets {
+		if pc := c.mu.partitions[tp]; pc.unfinished >= 0 && pc.unfinished < at.Offset {
+			call.offsets[tp] = stream.OffsetMetadata{Offset: pc.unfinished, LeaderEpoch: -1}
+		} else if !pc.verified {
+			sought = append(sought, tp)
+		}
+	}
+	if len(sought) > 0 {
+		var ends stream.Offsets
+		c.unlocked(func() { ends, err = c.conn.listOffsets(ctx, atEnd, stream.ReadUncommitted, sought) })
+		for _, tp := range sought {
+			if err != nil || call.offsets[tp].Offset > ends[tp].Offset {
+				delete(call.offsets, tp)
+			}
+		}
+	}
+	if call.automatic, call.verified = true, true; len(call.offsets) == 0 {
+		return err
+	}
+	return cmp.Or(c.commitAndWait(ctx, call), err)
+}
+
+func (c *consumer) commitIfDue(ctx context.Context) error {
+	if time.Since(c.mu.lastCommit) < c.cfg.CommitInterval {
+		return nil
+	}
+	if err := c.autoCommit(ctx); !isCommitRejected(err) && !isAny(err, kafka.ErrUnknownTopic) {
+		return kafka.Certain(err)
+	}
+	return nil
+}
+
+func (c *consumer) logCommit(err error) {
+	if err != nil {
+		c.c.o.Logger.Warn("cannot commit offsets; records may be delivered again",
+			"group", kafka.Printable(c.cfg.Group), "error", err)
+	}
+}
+
+func (c *consumer) Committed(ctx context.Context, tps ...stream.TopicPartition) (stream.Offsets, error) {
+	if c.cfg.Group == "" {
+		return nil, errNoGroup
+	}
+	tps = c.orAssignment(tps)
+	if _, err := c.conn.lookup(ctx, tps...); err != nil || len(tps) == 0 {
+		return stream.Offsets{}, err
+	}
+	return c.conn.committed(ctx, c.cfg.Group, tps, false)
+}

@@ -1,0 +1,99 @@
+package cluster
+
+import (
+	"errors"
+	"math/rand/v2"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/stream"
+)
+
+const (
+	// fetchWait is how long a broker holds a fetch without records. A partition that is added, resumed or moved
+	// meanwhile waits for the next fetch.
+	fetchWait = 100 * time.Millisecond
+	// retryInterval is the time between attempts that no event triggers.
+	retryInterval = 100 * time.Millisecond
+	maxFetchBytes = 50 << 20
+)
+
+// startFetches sends a fetch to each leader that has none in flight; mu is held.
+func (c *consumer) startFetches() {
+	byLeader := map[int32][]*partitionConsumer{}
+	for tp, pc := range c.mu.partitions {
+		switch leader := c.mu.subscription.metadata.leader(tp); {
+		case pc.stopped() || pc.position < 0 || c.mu.fetching[leader]:
+		case leader < 0:
+			c.mu.subscription.expireIn(retryInterval)
+		default:
+			byLeader[leader] = append(byLeader[leader], pc)
+		}
+	}
+	for leader, pcs := range byLeader {
+		c.startFetch(leader, pcs)
+	}
+}
+
+func (c *consumer) startFetch(leader int32, pcs []*partitionConsumer) {
+	rand.Shuffle(len(pcs), func(i, j int) { pcs[i], pcs[j] = pcs[j], pcs[i] }) // the first ones may fill the response
+	parts, versions := make([]*partitionFetch, len(pcs)), make([]int, len(pcs))
+	for i, pc := range pcs {
+		parts[i], versions[i] = &partitionFetch{tp: pc.tp, topicID: pc.topicID, offset: pc.next}, pc.version
+	}
+	o := fetchOptions{
+		isolation: c.cfg.Isolation, wait: fetchWait, minBytes: 1,
+		maxBytes: int32(min(max(c.cfg.MaxBytes, partitionFetchBytes), maxFetchBytes)),
+	}
+	if c.cfg.MinBytes > 1 && c.cfg.MaxWait > 0 {
+		o.wait, o.minBytes = c.cfg.MaxWait, int32(min(c.cfg.MinBytes, int(o.maxBytes)))
+	}
+	c.mu.fetching[leader] = true
+	go func() {
+		ctx, start := c.conn.Context(), time.Now()
+		c.c.fetch(ctx, c.conn.Broker(int(leader)), o, parts...)
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		progress := false
+		for i, pc := range pcs {
+			progress = progress || pc.version != versions[i] || parts[i].offset != pc.next
+			if pc.version == versions[i] {
+				c.onFetched(pc, parts[i])
+			}
+		}
+		if rest := min(retryInterval, o.wait) - time.Since(start); !progress && rest > 0 { // errors come back at once
+			c.unlocked(func() { sleep(ctx, rest) })
+		}
+		delete(c.mu.fetching, leader)
+		c.mu.changed.broadcast()
+	}()
+}
+
+// onFetched stores a partition's result; mu is held.
+func (c *consumer) onFetched(pc *partitionConsumer, f *partitionFetch) {
+	switch {
+	case f.err == nil:
+		if f.offset == pc.next {
+			pc.verified = true
+			return
+		}
+		pc.version++ // a former leader may have been asked for the same offset
+		if len(pc.buffered) == 0 && len(f.records) > 0 {
+			c.mu.ready = append(c.mu.ready, pc)
+		}
+		pc.buffered, pc.next, pc.verified = append(pc.buffered, f.records...), f.offset, true
+		if len(pc.buffered) == 0 { // only markers and aborted records
+			pc.position = pc.next
+		}
+	case isTransient(f.err) || isAny(f.err, kafka.ErrUnknownTopic, kerr.InconsistentTopicID):
+		c.mu.subscription.expireIn(0)
+	case len(pc.buffered) > 0: // the error returns when they have been delivered
+	case errors.Is(f.err, kafka.ErrOffsetOutOfRange) && c.cfg.Reset != stream.ResetNone:
+		c.moveTo(pc, -1, false)
+		pc.outOfRange = true
+	default:
+		c.fail(pc, f.err)
+	}
+}

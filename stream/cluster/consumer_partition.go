@@ -1,0 +1,155 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// partitionConsumer is a consumer's state in one partition. The consumer's lock guards it, and is held in this file.
+type partitionConsumer struct {
+	tp      stream.TopicPartition
+	topicID [16]byte
+
+	position   int64 // -1: not known yet
+	epoch      int32 // of the record before position
+	outOfRange bool  // the reset policy decides the position, not the committed offset
+	verified   bool  // position is known to lie in the log
+	unfinished int64 // the first offset in a loop body, or -1
+
+	buffered []*kgo.Record
+	next     int64 // where the next fetch starts
+	version  int   // changes when requests in flight become useless
+
+	paused, failed, deleted bool
+}
+
+func (pc *partitionConsumer) stopped() bool { return pc.paused || pc.failed }
+
+// add assigns partitions, and returns those that are new.
+func (c *consumer) add(tps []stream.TopicPartition) (added []stream.TopicPartition) {
+	for _, tp := range tps {
+		if c.mu.partitions[tp] == nil && !c.mu.closed {
+			c.mu.partitions[tp] = &partitionConsumer{
+				tp: tp, topicID: c.mu.subscription.metadata[tp.Topic].id, position: -1, epoch: -1, unfinished: -1,
+			}
+			c.mu.unplaced, added = true, append(added, tp)
+		}
+	}
+	return added
+}
+
+func (c *consumer) remove(tps []stream.TopicPartition) {
+	for _, tp := range tps {
+		if pc := c.mu.partitions[tp]; pc != nil {
+			c.discard(pc)
+			c.clearFailure(pc)
+			delete(c.mu.partitions, tp)
+		}
+	}
+}
+
+// discard drops what has been fetched ahead of the position.
+func (c *consumer) discard(pc *partitionConsumer) {
+	if len(pc.buffered) > 0 {
+		c.mu.ready = slices.DeleteFunc(c.mu.ready, func(other *partitionConsumer) bool { return other == pc })
+	}
+	pc.buffered, pc.next = nil, pc.position
+	pc.version++
+}
+
+func (c *consumer) moveTo(pc *partitionConsumer, offset int64, verified bool) {
+	pc.position, pc.epoch, pc.verified, pc.outOfRange = offset, -1, verified, false
+	c.discard(pc)
+	c.clearFailure(pc)
+}
+
+// fail pauses a partition, and has a poll report why.
+func (c *consumer) fail(pc *partitionConsumer, err error) {
+	if !pc.failed {
+		pc.failed = true
+		c.discard(pc)
+		c.report(&stream.PartitionError{TopicPartition: pc.tp, Offset: pc.position, Err: err})
+	}
+}
+
+func (c *consumer) clearFailure(pc *partitionConsumer) {
+	pc.failed = false
+	c.mu.unplaced = c.mu.unplaced || pc.position < 0
+	c.mu.failures = slices.DeleteFunc(c.mu.failures, func(err error) bool {
+		failure, ok := errors.AsType[*stream.PartitionError](err)
+		return ok && failure.TopicPartition == pc.tp
+	})
+	c.mu.changed.broadcast()
+}
+
+// initPositions sets missing positions from the committed offsets or the reset policy. A partition whose offset a
+// transaction holds, or that has no leader, stays without one. It releases mu meanwhile.
+func (c *consumer) initPositions(ctx context.Context) (err error) {
+	if !c.mu.unplaced {
+		return nil
+	}
+	versions := map[*partitionConsumer]int{}
+	var tps []stream.TopicPartition
+	for tp, pc := range c.mu.partitions {
+		if pc.position < 0 && !pc.failed {
+			versions[pc], tps = pc.version, append(tps, tp)
+		}
+	}
+	c.mu.unplaced = len(tps) > 0
+	var committed stream.Offsets
+	if c.cfg.Group != "" && len(tps) > 0 {
+		if c.unlocked(func() { committed, err = c.conn.committed(ctx, c.cfg.Group, tps, true) }); err != nil {
+			return err
+		}
+	}
+	resets := map[int64][]stream.TopicPartition{}
+	for pc, version := range versions {
+		switch at, ok := committed[pc.tp]; {
+		case pc.version != version || at.Offset == unstable:
+		case ok && !pc.outOfRange:
+			c.moveTo(pc, at.Offset, false)
+			pc.epoch = at.LeaderEpoch
+		default:
+			c.planReset(pc, resets)
+		}
+	}
+	for to, tps := range resets {
+		var found stream.Offsets
+		c.unlocked(func() { found, err = c.conn.listOffsets(ctx, to, c.cfg.Isolation, tps) })
+		if errors.Is(err, kafka.ErrUnknownTopic) {
+			c.mu.subscription.expireIn(0)
+		} else if err != nil {
+			return err
+		}
+		for pc, version := range versions {
+			if at, ok := found[pc.tp]; ok && pc.version == version {
+				c.moveTo(pc, at.Offset, true)
+			}
+		}
+	}
+	return nil
+}
+
+// planReset applies the reset policy, or lists the partition under the end of the log that it needs.
+func (c *consumer) planReset(pc *partitionConsumer, resets map[int64][]stream.TopicPartition) {
+	s, m, tp := c.mu.subscription, c.mu.member, pc.tp
+	isNew := s.initial.check(tp) != nil || s.initial[tp.Topic].id != pc.topicID
+	switch {
+	case c.cfg.Reset == stream.ResetNone:
+		c.fail(pc, kafka.ErrNoOffset)
+	case s.metadata.leader(tp) < 0:
+		s.expireIn(retryInterval)
+	case c.cfg.Reset == stream.ResetEarliest || isNew && !pc.outOfRange:
+		resets[atStart] = append(resets[atStart], tp)
+	case m != nil && m.revoked[tp] != nil && !pc.outOfRange:
+		c.moveTo(pc, m.revoked[tp].position, false)
+	default:
+		resets[atEnd] = append(resets[atEnd], tp)
+	}
+}

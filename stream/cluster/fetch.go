@@ -1,0 +1,175 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/klauspost/compress/zstd"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// partitionFetchBytes limits what one fetch reads of a partition (max.partition.fetch.bytes).
+const partitionFetchBytes = 1 << 20
+
+type fetchOptions struct {
+	isolation          stream.Isolation
+	markers            bool // return transaction markers too
+	wait               time.Duration
+	minBytes, maxBytes int32
+}
+
+// partitionFetch is one partition's part of a fetch.
+type partitionFetch struct {
+	tp      stream.TopicPartition
+	topicID [16]byte
+	offset  int64 // the response moves it past what was read
+	records []*kgo.Record
+	err     error
+}
+
+// fetch sends one Fetch request, and stores the results in parts.
+func (c *client) fetch(ctx context.Context, leader kmsg.Requestor, o fetchOptions, parts ...*partitionFetch) {
+	req := kmsg.NewPtrFetchRequest()
+	req.IsolationLevel, req.SessionEpoch = int8(o.isolation), -1
+	req.MaxWaitMillis, req.MinBytes, req.MaxBytes = millis(o.wait), o.minBytes, o.maxBytes
+	names, index := map[[16]byte]string{}, map[stream.TopicPartition]*partitionFetch{}
+	for _, f := range parts {
+		names[f.topicID], index[f.tp] = f.tp.Topic, f
+		i := slices.IndexFunc(req.Topics, func(t kmsg.FetchRequestTopic) bool { return t.Topic == f.tp.Topic })
+		if i < 0 {
+			i = len(req.Topics)
+			req.Topics = append(req.Topics, kmsg.FetchRequestTopic{Topic: f.tp.Topic, TopicID: f.topicID})
+		}
+		p := kmsg.NewFetchRequestTopicPartition()
+		p.Partition, p.FetchOffset, p.PartitionMaxBytes = f.tp.Partition, f.offset, max(partitionFetchBytes, o.minBytes)
+		req.Topics[i].Partitions = append(req.Topics[i].Partitions, p)
+	}
+	resp, err := req.RequestWith(ctx, leader)
+	if err = requestError(err); err == nil {
+		err = codeError(resp.ErrorCode, "fetch", nil)
+	}
+	for _, f := range parts {
+		f.records, f.err = nil, err
+	}
+	if err != nil {
+		return
+	}
+	for _, t := range resp.Topics {
+		if t.Topic == "" {
+			t.Topic = names[t.TopicID]
+		}
+		for i := range t.Partitions {
+			if f := index[partition(t.Topic, t.Partitions[i].Partition)]; f != nil {
+				c.decode(f, &t.Partitions[i], o)
+			}
+		}
+	}
+}
+
+// decode reads a partition's batches. Damage is reported only once the records before it have been read.
+func (c *client) decode(f *partitionFetch, p *kmsg.FetchResponseTopicPartition, o fetchOptions) {
+	if f.err = codeError(p.ErrorCode, f.tp, nil); f.err != nil {
+		return
+	}
+	opts := kgo.ProcessFetchPartitionOpts{
+		Topic: f.tp.Topic, Partition: f.tp.Partition, Offset: f.offset, KeepControlRecords: o.markers,
+	}
+	if o.isolation == stream.ReadCommitted {
+		opts.IsolationLevel = kgo.ReadCommitted()
+	}
+	switch got, next := kgo.ProcessFetchPartition(opts, p, c.decompressor, nil); {
+	case got.Err == nil:
+		f.records, f.offset = got.Records, next
+	case len(got.Records) > 0:
+		f.records, f.offset = got.Records, got.Records[len(got.Records)-1].Offset+1
+	default:
+		f.err = fmt.Errorf("%w: %w", kafka.ErrCorrupt, got.Err)
+	}
+}
+
+// decompressor replaces franz-go's zstd decoder, whose finalizer crashes a test that used it in a synctest bubble.
+type decompressor struct {
+	others kgo.Decompressor
+	zstd   sync.Pool
+}
+
+func (d *decompressor) Decompress(src []byte, codec kgo.CompressionCodecType) (_ []byte, err error) {
+	if codec != kgo.CodecZstd {
+		return d.others.Decompress(src, codec)
+	}
+	z, ok := d.zstd.Get().(*zstd.Decoder)
+	if !ok {
+		if z, err = zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(1<<30)); err != nil {
+			return nil, err
+		}
+	}
+	defer d.zstd.Put(z)
+	return z.DecodeAll(src, nil)
+}
+
+// scan visits the records at offsets from up to end, until visit returns false.
+func (c *client) scan(
+	ctx context.Context, tp stream.TopicPartition, from, end int64, o fetchOptions, visit func(*kgo.Record) bool,
+) error {
+	for f := (partitionFetch{tp: tp, offset: from}); f.offset < end; {
+		err := c.conn.retry(ctx, func(ctx context.Context) error {
+			m, err := c.conn.lookup(ctx, tp)
+			if err != nil {
+				return err
+			}
+			if m.leader(tp) < 0 {
+				return codeError(kerr.LeaderNotAvailable.Code, tp, nil)
+			}
+			before := f.offset
+			f.topicID = m[tp.Topic].id
+			if c.fetch(ctx, c.conn.Broker(int(m.leader(tp))), o, &f); f.err == nil && f.offset == before {
+				return fmt.Errorf("%w: %s has nothing at offset %d", errNotYet, tp, before)
+			}
+			return f.err
+		})
+		if err != nil {
+			return err
+		}
+		for _, r := range f.records {
+			if r.Offset >= end || !visit(r) {
+				return nil
+			}
+		}
+	}
+	return nil
+}
+
+// lag measures from the first visible record at or after each position. It is 0 exactly if there is none.
+func (c *client) lag(
+	ctx context.Context, positions stream.Offsets, iso stream.Isolation,
+) (map[stream.TopicPartition]stream.Lag, error) {
+	starts, ends, err := c.conn.bounds(ctx, iso, partitionsOf(positions))
+	if err != nil {
+		return nil, err
+	}
+	out := map[stream.TopicPartition]stream.Lag{}
+	for tp, at := range positions {
+		var lag stream.Lag
+		from, end := max(at.Offset, starts[tp].Offset), ends[tp].Offset
+		err := c.scan(ctx, tp, from, end, fetchOptions{isolation: iso, maxBytes: 16 << 10}, func(r *kgo.Record) bool {
+			lag = stream.Lag{Records: end - r.Offset, Time: max(time.Since(r.Timestamp), 0)}
+			return false
+		})
+		if isAny(err, ErrAccessDenied, kafka.ErrOffsetOutOfRange) { // the record cannot be read, so its age is unknown
+			lag.Records = end - from
+		} else if err != nil && !errors.Is(err, kafka.ErrUnknownTopic) {
+			return nil, err
+		}
+		out[tp] = lag
+	}
+	return out, nil
+}

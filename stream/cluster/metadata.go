@@ -1,0 +1,234 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// topicMetadata describes a topic. The zero value is a topic that does not exist.
+type topicMetadata struct {
+	id      [16]byte
+	leaders []int32 // by partition; -1: there is none
+}
+
+// metadata holds existing topics by name.
+type metadata map[string]topicMetadata
+
+// check returns ErrUnknownTopic unless all partitions exist.
+func (m metadata) check(tps ...stream.TopicPartition) error {
+	for _, tp := range tps {
+		if n := len(m[tp.Topic].leaders); n == 0 {
+			return fmt.Errorf("%w: %s", kafka.ErrUnknownTopic, kafka.Printable(tp.Topic))
+		} else if tp.Partition < 0 || int(tp.Partition) >= n {
+			return fmt.Errorf("%w: %s, the topic has %d partitions", kafka.ErrUnknownTopic, tp, n)
+		}
+	}
+	return nil
+}
+
+// leader returns a partition's leader, or -1.
+func (m metadata) leader(tp stream.TopicPartition) int32 {
+	if m.check(tp) != nil {
+		return -1
+	}
+	return m[tp.Topic].leaders[tp.Partition]
+}
+
+func (m metadata) partitions() (tps []stream.TopicPartition) {
+	for _, name := range slices.Sorted(maps.Keys(m)) {
+		for i := range m[name].leaders {
+			tps = append(tps, partition(name, int32(i)))
+		}
+	}
+	return tps
+}
+
+// readMetadata asks once for the named topics. With nil it asks for all but the internal ones.
+func readMetadata(ctx context.Context, from kmsg.Requestor, names []string) (metadata, error) {
+	req, m := kmsg.NewPtrMetadataRequest(), metadata{}
+	for _, name := range names {
+		if name != "" && len(name) <= math.MaxUint8 {
+			req.Topics = append(req.Topics, kmsg.MetadataRequestTopic{Topic: &name})
+		}
+	}
+	if names != nil && req.Topics == nil {
+		return m, nil
+	}
+	resp, err := req.RequestWith(ctx, from)
+	if err != nil {
+		return nil, requestError(err)
+	}
+	for _, t := range resp.Topics {
+		name := orEmpty(t.Topic)
+		err := codeError(t.ErrorCode, name, nil)
+		internal := t.IsInternal || name == sequencesTopic
+		if isAny(err, kafka.ErrUnknownTopic, kafka.ErrInvalidTopic) || names == nil && internal {
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		leaders := slices.Repeat([]int32{-1}, len(t.Partitions))
+		for _, p := range t.Partitions {
+			if p.ErrorCode == 0 && p.Partition >= 0 && int(p.Partition) < len(leaders) {
+				leaders[p.Partition] = p.Leader
+			}
+		}
+		m[name] = topicMetadata{t.TopicID, leaders}
+	}
+	return m, nil
+}
+
+// metadata is readMetadata with retries.
+func (c *conn) metadata(ctx context.Context, names []string) (m metadata, err error) {
+	err = c.retry(ctx, func(ctx context.Context) (err error) {
+		m, err = readMetadata(ctx, c, names)
+		return err
+	})
+	return m, err
+}
+
+// lookup returns the metadata of partitions that must exist.
+func (c *conn) lookup(ctx context.Context, tps ...stream.TopicPartition) (metadata, error) {
+	m, err := c.metadata(ctx, topicsOf(tps))
+	if err != nil {
+		return nil, err
+	}
+	return m, m.check(tps...)
+}
+
+// readSettings asks once for a topic's settings: all that are in effect, and those set on the topic itself.
+func readSettings(ctx context.Context, from kmsg.Requestor, topic string) (all, own map[string]string, err error) {
+	req := kmsg.NewPtrDescribeConfigsRequest()
+	req.Resources = []kmsg.DescribeConfigsRequestResource{
+		{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: topic},
+	}
+	resp, err := req.RequestWith(ctx, from)
+	if err != nil {
+		return nil, nil, requestError(err)
+	}
+	all, own = map[string]string{}, map[string]string{}
+	for _, r := range resp.Resources {
+		err = cmp.Or(err, codeError(r.ErrorCode, topic, r.ErrorMessage))
+		for _, e := range r.Configs {
+			all[e.Name] = orEmpty(e.Value)
+			if e.Source == kmsg.ConfigSourceDynamicTopicConfig {
+				own[e.Name] = all[e.Name]
+			}
+		}
+	}
+	return all, own, err
+}
+
+// settings is readSettings with retries.
+func (c *conn) settings(ctx context.Context, topic string) (all, own map[string]string, err error) {
+	err = c.retry(ctx, func(ctx context.Context) (err error) {
+		all, own, err = readSettings(ctx, c, topic)
+		return err
+	})
+	return all, own, err
+}
+
+// cachedTopic is what producers need of a topic. With its limits they refuse a record before it spoils a batch.
+type cachedTopic struct {
+	topicMetadata
+	maxBytes            int
+	compacted           bool
+	maxAhead, maxBehind int64 // of timestamps, in ms
+	loaded              time.Time
+	refreshing          atomic.Bool
+}
+
+// topic returns a topic from the cache. An old entry is refreshed in the background, so only the first use waits.
+func (c *client) topic(ctx context.Context, name string, now time.Time) (*cachedTopic, error) {
+	v, ok := c.topics.Load(name)
+	if !ok {
+		return c.loadTopic(ctx, name)
+	}
+	t := v.(*cachedTopic)
+	if now.Sub(t.loaded) > c.o.MetadataMaxAge && !t.refreshing.Swap(true) {
+		go func() {
+			if _, err := c.loadTopic(c.conn.Context(), name); err != nil {
+				sleep(c.conn.Context(), c.o.MetadataMaxAge)
+			}
+			t.refreshing.Store(false)
+		}()
+	}
+	return t, nil
+}
+
+func (c *client) loadTopic(ctx context.Context, name string) (*cachedTopic, error) {
+	changes := c.topicChanges.Load()
+	m, err := c.conn.lookup(ctx, partition(name, 0))
+	if errors.Is(err, kafka.ErrUnknownTopic) {
+		c.topics.Delete(name)
+	}
+	if err != nil {
+		return nil, err
+	}
+	all, _, err := c.conn.settings(ctx, name)
+	if err != nil && !errors.Is(err, ErrAccessDenied) { // the right to write does not include DescribeConfigs
+		return nil, err
+	}
+	limit := func(name string) int64 {
+		if n, err := strconv.ParseInt(all[name], 10, 64); err == nil {
+			return n
+		}
+		return math.MaxInt64
+	}
+	t := &cachedTopic{
+		topicMetadata: m[name], maxBytes: int(min(limit("max.message.bytes"), limit("segment.bytes"), math.MaxInt32)),
+		compacted: strings.Contains(all["cleanup.policy"], "compact"), loaded: time.Now(),
+		maxAhead: math.MaxInt64, maxBehind: math.MaxInt64,
+	}
+	if all["message.timestamp.type"] != "LogAppendTime" {
+		t.maxAhead, t.maxBehind = limit("message.timestamp.after.max.ms"), limit("message.timestamp.before.max.ms")
+	}
+	c.topics.Store(name, t)
+	if c.topicChanges.Load() != changes { // t may predate the change
+		c.topics.Delete(name)
+	}
+	return t, nil
+}
+
+// topicChanged makes this client's producers and consumers look at a topic again.
+func (c *client) topicChanged(name string) {
+	c.topicChanges.Add(1)
+	c.topics.Delete(name)
+}
+
+func partition(topic string, n int32) stream.TopicPartition {
+	return stream.TopicPartition{Topic: topic, Partition: n}
+}
+
+func byTopic(tps []stream.TopicPartition) map[string][]int32 {
+	m := map[string][]int32{}
+	for _, tp := range slices.Compact(slices.SortedFunc(slices.Values(tps), stream.TopicPartition.Compare)) {
+		m[tp.Topic] = append(m[tp.Topic], tp.Partition)
+	}
+	return m
+}
+
+// topicsOf never returns nil, which would mean all topics.
+func topicsOf(tps []stream.TopicPartition) []string {
+	return slices.AppendSeq([]string{}, maps.Keys(byTopic(tps)))
+}
+
+// partitionsOf returns the keys of m in order.
+func partitionsOf[V any](m map[stream.TopicPartition]V) []stream.TopicPartition {
+	return slices.SortedFunc(maps.Keys(m), stream.TopicPartition.Compare)
+}

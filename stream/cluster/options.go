@@ -1,0 +1,127 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"math"
+	"net"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/sasl"
+	"github.com/twmb/franz-go/pkg/sasl/oauth"
+	"github.com/twmb/franz-go/pkg/sasl/plain"
+	"github.com/twmb/franz-go/pkg/sasl/scram"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+)
+
+// Options configures a client. The zero value is valid.
+type Options struct {
+	// ClientID names the program in the brokers' logs and quotas (client.id). Default: "runnel".
+	ClientID string
+	// Dial opens connections. Default: TCP.
+	Dial func(ctx context.Context, network, address string) (net.Conn, error)
+	// TLS, if set, encrypts every connection, also those of Dial. An empty ServerName means the broker's host.
+	TLS *tls.Config
+	// SASL authenticates every connection (sasl.mechanism). Default: no authentication.
+	SASL SASL
+
+	// ReplicationFactor is the number of replicas of new topics. Default: the cluster's default.replication.factor.
+	ReplicationFactor int
+	// TopicDefaults are settings of new topics, by Kafka's names. They may include those that stream.TopicConfig does
+	// not know, such as min.insync.replicas. A topic's own settings win.
+	TopicDefaults map[string]string
+
+	// RequestTimeout limits a request with all its retries (default.api.timeout.ms), and the client's Close. The call
+	// then returns ErrTimeout. Records have their DeliveryTimeout instead. Default: 30 seconds.
+	RequestTimeout time.Duration
+	// MetadataMaxAge is how often active producers and consumers look for topics, partitions and settings that other
+	// clients have changed (metadata.max.age.ms). Default: 5 seconds.
+	MetadataMaxAge time.Duration
+	// Logger receives the errors that no call can return. Default: they are discarded.
+	Logger *slog.Logger
+}
+
+// SASL is a mechanism with its credentials. The zero value does not authenticate.
+type SASL struct{ mechanism sasl.Mechanism }
+
+// Plain is SASL PLAIN. Without TLS the password travels in the clear.
+func Plain(user, password string) SASL {
+	return SASL{plain.Auth{User: user, Pass: password}.AsMechanism()}
+}
+
+// ScramSHA256 is SASL SCRAM-SHA-256.
+func ScramSHA256(user, password string) SASL {
+	return SASL{scram.Auth{User: user, Pass: password}.AsSha256Mechanism()}
+}
+
+// ScramSHA512 is SASL SCRAM-SHA-512.
+func ScramSHA512(user, password string) SASL {
+	return SASL{scram.Auth{User: user, Pass: password}.AsSha512Mechanism()}
+}
+
+// OAuthBearer is SASL OAUTHBEARER. token is called, concurrently, whenever a connection authenticates.
+func OAuthBearer(token func(ctx context.Context) (string, error)) SASL {
+	return SASL{oauth.Oauth(func(ctx context.Context) (oauth.Auth, error) {
+		if token == nil {
+			return oauth.Auth{}, fmt.Errorf("%w: OAuthBearer has no token function", kafka.ErrInvalidConfig)
+		}
+		t, err := token(ctx)
+		return oauth.Auth{Token: t}, err
+	})}
+}
+
+// withDefaults validates o, which may be nil, and returns a copy with the defaults filled in.
+func (o *Options) withDefaults() (Options, error) {
+	d := *cmp.Or(o, &Options{})
+	var errs []error
+	if d.ReplicationFactor < 0 || d.ReplicationFactor > math.MaxInt16 {
+		errs = append(errs, fmt.Errorf("%w: ReplicationFactor is %d", kafka.ErrInvalidConfig, d.ReplicationFactor))
+	}
+	if d.RequestTimeout < 0 || d.MetadataMaxAge < 0 {
+		errs = append(errs, fmt.Errorf("%w: RequestTimeout or MetadataMaxAge is negative", kafka.ErrInvalidConfig))
+	}
+	d.ClientID = cmp.Or(d.ClientID, "runnel")
+	d.ReplicationFactor = cmp.Or(d.ReplicationFactor, -1)
+	d.RequestTimeout = cmp.Or(d.RequestTimeout, 30*time.Second)
+	d.MetadataMaxAge = cmp.Or(d.MetadataMaxAge, 5*time.Second)
+	d.Logger = cmp.Or(d.Logger, slog.New(slog.DiscardHandler))
+	if d.Dial == nil {
+		d.Dial = new(net.Dialer).DialContext
+	}
+	defaults := maps.Clone(engineDefaults)
+	maps.Copy(defaults, d.TopicDefaults)
+	d.TopicDefaults = defaults
+	return d, errors.Join(errs...)
+}
+
+// dialTimeout limits one attempt to connect, so that another broker can be tried.
+const dialTimeout = 10 * time.Second
+
+// dial connects to a broker. Its errors match errConnect.
+func (o *Options) dial(ctx context.Context, network, address string) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+	defer cancel()
+	nc, err := o.Dial(ctx, network, address)
+	if err != nil {
+		return nil, fmt.Errorf("%w to %s: %w", errConnect, address, err)
+	}
+	if o.TLS == nil {
+		return nc, nil
+	}
+	config := o.TLS.Clone()
+	if config.ServerName == "" {
+		config.ServerName, _, _ = net.SplitHostPort(address)
+	}
+	secure := tls.Client(nc, config)
+	if err := secure.HandshakeContext(ctx); err != nil {
+		_ = nc.Close()
+		return nil, fmt.Errorf("%w to %s with TLS: %w", errConnect, address, err)
+	}
+	return secure, nil
+}

@@ -1,0 +1,111 @@
+package cluster_test
+
+import (
+	"context"
+	"crypto/ed25519"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"net"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/cluster"
+	"github.com/runnelmq/runnel/stream/streamtest"
+)
+
+// Connect refuses bad options, and names the cause if no seed answers. Later an outage is a retriable timeout.
+func TestConnectErrors(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o := cluster.Options{Dial: func(context.Context, string, string) (net.Conn, error) { return nil, errBoom }}
+		for _, seeds := range [][]string{nil, {""}, {"host:port"}} {
+			_, err := cluster.Connect(t.Context(), seeds, &o)
+			is(t, "seeds", err, stream.ErrInvalidConfig)
+		}
+		_, err := cluster.Connect(t.Context(), []string{"host:1"}, &o)
+		is(t, "no broker", err, errBoom)
+		o.RequestTimeout = -1
+		_, err = cluster.Connect(t.Context(), []string{"host:1"}, &o)
+		is(t, "options", err, stream.ErrInvalidConfig)
+
+		b := streamtest.Kafka(t)
+		c := connect(t, []string{b.Addr}, cluster.Options{Dial: b.Dial, RequestTimeout: time.Second})
+		testkit.Check(t, b.Engine.Close())
+		_, err = c.Admin().Topics(t.Context())
+		is(t, "outage", err, stream.ErrTimeout)
+		is(t, "a change", c.Admin().CreateTopic(t.Context(), "t", stream.TopicConfig{}), stream.ErrOutcomeUnknown)
+	})
+}
+
+// TLS verifies the broker, and each mechanism accepts only the right password.
+func TestTLSAndPasswords(t *testing.T) {
+	testkit.Slow(t)
+	key := ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
+	template := &x509.Certificate{DNSNames: []string{"broker"}, NotAfter: time.Now()}
+	der := testkit.Must(x509.CreateCertificate(strings.NewReader(strings.Repeat("x", 99)), template, template, key.Public(),
+		key))(t)
+	trusting := &tls.Config{ServerName: "broker", RootCAs: x509.NewCertPool()}
+	trusting.RootCAs.AddCert(testkit.Must(x509.ParseCertificate(der))(t))
+	server := &tls.Config{Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}}}
+	for name, mechanism := range map[string]func(user, password string) cluster.SASL{
+		"PLAIN": cluster.Plain, "SCRAM-SHA-256": cluster.ScramSHA256, "SCRAM-SHA-512": cluster.ScramSHA512,
+	} {
+		onFake(t, func(t *testing.T, k *kfake.Cluster, dial dialFunc) {
+			o := cluster.Options{Dial: dial, TLS: trusting, SASL: mechanism("user", "right")}
+			create(t, connect(t, k.ListenAddrs(), o), "t", 1)
+			o.SASL = mechanism("user", "wrong")
+			_, err := cluster.Connect(t.Context(), k.ListenAddrs(), &o)
+			testkit.Eq(t, "refused", err != nil, true)
+			o.TLS = &tls.Config{RootCAs: trusting.RootCAs}
+			_, err = cluster.Connect(t.Context(), k.ListenAddrs()[:1], &o)
+			if _, ok := errors.AsType[x509.HostnameError](err); !ok {
+				t.Errorf("another host's certificate: %v", err)
+			}
+		}, kfake.TLS(server), kfake.EnableSASL(), kfake.Superuser(name, "user", "right"))
+	}
+}
+
+// OAuthBearer sends the token, and a refusal is ErrAccessDenied.
+func TestOAuthBearer(t *testing.T) {
+	onFake(t, func(t *testing.T, k *kfake.Cluster, dial dialFunc) {
+		k.Control(func(req kmsg.Request) (kmsg.Response, error, bool) {
+			k.KeepControl()
+			resp := req.ResponseKind()
+			auth, ok := req.(*kmsg.SASLAuthenticateRequest)
+			if ok && !strings.Contains(string(auth.SASLAuthBytes), "auth=Bearer right") {
+				resp.(*kmsg.SASLAuthenticateResponse).ErrorCode = kerr.SaslAuthenticationFailed.Code
+			}
+			return resp, nil, ok || req.Key() == int16(kmsg.SASLHandshake)
+		})
+		with := func(token string) cluster.Options {
+			sasl := cluster.OAuthBearer(func(context.Context) (string, error) { return token, nil })
+			return cluster.Options{Dial: dial, SASL: sasl}
+		}
+		create(t, connect(t, k.ListenAddrs(), with("right")), "t", 1)
+		_, err := cluster.Connect(t.Context(), k.ListenAddrs(), new(with("wrong")))
+		is(t, "a wrong token", err, cluster.ErrAccessDenied)
+	})
+}
+
+// ClientID, TopicDefaults and ReplicationFactor reach the broker.
+func TestOptions(t *testing.T) {
+	onFake(t, func(t *testing.T, k *kfake.Cluster, dial dialFunc) {
+		o := cluster.Options{Dial: dial, ClientID: "shop", TopicDefaults: map[string]string{"min.insync.replicas": "2"}}
+		c := connect(t, k.ListenAddrs(), o)
+		create(t, c, "t", 1)
+		testkit.Eq(t, "settings", testkit.Must(c.Admin().Topics(t.Context()))(t)[0].Config, o.TopicDefaults)
+		newConsumer(t, c, memberConfig())
+		testkit.Eq(t, "client id", testkit.Must(c.Admin().Groups(t.Context()))(t)[0].Members[0].ClientID, "shop")
+		o.ReplicationFactor = 4
+		err := connect(t, k.ListenAddrs(), o).Admin().CreateTopic(t.Context(), "u", stream.TopicConfig{})
+		is(t, "more replicas than brokers", err, stream.ErrInvalidConfig)
+	})
+}

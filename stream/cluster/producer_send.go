@@ -1,0 +1,268 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/stream"
+)
+
+const (
+	requestBytes       = 8 << 20          // a Produce request takes no further batch beyond this size
+	replicationTimeout = 10 * time.Second // how long a leader waits for its followers before the batch is retried
+)
+
+// drain sends a partition's batches until none is left.
+func (p *producer) drain(pp *partitionProducer) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for len(pp.batches) > 0 {
+		b := pp.batches[0]
+		p.linger(b)
+		b.sealed = true
+		p.mu.Unlock()
+		b.filter(unlessCanceled)
+		err := p.sendBatch(b)
+		p.mu.Lock()
+		p.finish(b, err)
+	}
+	pp.draining = false
+}
+
+// deliveryContext returns a context that ends at a batch's DeliveryTimeout.
+func (p *producer) deliveryContext(ctx context.Context, b *producerBatch) (context.Context, func()) {
+	return context.WithTimeoutCause(ctx, p.cfg.DeliveryTimeout-time.Since(b.opened), errDeliveryTimeout)
+}
+
+var errDeliveryTimeout = fmt.Errorf("%w: ProducerConfig.DeliveryTimeout has passed", kafka.ErrTimeout)
+
+// sendBatch writes a sealed batch, with retries. The error matches ErrOutcomeUnknown if any attempt may have succeeded.
+func (p *producer) sendBatch(b *producerBatch) error {
+	if b.builder.Count() == 0 {
+		return nil
+	}
+	parent := p.ctx
+	if b.txn != nil {
+		parent = b.txn.ctx
+	}
+	ctx, cancel := p.deliveryContext(parent, b)
+	defer cancel()
+	b.sent = time.Now()
+	d := delivery{p: p, b: b}
+	err := d.run(ctx)
+	if err == nil {
+		b.pp.topicID = d.topicID
+		b.pp.sequence = (b.pp.sequence + int32(b.builder.Count())) & math.MaxInt32
+		return nil
+	}
+	// The broker might take the next batch for a retry of this one, so that one needs a new id or epoch.
+	if b.txn != nil {
+		err = b.txn.batchFailed(ctx, err)
+	} else if d.data != nil {
+		b.pp.id = noProducerID
+	}
+	if d.uncertain {
+		return kafka.OutcomeUnknown(err)
+	}
+	return err
+}
+
+// delivery is the state of one sendBatch.
+type delivery struct {
+	p         *producer
+	b         *producerBatch
+	data      []byte   // the encoded batch; nil until it has a producer id
+	topicID   [16]byte // at the last attempt
+	uncertain bool     // an attempt may have written it
+}
+
+func (d *delivery) run(ctx context.Context) error {
+	p, b := d.p, d.b
+	last, storageErrors := errNoResponse, 0
+	for ; ctx.Err() == nil; b.retries++ {
+		err := d.attempt(ctx)
+		switch {
+		case err == nil:
+			return nil
+		case ctx.Err() != nil:
+			continue
+		case errors.Is(err, kerr.KafkaStorageError):
+			if storageErrors++; p.cfg.Retries >= 0 && storageErrors > p.cfg.Retries {
+				return err
+			}
+		case isAny(err, kerr.UnknownProducerID, kerr.OutOfOrderSequenceNumber) && b.txn == nil &&
+			(!d.uncertain || d.topicID != b.pp.topicID):
+			// The broker has forgotten the producer, or the topic is a new one.
+			b.pp.id, b.pp.topicID, d.data, d.uncertain = noProducerID, d.topicID, nil, false
+		case isUnwritable(err):
+			p.c.topics.Delete(b.pp.tp.Topic) // its limits have changed
+			return err
+		case !isTransient(err) && !isAny(err, kafka.ErrTimeout, kerr.UnknownTopicOrPartition):
+			return err
+		}
+		last = err
+		sleep(ctx, backoff(b.retries))
+	}
+	return fmt.Errorf("%w: %s: %v", context.Cause(ctx), b.pp.tp, last)
+}
+
+func (d *delivery) attempt(ctx context.Context) error {
+	p, b, tp := d.p, d.b, d.b.pp.tp
+	t, err := p.c.topic(ctx, tp.Topic, time.Now())
+	if err == nil && b.retries > 0 {
+		t, err = p.c.loadTopic(ctx, tp.Topic)
+	}
+	if err != nil {
+		return err
+	}
+	m := metadata{tp.Topic: t.topicMetadata}
+	if err := m.check(tp); err != nil {
+		return err
+	}
+	if m.leader(tp) < 0 {
+		return codeError(kerr.LeaderNotAvailable.Code, tp, nil)
+	}
+	if d.topicID = t.id; d.data == nil {
+		if err := d.encode(ctx); err != nil {
+			return err
+		}
+	}
+	call := &produceCall{tp: tp, data: d.data, done: make(chan struct{})}
+	sent, err := p.submit(ctx, m.leader(tp), call)
+	if err == nil {
+		b.offset, b.appendTime, b.written = call.offset, call.appendTime, len(d.data)
+	} else if sent && !isRefusal(err) {
+		d.uncertain = true
+	}
+	return err
+}
+
+// isRefusal reports whether a batch is certainly not in the log. NOT_LEADER_OR_FOLLOWER is no such error: a leader also
+// returns it if it is replaced after the append.
+func isRefusal(err error) bool {
+	return isUnwritable(err) || isStaleProducer(err) || isAny(err, errConnect, ErrAccessDenied, kafka.ErrUnknownTopic,
+		kafka.ErrInvalidTopic, kafka.ErrCorrupt, kafka.ErrTxnAborted, kerr.NotEnoughReplicas,
+		kerr.OutOfOrderSequenceNumber, kerr.ConcurrentTransactions)
+}
+
+// encode gives the batch its producer id and sequence, and compresses it.
+func (d *delivery) encode(ctx context.Context) (err error) {
+	p, b, pp := d.p, d.b, d.b.pp
+	id, stamp := pp.id, batch.Stamp{LeaderEpoch: -1}
+	if b.txn != nil {
+		stamp.Attributes = batch.AttrTransactional
+		id, err = b.txn.addPartitions(ctx, pp.tp)
+	} else if id == noProducerID {
+		id, err = p.conn.initProducerID(ctx, "", 0, noProducerID)
+	}
+	if err != nil {
+		return err
+	}
+	if id != pp.id {
+		pp.id, pp.sequence = id, 0
+	}
+	stamp.ProducerID, stamp.ProducerEpoch, stamp.BaseSequence = id.id, id.epoch, pp.sequence
+	d.data = b.builder.Seal(stamp)
+	if p.cfg.Compression != stream.CompressionNone {
+		compressor := p.compressors.Get().(*batch.Compressor)
+		defer p.compressors.Put(compressor)
+		if small, err := compressor.Compress(nil, d.data); err == nil && len(small) < len(d.data) {
+			d.data = small
+		}
+	}
+	return nil
+}
+
+// produceCall is one batch in a Produce request.
+type produceCall struct {
+	tp                 stream.TopicPartition
+	data               []byte
+	done               chan struct{}
+	offset, appendTime int64
+	err                error
+}
+
+// submit adds a batch to the leader's next request, and waits for the response.
+func (p *producer) submit(ctx context.Context, leader int32, call *produceCall) (sent bool, err error) {
+	p.mu.Lock()
+	queue, running := p.mu.requests[leader]
+	p.mu.requests[leader] = append(queue, call)
+	p.mu.Unlock()
+	if !running {
+		go p.sendRequests(leader)
+	}
+	if err = await(ctx, call.done); err == nil {
+		return true, call.err
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	i := slices.Index(p.mu.requests[leader], call)
+	if i >= 0 {
+		p.mu.requests[leader] = slices.Delete(p.mu.requests[leader], i, i+1)
+	}
+	return i < 0, err
+}
+
+// sendRequests sends a leader's batches until none is left. Those that arrive during a request share the next.
+func (p *producer) sendRequests(leader int32) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for queue := p.mu.requests[leader]; len(queue) > 0; queue = p.mu.requests[leader] {
+		calls := map[stream.TopicPartition]*produceCall{}
+		for size := 0; len(queue) > 0 && size < requestBytes; queue = queue[1:] {
+			calls[queue[0].tp] = queue[0]
+			size += len(queue[0].data)
+		}
+		p.mu.requests[leader] = queue
+		p.mu.Unlock()
+		err := p.sendRequest(leader, calls)
+		for _, call := range calls {
+			call.err = err
+			close(call.done)
+		}
+		p.mu.Lock()
+	}
+	delete(p.mu.requests, leader)
+}
+
+// sendRequest completes and removes the calls that the leader answers. It returns the error of the others.
+func (p *producer) sendRequest(leader int32, calls map[stream.TopicPartition]*produceCall) error {
+	req := &kmsg.ProduceRequest{Acks: -1, TimeoutMillis: millis(replicationTimeout)}
+	if p.session != nil {
+		req.TransactionID = &p.session.name
+	}
+	for topic, ps := range byTopic(partitionsOf(calls)) {
+		t := kmsg.ProduceRequestTopic{Topic: topic}
+		for _, n := range ps {
+			t.Partitions = append(t.Partitions,
+				kmsg.ProduceRequestTopicPartition{Partition: n, Records: calls[partition(topic, n)].data})
+		}
+		req.Topics = append(req.Topics, t)
+	}
+	resp, err := req.RequestWith(p.ctx, p.conn.Broker(int(leader)))
+	if err != nil {
+		// The broker may have a new address, which franz-go learns from any metadata on these connections.
+		_, _ = p.conn.brokers(p.ctx)
+		return requestError(err)
+	}
+	for _, t := range resp.Topics {
+		for _, r := range t.Partitions {
+			if call := calls[partition(t.Topic, r.Partition)]; call != nil {
+				delete(calls, call.tp)
+				call.offset, call.appendTime = r.BaseOffset, r.LogAppendTime
+				call.err = codeError(r.ErrorCode, call.tp, r.ErrorMessage)
+				close(call.done)
+			}
+		}
+	}
+	return errNoResponse
+}

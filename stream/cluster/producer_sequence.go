@@ -1,0 +1,249 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/stream"
+)
+
+const (
+	namePrefix     = "runnel.name." // of a named producer's transactional id
+	sequenceHeader = "runnel.seq"   // as the engine writes it
+)
+
+// sequences is the state of a named producer. It writes in rounds: one transaction holds all buffered batches, and a
+// record in sequencesTopic for each of their partitions.
+type sequences struct {
+	p *producer
+
+	busy   semaphore                                // held during a round; guards the next three fields
+	last   map[stream.TopicPartition]storedSequence // nil: must be loaded
+	failed *transaction                             // of a round that may not have ended
+	store  partitionProducer
+
+	// The producer's lock guards these.
+	queue    []*producerBatch
+	draining bool
+	gaps     map[stream.TopicPartition]*gap // partition -1: records that failed before they had one
+}
+
+// gap lists failed sequences, which block higher ones.
+type gap struct {
+	sequences []int64 // ascending; never empty
+	err       error
+}
+
+func newSequences(p *producer) *sequences {
+	return &sequences{
+		p: p, busy: make(semaphore, 1), gaps: map[stream.TopicPartition]*gap{},
+		store: partitionProducer{tp: partition(sequencesTopic, 0)},
+	}
+}
+
+func (p *producer) LastSequence(ctx context.Context, tp stream.TopicPartition) (int64, error) {
+	s := p.sequences
+	if s == nil {
+		return 0, fmt.Errorf("LastSequence of a producer without a name: %w", kafka.ErrUnsupported)
+	}
+	m, err := p.conn.lookup(ctx, tp)
+	if err != nil {
+		return 0, err
+	}
+	if err := p.awaitBatches(ctx); err != nil {
+		return 0, err
+	}
+	if err := s.busy.acquire(ctx); err != nil {
+		return 0, err
+	}
+	defer s.busy.release()
+	if err := s.load(ctx); err != nil {
+		return 0, err
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	delete(s.gaps, tp)
+	delete(s.gaps, partition(tp.Topic, -1))
+	return s.last[tp].in(m[tp.Topic]), nil
+}
+
+// recordFailed blocks the sequences above a failed one; p.mu is held.
+func (s *sequences) recordFailed(tp stream.TopicPartition, sequence int64, err error) {
+	if sequence <= 0 || kafka.IsFatal(err) {
+		return
+	}
+	if isUnwritable(err) {
+		_ = s.admit(tp, sequence)
+		return
+	}
+	if s.gaps[tp] == nil {
+		s.gaps[tp] = &gap{err: kafka.Certain(err)}
+	}
+	g := s.gaps[tp]
+	if i, found := slices.BinarySearch(g.sequences, sequence); !found {
+		g.sequences = slices.Insert(g.sequences, i, sequence)
+	}
+}
+
+// admit returns the error of a lower sequence that has not been resent; p.mu is held.
+func (s *sequences) admit(tp stream.TopicPartition, sequence int64) error {
+	for _, key := range []stream.TopicPartition{partition(tp.Topic, -1), tp} {
+		switch g := s.gaps[key]; {
+		case g == nil || sequence < g.sequences[0]:
+		case sequence > g.sequences[0]:
+			return fmt.Errorf("sequence %d failed before it: %w", g.sequences[0], g.err)
+		case len(g.sequences) == 1:
+			delete(s.gaps, key)
+		default:
+			g.sequences = g.sequences[1:]
+		}
+	}
+	return nil
+}
+
+// enqueue adds a new batch to the next round; p.mu is held.
+func (s *sequences) enqueue(b *producerBatch) {
+	s.queue = append(s.queue, b)
+	if !s.draining {
+		s.draining = true
+		go s.drain()
+	}
+}
+
+func (s *sequences) drain() {
+	p := s.p
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for len(s.queue) > 0 {
+		p.linger(s.queue[0])
+		round := s.queue
+		s.queue = nil
+		for _, b := range round {
+			b.sealed = true
+		}
+		p.mu.Unlock()
+		ctx, cancel := p.deliveryContext(p.ctx, round[0])
+		err := roundError(ctx, s.writeRound(ctx, round))
+		cancel()
+		p.mu.Lock()
+		for _, b := range round {
+			p.finish(b, err)
+		}
+	}
+	s.draining = false
+}
+
+// roundError returns the error for all records of a round. It must not call them unwritable because one of them is, nor
+// ask for an abort of a transaction that the caller does not have.
+func roundError(ctx context.Context, err error) error {
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(err, kafka.ErrOutcomeUnknown):
+		return kafka.OutcomeUnknown(roundError(ctx, kafka.Certain(err)))
+	case ctx.Err() != nil:
+		return context.Cause(ctx)
+	case isAny(err, ErrAccessDenied):
+		return fmt.Errorf("%w: %v", ErrAccessDenied, err)
+	case isUnwritable(err) || kafka.NeedsAbort(err):
+		return fmt.Errorf("%w: the records were rolled back: %v", kafka.ErrStorage, err)
+	}
+	return err
+}
+
+// writeRound writes the batches and their sequences atomically.
+func (s *sequences) writeRound(ctx context.Context, round []*producerBatch) error {
+	if err := s.busy.acquire(ctx); err != nil {
+		return err
+	}
+	defer s.busy.release()
+	if err := s.load(ctx); err != nil {
+		return err
+	}
+	var tps []stream.TopicPartition
+	for _, b := range round {
+		tps = append(tps, b.pp.tp)
+	}
+	m, err := s.p.conn.metadata(ctx, topicsOf(tps)) // not cached: a new topic of the same name starts at 0
+	if err != nil {
+		return err
+	}
+	t := s.p.newTransaction()
+	tps = slices.DeleteFunc(tps, func(tp stream.TopicPartition) bool { return m.check(tp) != nil })
+	before := s.p.session.id
+	id, err := t.addPartitions(ctx, append(tps, s.store.tp)...)
+	if err == nil && id.id != before.id { // the id had expired, so another instance may have written unnoticed
+		err = s.read(ctx)
+	}
+	if err == nil {
+		next := s.deduplicate(round, m)
+		maps.Copy(s.last, next)
+		err = s.commit(ctx, t, slices.Concat(round, s.encode(next)))
+	}
+	if err != nil {
+		s.last, s.failed = nil, t
+		_ = s.load(ctx) // aborts now, so that readers need not wait; the next round tries again
+	}
+	return err
+}
+
+// deduplicate removes the records that must not be written, and returns the sequences after the others.
+func (s *sequences) deduplicate(round []*producerBatch, m metadata) map[stream.TopicPartition]storedSequence {
+	s.p.mu.Lock()
+	defer s.p.mu.Unlock()
+	next := map[stream.TopicPartition]storedSequence{}
+	for _, b := range round {
+		tp := b.pp.tp
+		topic, missing := m[tp.Topic], m.check(tp)
+		stored := s.last[tp].in(topic)
+		last := max(stored, next[tp].sequence)
+		b.filter(func(e *entry) (bool, error) {
+			_, err := unlessCanceled(e)
+			if err = cmp.Or(missing, err); err == nil && e.sequence > 0 {
+				err = s.admit(tp, e.sequence)
+			}
+			if err != nil {
+				s.recordFailed(tp, e.sequence, err)
+				return false, err
+			}
+			keep := e.sequence == 0 || e.sequence > last
+			last = max(last, e.sequence)
+			return keep, nil
+		})
+		if last > stored {
+			next[tp] = storedSequence{topic.id, last}
+		}
+	}
+	return next
+}
+
+// commit writes batches in t, partitions concurrently and each in order, and commits it.
+func (s *sequences) commit(ctx context.Context, t *transaction, batches []*producerBatch) error {
+	byPartition := map[stream.TopicPartition][]*producerBatch{}
+	for _, b := range batches {
+		if b.txn = t; b.builder.Count() > 0 {
+			byPartition[b.pp.tp] = append(byPartition[b.pp.tp], b)
+		}
+	}
+	var wg sync.WaitGroup
+	for _, batches := range byPartition {
+		wg.Go(func() {
+			for _, b := range batches {
+				if s.p.sendBatch(b) != nil {
+					return
+				}
+			}
+		})
+	}
+	wg.Wait()
+	if err := t.locked(func() error { return t.failed }); err != nil {
+		return err
+	}
+	return t.coordinate(ctx, func(*txnSession) error { return untilDecided(ctx, t.commit) })
+}

@@ -1,0 +1,152 @@
+package cluster
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// sequencesTopic is a compacted topic whose partition 0 holds the last sequences of all named producers. Unlike a
+// group's offsets, its records do not expire.
+//
+//	key    topic/partition/name, as text
+//	value  topic id (16 bytes), sequence (int64, big-endian); later versions may append to it
+const sequencesTopic = "_runnel_sequences"
+
+type storedSequence struct {
+	topicID  [16]byte
+	sequence int64
+}
+
+// in returns the sequence, or 0 if it is that of a deleted topic.
+func (s storedSequence) in(t topicMetadata) int64 {
+	if s.topicID != t.id {
+		return 0
+	}
+	return s.sequence
+}
+
+func encodeSequence(name string, tp stream.TopicPartition, s storedSequence) (key, value []byte) {
+	return fmt.Appendf(nil, "%s/%d/%s", tp.Topic, tp.Partition, name),
+		binary.BigEndian.AppendUint64(s.topicID[:], uint64(s.sequence))
+}
+
+// parseSequence reads a record of sequencesTopic. It returns the name even if the rest is damaged.
+func parseSequence(key, value []byte) (name string, tp stream.TopicPartition, s storedSequence, ok bool) {
+	topic, rest, _ := strings.Cut(string(key), "/")
+	number, name, _ := strings.Cut(rest, "/")
+	n, err := strconv.ParseInt(number, 10, 32)
+	if len(value) >= 24 {
+		s = storedSequence{[16]byte(value), int64(binary.BigEndian.Uint64(value[16:]))}
+	}
+	return name, partition(topic, int32(n)), s, err == nil && (value == nil || len(value) >= 24)
+}
+
+// encode returns the batches that store next.
+func (s *sequences) encode(next map[stream.TopicPartition]storedSequence) (batches []*producerBatch) {
+	var b *producerBatch
+	for tp, stored := range next {
+		if b == nil || b.builder.Len() > 64<<10 {
+			b = &producerBatch{pp: &s.store, opened: time.Now()}
+			b.builder.Reset(nil)
+			batches = append(batches, b)
+		}
+		key, value := encodeSequence(s.p.cfg.Name, tp, stored)
+		b.builder.Append(b.opened.UnixMilli(), key, value, nil)
+	}
+	return batches
+}
+
+// load ends the name's open transaction and reads its sequences, unless they are known; busy is held.
+func (s *sequences) load(ctx context.Context) error {
+	if s.last != nil {
+		return nil
+	}
+	if t := s.failed; t != nil {
+		err := t.coordinate(ctx, func(*txnSession) error { return t.abort(ctx) })
+		if err != nil && !errors.Is(err, kafka.ErrInvalidTxnState) {
+			return err
+		}
+		s.failed = nil
+	}
+	// Kafka grants the new epoch only when the last transaction's markers are written.
+	if err := s.p.session.renew(ctx); err != nil {
+		return err
+	}
+	err := s.ensureTopic(ctx)
+	if err == nil {
+		err = s.read(ctx)
+	}
+	if err != nil {
+		return fmt.Errorf("cannot read the producer's sequences from topic %s: %w", sequencesTopic, err)
+	}
+	return nil
+}
+
+func (s *sequences) ensureTopic(ctx context.Context) error {
+	a := admin{s.p.c}
+	_, err := a.c.conn.lookup(ctx, s.store.tp)
+	if errors.Is(err, kafka.ErrUnknownTopic) {
+		err = a.CreateTopic(ctx, sequencesTopic, stream.TopicConfig{Cleanup: stream.CleanupCompact, SegmentBytes: 4 << 20})
+	}
+	if errors.Is(err, kafka.ErrTopicExists) {
+		err = a.awaitPartitions(ctx, sequencesTopic, 1)
+	}
+	if err != nil {
+		return err
+	}
+	all, _, err := a.c.conn.settings(ctx, sequencesTopic)
+	if policy := all["cleanup.policy"]; err == nil && policy != "compact" {
+		return fmt.Errorf("%w: cleanup.policy is %q, so sequences would expire", kafka.ErrInvalidConfig, policy)
+	}
+	return err
+}
+
+// read follows the transaction markers itself. ReadCommitted would stop at the open transaction of any other name.
+func (s *sequences) read(ctx context.Context) error {
+	c, store := s.p.c, s.store.tp
+	starts, ends, err := c.conn.bounds(ctx, stream.ReadUncommitted, []stream.TopicPartition{store})
+	if err != nil {
+		return err
+	}
+	type table = map[stream.TopicPartition]storedSequence
+	last, open := table{}, map[int64]table{}
+	var damage error
+	o := fetchOptions{markers: true, maxBytes: partitionFetchBytes}
+	err = c.scan(ctx, store, starts[store].Offset, ends[store].Offset, o, func(r *kgo.Record) bool {
+		if r.Attrs.IsControl() {
+			if len(r.Key) >= 4 && slices.Equal(r.Key[2:4], []byte{0, 1}) { // a commit
+				maps.Copy(last, open[r.ProducerID])
+			}
+			delete(open, r.ProducerID)
+			return true
+		}
+		switch name, tp, stored, ok := parseSequence(r.Key, r.Value); {
+		case name != s.p.cfg.Name:
+		case !ok:
+			damage = fmt.Errorf("%w: the record at offset %d is not a sequence", kafka.ErrCorrupt, r.Offset)
+		case !r.Attrs.IsTransactional():
+			last[tp] = stored
+		case open[r.ProducerID] == nil:
+			open[r.ProducerID] = table{tp: stored}
+		default:
+			open[r.ProducerID][tp] = stored
+		}
+		return damage == nil
+	})
+	if err = errors.Join(err, damage); err == nil {
+		s.last = last
+	}
+	return err
+}
