@@ -8,6 +8,7 @@ import (
 	"iter"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -74,21 +75,28 @@ func (c *conn) describeConsumerGroup(ctx context.Context, name string) (info str
 	return info, err
 }
 
+const shareGroup = "share"
+
+// groupTypes returns the type of each group, by name.
+func (a admin) groupTypes(ctx context.Context) (map[string]string, error) {
+	types := map[string]string{}
+	return types, query(ctx, a.c.conn, kmsg.NewPtrListGroupsRequest(), func(resp *kmsg.ListGroupsResponse) error {
+		for _, g := range resp.Groups {
+			types[g.Group] = strings.ToLower(g.GroupType)
+		}
+		return codeError(resp.ErrorCode, "groups", nil)
+	})
+}
+
 func (a admin) Groups(ctx context.Context, names ...string) (out []stream.GroupInfo, err error) {
 	all := len(names) == 0
 	if all {
-		names = nil
-		err := query(ctx, a.c.conn, kmsg.NewPtrListGroupsRequest(), func(resp *kmsg.ListGroupsResponse) error {
-			for _, g := range resp.Groups {
-				names = append(names, g.Group)
-			}
-			return codeError(resp.ErrorCode, "groups", nil)
-		})
+		types, err := a.groupTypes(ctx)
 		if err != nil {
 			return nil, err
 		}
-		slices.Sort(names)
-		names = slices.Compact(names)
+		maps.DeleteFunc(types, func(_, kind string) bool { return kind == shareGroup })
+		names = slices.Sorted(maps.Keys(types))
 	}
 	for _, name := range names {
 		switch g, err := a.group(ctx, name); {
@@ -103,7 +111,12 @@ func (a admin) Groups(ctx context.Context, names ...string) (out []stream.GroupI
 }
 
 func (a admin) group(ctx context.Context, name string) (g stream.GroupInfo, err error) {
-	if g, err = a.c.conn.describeGroup(ctx, name); err != nil {
+	if g, err = a.c.conn.describeGroup(ctx, name); errors.Is(err, kafka.ErrUnknownGroup) {
+		if types, _ := a.groupTypes(ctx); types[name] == shareGroup {
+			err = fmt.Errorf("%w: %s is a queue; use kafka-share-groups.sh", kafka.ErrUnsupported, kafka.Printable(name))
+		}
+	}
+	if err != nil {
 		return g, err
 	}
 	slices.SortFunc(g.Members, func(x, y stream.MemberInfo) int { return cmp.Compare(x.MemberID, y.MemberID) })
@@ -212,9 +225,9 @@ func (a admin) DeleteOffsets(ctx context.Context, group string, tps ...stream.To
 }
 
 func (a admin) DeadLetters(context.Context, string) iter.Seq2[stream.DeadLetter, error] {
-	return func(yield func(stream.DeadLetter, error) bool) { yield(stream.DeadLetter{}, errNoQueues) }
+	return func(yield func(stream.DeadLetter, error) bool) { yield(stream.DeadLetter{}, errNoDeadList) }
 }
 
 func (a admin) Redrive(context.Context, string, func(stream.DeadLetter) bool) (int, error) {
-	return 0, errNoQueues
+	return 0, errNoDeadList
 }

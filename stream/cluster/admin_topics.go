@@ -123,7 +123,7 @@ func (a admin) EnsureTopic(ctx context.Context, name string, c stream.TopicConfi
 	if c.Partitions != 0 && c.Partitions < have {
 		return none, fmt.Errorf("%w: %s has %d, not %d", kafka.ErrInvalidPartitions, name, have, c.Partitions)
 	}
-	_, own, err := a.c.conn.settings(ctx, name)
+	_, own, err := a.c.conn.settings(ctx, topicResource(name))
 	if err != nil {
 		return none, err
 	}
@@ -208,7 +208,7 @@ func (a admin) Topics(ctx context.Context, names ...string) ([]stream.TopicInfo,
 		if err := m.check(partition(name, 0)); err != nil {
 			return nil, err
 		}
-		switch _, own, err := a.c.conn.settings(ctx, name); {
+		switch _, own, err := a.c.conn.settings(ctx, topicResource(name)); {
 		case all && errors.Is(err, kafka.ErrUnknownTopic): // deleted meanwhile
 		case err != nil:
 			return nil, err
@@ -262,7 +262,12 @@ func (a admin) AlterTopic(ctx context.Context, topic string, set map[string]stri
 	if err := errors.Join(errs...); err != nil {
 		return err
 	}
-	r := kmsg.IncrementalAlterConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: topic}
+	return a.alterSettings(ctx, topicResource(topic), want)
+}
+
+// alterSettings changes settings, and waits until the brokers show them. An empty value unsets.
+func (a admin) alterSettings(ctx context.Context, of resource, want map[string]string) error {
+	r := kmsg.IncrementalAlterConfigsRequestResource{ResourceType: of.kind, ResourceName: of.name}
 	for k, v := range want {
 		change := kmsg.IncrementalAlterConfigsRequestResourceConfig{Name: k, Value: nullable(v)}
 		if v == "" {
@@ -274,15 +279,15 @@ func (a admin) AlterTopic(ctx context.Context, topic string, set map[string]stri
 	req.Resources = append(req.Resources, r)
 	err := update(ctx, a.c.conn, req, func(resp *kmsg.IncrementalAlterConfigsResponse) error {
 		for _, r := range resp.Resources {
-			return codeError(r.ErrorCode, topic, r.ErrorMessage)
+			return codeError(r.ErrorCode, of.name, r.ErrorMessage)
 		}
 		return errNoResponse
 	})
 	if err != nil {
 		return err
 	}
-	return a.awaitBrokers(ctx, topic, func(ctx context.Context, broker kmsg.Requestor) (bool, error) {
-		_, own, err := readSettings(ctx, broker, topic)
+	return a.awaitBrokers(ctx, of.name, func(ctx context.Context, broker kmsg.Requestor) (bool, error) {
+		_, own, err := readSettings(ctx, broker, of)
 		return len(settingChanges(own, want)) == 0, err
 	})
 }

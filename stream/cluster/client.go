@@ -55,7 +55,7 @@ type client struct {
 	}
 }
 
-// child is a producer or a consumer.
+// child is a producer, a consumer or a queue.
 type child interface {
 	Close(ctx context.Context) error
 }
@@ -77,34 +77,37 @@ func (c *client) unregister(ch child) {
 }
 
 func (c *client) Close() error {
-	ctx, cancel := context.WithTimeout(context.Background(), c.o.RequestTimeout)
-	defer cancel()
 	c.mu.Lock()
 	if closed := c.mu.closed; closed != nil {
 		c.mu.Unlock()
-		return await(ctx, closed)
+		<-closed
+		return nil
 	}
 	c.mu.closed = make(chan struct{})
 	defer close(c.mu.closed)
 	open := slices.Collect(maps.Keys(c.mu.open))
 	c.mu.Unlock()
-	var errs []error
-	for _, producers := range []bool{true, false} { // output is flushed before its input is committed
-		for _, ch := range open {
-			if _, ok := ch.(*producer); ok == producers {
-				errs = append(errs, ch.Close(ctx))
-			}
+	defer c.conn.Close()
+	// Handlers may need their producers, and output is flushed before its input is committed.
+	return errors.Join(closeAll[*queue](c, open), closeAll[*producer](c, open), closeAll[*consumer](c, open))
+}
+
+// closeAll closes the children of one type, all at once.
+func closeAll[T child](c *client, open []child) error {
+	ctx, cancel := context.WithTimeout(context.Background(), c.o.RequestTimeout)
+	defer cancel()
+	errs := make([]error, len(open))
+	var all sync.WaitGroup
+	for i, ch := range open {
+		if _, ok := ch.(T); ok {
+			all.Go(func() { errs[i] = ch.Close(ctx) })
 		}
 	}
-	c.conn.Close()
+	all.Wait()
 	return errors.Join(errs...)
 }
 
 func (c *client) Admin() stream.Admin { return admin{c} }
-
-func (c *client) NewQueue(context.Context, stream.QueueConfig) (stream.Queue, error) {
-	return nil, errNoQueues
-}
 
 // callRecovering runs application code, and logs a panic in it.
 func (c *client) callRecovering(fn func()) {

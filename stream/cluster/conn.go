@@ -26,6 +26,7 @@ type conn struct {
 var maxVersions = map[kmsg.Key]int16{
 	kmsg.Produce: 11, kmsg.AddPartitionsToTxn: 3, kmsg.EndTxn: 4, kmsg.TxnOffsetCommit: 4, kmsg.InitProducerID: 5,
 	kmsg.OffsetCommit: 9, kmsg.OffsetFetch: 7, kmsg.OffsetDelete: 0, kmsg.Fetch: 13,
+	kmsg.ShareFetch: 2, kmsg.ShareAcknowledge: 2,
 }
 
 func (c *client) newConn(opts ...kgo.Opt) (*conn, error) {

@@ -20,7 +20,7 @@ var (
 	errNoResponse = errors.New("no response from the broker")
 	errNotYet     = errors.New("the cluster has not applied the change yet")
 	errNoGroup    = fmt.Errorf("%w: the group's name is empty", kafka.ErrInvalidGroup)
-	errNoQueues   = fmt.Errorf("queues on a cluster: %w", kafka.ErrUnsupported)
+	errNoDeadList = fmt.Errorf("%w: a cluster keeps no list of dead records", kafka.ErrUnsupported)
 )
 
 // kinds maps Kafka's errors to those of package stream. A stale producer epoch is missing: see txnSession.diagnose.

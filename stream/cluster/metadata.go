@@ -111,11 +111,19 @@ func (c *conn) lookup(ctx context.Context, tps ...stream.TopicPartition) (metada
 	return m, m.check(tps...)
 }
 
-// readSettings asks once for a topic's settings: all that are in effect, and those set on the topic itself.
-func readSettings(ctx context.Context, from kmsg.Requestor, topic string) (all, own map[string]string, err error) {
+// resource is something that has settings.
+type resource struct {
+	kind kmsg.ConfigResourceType
+	name string
+}
+
+func topicResource(name string) resource { return resource{kmsg.ConfigResourceTypeTopic, name} }
+
+// readSettings asks once for all settings that are in effect, and those set on the topic or group itself.
+func readSettings(ctx context.Context, from kmsg.Requestor, of resource) (all, own map[string]string, err error) {
 	req := kmsg.NewPtrDescribeConfigsRequest()
 	req.Resources = []kmsg.DescribeConfigsRequestResource{
-		{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: topic},
+		{ResourceType: of.kind, ResourceName: of.name},
 	}
 	resp, err := req.RequestWith(ctx, from)
 	if err != nil {
@@ -123,10 +131,10 @@ func readSettings(ctx context.Context, from kmsg.Requestor, topic string) (all, 
 	}
 	all, own = map[string]string{}, map[string]string{}
 	for _, r := range resp.Resources {
-		err = cmp.Or(err, codeError(r.ErrorCode, topic, r.ErrorMessage))
+		err = cmp.Or(err, codeError(r.ErrorCode, of.name, r.ErrorMessage))
 		for _, e := range r.Configs {
 			all[e.Name] = orEmpty(e.Value)
-			if e.Source == kmsg.ConfigSourceDynamicTopicConfig {
+			if e.Source == kmsg.ConfigSourceDynamicTopicConfig || e.Source == kmsg.ConfigSourceGroupConfig {
 				own[e.Name] = all[e.Name]
 			}
 		}
@@ -135,9 +143,9 @@ func readSettings(ctx context.Context, from kmsg.Requestor, topic string) (all, 
 }
 
 // settings is readSettings with retries.
-func (c *conn) settings(ctx context.Context, topic string) (all, own map[string]string, err error) {
+func (c *conn) settings(ctx context.Context, of resource) (all, own map[string]string, err error) {
 	err = c.retry(ctx, func(ctx context.Context) (err error) {
-		all, own, err = readSettings(ctx, c, topic)
+		all, own, err = readSettings(ctx, c, of)
 		return err
 	})
 	return all, own, err
@@ -180,7 +188,7 @@ func (c *client) loadTopic(ctx context.Context, name string) (*cachedTopic, erro
 	if err != nil {
 		return nil, err
 	}
-	all, _, err := c.conn.settings(ctx, name)
+	all, _, err := c.conn.settings(ctx, topicResource(name))
 	if err != nil && !errors.Is(err, ErrAccessDenied) { // the right to write does not include DescribeConfigs
 		return nil, err
 	}

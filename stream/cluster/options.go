@@ -37,8 +37,9 @@ type Options struct {
 	// not know, such as min.insync.replicas. A topic's own settings win.
 	TopicDefaults map[string]string
 
-	// RequestTimeout limits a request with all its retries (default.api.timeout.ms), and the client's Close. The call
-	// then returns ErrTimeout. Records have their DeliveryTimeout instead. Default: 30 seconds.
+	// RequestTimeout limits a request with all its retries (default.api.timeout.ms); the call then returns ErrTimeout.
+	// Records have their DeliveryTimeout instead. The client's Close gives as long to queues, to producers and to
+	// consumers. Default: 30 seconds.
 	RequestTimeout time.Duration
 	// MetadataMaxAge is how often active producers and consumers look for topics, partitions and settings that other
 	// clients have changed (metadata.max.age.ms). Default: 5 seconds.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/binary"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -112,8 +113,8 @@ func (p *producer) prepare(r *pendingRecord, e *entry) error {
 		return fmt.Errorf("%w: Acks is %v", kafka.ErrInvalidRecord, r.Acks)
 	case r.Sequence < 0 || r.Sequence > 0 && p.sequences == nil:
 		return fmt.Errorf("%w: Sequence %d is negative, or the producer has no Name", kafka.ErrInvalidRecord, r.Sequence)
-	case e.timestamp < 0:
-		return fmt.Errorf("%w: timestamp %v is before 1970", kafka.ErrInvalidRecord, r.Timestamp)
+	case e.timestamp < 0 || e.timestamp == math.MaxInt64:
+		return fmt.Errorf("%w: timestamp %v is before 1970, or too late", kafka.ErrInvalidRecord, r.Timestamp)
 	case e.timestamp-now > t.maxAhead || now-e.timestamp > t.maxBehind:
 		return fmt.Errorf("%w: timestamp %v is beyond message.timestamp.after.max.ms or before.max.ms of topic %s",
 			kafka.ErrInvalidRecord, r.Timestamp, r.Topic)

@@ -106,7 +106,7 @@ func (s *sequences) ensureTopic(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	all, _, err := a.c.conn.settings(ctx, sequencesTopic)
+	all, _, err := a.c.conn.settings(ctx, topicResource(sequencesTopic))
 	if policy := all["cleanup.policy"]; err == nil && policy != "compact" {
 		return fmt.Errorf("%w: cleanup.policy is %q, so sequences would expire", kafka.ErrInvalidConfig, policy)
 	}

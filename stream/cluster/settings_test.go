@@ -169,7 +169,7 @@ func TestRefusals(t *testing.T) {
 		_, err := c.NewConsumer(ctx, stream.ConsumerConfig{Visibility: stream.Durable})
 		is(t, "Durable", err, either(c, nil, stream.ErrUnsupported))
 		_, err = c.NewQueue(ctx, stream.QueueConfig{Group: "q", Topics: []string{"a.b"}})
-		testkit.Eq(t, "queues are unsupported", errors.Is(err, stream.ErrUnsupported), either(c, false, true))
+		testkit.Eq(t, "queues are unsupported", errors.Is(err, stream.ErrUnsupported), on(t, "wire"))
 		_, err = c.NewConsumer(ctx, stream.ConsumerConfig{Group: "g", Topics: []string{"a.b"}, SessionTimeout: time.Second})
 		is(t, "a short session", err, either(c, nil, stream.ErrInvalidConfig))
 		if on(t, "kafka") {

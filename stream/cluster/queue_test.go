@@ -1,0 +1,190 @@
+package cluster_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"runtime"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/cluster"
+)
+
+// withQueues runs a scenario on the backends that have queues. Topic t exists, and the queue's name is new.
+func withQueues(t *testing.T, s func(t *testing.T, c stream.Client, cfg stream.QueueConfig)) {
+	everywhere(t, func(t *testing.T, c stream.Client, _ func() stream.Client) {
+		if on(t, "wire") {
+			t.Skip("stream/wire has no share groups")
+		}
+		create(t, c, "t", 2)
+		s(t, c, stream.QueueConfig{
+			Group: fmt.Sprint("q", time.Now().UnixNano()), Topics: []string{"t"}, MaxAttempts: 3, Lease: 15 * time.Second,
+			Backoff: func(int) time.Duration { return 0 },
+		})
+	})
+}
+
+func receive(t *testing.T, q stream.Queue, value string, attempt int) *stream.Delivery {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), hang)
+	defer cancel()
+	d := testkit.Must(q.Receive(ctx, 1))(t)[0]
+	testkit.Eq(t, "delivery", []any{string(d.Value), d.Attempt}, []any{value, attempt})
+	return d
+}
+
+func requireEmpty(t *testing.T, q stream.Queue) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+	defer cancel()
+	_, err := q.Receive(ctx, 1)
+	is(t, "an empty queue", err, context.DeadlineExceeded)
+}
+
+// A queue starts at the log start and skips aborted records. Answers hold for its successor, and delays are kept.
+func TestQueueAnswers(t *testing.T) {
+	withQueues(t, func(t *testing.T, c stream.Client, cfg stream.QueueConfig) {
+		ctx := t.Context()
+		p := newProducer(t, c, stream.ProducerConfig{TransactionalID: "tx", Partitioner: stream.ManualPartitioner()})
+		tx := testkit.Must(p.Begin(ctx))(t)
+		testkit.Must(tx.ProduceSync(ctx, &stream.Record{Topic: "t"}))(t)
+		testkit.Check(t, tx.Abort(ctx))
+		fill(t, c, tp("t", 0), 0, 3)
+		q := testkit.Must(c.NewQueue(ctx, cfg))(t)
+		d := receive(t, q, "0", 1)
+		testkit.Check(t, q.Accept(ctx, d))
+		is(t, "a second answer", q.Accept(ctx, d), stream.ErrLeaseLost)
+		testkit.Check(t, q.Reject(ctx, errBoom, receive(t, q, "1", 1)))
+		d, start := receive(t, q, "2", 1), time.Now()
+		testkit.Check(t, q.Release(ctx, time.Second, d))
+		receive(t, q, "2", 2)
+		testkit.Eq(t, "delayed", time.Since(start) >= time.Second, true)
+		testkit.Check(t, q.Close(ctx))
+		q = testkit.Must(c.NewQueue(ctx, cfg))(t)
+		testkit.Check(t, q.Accept(ctx, receive(t, q, "2", either(c, 2, 3)))) // on Kafka, Close uses the attempt
+		requireEmpty(t, q)
+	})
+}
+
+// A renewed lease outlasts the broker's lock. One that is not renewed ends.
+func TestQueueLeases(t *testing.T) {
+	withQueues(t, func(t *testing.T, c stream.Client, cfg stream.QueueConfig) {
+		fill(t, c, tp("t", 0), 0, 2)
+		q := testkit.Must(c.NewQueue(t.Context(), cfg))(t)
+		kept, lost := receive(t, q, "0", 1), receive(t, q, "1", 1)
+		<-time.After(cfg.Lease * 2 / 3)
+		testkit.Check(t, q.Renew(t.Context(), kept))
+		receive(t, q, "1", 2)
+		requireEmpty(t, q)
+		is(t, "with a lost lease", q.Accept(t.Context(), kept, lost), stream.ErrLeaseLost)
+		testkit.Check(t, q.Accept(t.Context(), kept))
+	})
+}
+
+// Run retries errors, panics, exits and overruns up to MaxAttempts, and does not retry a rejection.
+func TestQueueRun(t *testing.T) {
+	withQueues(t, func(t *testing.T, c stream.Client, cfg stream.QueueConfig) {
+		fill(t, c, tp("t", 0), 0, 3)
+		fill(t, c, tp("t", 1), 3, 6)
+		cfg.Workers, cfg.MaxRunTime = 3, time.Second
+		q := testkit.Must(c.NewQueue(t.Context(), cfg))(t)
+		want := strings.Fields("0.1 1.1 1.2 1.3 2.1 3.1 3.2 4.1 4.2 5.1 5.2")
+		var mu sync.Mutex
+		var got []string
+		ctx, cancel := context.WithTimeout(t.Context(), hang)
+		defer cancel()
+		err := q.Run(ctx, func(ctx context.Context, d *stream.Delivery) error {
+			job := fmt.Sprintf("%s.%d", d.Value, d.Attempt)
+			mu.Lock()
+			if got = append(got, job); len(got) == len(want) {
+				cancel()
+			}
+			mu.Unlock()
+			switch job {
+			case "1.1", "1.2", "1.3":
+				return errBoom
+			case "2.1":
+				return errors.Join(stream.Reject(errBoom))
+			case "3.1":
+				panic(errBoom)
+			case "4.1":
+				runtime.Goexit()
+			case "5.1":
+				<-ctx.Done()
+				return ctx.Err()
+			}
+			return nil
+		})
+		testkit.Eq(t, "attempts", slices.Sorted(slices.Values(got)), want)
+		is(t, "Run", err, context.Canceled)
+		requireEmpty(t, q)
+	})
+}
+
+// What a share group cannot do is an error.
+func TestQueueRefusals(t *testing.T) {
+	withQueues(t, func(t *testing.T, c stream.Client, cfg stream.QueueConfig) {
+		ctx := t.Context()
+		create(t, c, "dlq.t", 1)
+		for _, bad := range []stream.QueueConfig{{MaxAttempts: -1}, {Lease: time.Second}, {DeadLetter: "dlq.t"}} {
+			bad.Group, bad.Topics = cfg.Group, cfg.Topics
+			_, err := c.NewQueue(ctx, bad)
+			is(t, "NewQueue", err, either(c, nil, stream.ErrInvalidConfig))
+		}
+		testkit.Must(c.NewQueue(ctx, cfg))(t)
+		_, err := c.Admin().Explain(ctx, cfg.Group)
+		is(t, "Explain", err, either(c, nil, stream.ErrUnsupported))
+		_, err = c.Admin().Redrive(ctx, cfg.Group, nil)
+		is(t, "Redrive", err, either(c, nil, stream.ErrUnsupported))
+		cfg.Group = newConsumer(t, c, memberConfig()).Group().Group
+		_, err = c.NewQueue(ctx, cfg)
+		is(t, "a group's name", err, stream.ErrInconsistentProtocol)
+	})
+}
+
+// Kafka copies a dead record, with its value, to a topic that has the right name and setting.
+func TestQueueDeadLetter(t *testing.T) {
+	onKafka(t, func(t *testing.T, c stream.Client, _ func() stream.Client) {
+		enabling := connect(t, kafka.Addrs,
+			cluster.Options{TopicDefaults: map[string]string{"errors.deadletterqueue.group.enable": "true"}})
+		create(t, enabling, "dead", 1)
+		create(t, enabling, "dlq.t", 1)
+		create(t, c, "t", 1)
+		fill(t, c, tp("t", 0), 0, 1)
+		cfg := stream.QueueConfig{Group: fmt.Sprint("q", time.Now().UnixNano()), Topics: []string{"t"}, DeadLetter: "dead"}
+		_, err := c.NewQueue(t.Context(), cfg)
+		is(t, "without the prefix", err, stream.ErrInvalidConfig)
+		cfg.DeadLetter = "dlq.t"
+		q := testkit.Must(c.NewQueue(t.Context(), cfg))(t)
+		testkit.Check(t, q.Reject(t.Context(), nil, receive(t, q, "0", 1)))
+		co := newConsumer(t, c, stream.ConsumerConfig{Topics: []string{"dlq.t"}, Reset: stream.ResetEarliest})
+		testkit.Eq(t, "copies", values(gather(t, co, 1)), numbers(0, 1))
+	})
+}
+
+// On Kafka a delayed record holds up its partition after 2000 offsets, as the manual warns.
+func TestQueueWindow(t *testing.T) {
+	onKafka(t, func(t *testing.T, c stream.Client, _ func() stream.Client) {
+		ctx, cancel := context.WithTimeout(t.Context(), hang)
+		defer cancel()
+		create(t, c, "t", 1)
+		for i := 0; i < 3000; i += 500 {
+			fill(t, c, tp("t", 0), i, i+500)
+		}
+		cfg := stream.QueueConfig{Group: fmt.Sprint("q", time.Now().UnixNano()), Topics: []string{"t"}}
+		q := testkit.Must(c.NewQueue(ctx, cfg))(t)
+		testkit.Check(t, q.Release(ctx, time.Hour, receive(t, q, "0", 1)))
+		for n := 1; n < 2000; {
+			ds := testkit.Must(q.Receive(ctx, 2000-n))(t)
+			testkit.Check(t, q.Accept(ctx, ds...))
+			n += len(ds)
+		}
+		requireEmpty(t, q)
+	})
+}
