@@ -185,7 +185,8 @@ func (a admin) ResetOffsets(
 	}
 	o := stream.Offsets{}
 	for _, tp := range tps {
-		offset, err := to.Resolve(old[tp].Offset, starts[tp].Offset, ends[tp].Offset, func(t time.Time) (int64, bool, error) {
+		start, end := starts[tp].Offset, ends[tp].Offset
+		offset, err := to.Resolve(old[tp].Offset, start, end, func(t time.Time) (int64, bool, error) {
 			found, err := a.OffsetsForTime(ctx, t, tp)
 			return found[tp].Offset, len(found) > 0, err
 		})

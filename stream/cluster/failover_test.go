@@ -47,6 +47,7 @@ func pipeline(t *testing.T, c stream.Client, dial func() stream.Client, steps in
 					}
 					if err != nil {
 						t.Errorf("record %d: %v", i, err)
+						return
 					}
 					<-time.After(30 * time.Millisecond)
 				}
@@ -54,7 +55,9 @@ func pipeline(t *testing.T, c stream.Client, dial func() stream.Client, steps in
 		}
 		<-time.After(200 * time.Millisecond)
 		disturb(step)
-		wg.Wait()
+		if wg.Wait(); t.Failed() {
+			return
+		}
 	}
 	requireCopied(t, c, 3, steps*perStep)
 }

@@ -2,6 +2,8 @@ package cluster_test
 
 import (
 	"context"
+	"net"
+	"sync/atomic"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -10,6 +12,7 @@ import (
 	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/cluster"
+	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
 // franz returns a plain franz-go client of the real cluster.
@@ -39,7 +42,10 @@ func TestLongRest(t *testing.T) {
 	onKafka(t, func(t *testing.T, c stream.Client, _ func() stream.Client) {
 		ctx, r := t.Context(), &stream.Record{Topic: "t", Sequence: 7}
 		create(t, c, "t", 1)
-		p := newProducer(t, c, stream.ProducerConfig{TransactionalID: "idle"})
+		var loseNextID atomic.Bool
+		lossy := connectLossy(t, &streamtest.KafkaBroker{Addr: kafka.Addrs[0], Dial: new(net.Dialer).DialContext},
+			func(key int32) bool { return key == int32(kmsg.InitProducerID) && loseNextID.Swap(false) })
+		p := newProducer(t, lossy, stream.ProducerConfig{TransactionalID: "idle"})
 		older := newProducer(t, c, stream.ProducerConfig{Name: "idle"})
 		testkit.Must(newProducer(t, c, stream.ProducerConfig{Name: "idle"}).ProduceSync(ctx, r))(t)
 		eventually(t, "the ids expire", func() bool {
@@ -47,6 +53,7 @@ func TestLongRest(t *testing.T) {
 		})
 		testkit.Eq(t, "groups", len(testkit.Must(c.Admin().Groups(ctx))(t)), 0)
 		testkit.Eq(t, "duplicate", testkit.Must(older.ProduceSync(ctx, r))(t).Duplicate, true)
+		loseNextID.Store(true) // the retry must not look like a fenced producer
 		tx := testkit.Must(p.Begin(ctx))(t)
 		testkit.Must(tx.ProduceSync(ctx, &stream.Record{Topic: "t"}))(t)
 		testkit.Check(t, tx.Commit(ctx))

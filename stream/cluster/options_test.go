@@ -50,8 +50,8 @@ func TestTLSAndPasswords(t *testing.T) {
 	testkit.Slow(t)
 	key := ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
 	template := &x509.Certificate{DNSNames: []string{"broker"}, NotAfter: time.Now()}
-	der := testkit.Must(x509.CreateCertificate(strings.NewReader(strings.Repeat("x", 99)), template, template, key.Public(),
-		key))(t)
+	der := testkit.Must(x509.CreateCertificate(strings.NewReader(strings.Repeat("x", 99)),
+		template, template, key.Public(), key))(t)
 	trusting := &tls.Config{ServerName: "broker", RootCAs: x509.NewCertPool()}
 	trusting.RootCAs.AddCert(testkit.Must(x509.ParseCertificate(der))(t))
 	server := &tls.Config{Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}}}

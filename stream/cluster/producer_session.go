@@ -40,17 +40,29 @@ func (c *conn) initProducerID(
 
 // awaitMarkers waits until the last transaction of name is visible. Kafka answers EndTxn before it writes the markers.
 func (c *conn) awaitMarkers(ctx context.Context, name string) error {
-	req := &kmsg.DescribeTransactionsRequest{TransactionalIDs: []string{name}}
-	return query(ctx, c, req, func(resp *kmsg.DescribeTransactionsResponse) error {
-		for _, t := range resp.TransactionStates {
-			if strings.HasPrefix(t.State, "Prepare") {
-				return fmt.Errorf("%w: the transaction is in state %s", errNotYet, t.State)
-			}
-			if t.ErrorCode != 0 && t.ErrorCode != kerr.TransactionalIDNotFound.Code {
-				return codeError(t.ErrorCode, name, nil)
-			}
+	return c.queryTxnState(ctx, name, func(state string) error {
+		if strings.HasPrefix(state, "Prepare") {
+			return fmt.Errorf("%w: the transaction is in state %s", errNotYet, state)
 		}
 		return nil
+	})
+}
+
+// queryTxnState is query for the state of a transactional id, which is "" if the coordinator does not know it.
+func (c *conn) queryTxnState(ctx context.Context, name string, handle func(state string) error) error {
+	req := &kmsg.DescribeTransactionsRequest{TransactionalIDs: []string{name}}
+	return query(ctx, c, req, func(resp *kmsg.DescribeTransactionsResponse) error {
+		if len(resp.TransactionStates) == 0 {
+			return errNoResponse
+		}
+		switch t := resp.TransactionStates[0]; t.ErrorCode {
+		case 0:
+			return handle(t.State)
+		case kerr.TransactionalIDNotFound.Code:
+			return handle("")
+		default:
+			return codeError(t.ErrorCode, name, nil)
+		}
 	})
 }
 
@@ -87,12 +99,30 @@ func (s *txnSession) renew(ctx context.Context) error {
 	if err := s.checkFenced(); err != nil {
 		return err
 	}
+	s.stale.Store(true)
+	if err := s.forgetIfExpired(ctx); err != nil {
+		return err
+	}
 	id, err := s.p.conn.initProducerID(ctx, s.name, s.p.cfg.TransactionTimeout, s.id)
 	if s.stale.Store(err != nil); err == nil {
 		s.id = id
 	}
 	s.fenced.Store(isStaleProducer(err))
 	return cmp.Or(s.checkFenced(), err)
+}
+
+// forgetIfExpired drops a producer id that the coordinator has forgotten. Kafka would replace it, but would answer a
+// retry of that request with PRODUCER_FENCED.
+func (s *txnSession) forgetIfExpired(ctx context.Context) error {
+	if s.id == noProducerID {
+		return nil
+	}
+	return s.p.conn.queryTxnState(ctx, s.name, func(state string) error {
+		if state == "" {
+			s.id = noProducerID
+		}
+		return nil
+	})
 }
 
 // isStaleProducer reports whether the broker no longer accepts a producer's id or epoch.

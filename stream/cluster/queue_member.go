@@ -26,7 +26,8 @@ func (m *shareMember) run() {
 	}
 	ctx, cancel := context.WithTimeout(q.aborted, leaveTimeout)
 	defer cancel()
-	_, _ = q.conn.Request(ctx, &kmsg.ShareGroupHeartbeatRequest{GroupID: q.cfg.Group, MemberID: q.memberID, MemberEpoch: -1})
+	_, _ = q.conn.Request(ctx,
+		&kmsg.ShareGroupHeartbeatRequest{GroupID: q.cfg.Group, MemberID: q.memberID, MemberEpoch: -1})
 }
 
 // heartbeat joins or stays in the group, and publishes the assigned partitions with their leaders.

@@ -19,7 +19,8 @@ func TestCompression(t *testing.T) {
 		value := bytes.Repeat([]byte("abc"), 1000)
 		for codec := stream.CompressionNone; codec <= stream.CompressionZstd; codec++ {
 			p := newProducer(t, c, stream.ProducerConfig{Compression: codec, CompressionLevel: 1, BatchSize: 1})
-			testkit.Must(p.ProduceAll(t.Context(), []stream.Record{{Topic: "t", Value: value}, {Topic: "t", Value: value}}, nil))(t)
+			testkit.Must(p.ProduceAll(t.Context(),
+				[]stream.Record{{Topic: "t", Value: value}, {Topic: "t", Value: value}}, nil))(t)
 			m := p.Metrics()
 			testkit.Eq(t, "metrics", []any{m.Records, m.Batches, m.WrittenBytes < m.Bytes}, []any{2, 2, codec != 0})
 		}
@@ -153,7 +154,8 @@ func TestTopicSettings(t *testing.T) {
 		mixed := map[string]string{"segment.ms": "100000", "no.such": "1"}
 		is(t, "one bad setting", a.AlterTopic(ctx, "t", mixed), stream.ErrInvalidConfig)
 		testkit.Check(t, a.AlterTopic(ctx, "t", nil, "retention.ms"))
-		testkit.Eq(t, "settings", testkit.Must(a.Topics(ctx, "t"))(t)[0].Config, map[string]string{"cleanup.policy": "compact"})
+		testkit.Eq(t, "settings", testkit.Must(a.Topics(ctx, "t"))(t)[0].Config,
+			map[string]string{"cleanup.policy": "compact"})
 		out, _ := newProducer(t, c, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()}).ProduceAll(ctx,
 			[]stream.Record{{Topic: "t"}, {Topic: "t", Key: []byte("k"), Timestamp: time.Now().Add(48 * time.Hour)}}, nil)
 		is(t, "no key", out[0].Err, stream.ErrInvalidRecord)
