@@ -8,9 +8,10 @@
 //	5   cmd/…  bench/…  examples/…  internal/lint     programs; packages of one program may import each other
 //	    internal/installtest
 //	4   stream/streamtest ─> stream/wire, internal/history
-//	    stream/inspect ─> internal/ops
+//	    stream/inspect ─> internal/ops ─> internal/move
 //	    internal/crashtest ─> internal/offline
-//	    stream/cluster  internal/realkafka
+//	    internal/realkafka
+//	    stream/cluster ─> internal/move
 //	3   stream ─> internal/broker
 //	2   log  group  txn  internal/queue
 //	1   index  internal/meta

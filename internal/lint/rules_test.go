@@ -52,6 +52,7 @@ var layers = map[string]int{
 	"stream/inspect":     4,
 	"internal/crashtest": 4,
 	"internal/history":   4,
+	"internal/move":      4,
 	"internal/offline":   4,
 	"internal/ops":       4,
 	"internal/realkafka": 4,
@@ -71,6 +72,8 @@ var sameLayer = map[string][]string{
 
 	"stream/streamtest": {"stream/wire", "internal/history"},
 	"stream/inspect":    {"internal/ops"},
+	"stream/cluster":    {"internal/move"},
+	"internal/ops":      {"internal/move"},
 }
 
 // helpers are packages that test files import from any layer.

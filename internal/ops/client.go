@@ -6,6 +6,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
+	"math"
 	"net"
 	"os"
 	"time"
@@ -71,9 +73,14 @@ func callRemote[Result any](ctx context.Context, t *Target, op string, req any, 
 	})()
 	// If the server refuses a request before its end, the write fails and the reply says why.
 	_ = json.NewEncoder(c).Encode(request{protocolVersion, op, body})
-	for {
+	for rest := io.Reader(c); ; {
 		var r replyOf[*Result]
-		switch err := d.Decode(&r); {
+		err := d.Decode(&r)
+		if err == nil && r.Bytes > 0 && r.Result != nil {
+			rest = io.MultiReader(d.Buffered(), rest)
+			d, err = json.NewDecoder(rest), readAttachment(rest, r.Bytes, *r.Result)
+		}
+		switch {
 		case err != nil:
 			// The cause is not wrapped: its EPIPE must not look like that of standard output.
 			return cmp.Or(ctx.Err(), fmt.Errorf("lost the connection to the running program (%v); "+
@@ -92,4 +99,16 @@ func callRemote[Result any](ctx context.Context, t *Target, op string, req any, 
 			}
 		}
 	}
+}
+
+// readAttachment reads the newline after a result, and its n raw bytes.
+func readAttachment(r io.Reader, n uint32, result any) error {
+	a, ok := result.(attached)
+	if !ok || n >= math.MaxInt32 {
+		return fmt.Errorf("a reply has %d unexpected bytes", n)
+	}
+	raw := make([]byte, 1+n)
+	_, err := io.ReadFull(r, raw)
+	*a.Attachment() = raw[1:]
+	return err
 }

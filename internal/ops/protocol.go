@@ -16,6 +16,8 @@ import (
 //	server  {"result":…}, {"progress":…} or {"note":"…"}    any number
 //	server  {"done":true} or {"done":true,"error":…}
 //
+// A result of a type that implements attached has "bytes":N beside it, and N raw bytes follow its line.
+//
 // The client cancels by closing its sending side. The version rises only if this framing changes.
 const protocolVersion = 1
 
@@ -34,6 +36,7 @@ type request struct {
 type replyOf[Result any] struct {
 	Version  int          `json:"version,omitzero"`
 	Result   Result       `json:"result,omitzero"`
+	Bytes    uint32       `json:"bytes,omitzero"`
 	Progress *Progress    `json:"progress,omitzero"`
 	Note     Text         `json:"note,omitzero"`
 	Done     bool         `json:"done,omitzero"`
@@ -41,6 +44,9 @@ type replyOf[Result any] struct {
 }
 
 type reply = replyOf[any]
+
+// attached is a result with bulk data, for which JSON is too slow.
+type attached interface{ Attachment() *[]byte }
 
 // errorKinds are the sentinels that an error still matches after it has crossed the socket.
 var errorKinds = map[string]error{

@@ -168,6 +168,11 @@ type replier struct {
 }
 
 func (r *replier) send(v reply) error {
+	var raw []byte
+	if a, ok := v.Result.(attached); ok {
+		raw = *a.Attachment()
+		v.Bytes = uint32(len(raw))
+	}
 	b, err := json.Marshal(v)
 	if err != nil {
 		return err
@@ -183,7 +188,10 @@ func (r *replier) send(v reply) error {
 	if r.timeout > 0 {
 		_ = r.conn.SetWriteDeadline(time.Now().Add(r.timeout))
 	}
-	if _, err := r.conn.Write(b); err != nil {
+	if _, err = r.conn.Write(b); err == nil && len(raw) > 0 {
+		_, err = r.conn.Write(raw)
+	}
+	if err != nil {
 		return errors.Join(err, r.conn.Close()) // this cancels the operation
 	}
 	return nil

@@ -36,6 +36,9 @@ type PartitionDescription struct {
 	firstOpen, next, stable int64
 }
 
+// FirstOpen returns the offset below which all records are finished or dead.
+func (d *PartitionDescription) FirstOpen() int64 { return min(d.firstOpen, d.next) }
+
 // Describe describes the queue. Its time follows the open and dead records; see also Log.Count. After an error only
 // the counts are set.
 func (q *Queue) Describe() (Description, error) {

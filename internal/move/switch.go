@@ -1,0 +1,211 @@
+package move
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// switchOver copies the rest of a source that is at rest, and hands the topics to the program. Every step can be
+// repeated until the last entry is in the journal.
+func (r *run) switchOver(ctx context.Context, source Local, s Snapshot) error {
+	topics, err := r.prepare(ctx, s)
+	if err != nil {
+		return err
+	}
+	ps, byName := partsOf(topics), map[stream.TopicPartition]*partition{}
+	for _, p := range ps {
+		byName[p.tp] = p
+	}
+	at, err := source.positions(ctx, byName, r.o.SkipQueues)
+	if err != nil {
+		return err
+	}
+	if len(at.queues) > 0 {
+		if err := r.target.CheckQueues(ctx); err != nil {
+			return about("the queues cannot be moved, but can be skipped", err)
+		}
+	}
+	for _, step := range []func() error{
+		func() error { return r.copyAll(ctx, ps) },
+		func() error { return r.verifyAll(ctx, ps) }, // finds what other producers have written meanwhile
+		func() error { return r.trim(ctx, ps) },
+		func() error { return r.setPositions(ctx, at, byName) },
+		func() error { return r.checkUnchanged(ctx, source, s, at, byName) },
+		func() error { return r.mark(ctx, topics, opRelease) },
+		func() error { return eachTopic(ctx, topics, r.release) },
+		func() error { return r.mark(ctx, topics, opSwitched) },
+	} {
+		if err := step(); err != nil {
+			return err
+		}
+	}
+	r.summarize(s)
+	r.info.Groups, r.info.Queues, r.info.Producers = len(at.groups), len(at.queues), len(at.sequences)
+	return nil
+}
+
+// trim deletes the copies of records that the source has deleted since.
+func (r *run) trim(ctx context.Context, ps []*partition) error {
+	before := map[stream.TopicPartition]int64{}
+	for _, p := range ps {
+		if first := p.translate(p.source.Start); first > p.start && (p.restarted || first > p.translate(0)) {
+			before[p.tp], p.start = first, first
+		}
+	}
+	if len(before) == 0 {
+		return nil
+	}
+	return r.admin.DeleteRecords(ctx, before)
+}
+
+func (r *run) setPositions(ctx context.Context, at positions, ps map[stream.TopicPartition]*partition) error {
+	translate := func(source stream.Offsets) stream.Offsets {
+		out := stream.Offsets{}
+		for tp, o := range source {
+			o.Offset, o.LeaderEpoch = max(ps[tp].translate(o.Offset), ps[tp].start), -1
+			out[tp] = o
+		}
+		return out
+	}
+	groups := slices.Sorted(maps.Keys(at.groups))
+	err := forEach(ctx, len(groups), func(ctx context.Context, i int) error {
+		return about("group "+kafka.Printable(groups[i]), r.admin.SetOffsets(ctx, groups[i], translate(at.groups[groups[i]])))
+	})
+	if err != nil {
+		return err
+	}
+	for _, name := range slices.Sorted(maps.Keys(at.queues)) {
+		q, subject := at.queues[name], "queue "+kafka.Printable(name)
+		if err := r.target.SetQueueStart(ctx, name, translate(q.start)); err != nil {
+			return about(subject, err)
+		}
+		again := -q.open
+		for tp, o := range q.start {
+			again += ps[tp].countFrom(o.Offset)
+		}
+		if again > 0 {
+			r.notef("%s: finished or dead records after its first unfinished one are delivered again: %d", subject, again)
+		}
+		if q.dead > 0 {
+			r.notef("%s: dead records cannot be listed or redriven on the cluster: %d", subject, q.dead)
+		}
+	}
+	if len(at.sequences) == 0 {
+		return nil
+	}
+	return about("named producers", r.target.SetSequences(ctx, at.sequences))
+}
+
+// checkUnchanged returns ErrBusy unless the source is still as it was. Retention and compaction do not count.
+func (r *run) checkUnchanged(
+	ctx context.Context, source Local, was Snapshot, at positions, ps map[stream.TopicPartition]*partition,
+) error {
+	s, err := source.Describe(ctx, r.o.Topics)
+	if err != nil {
+		return err
+	}
+	if !slices.EqualFunc(s.Topics, was.Topics, func(a, b Topic) bool {
+		return a.ID == b.ID && maps.Equal(a.Config, b.Config) &&
+			slices.EqualFunc(a.Partitions, b.Partitions, func(a, b Partition) bool { return a.End == b.End })
+	}) {
+		return fmt.Errorf("%w: records were written or topics changed during the switch", ErrBusy)
+	}
+	now, err := source.positions(ctx, ps, r.o.SkipQueues)
+	if err == nil && !reflect.DeepEqual(now, at) {
+		return fmt.Errorf("%w: a group or a queue advanced during the switch", ErrBusy)
+	}
+	return err
+}
+
+func (r *run) release(ctx context.Context, t *topic) error {
+	return r.admin.AlterTopic(ctx, t.Name, finalSettings(t.Config))
+}
+
+func (r *run) mark(ctx context.Context, topics []*topic, op string) error {
+	var entries []entry
+	for _, t := range topics {
+		entries = append(entries, entry{Op: op, Topic: t.Name})
+	}
+	return r.journal.write(ctx, entries...)
+}
+
+// positions is where the source's clients are, by their names.
+type positions struct {
+	groups    map[string]stream.Offsets
+	queues    map[string]queuePosition
+	sequences map[string]map[stream.TopicPartition]int64
+}
+
+type queuePosition struct {
+	start      stream.Offsets
+	open, dead int64 // records
+}
+
+// positions returns the positions in ps. It returns ErrBusy if a transaction or a queue is open in them.
+func (s Local) positions(ctx context.Context, ps map[stream.TopicPartition]*partition, noQueues bool) (positions, error) {
+	b := s.Engine.Broker()
+	at := positions{map[string]stream.Offsets{}, map[string]queuePosition{}, map[string]map[stream.TopicPartition]int64{}}
+	for tp, p := range ps {
+		source, err := b.Partition(tp)
+		if err != nil {
+			return at, err
+		}
+		last, err := source.LastSequences()
+		if err != nil {
+			return at, about(tp.String(), err)
+		}
+		if p.source.Stable < p.source.End {
+			return at, fmt.Errorf("%w: %s has new records or an open transaction at offset %d; see 'runnel txns'",
+				ErrBusy, tp, p.source.Stable)
+		}
+		for name, sequence := range last {
+			if at.sequences[name] == nil {
+				at.sequences[name] = map[stream.TopicPartition]int64{}
+			}
+			at.sequences[name][tp] = sequence
+		}
+	}
+	groups, err := s.Engine.Admin().Groups(ctx)
+	for i := 0; err == nil && i < len(groups); i++ {
+		if g := groups[i]; g.Queue == nil {
+			maps.DeleteFunc(g.Offsets, func(tp stream.TopicPartition, _ stream.OffsetMetadata) bool { return ps[tp] == nil })
+			if err = b.CheckOffsets(g.Group); len(g.Offsets) > 0 {
+				at.groups[g.Group] = g.Offsets
+			}
+		} else if !noQueues {
+			err = about("queue "+kafka.Printable(g.Group), s.addQueue(at, g.Group, ps))
+		}
+	}
+	return at, err
+}
+
+func (s Local) addQueue(at positions, name string, ps map[stream.TopicPartition]*partition) error {
+	q, err := s.Engine.Broker().Queue(name)
+	if err != nil {
+		return err
+	}
+	d, err := q.Describe()
+	position := queuePosition{start: stream.Offsets{}}
+	for _, p := range d.Partitions {
+		switch {
+		case ps[p.TopicPartition] == nil:
+			continue
+		case p.Floor < 0:
+			return about("cannot read its state", cmp.Or(p.Err, stream.ErrCorrupt))
+		case p.Members > 0:
+			return fmt.Errorf("%w: close the queue before the switch", ErrBusy)
+		}
+		position.start[p.TopicPartition] = stream.OffsetMetadata{Offset: p.FirstOpen()}
+		position.open += p.Ready + p.InWork + p.Waiting
+		position.dead += p.Dead
+		at.queues[name] = position
+	}
+	return err
+}

@@ -1,0 +1,196 @@
+package move
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"sync"
+
+	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// reserved are topics that have a meaning of their own on a cluster.
+var reserved = []string{
+	JournalTopic, "_runnel_sequences",
+	"__consumer_offsets", "__transaction_state", "__share_group_state", "__cluster_metadata",
+}
+
+// keepAll are the engine's defaults. They keep every record and its timestamp, whatever the cluster's defaults are.
+var keepAll = map[string]string{
+	"cleanup.policy": "delete", "retention.ms": "-1", "retention.bytes": "-1", "message.timestamp.type": "CreateTime",
+}
+
+// finalSettings returns a topic's settings after the switch.
+func finalSettings(source map[string]string) map[string]string {
+	m := maps.Clone(keepAll)
+	m["max.message.bytes"] = strconv.Itoa(broker.DefaultMaxMessageBytes)
+	maps.Copy(m, source)
+	// Kafka refuses segments below 1 MiB, and a batch that is larger than a segment.
+	limit, _ := strconv.Atoi(m["max.message.bytes"])
+	raise(m, "segment.bytes", max(limit, 1<<20))
+	return m
+}
+
+// stagedSettings returns a topic's settings until the switch. They admit ordinary chunks, and one of batchBytes.
+func stagedSettings(source map[string]string, batchBytes int) map[string]string {
+	m := finalSettings(source)
+	maps.Copy(m, keepAll)
+	raise(m, "max.message.bytes", max(batchBytes, chunkBytes))
+	raise(m, "segment.bytes", batchBytes)
+	return m
+}
+
+// raise gives a setting a least value, if it is present.
+func raise(m map[string]string, name string, least int) {
+	if n, err := strconv.Atoi(m[name]); err == nil && n < least {
+		m[name] = strconv.Itoa(least)
+	}
+}
+
+// topic is a topic during one pass.
+type topic struct {
+	Topic
+	*topicState
+	config broker.Config
+	parts  []*partition
+
+	mu    sync.Mutex
+	limit int // the target accepts batches of this size
+}
+
+// admit raises the target's limits for a batch. The source may hold it compressed, or from before its limit was lowered.
+func (r *run) admit(ctx context.Context, t *topic, size int) error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if size <= t.limit {
+		return nil
+	}
+	t.limit = size
+	return r.admin.AlterTopic(ctx, t.Name, stagedSettings(t.Config, size))
+}
+
+// prepare returns the topics that are still to be moved, ready for records. It checks all before it changes any.
+func (r *run) prepare(ctx context.Context, s Snapshot) ([]*topic, error) {
+	var topics []*topic
+	for _, source := range s.Topics {
+		if slices.Contains(reserved, source.Name) {
+			r.notef("topic %s is not moved: its name is reserved on the cluster", source.Name)
+			continue
+		}
+		config, err := broker.ParseConfig(source.Config)
+		if err != nil {
+			return nil, fmt.Errorf("topic %s: %w", source.Name, err)
+		}
+		if s.Cleans && config.Compact && config.DeleteRetention == 0 {
+			return nil, fmt.Errorf("%w: topic %s has delete.retention.ms=0, so the move could miss tombstones: raise it",
+				stream.ErrInvalidConfig, source.Name)
+		}
+		topics = append(topics, &topic{Topic: source, config: config, limit: max(config.MaxMessageBytes, chunkBytes)})
+	}
+	if err := eachTopic(ctx, topics, r.inspect); err != nil {
+		return nil, err
+	}
+	all := len(topics)
+	topics = slices.DeleteFunc(topics, func(t *topic) bool { return t.topicState != nil && t.switched })
+	if len(topics) < all {
+		r.notef("topics that have been switched are left as they are")
+	}
+	if err := eachTopic(ctx, topics, r.stage); err != nil {
+		return nil, err
+	}
+	for _, t := range topics {
+		t.topicState = r.journal.topics[t.Name]
+		for n, tp := range partitionsOf(t.Name, len(t.Partitions)) {
+			t.parts = append(t.parts, &partition{partitionState: t.partition(int32(n)), tp: tp, t: t, source: t.Partitions[n]})
+		}
+	}
+	return topics, nil
+}
+
+func eachTopic(ctx context.Context, topics []*topic, fn func(context.Context, *topic) error) error {
+	return forEach(ctx, len(topics), func(ctx context.Context, i int) error {
+		return about("topic "+topics[i].Name, fn(ctx, topics[i]))
+	})
+}
+
+// inspect refuses a target topic that the move must not write to. It sets t.topicState if the topic is claimed.
+func (r *run) inspect(ctx context.Context, t *topic) error {
+	infos, err := r.admin.Topics(ctx, t.Name)
+	if errors.Is(err, stream.ErrUnknownTopic) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	info, state := infos[0], r.journal.topics[t.Name]
+	claimed := state != nil && state.targetID == info.ID
+	switch policy := info.Config["cleanup.policy"]; {
+	case info.ID == t.ID:
+		return fmt.Errorf("%w: the cluster serves the source's own topic", stream.ErrInvalidConfig)
+	case claimed && state.sourceID != t.ID:
+		return conflictf("the cluster's topic is the copy of another directory's, or of one that has been deleted")
+	case claimed && state.switched:
+		for n, p := range t.Partitions {
+			if next := state.partition(int32(n)).next(); p.End > next {
+				return fmt.Errorf("%w: the source was written to after the switch; partition %d from offset %d is not moved",
+					ErrConflict, n, next)
+			}
+		}
+	case info.Partitions > len(t.Partitions):
+		return conflictf("it has %d partitions on the cluster, and %d at the source", info.Partitions, len(t.Partitions))
+	case !claimed:
+		return r.checkEmpty(ctx, partitionsOf(t.Name, info.Partitions))
+	case !state.released && policy != "" && policy != "delete":
+		return conflictf("its cleanup.policy on the cluster was changed to %s during the move", policy)
+	}
+	t.topicState = state
+	return nil
+}
+
+func (r *run) checkEmpty(ctx context.Context, tps []stream.TopicPartition) error {
+	starts, ends, err := r.bounds(ctx, tps)
+	for i := 0; err == nil && i < len(tps); i++ {
+		err = r.target.Scan(ctx, tps[i], starts[tps[i]].Offset, ends[tps[i]].Offset, func(*stream.Record) error {
+			return conflictf("it already has records on the cluster")
+		})
+	}
+	return err
+}
+
+// stage creates or adjusts the target topic, and claims it.
+func (r *run) stage(ctx context.Context, t *topic) error {
+	c := stream.TopicConfig{Partitions: len(t.Partitions), Config: stagedSettings(t.Config, 0)}
+	if _, err := r.admin.EnsureTopic(ctx, t.Name, c); err != nil || t.topicState != nil {
+		return err
+	}
+	if size := c.Config["segment.bytes"]; size != t.Config["segment.bytes"] {
+		r.notef("topic %s: segment.bytes is raised to %s, as Kafka requires", t.Name, size)
+	}
+	infos, err := r.admin.Topics(ctx, t.Name)
+	if err != nil {
+		return err
+	}
+	return r.journal.write(ctx, entry{Op: opClaim, Topic: t.Name, SourceID: t.ID, TargetID: infos[0].ID})
+}
+
+func partitionsOf(topic string, n int) []stream.TopicPartition {
+	tps := make([]stream.TopicPartition, n)
+	for i := range tps {
+		tps[i] = stream.TopicPartition{Topic: topic, Partition: int32(i)}
+	}
+	return tps
+}
+
+// bounds returns the target's log starts and ends.
+func (r *run) bounds(ctx context.Context, tps []stream.TopicPartition) (starts, ends stream.Offsets, err error) {
+	if len(tps) == 0 {
+		return nil, nil, nil
+	}
+	if starts, err = r.admin.StartOffsets(ctx, tps...); err == nil {
+		ends, err = r.admin.EndOffsets(ctx, tps...)
+	}
+	return starts, ends, err
+}
