@@ -40,6 +40,7 @@ type fixture struct {
 	t        *testing.T
 	tmp, dir string         // $TMP and $DIR in transcripts; dir is in tmp
 	engine   *stream.Engine // nil if the mode is closed
+	broker   string         // $BROKER in command lines
 	masks    []func(string) string
 }
 
@@ -78,7 +79,7 @@ var shellWord = regexp.MustCompile(`"(\\.|[^"\\])*"|\S+`)
 // args splits a command line. Words in double quotes are Go strings.
 func (f *fixture) args(line string) (args []string) {
 	for _, word := range shellWord.FindAllString(line, -1) {
-		args = append(args, strings.NewReplacer("$DIR", f.dir, "$TMP", f.tmp).Replace(unquote(word)))
+		args = append(args, strings.NewReplacer("$DIR", f.dir, "$TMP", f.tmp, "$BROKER", f.broker).Replace(unquote(word)))
 	}
 	return args
 }

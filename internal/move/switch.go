@@ -149,7 +149,9 @@ type queuePosition struct {
 }
 
 // positions returns the positions in ps. It returns ErrBusy if a transaction or a queue is open in them.
-func (s Local) positions(ctx context.Context, ps map[stream.TopicPartition]*partition, noQueues bool) (positions, error) {
+func (s Local) positions(
+	ctx context.Context, ps map[stream.TopicPartition]*partition, noQueues bool,
+) (positions, error) {
 	b := s.Engine.Broker()
 	at := positions{map[string]stream.Offsets{}, map[string]queuePosition{}, map[string]map[stream.TopicPartition]int64{}}
 	for tp, p := range ps {

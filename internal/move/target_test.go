@@ -124,7 +124,9 @@ func (f fakeTarget) Append(_ context.Context, tp stream.TopicPartition, b batch.
 	return base, errors.Join(err, c.hook("append "+tp.Topic+" done"))
 }
 
-func (f fakeTarget) Scan(_ context.Context, tp stream.TopicPartition, from, to int64, visit func(*stream.Record) error) error {
+func (f fakeTarget) Scan(
+	_ context.Context, tp stream.TopicPartition, from, to int64, visit func(*stream.Record) error,
+) error {
 	for _, r := range readFrom(f.c.t, f.c.Engine, tp, from, stream.ReadUncommitted) {
 		if r.Offset >= to {
 			break
@@ -153,7 +155,9 @@ func (f fakeTarget) SetQueueStart(_ context.Context, queue string, o stream.Offs
 }
 
 // readFrom returns the records from an offset, or from the log start if that is later.
-func readFrom(t *testing.T, e *stream.Engine, tp stream.TopicPartition, from int64, i stream.Isolation) (all []stream.Record) {
+func readFrom(
+	t *testing.T, e *stream.Engine, tp stream.TopicPartition, from int64, i stream.Isolation,
+) (all []stream.Record) {
 	ctx := t.Context()
 	c := testkit.Must(e.NewConsumer(ctx, stream.ConsumerConfig{Reset: stream.ResetNone, Isolation: i, MaxWait: -1}))(t)
 	defer c.Close(ctx)

@@ -62,7 +62,7 @@ type topic struct {
 	limit int // the target accepts batches of this size
 }
 
-// admit raises the target's limits for a batch. The source may hold it compressed, or from before its limit was lowered.
+// admit raises the target's limits for a batch. The source may hold it compressed, or have lowered its limit since.
 func (r *run) admit(ctx context.Context, t *topic, size int) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()

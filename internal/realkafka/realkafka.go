@@ -20,6 +20,7 @@ type Options struct {
 	Version  string   // of Kafka; default: 4.4.0
 	Brokers  int      // each is also a controller, and holds a replica of every partition; default: 1
 	Settings []string // further lines of server.properties
+	Tools    bool     // also fetch Kafka's command-line tools
 }
 
 // Cluster is a running cluster. It is not safe for concurrent use.
@@ -53,7 +54,7 @@ func Start(ctx context.Context, o Options) (*Cluster, error) {
 }
 
 func (c *Cluster) start(ctx context.Context, o Options) error {
-	if err := c.resolve(ctx, cmp.Or(o.Version, "4.4.0")); err != nil {
+	if err := c.resolve(ctx, cmp.Or(o.Version, "4.4.0"), o.Tools); err != nil {
 		return err
 	}
 	n := len(c.nodes)
@@ -111,12 +112,19 @@ const pom = `<project><modelVersion>4.0.0</modelVersion>
 <dependencies>
 <dependency><groupId>org.apache.kafka</groupId><artifactId>kafka_2.13</artifactId><version>%s</version></dependency>
 <dependency><groupId>org.slf4j</groupId><artifactId>slf4j-simple</artifactId><version>1.7.36</version></dependency>
-</dependencies></project>
+%s</dependencies></project>
 `
 
+const toolsDependency = `<dependency>
+<groupId>org.apache.kafka</groupId><artifactId>kafka-tools</artifactId><version>%s</version></dependency>`
+
 // resolve has Maven fetch the jars into its local repository.
-func (c *Cluster) resolve(ctx context.Context, version string) error {
-	if err := os.WriteFile(filepath.Join(c.dir, "pom.xml"), fmt.Appendf(nil, pom, version), 0o600); err != nil {
+func (c *Cluster) resolve(ctx context.Context, version string, tools bool) error {
+	more := ""
+	if tools {
+		more = fmt.Sprintf(toolsDependency, version)
+	}
+	if err := os.WriteFile(filepath.Join(c.dir, "pom.xml"), fmt.Appendf(nil, pom, version, more), 0o600); err != nil {
 		return err
 	}
 	mvn := exec.CommandContext(ctx, "mvn", "-B", "-q", "-Dmdep.outputFile=classpath",
@@ -156,6 +164,12 @@ func (c *Cluster) java(ctx context.Context, args ...string) *exec.Cmd {
 	cmd.Dir = c.dir
 	dieWithParent(cmd)
 	return cmd
+}
+
+// Tool returns a command for a class in org.apache.kafka.tools. It needs Options.Tools.
+func (c *Cluster) Tool(ctx context.Context, class string, args ...string) *exec.Cmd {
+	return c.java(ctx, append([]string{"-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "org.apache.kafka.tools." + class},
+		args...)...)
 }
 
 // Revive starts the brokers that are not running, and waits until they serve requests.

@@ -171,15 +171,20 @@ func (d *delivery) encode(ctx context.Context) (err error) {
 		pp.id, pp.sequence = id, 0
 	}
 	stamp.ProducerID, stamp.ProducerEpoch, stamp.BaseSequence = id.id, id.epoch, pp.sequence
-	d.data = b.builder.Seal(stamp)
+	d.data = p.compress(b.builder.Seal(stamp))
+	return nil
+}
+
+// compress returns b in the producer's codec, unless that is no smaller.
+func (p *producer) compress(b batch.Batch) batch.Batch {
 	if p.cfg.Compression != stream.CompressionNone {
 		compressor := p.compressors.Get().(*batch.Compressor)
 		defer p.compressors.Put(compressor)
-		if small, err := compressor.Compress(nil, d.data); err == nil && len(small) < len(d.data) {
-			d.data = small
+		if small, err := compressor.Compress(nil, b); err == nil && len(small) < len(b) {
+			return small
 		}
 	}
-	return nil
+	return b
 }
 
 // produceCall is one batch in a Produce request.

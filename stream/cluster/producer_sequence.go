@@ -184,7 +184,7 @@ func (s *sequences) writeRound(ctx context.Context, round []*producerBatch) erro
 	if err == nil {
 		next := s.deduplicate(round, m)
 		maps.Copy(s.last, next)
-		err = s.commit(ctx, t, slices.Concat(round, s.encode(next)))
+		err = s.commit(ctx, t, slices.Concat(round, s.encode(s.p.cfg.Name, next)))
 	}
 	if err != nil {
 		s.last, s.failed = nil, t

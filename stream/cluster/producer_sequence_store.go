@@ -53,8 +53,8 @@ func parseSequence(key, value []byte) (name string, tp stream.TopicPartition, s 
 	return name, partition(topic, int32(n)), s, err == nil && (value == nil || len(value) >= 24)
 }
 
-// encode returns the batches that store next.
-func (s *sequences) encode(next map[stream.TopicPartition]storedSequence) (batches []*producerBatch) {
+// encode returns the batches that store next for a name.
+func (s *sequences) encode(name string, next map[stream.TopicPartition]storedSequence) (batches []*producerBatch) {
 	var b *producerBatch
 	for tp, stored := range next {
 		if b == nil || b.builder.Len() > 64<<10 {
@@ -62,7 +62,7 @@ func (s *sequences) encode(next map[stream.TopicPartition]storedSequence) (batch
 			b.builder.Reset(nil)
 			batches = append(batches, b)
 		}
-		key, value := encodeSequence(s.p.cfg.Name, tp, stored)
+		key, value := encodeSequence(name, tp, stored)
 		b.builder.Append(b.opened.UnixMilli(), key, value, nil)
 	}
 	return batches

@@ -1,0 +1,118 @@
+package main
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/cluster"
+)
+
+// clusterFlags say how to reach a Kafka cluster.
+type clusterFlags struct {
+	seeds                       []string
+	options                     cluster.Options
+	tls                         bool
+	ca, cert, key               string
+	mechanism, user, secretFile string
+}
+
+func (f *clusterFlags) add(c *cobra.Command) {
+	namesFlag(c, &f.seeds, "to", "`brokers` of the cluster, as host:port,host:port")
+	require(c, "to")
+	c.Flags().IntVar(&f.options.ReplicationFactor, "replication-factor", 0,
+		"replicas of new topics (default: the cluster's)")
+	f.options.TopicDefaults = map[string]string{}
+	c.Flags().Func("config", "a further `name=value` for new topics, such as min.insync.replicas=2", func(s string) error {
+		name, value, _ := strings.Cut(s, "=")
+		if f.options.TopicDefaults[name] = value; name == "" || value == "" {
+			return errors.New("want name=value")
+		}
+		return nil
+	})
+	c.Flags().BoolVar(&f.tls, "tls", false, "connect with TLS; the other --tls flags imply it")
+	nameFlag(c, &f.ca, "tls-ca", "PEM `file` of the certificates to trust (default: the system's)")
+	nameFlag(c, &f.cert, "tls-cert", "PEM `file` of the client's certificate")
+	nameFlag(c, &f.key, "tls-key", "PEM `file` of the client's key")
+	c.MarkFlagsRequiredTogether("tls-cert", "tls-key")
+	nameFlag(c, &f.mechanism, "sasl", "`mechanism`: plain, scram-sha-256, scram-sha-512 or oauthbearer")
+	nameFlag(c, &f.user, "sasl-user", "user `name` for plain and scram")
+	nameFlag(c, &f.secretFile, "sasl-password-file", "`file` with the password or token (default: $"+passwordVariable+")")
+}
+
+func (f *clusterFlags) connect(ctx context.Context) (_ stream.Client, err error) {
+	if f.options.TLS, err = f.tlsConfig(); err != nil {
+		return nil, err
+	}
+	if f.options.SASL, err = f.sasl(); err != nil {
+		return nil, err
+	}
+	f.options.ClientID = "runnel-move"
+	return cluster.Connect(ctx, f.seeds, &f.options)
+}
+
+func (f *clusterFlags) tlsConfig() (*tls.Config, error) {
+	if !f.tls && f.ca == "" && f.cert == "" {
+		return nil, nil
+	}
+	c := &tls.Config{}
+	if f.ca != "" {
+		pem, err := os.ReadFile(f.ca)
+		if err != nil {
+			return nil, fmt.Errorf("--tls-ca: %w", err)
+		}
+		if c.RootCAs = x509.NewCertPool(); !c.RootCAs.AppendCertsFromPEM(pem) {
+			return nil, fmt.Errorf("--tls-ca: %s has no PEM certificate", f.ca)
+		}
+	}
+	if f.cert != "" {
+		pair, err := tls.LoadX509KeyPair(f.cert, f.key)
+		if err != nil {
+			return nil, fmt.Errorf("--tls-cert and --tls-key: %w", err)
+		}
+		c.Certificates = []tls.Certificate{pair}
+	}
+	return c, nil
+}
+
+func (f *clusterFlags) sasl() (none cluster.SASL, _ error) {
+	if f.mechanism+f.user+f.secretFile == "" {
+		return none, nil
+	}
+	name := strings.ToLower(f.mechanism)
+	withPassword := map[string]func(user, password string) cluster.SASL{
+		"plain": cluster.Plain, "scram-sha-256": cluster.ScramSHA256, "scram-sha-512": cluster.ScramSHA512,
+	}[name]
+	switch secret, err := f.secret(); {
+	case name == "oauthbearer": // read for each connection, because a move can outlast a token
+		return cluster.OAuthBearer(func(context.Context) (string, error) { return f.secret() }), err
+	case withPassword == nil:
+		return none, errors.New("--sasl must be plain, scram-sha-256, scram-sha-512 or oauthbearer")
+	case f.user == "":
+		return none, fmt.Errorf("--sasl %s needs --sasl-user", name)
+	default:
+		return withPassword(f.user, secret), err
+	}
+}
+
+func (f *clusterFlags) secret() (string, error) {
+	secret := os.Getenv(passwordVariable)
+	if f.secretFile != "" {
+		text, err := os.ReadFile(f.secretFile)
+		if err != nil {
+			return "", fmt.Errorf("--sasl-password-file: %w", err)
+		}
+		secret = strings.TrimRight(string(text), "\r\n")
+	}
+	if secret == "" {
+		return "", errors.New("--sasl needs a password or token, in --sasl-password-file or $" + passwordVariable)
+	}
+	return secret, nil
+}

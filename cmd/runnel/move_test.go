@@ -1,0 +1,68 @@
+package main
+
+import (
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kfake"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/streamtest"
+)
+
+// A move copies through the socket, and switches only when the program has stopped.
+func TestMove(t *testing.T) {
+	testkit.LongOnly(t, "needs loopback TCP")
+	t.Setenv(passwordVariable, "")
+	f, to := newFixture(t, socket, fillOrders), streamtest.Kafka(t)
+	f.broker = to.Addr
+	f.transcript("move.live")
+	streamtest.Produce(t, f.engine, "orders", "late")
+	testkit.Check(t, f.engine.Admin().SetOffsets(t.Context(), "billing", stream.Offsets{{Topic: "orders"}: {Offset: 3}}))
+	testkit.Check(t, f.engine.Close())
+	f.transcript("move")
+	testkit.Eq(t, "records", len(streamtest.ReadAll(t, to.Engine, "orders")), 11)
+}
+
+// The flags for TLS and SASL reach a broker that demands a client certificate and a password.
+func TestMoveAuthenticates(t *testing.T) {
+	testkit.LongOnly(t, "needs loopback TCP")
+	f := newFixture(t, closed, nil)
+	public, private, err := ed25519.GenerateKey(nil)
+	testkit.Check(t, err)
+	self := &x509.Certificate{IPAddresses: []net.IP{{127, 0, 0, 1}}, NotAfter: time.Now().Add(time.Hour)}
+	cert := testkit.Must(x509.CreateCertificate(rand.Reader, self, self, public, private))(t)
+	key := testkit.Must(x509.MarshalPKCS8PrivateKey(private))(t)
+	for name, text := range map[string][]byte{
+		"cert":   pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert}),
+		"key":    pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key}),
+		"secret": []byte("right\n"),
+	} {
+		testkit.Check(t, os.WriteFile(filepath.Join(f.tmp, name), text, 0o600))
+	}
+	k := testkit.Must(kfake.NewCluster(kfake.NumBrokers(1), kfake.EnableSASL(),
+		kfake.Superuser("SCRAM-SHA-256", "u", "right"),
+		kfake.TLS(&tls.Config{
+			Certificates: []tls.Certificate{{Certificate: [][]byte{cert}, PrivateKey: private}},
+			ClientAuth:   tls.RequireAnyClientCert,
+		})))(t)
+	defer k.Close()
+	f.broker = k.ListenAddrs()[0]
+	line := "move $DIR --to $BROKER --tls-cert $TMP/cert --tls-key $TMP/key " +
+		"--sasl SCRAM-SHA-256 --sasl-user u --sasl-password-file $TMP/secret"
+	if _, stderr, _ := f.run(line, ""); !strings.Contains(stderr, "certificate") {
+		t.Errorf("with an untrusted broker: %q", stderr)
+	}
+	_, stderr, _ := f.run(line+" --tls-ca $TMP/cert", "")
+	testkit.Eq(t, "errors", stderr, "")
+}

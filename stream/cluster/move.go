@@ -1,0 +1,66 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/runnelmq/runnel/internal/move"
+	"github.com/runnelmq/runnel/stream"
+)
+
+var (
+	// ErrMoveConflict means that a topic on the cluster cannot become an exact copy: it has foreign records, has lost
+	// some, or is the copy of another source. Repeating Move does not help. Deleting that topic starts it over.
+	ErrMoveConflict = move.ErrConflict
+	// ErrMoveBusy means that the engine was used during the switch, or has an open transaction or queue.
+	ErrMoveBusy = move.ErrBusy
+)
+
+// MoveOptions configures Move. The zero value copies all topics, and does not switch.
+type MoveOptions struct {
+	// Topics limits the move to these topics, and to the offsets and sequences in them. Default: all.
+	Topics []string
+	// Switch ends the move. It copies the rest, sets groups' offsets, queues' starts and named producers' sequences, and
+	// turns on the topics' retention and compaction. Close the engine's producers, consumers and queues first. The engine
+	// must not be read-only. Use the topics on the cluster only after Move has returned nil with Switch.
+	Switch bool
+	// SkipQueues leaves out the queues' starts, which need a cluster with share groups.
+	SkipQueues bool
+	// Compression is the codec of the batches on the cluster. Default: none, whatever the engine's batches have.
+	Compression stream.Compression
+	// Progress, if set, is called after each batch, one call at a time, on an unspecified goroutine. It counts the
+	// engine's offsets. total grows while the engine is written to.
+	Progress func(done, total int64)
+}
+
+// MoveInfo is the result of Move. After an error only Copied, CopiedBytes and Notes are meaningful.
+type MoveInfo struct {
+	Topics, Partitions int
+	// Records counts what all calls have copied and verified, from the engine's log starts on.
+	Records int64
+	// Copied and CopiedBytes count the records that this call wrote, and their size before compression.
+	Copied, CopiedBytes int64
+	// Behind counts the engine's offsets that remain to be copied. It is 0 after a switch.
+	Behind int64
+	// Groups, Queues and Producers count the consumer groups, queues and named producers that this call switched.
+	Groups, Queues, Producers int
+	// Notes are sentences for the operator on what differs on the cluster.
+	Notes []string
+}
+
+// Move copies an engine's topics and committed records to a cluster, reads them back and compares checksums. Records
+// keep their partition, order, key, value, headers and timestamp, but not their offset. client comes from Connect.
+//
+// Call it while the engine is in use, as often as needed: each call copies what is new, and returns when it has caught
+// up or stops gaining. Then call it with MoveOptions.Switch. A call that fails or is killed can be repeated, and writes
+// no record twice. The state is in the cluster's topic _runnel_move. See docs/move.md.
+//
+// Errors: ErrMoveConflict; ErrMoveBusy; stream.ErrFenced if another move to the cluster has started; stream.ErrCorrupt
+// for damage in the engine; stream.ErrUnsupported; stream.ErrInvalidConfig; those of the engine and the client.
+func Move(ctx context.Context, eng *stream.Engine, client stream.Client, o MoveOptions) (MoveInfo, error) {
+	if eng == nil || client == nil {
+		return MoveInfo{}, fmt.Errorf("%w: Move needs an engine and a client", stream.ErrInvalidConfig)
+	}
+	info, err := move.Run(ctx, move.Local{Engine: eng}, client, move.Options(o))
+	return MoveInfo(info), err
+}

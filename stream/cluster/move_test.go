@@ -1,0 +1,119 @@
+package cluster_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/move"
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/cluster"
+	"github.com/runnelmq/runnel/stream/streamtest"
+)
+
+// The public names of a move keep compiling.
+var (
+	_ func(context.Context, *stream.Engine, stream.Client, cluster.MoveOptions) (cluster.MoveInfo, error) = cluster.Move
+
+	_ = []error{cluster.ErrMoveConflict, cluster.ErrMoveBusy}
+	_ = cluster.MoveOptions{
+		Topics: []string{}, Switch: true, SkipQueues: true, Compression: stream.CompressionLZ4, Progress: func(_, _ int64) {},
+	}
+	_ = cluster.MoveInfo{
+		Topics: int(0), Partitions: int(0), Records: int64(0), Copied: int64(0), CopiedBytes: int64(0), Behind: int64(0),
+		Groups: int(0), Queues: int(0), Producers: int(0), Notes: []string{},
+	}
+)
+
+func onMoveTargets(t *testing.T, s scenario) {
+	t.Run("wire", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			b := streamtest.Kafka(t)
+			s.run(t, []string{b.Addr}, b.Dial)
+		})
+	})
+	onKafka(t, s)
+}
+
+// After the switch, a group and a named producer continue on the cluster where they were on the engine.
+func TestMove(t *testing.T) {
+	onMoveTargets(t, func(t *testing.T, c stream.Client, _ func() stream.Client) {
+		ctx, e, at := t.Context(), streamtest.New(t), tp("moved", 0)
+		config := stream.TopicConfig{SegmentBytes: 1024, Config: map[string]string{"max.message.bytes": "3000000"}}
+		testkit.Check(t, e.Admin().CreateTopic(ctx, "moved", config))
+		p := newProducer(t, e, stream.ProducerConfig{Name: "mover", MaxMessageBytes: 3e6})
+		for i, r := range []stream.Record{
+			{Key: []byte{}, Timestamp: time.UnixMilli(1)},
+			{Value: make([]byte, 2e6), Timestamp: time.Now().AddDate(1000, 0, 0)},
+			{Value: []byte("next"), Headers: []stream.Header{{Key: "\xff"}, {Key: "", Value: []byte{}}}},
+		} {
+			r.Topic, r.Sequence = "moved", int64(i+1)
+			testkit.Must(p.ProduceSync(ctx, &r))(t)
+			o := cluster.MoveOptions{Compression: []stream.Compression{2: stream.CompressionLZ4}[i]}
+			testkit.Eq(t, "copied", testkit.Must(cluster.Move(ctx, e, c, o))(t).Copied, 1)
+		}
+		testkit.Check(t, e.Admin().SetOffsets(ctx, "moved", stream.Offsets{at: {Offset: 2}}))
+		info := testkit.Must(cluster.Move(ctx, e, c, cluster.MoveOptions{Switch: true}))(t)
+		testkit.Eq(t, "result", info, cluster.MoveInfo{Topics: 1, Partitions: 1, Records: 3, Groups: 1, Producers: 1})
+		testkit.Eq(t, "records", len(drain(t, c, stream.ReadUncommitted, at)), 3)
+		member := newConsumer(t, c, stream.ConsumerConfig{Group: "moved", Topics: []string{"moved"}})
+		testkit.Eq(t, "the group's next", values(gather(t, member, 1)), []string{"next"})
+		p = newProducer(t, c, stream.ProducerConfig{Name: "mover"})
+		testkit.Eq(t, "sequence", testkit.Must(p.LastSequence(ctx, at))(t), 3)
+	})
+}
+
+// Once a run has fenced a partition, the broker refuses an earlier run's batch, though that is not transactional.
+func TestMoveFences(t *testing.T) {
+	onMoveTargets(t, func(t *testing.T, c stream.Client, _ func() stream.Client) {
+		create(t, c, "fenced", 1)
+		ctx, tps := t.Context(), []stream.TopicPartition{tp("fenced", 0)}
+		open := func() move.Target {
+			target := testkit.Must(c.Admin().(move.Opener).OpenMove(ctx, stream.CompressionNone))(t)
+			t.Cleanup(target.Close)
+			testkit.Check(t, target.Fence(ctx, tps))
+			return target
+		}
+		write := func(target move.Target, value string) error {
+			var b batch.Builder
+			b.Reset(nil)
+			b.Append(time.Now().UnixMilli(), nil, []byte(value), nil)
+			_, err := target.Append(ctx, tps[0], b.Seal(batch.NoProducer()))
+			return err
+		}
+		old := open()
+		testkit.Check(t, write(old, "old"))
+		current := open()
+		is(t, "late batch", write(old, "late"), stream.ErrFenced)
+		is(t, "late fence", old.Fence(ctx, tps), stream.ErrFenced)
+		testkit.Check(t, write(current, "new"))
+		testkit.Eq(t, "records", values(drain(t, c, stream.ReadUncommitted, tps...)), []string{"old", "new"})
+	})
+}
+
+// A share group continues at the queue's first unfinished record. Without share groups, queues must be skipped.
+func TestMoveQueue(t *testing.T) {
+	onMoveTargets(t, func(t *testing.T, c stream.Client, _ func() stream.Client) {
+		ctx, cancel := context.WithTimeout(t.Context(), hang)
+		defer cancel()
+		e := streamtest.New(t)
+		create(t, e, "jobs", 1)
+		streamtest.Produce(t, e, "jobs", "done", "open")
+		config := stream.QueueConfig{Group: "moved-queue", Topics: []string{"jobs"}}
+		q := testkit.Must(e.NewQueue(ctx, config))(t)
+		testkit.Check(t, errors.Join(q.Accept(ctx, testkit.Must(q.Receive(ctx, 1))(t)...), q.Close(ctx)))
+		_, err := cluster.Move(ctx, e, c, cluster.MoveOptions{Switch: true})
+		if on(t, "wire") || *kafkaVersion != "" && err != nil {
+			is(t, "switch", err, stream.ErrUnsupported)
+			testkit.Must(cluster.Move(ctx, e, c, cluster.MoveOptions{Switch: true, SkipQueues: true}))(t)
+			return
+		}
+		testkit.Check(t, err)
+		q = testkit.Must(c.NewQueue(ctx, config))(t)
+		testkit.Eq(t, "first job", string(testkit.Must(q.Receive(ctx, 1))(t)[0].Value), "open")
+	})
+}
