@@ -11,12 +11,15 @@ import (
 )
 
 // Client is the interface to a stream: an *Engine in this process, or a cluster. It may gain methods.
+// docs/cluster.md lists the promises that are weaker, stronger or different on a cluster.
 type Client interface {
 	// NewProducer returns a producer. It fences an older producer with the same Name or TransactionalID.
 	NewProducer(ctx context.Context, c ProducerConfig) (Producer, error)
 	// NewConsumer returns a consumer. Consumers with the same Group share the partitions of what they subscribe to.
+	// A cluster refuses Visibility Durable (ErrUnsupported), and a SessionTimeout outside its range (ErrInvalidConfig).
 	NewConsumer(ctx context.Context, c ConsumerConfig) (Consumer, error)
 	// NewQueue returns a queue. Queues with the same Group share the records of their topics, one by one.
+	// A cluster returns ErrUnsupported without share groups, and ErrInvalidConfig for settings beyond their limits.
 	NewQueue(ctx context.Context, c QueueConfig) (Queue, error)
 	// Process runs consume, transform, produce exactly once; see Engine.Process.
 	Process(ctx context.Context, c ProcessConfig, fn func(ctx context.Context, tx Txn, rs []Record) error) error
@@ -30,7 +33,8 @@ type Client interface {
 type Sender interface {
 	// Produce sends a record and calls callback, which may be nil, once with the outcome. It neither keeps nor changes r
 	// after it returns. It blocks only for buffer memory, up to ProducerConfig.MaxBlock or until ctx ends. If ctx ends
-	// before the record is appended to the log, the record fails.
+	// before the record is appended to the log, the record fails. On a cluster, a topic's first record also waits for
+	// metadata, and a batch that has been sent cannot be recalled.
 	//
 	// Callbacks run one at a time per producer, in offset order within a partition, on an unspecified goroutine. They
 	// must not call Flush, Close, ProduceSync or ProduceAll. They may call Produce, which then fails with ErrBufferFull
@@ -94,6 +98,7 @@ type Consumer interface {
 	// Poll returns up to max records. It blocks until a record is available, ConsumerConfig.MaxWait passes (no records
 	// and no error), or ctx ends (its error). A failed Poll moves no position. max below 1 means 500 (max.poll.records),
 	// and max is capped at 10000.
+	// If a cluster does not respond, Poll can outlast MaxWait and return ErrTimeout.
 	Poll(ctx context.Context, max int) ([]Record, error)
 	// PollInto is Poll into dst, whose length is the limit.
 	PollInto(ctx context.Context, dst []Record) (int, error)
@@ -172,6 +177,7 @@ type Consumer interface {
 type Admin interface {
 	// CreateTopic creates a topic, durably. Errors: ErrTopicExists, ErrInvalidTopic, ErrInvalidConfig,
 	// ErrInvalidPartitions.
+	// On a cluster, names that differ only in '.' and '_' collide: ErrInvalidTopic.
 	CreateTopic(ctx context.Context, name string, c TopicConfig) error
 	// EnsureTopic creates a topic, or changes the settings that c names and adds partitions, durably and atomically.
 	// Zero fields and settings that c does not name stay as they are. CleanupDelete is zero: to return to it, set
@@ -180,6 +186,7 @@ type Admin interface {
 	// Errors: ErrInvalidPartitions if the topic has more than c.Partitions; ErrTopicExists if another topic's name
 	// differs only in case; ErrInvalidTopic; ErrInvalidConfig; ErrReadOnly; ErrMetaFailed. Nothing has changed then,
 	// unless the error matches ErrOutcomeUnknown. The call can be repeated.
+	// On a cluster it is not atomic: a partial change returns ErrOutcomeUnknown.
 	EnsureTopic(ctx context.Context, name string, c TopicConfig) (TopicChange, error)
 	// DeleteTopic ends a topic and removes its records and all offsets in it. Readers and writers get ErrUnknownTopic.
 	// Files that the engine did not write stay. A directory that cannot be removed is reported as PartitionDeleting and
@@ -196,6 +203,7 @@ type Admin interface {
 	// DeleteRecords durably moves the log start offsets to the given offsets. Earlier records can no longer be read, and
 	// their space is freed segment by segment. -1 means the log end. An offset before the log start changes nothing; one
 	// after the log end returns ErrOffsetOutOfRange. The call can be repeated after an error.
+	// A cluster returns ErrUnsupported for a topic that is only compacted.
 	DeleteRecords(ctx context.Context, before map[TopicPartition]int64) error
 	// StartOffsets returns the log start offsets. Without tps it covers all partitions of all topics.
 	StartOffsets(ctx context.Context, tps ...TopicPartition) (Offsets, error)
@@ -212,6 +220,7 @@ type Admin interface {
 	DeleteGroup(ctx context.Context, group string) error
 	// SetOffsets sets the committed offsets of a group without members, durably and atomically. They may move backwards.
 	// Errors: ErrGroupNotEmpty, ErrOffsetOutOfRange.
+	// On a cluster it is not atomic: repeat it after an error.
 	SetOffsets(ctx context.Context, group string, o Offsets) error
 	// ResetOffsets is SetOffsets to the position given by to, and returns the new offsets. Without tps it covers the
 	// partitions in which the group has offsets. A position outside the log is clamped to its start or end.
@@ -224,10 +233,12 @@ type Admin interface {
 	Explain(ctx context.Context, group string) ([]Explanation, error)
 	// DeadLetters yields a queue's dead records by topic, partition and offset. It yields an error for records that it
 	// cannot read, and goes on. These errors end it: ErrUnknownGroup, ErrInconsistentProtocol, ErrClosed, ctx's.
+	// A cluster keeps no list of dead records, and yields ErrUnsupported.
 	DeadLetters(ctx context.Context, queue string) iter.Seq2[DeadLetter, error]
 	// Redrive durably makes the dead records for which only is true (nil: all) available to this queue again, with
 	// attempts from 0. It returns their number, also with an error. Errors: those of DeadLetters; ErrReadOnly;
 	// ErrOutcomeUnknown.
+	// A cluster returns ErrUnsupported.
 	Redrive(ctx context.Context, queue string, only func(DeadLetter) bool) (int, error)
 	// Transactions describes the known transactional ids, sorted. A read-only engine returns ErrLocked if another engine
 	// has the directory open.
@@ -238,6 +249,7 @@ type Admin interface {
 	// AbortTransaction aborts, in all its partitions, the transaction that a producer has open in tp. To the producer it
 	// looks like a transaction timeout. ReadCommitted consumers that it blocked continue. Errors: ErrNoTxn;
 	// ErrInvalidTxnState if its outcome is already decided.
+	// A cluster returns ErrUnsupported for a transaction that no coordinator knows.
 	AbortTransaction(ctx context.Context, tp TopicPartition, producerID int64) error
 	// Health returns the last known state of partitions, without opening or reading them. Without tps it lists all
 	// partitions, with those in PartitionDeleting last, so a name appears twice if its topic was created again. A

@@ -108,7 +108,7 @@ type TopicConfig struct {
 	// Partitions is the number of partitions; 0: 1 (num.partitions).
 	Partitions int
 	// SegmentBytes is the size at which a segment file is full; 0: 1 GiB; at least 1 KiB, at most 2 GiB - 1
-	// (segment.bytes).
+	// (segment.bytes). A cluster returns ErrInvalidConfig below 1 MiB.
 	SegmentBytes int64
 	// RetentionBytes is the partition size in bytes above which the oldest segments are deleted; 0: no limit
 	// (retention.bytes). Only whole segments are deleted, and never so many that the size falls below it.

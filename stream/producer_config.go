@@ -29,7 +29,7 @@ const (
 // ProducerConfig configures a producer. The zero value is valid.
 type ProducerConfig struct {
 	// Name identifies a producer across restarts: see Record.Sequence and Producer.LastSequence. A second live instance
-	// fences the first.
+	// fences the first. On a cluster, only ReadCommitted consumers are sure to see each of its records once.
 	Name string
 	// TransactionalID makes the producer transactional: it produces only in transactions, see Producer.Begin
 	// (transactional.id). A new producer with the same id, even after a restart, fences this one (ErrFenced) and aborts

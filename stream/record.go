@@ -36,7 +36,7 @@ const (
 	AcksNone
 	// AcksWritten survives a crash or kill -9 of the process (acks=1).
 	AcksWritten
-	// AcksSynced survives a power cut (acks=all).
+	// AcksSynced survives a power cut (acks=all). On a cluster it means replicated, not synced.
 	AcksSynced
 )
 
@@ -63,7 +63,7 @@ type Record struct {
 	LeaderEpoch int32 // delivery only: the engine's incarnation that wrote the record
 }
 
-// Receipt says where a record went.
+// Receipt says where a record went. On a cluster, LeaderEpoch is -1.
 type Receipt struct {
 	Topic                  string
 	Partition, LeaderEpoch int32
