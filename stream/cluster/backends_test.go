@@ -162,6 +162,17 @@ func onKafka(t *testing.T, s scenario) {
 	})
 }
 
+// onThreeBrokers is onKafka for a scenario that needs replicas. It may leave brokers killed.
+func onThreeBrokers(t *testing.T, s scenario) {
+	if kafka == nil || len(kafka.Addrs) < 3 {
+		t.Run("kafka", func(t *testing.T) { t.Skip("needs -kafka 3") })
+		return
+	}
+	onKafka(t, s)
+	testkit.Check(t, kafka.Revive(t.Context()))
+	awaitReplicas(t)
+}
+
 // on reports whether the scenario runs on one of these backends.
 func on(t *testing.T, backends ...string) bool { return slices.Contains(backends, path.Base(t.Name())) }
 

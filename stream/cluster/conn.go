@@ -5,8 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"sync"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
@@ -19,6 +21,7 @@ import (
 type conn struct {
 	*kgo.Client
 	timeout time.Duration
+	leaders *sync.Map // topic → the last known leader of one of its partitions
 }
 
 // maxVersions selects the transaction protocol that Kafka 3 and 4 share, and requests that name their topics. Fetch
@@ -44,7 +47,7 @@ func (c *client) newConn(opts ...kgo.Opt) (*conn, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", kafka.ErrInvalidConfig, err)
 	}
-	return &conn{cl, c.o.RequestTimeout}, nil
+	return &conn{cl, c.o.RequestTimeout, new(sync.Map)}, nil
 }
 
 // backoff is the pause after a number of failed attempts.
@@ -66,7 +69,9 @@ func (c *conn) retry(ctx context.Context, attempt func(ctx context.Context) erro
 		if !isTransient(err) {
 			return err
 		}
-		last = err
+		if last = err; errors.Is(err, kerr.ConcurrentTransactions) {
+			failures = min(failures, 3) // a takeover must hit the pause between two transactions of the older instance
+		}
 		sleep(limited, backoff(failures))
 	}
 	if ctx.Err() != nil {

@@ -108,6 +108,14 @@ func (c *consumer) unlocked(fn func()) {
 	fn()
 }
 
+// awaitState waits until holds is true or ctx ends. mu is held, and released meanwhile.
+func (c *consumer) awaitState(ctx context.Context, holds func() bool) {
+	for !holds() && ctx.Err() == nil {
+		changed := c.mu.changed.next()
+		c.unlocked(func() { _ = await(ctx, changed) })
+	}
+}
+
 // callApplication runs a listener or OnConsume; turn and mu are held. A nested call does nothing.
 func (c *consumer) callApplication(fn func()) {
 	if c.callback.isCurrent() {

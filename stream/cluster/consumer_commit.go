@@ -89,28 +89,81 @@ func (c *consumer) commitAndWait(ctx context.Context, call commitCall) (err erro
 
 func (c *consumer) sendCommit(ctx context.Context, call commitCall) error {
 	g, err := c.committer(call)
+	if err == nil {
+		err = c.checkTopics(ctx, call)
+	}
 	if err == nil && !call.verified {
 		err = c.conn.checkOffsets(ctx, call.offsets)
 	}
 	if err == nil && call.automatic {
-		var old stream.Offsets
-		old, err = c.conn.committed(ctx, g.Group, partitionsOf(call.offsets), true)
-		for tp, at := range old {
-			if at.Offset == unstable || at.Offset >= call.offsets[tp].Offset {
-				delete(call.offsets, tp)
-			}
-		}
+		err = c.dropBackwards(ctx, call.offsets)
 	}
 	if err != nil || len(call.offsets) == 0 {
 		return err
 	}
-	if err := c.conn.commit(ctx, g, call.offsets); err != nil {
+	err = c.conn.commit(ctx, g, call.offsets)
+	if isAny(err, kafka.ErrRebalance, kafka.ErrIllegalGeneration) && c.awaitGenerationAfter(ctx, g) {
+		return c.sendCommit(ctx, call)
+	}
+	if err != nil {
 		return err
 	}
 	for _, i := range c.cfg.Interceptors {
 		c.c.callRecovering(func() { i.OnCommit(maps.Clone(call.offsets)) })
 	}
 	return nil
+}
+
+// checkTopics refuses positions in a deleted topic: commits go by name, and a new topic may have that name. An automatic
+// commit goes on without them.
+func (c *consumer) checkTopics(ctx context.Context, call commitCall) error {
+	m, err := c.conn.metadata(ctx, topicsOf(partitionsOf(call.offsets)))
+	if err != nil {
+		return err
+	}
+	for tp := range call.offsets {
+		switch pc := call.owners[tp]; {
+		case pc == nil || pc.topicID == m[tp.Topic].id:
+		case call.automatic:
+			delete(call.offsets, tp)
+		default:
+			return fmt.Errorf("%w: %s was deleted", kafka.ErrUnknownTopic, tp.Topic)
+		}
+	}
+	return nil
+}
+
+// dropBackwards removes the offsets that the group has passed, unless its own lie beyond the log end.
+func (c *consumer) dropBackwards(ctx context.Context, o stream.Offsets) error {
+	old, err := c.conn.committed(ctx, c.cfg.Group, partitionsOf(o), true)
+	if err != nil {
+		return err
+	}
+	ahead := slices.DeleteFunc(partitionsOf(o), func(tp stream.TopicPartition) bool {
+		return old[tp].Offset <= o[tp].Offset
+	})
+	ends, err := c.conn.listOffsets(ctx, atEnd, stream.ReadUncommitted, ahead)
+	for tp, at := range old {
+		end, isAhead := ends[tp]
+		if at.Offset == unstable || at.Offset == o[tp].Offset || isAhead && at.Offset <= end.Offset {
+			delete(o, tp)
+		}
+	}
+	return err
+}
+
+// awaitGenerationAfter waits for a running join, and reports whether the same member now has a later generation.
+func (c *consumer) awaitGenerationAfter(ctx context.Context, g stream.GroupMetadata) bool {
+	ctx, cancel := context.WithTimeout(ctx, c.conn.timeout)
+	defer cancel()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.awaitState(ctx, func() bool {
+		m := c.mu.member
+		return m == nil || !m.joining || m.id != g.MemberID || m.generation > g.Generation
+	})
+	now := c.identity()
+	return now.MemberID == g.MemberID && now.Generation > g.Generation
 }
 
 // committer returns the identity for a commit. Kafka lets a member commit any partition, so ownership is checked here.
@@ -139,8 +192,8 @@ func (c *consumer) committer(call commitCall) (stream.GroupMetadata, error) {
 	return g, nil
 }
 
-// checkOwner returns ErrNotAssigned if g is a consumer of this client that lacks a partition of o.
-func (c *client) checkOwner(g stream.GroupMetadata, o stream.Offsets) error {
+// checkOwner returns an error if g is a consumer of this client that lacks a partition of o, or reads a deleted topic.
+func (c *client) checkOwner(ctx context.Context, g stream.GroupMetadata, o stream.Offsets) error {
 	c.mu.Lock()
 	open := slices.Collect(maps.Keys(c.mu.open))
 	c.mu.Unlock()
@@ -149,6 +202,10 @@ func (c *client) checkOwner(g stream.GroupMetadata, o stream.Offsets) error {
 			if others := without(partitionsOf(o), co.Assignment()); len(others) > 0 {
 				return fmt.Errorf("%w: %s", kafka.ErrNotAssigned, others[0])
 			}
+			co.mu.Lock()
+			call := commitCall{offsets: o, owners: maps.Clone(co.mu.partitions)}
+			co.mu.Unlock()
+			return co.checkTopics(ctx, call)
 		}
 	}
 	return nil

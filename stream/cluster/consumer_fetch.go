@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"context"
 	"errors"
 	"math/rand/v2"
 	"time"
@@ -27,6 +28,7 @@ func (c *consumer) startFetches() {
 		switch leader := c.mu.subscription.metadata.leader(tp); {
 		case pc.stopped() || pc.position < 0 || c.mu.fetching[leader]:
 		case leader < 0:
+			c.logOutage(pc, kerr.LeaderNotAvailable)
 			c.mu.subscription.expireIn(retryInterval)
 		default:
 			byLeader[leader] = append(byLeader[leader], pc)
@@ -54,6 +56,7 @@ func (c *consumer) startFetch(leader int32, pcs []*partitionConsumer) {
 	go func() {
 		ctx, start := c.conn.Context(), time.Now()
 		c.c.fetch(ctx, c.conn.Broker(int(leader)), o, parts...)
+		c.confirmOutOfRange(ctx, parts)
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		progress := false
@@ -71,8 +74,42 @@ func (c *consumer) startFetch(leader int32, pcs []*partitionConsumer) {
 	}()
 }
 
+// confirmOutOfRange asks the leaders before a position is given up. A former leader still serves fetches as a follower,
+// and its log may be shorter.
+func (c *consumer) confirmOutOfRange(ctx context.Context, parts []*partitionFetch) {
+	refused := map[stream.TopicPartition]*partitionFetch{}
+	for _, f := range parts {
+		if errors.Is(f.err, kafka.ErrOffsetOutOfRange) {
+			refused[f.tp] = f
+		}
+	}
+	if len(refused) == 0 {
+		return
+	}
+	starts, ends, err := c.conn.bounds(ctx, stream.ReadUncommitted, partitionsOf(refused))
+	for tp, f := range refused {
+		if err != nil || starts[tp].Offset <= f.offset && f.offset <= ends[tp].Offset {
+			f.err = errNotYet
+		}
+	}
+}
+
+// logOutage reports a partition whose fetches have failed for RequestTimeout, since polls just wait; mu is held.
+func (c *consumer) logOutage(pc *partitionConsumer, err error) {
+	switch {
+	case !isTransient(err):
+		pc.failingSince = time.Time{}
+	case pc.failingSince.IsZero():
+		pc.failingSince = time.Now()
+	case time.Since(pc.failingSince) >= c.conn.timeout:
+		pc.failingSince = time.Now()
+		c.c.o.Logger.Warn("cannot fetch records; will retry", "partition", pc.tp, "error", err)
+	}
+}
+
 // onFetched stores a partition's result; mu is held.
 func (c *consumer) onFetched(pc *partitionConsumer, f *partitionFetch) {
+	c.logOutage(pc, f.err)
 	switch {
 	case f.err == nil:
 		if f.offset == pc.next {

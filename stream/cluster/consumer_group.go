@@ -175,17 +175,18 @@ func (c *consumer) leave(announce bool) {
 	if m == nil {
 		return
 	}
-	m.cancel()
 	c.mu.member = nil
 	c.mu.changed.broadcast()
-	if !announce || m.id == "" {
+	ctx, cancel := context.WithTimeout(context.Background(), leaveTimeout)
+	defer cancel()
+	// The coordinator may have reserved an id, and would make the next rebalance wait for it.
+	c.awaitState(ctx, func() bool { return !m.joining || m.id != "" || c.cfg.InstanceID != "" })
+	if m.cancel(); !announce || m.id == "" {
 		return
 	}
 	req := &kmsg.LeaveGroupRequest{Group: c.cfg.Group, Members: []kmsg.LeaveGroupRequestMember{
 		{MemberID: m.id, InstanceID: nullable(c.cfg.InstanceID)},
 	}}
-	ctx, cancel := context.WithTimeout(context.Background(), leaveTimeout)
-	defer cancel()
 	c.unlocked(func() { _, _ = c.c.conn.Request(ctx, req) })
 }
 
@@ -225,7 +226,7 @@ func (c *consumer) heartbeats(m *member) {
 		c.unlocked(func() { sleep(m.ctx, interval) })
 		polling := c.mu.polls > 0 && c.callback.id.Load() == nil
 		switch idle := time.Since(c.mu.lastPoll); {
-		case m.ctx.Err() != nil:
+		case m.ctx.Err() != nil || c.mu.member != m:
 			return
 		case !polling && idle >= c.cfg.MaxPollInterval:
 			c.handleGroupError(m, &stream.PollTimeoutError{

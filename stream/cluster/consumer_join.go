@@ -32,7 +32,7 @@ func (c *consumer) joinRequest(m *member) *kmsg.JoinGroupRequest {
 // join takes part in one rebalance, and leaves the result for a poll.
 func (c *consumer) join(m *member, req *kmsg.JoinGroupRequest) {
 	// The coordinator answers when the slowest member has polled.
-	patient := &conn{c.conn.Client, kafka.SaturatingAdd(c.cfg.MaxPollInterval, c.conn.timeout)}
+	patient := &conn{c.conn.Client, kafka.SaturatingAdd(c.cfg.MaxPollInterval, c.conn.timeout), c.conn.leaders}
 	var joined *kmsg.JoinGroupResponse
 	err := query(m.ctx, patient, req, func(resp *kmsg.JoinGroupResponse) error {
 		if joined = resp; resp.ErrorCode != 0 && resp.ErrorCode != kerr.MemberIDRequired.Code {
@@ -40,6 +40,7 @@ func (c *consumer) join(m *member, req *kmsg.JoinGroupRequest) {
 		}
 		c.mu.Lock()
 		defer c.mu.Unlock()
+		c.mu.changed.broadcast()
 		if m.id, req.MemberID = resp.MemberID, resp.MemberID; resp.ErrorCode != 0 {
 			return errNotYet
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -25,6 +26,8 @@ type partitionConsumer struct {
 	buffered []*kgo.Record
 	next     int64 // where the next fetch starts
 	version  int   // changes when requests in flight become useless
+
+	failingSince time.Time // of fetches, or of the last log message about them
 
 	paused, failed, deleted bool
 }

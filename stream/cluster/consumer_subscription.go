@@ -83,7 +83,10 @@ func (c *consumer) replace(ctx context.Context, s *subscription, tps []stream.To
 		if c.usesGroup(s) && c.mu.member == nil {
 			keep = nil
 		}
-		c.logCommit(c.revoke(ctx, without(partitionsOf(c.mu.partitions), keep)))
+		dropped := without(partitionsOf(c.mu.partitions), keep)
+		if c.logCommit(c.revoke(ctx, dropped)); len(dropped) > 0 && c.mu.member != nil {
+			c.mu.member.rejoin = true // even if the old topics are back by the next poll
+		}
 		c.mu.subscription = s
 		c.mu.changed.broadcast()
 		if s != nil {

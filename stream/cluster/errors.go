@@ -23,7 +23,7 @@ var (
 	errNoDeadList = fmt.Errorf("%w: a cluster keeps no list of dead records", kafka.ErrUnsupported)
 )
 
-// kinds maps Kafka's errors to those of package stream. A stale producer epoch is missing: see txnSession.diagnose.
+// kinds maps Kafka's errors to those of package stream. A stale producer epoch is missing: see transaction.explain.
 var kinds = map[*kerr.Error]error{
 	kerr.UnknownTopicOrPartition:            kafka.ErrUnknownTopic,
 	kerr.UnknownTopicID:                     kafka.ErrUnknownTopic,

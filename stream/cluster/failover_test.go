@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
@@ -25,15 +26,16 @@ import (
 // disturb runs during each of the steps. Every number must be acknowledged, and arrive once.
 func pipeline(t *testing.T, c stream.Client, dial func() stream.Client, steps int, disturb func(step int)) {
 	const perStep = 30
+	var h streamtest.History
 	create(t, c, "t", 3)
 	create(t, c, "out", 1)
 	for _, id := range []string{"a", "b"} {
 		cfg := copyConfig(id)
 		cfg.MaxRecords = 5
-		defer startProcess(t, dial(), cfg, copyRecords)()
+		defer startProcess(t, h.Wrap(dial()), cfg, copyRecords)()
 	}
-	plain := newProducer(t, dial(), stream.ProducerConfig{Partitioner: stream.RoundRobinPartitioner()})
-	named := newProducer(t, dial(), stream.ProducerConfig{Name: "n"})
+	plain := newProducer(t, h.Wrap(dial()), stream.ProducerConfig{Partitioner: stream.RoundRobinPartitioner()})
+	named := newProducer(t, h.Wrap(dial()), stream.ProducerConfig{Name: "n"})
 	for step := range steps {
 		var wg sync.WaitGroup
 		for kind, p := range []stream.Producer{plain, named} {
@@ -60,14 +62,13 @@ func pipeline(t *testing.T, c stream.Client, dial func() stream.Client, steps in
 		}
 	}
 	requireCopied(t, c, 3, steps*perStep)
+	testkit.Check(t, h.Check(t.Context(), c,
+		streamtest.ExactlyOnce("g"), streamtest.NoDuplicates("t"), streamtest.NoDuplicates("out")))
 }
 
 // Nothing is lost or doubled while each of three real brokers in turn is killed under load.
 func TestBrokersAreKilled(t *testing.T) {
-	if *kafkaBrokers < 3 {
-		t.Skip("needs -kafka 3")
-	}
-	onKafka(t, func(t *testing.T, c stream.Client, dial func() stream.Client) {
+	onThreeBrokers(t, func(t *testing.T, c stream.Client, dial func() stream.Client) {
 		pipeline(t, c, dial, 7, func(step int) {
 			if step%2 == 1 {
 				kafka.Kill(step / 2)
@@ -76,6 +77,37 @@ func TestBrokersAreKilled(t *testing.T) {
 				awaitReplicas(t)
 			}
 		})
+	})
+}
+
+// Nothing is lost or doubled while live brokers hand over their partitions, those of the coordinators too.
+func TestLeadersAreElected(t *testing.T) {
+	onThreeBrokers(t, func(t *testing.T, c stream.Client, dial func() stream.Client) {
+		pipeline(t, c, dial, 3, func(step int) { makeLeader(t, int32(step)) })
+	})
+}
+
+// makeLeader makes one of three brokers the leader of all partitions.
+func makeLeader(t *testing.T, id int32) {
+	cl := franz(t)
+	eventually(t, "the leaders have moved", func() bool {
+		req := kmsg.NewPtrAlterPartitionAssignmentsRequest()
+		for _, topic := range testkit.Must(kmsg.NewPtrMetadataRequest().RequestWith(t.Context(), cl))(t).Topics {
+			moves := kmsg.AlterPartitionAssignmentsRequestTopic{Topic: *topic.Topic}
+			for _, p := range topic.Partitions {
+				if p.Leader != id {
+					moves.Partitions = append(moves.Partitions, kmsg.AlterPartitionAssignmentsRequestTopicPartition{
+						Partition: p.Partition, Replicas: []int32{id, (id + 1) % 3, (id + 2) % 3},
+					})
+				}
+			}
+			if len(moves.Partitions) > 0 {
+				req.Topics = append(req.Topics, moves)
+			}
+		}
+		testkit.Must(req.RequestWith(t.Context(), cl))(t)
+		testkit.Must(kmsg.NewPtrElectLeadersRequest().RequestWith(t.Context(), cl))(t)
+		return len(req.Topics) == 0
 	})
 }
 

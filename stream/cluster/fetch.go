@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"sync"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -86,7 +88,7 @@ func (c *client) decode(f *partitionFetch, p *kmsg.FetchResponseTopicPartition, 
 	if o.isolation == stream.ReadCommitted {
 		opts.IsolationLevel = kgo.ReadCommitted()
 	}
-	switch got, next := kgo.ProcessFetchPartition(opts, p, c.decompressor, nil); {
+	switch got, next := c.readBatches(opts, p); {
 	case got.Err == nil:
 		f.records, f.offset = got.Records, next
 	case len(got.Records) > 0:
@@ -94,6 +96,41 @@ func (c *client) decode(f *partitionFetch, p *kmsg.FetchResponseTopicPartition, 
 	default:
 		f.err = fmt.Errorf("%w: %w", kafka.ErrCorrupt, got.Err)
 	}
+}
+
+// readBatches returns the records of a response, and the offset after them. franz-go converts timestamps through int64
+// nanoseconds, so batches that reach beyond the year 2262 are read a second time.
+func (c *client) readBatches(
+	opts kgo.ProcessFetchPartitionOpts, p *kmsg.FetchResponseTopicPartition,
+) (kgo.FetchPartition, int64) {
+	got, next := kgo.ProcessFetchPartition(opts, p, c.decompressor, nil)
+	for rest, rs := p.RecordBatches, got.Records; ; {
+		size, err := batch.Peek(rest)
+		if err != nil || size > len(rest) {
+			return got, next
+		}
+		if b := batch.Batch(rest[:size]); b.MaxTimestamp() > math.MaxInt64/int64(time.Millisecond) {
+			rs = restoreTimestamps(b, rs)
+		}
+		rest = rest[size:]
+	}
+}
+
+// restoreTimestamps copies the timestamps of b to its records among rs, and returns the later ones.
+func restoreTimestamps(b batch.Batch, rs []*kgo.Record) []*kgo.Record {
+	plain, err := new(batch.Decompressor).Decompress(b, new([]byte), 1<<30)
+	if err != nil {
+		return rs // franz-go has reported it
+	}
+	var r batch.Record
+	for it := plain.Iter(); it.Next(&r); {
+		for ; len(rs) > 0 && rs[0].Offset <= r.Offset; rs = rs[1:] {
+			if rs[0].Offset == r.Offset {
+				rs[0].Timestamp = time.UnixMilli(r.Timestamp)
+			}
+		}
+	}
+	return rs
 }
 
 // decompressor replaces franz-go's zstd decoder, whose finalizer crashes a test that used it in a synctest bubble.

@@ -99,7 +99,42 @@ func (c *conn) metadata(ctx context.Context, names []string) (m metadata, err er
 		m, err = readMetadata(ctx, c, names)
 		return err
 	})
+	if err == nil {
+		err = c.confirmMissing(ctx, names, m)
+	}
 	return m, err
+}
+
+// confirmMissing asks the last leader of each topic that has gone from m, and adds those that still exist. Any broker
+// answers a metadata request, also one that has not heard of a new topic yet.
+func (c *conn) confirmMissing(ctx context.Context, names []string, m metadata) error {
+	if names == nil {
+		for name := range c.leaders.Range {
+			if name != sequencesTopic && !strings.HasPrefix(name.(string), "__") {
+				names = append(names, name.(string))
+			}
+		}
+	}
+	for _, name := range names {
+		leader, known := c.leaders.Load(name)
+		if !known || m[name].leaders != nil {
+			continue
+		}
+		switch second, _ := readMetadata(ctx, c.Broker(int(leader.(int32))), []string{name}); {
+		case ctx.Err() != nil:
+			return kafka.ContextError(ctx)
+		case second[name].leaders != nil:
+			m[name] = second[name]
+		default:
+			c.leaders.Delete(name)
+		}
+	}
+	for name, t := range m {
+		if i := slices.IndexFunc(t.leaders, func(id int32) bool { return id >= 0 }); i >= 0 {
+			c.leaders.Store(name, t.leaders[i])
+		}
+	}
+	return nil
 }
 
 // lookup returns the metadata of partitions that must exist.
@@ -159,13 +194,14 @@ type cachedTopic struct {
 	maxAhead, maxBehind int64 // of timestamps, in ms
 	loaded              time.Time
 	refreshing          atomic.Bool
+	reloading           semaphore
 }
 
-// topic returns a topic from the cache. An old entry is refreshed in the background, so only the first use waits.
-func (c *client) topic(ctx context.Context, name string, now time.Time) (*cachedTopic, error) {
+// cached returns a topic from the cache, or nil. An old entry is refreshed in the background.
+func (c *client) cached(name string, now time.Time) *cachedTopic {
 	v, ok := c.topics.Load(name)
 	if !ok {
-		return c.loadTopic(ctx, name)
+		return nil
 	}
 	t := v.(*cachedTopic)
 	if now.Sub(t.loaded) > c.o.MetadataMaxAge && !t.refreshing.Swap(true) {
@@ -176,7 +212,21 @@ func (c *client) topic(ctx context.Context, name string, now time.Time) (*cached
 			t.refreshing.Store(false)
 		}()
 	}
-	return t, nil
+	return t
+}
+
+// topicAfter returns an entry other than stale, which may be nil. Partitions that fail together share one request.
+func (c *client) topicAfter(ctx context.Context, name string, stale *cachedTopic) (*cachedTopic, error) {
+	if stale != nil {
+		if err := stale.reloading.acquire(ctx); err != nil {
+			return nil, err
+		}
+		defer stale.reloading.release()
+	}
+	if t := c.cached(name, time.Now()); t != nil && t != stale {
+		return t, nil
+	}
+	return c.loadTopic(ctx, name)
 }
 
 func (c *client) loadTopic(ctx context.Context, name string) (*cachedTopic, error) {
@@ -201,7 +251,7 @@ func (c *client) loadTopic(ctx context.Context, name string) (*cachedTopic, erro
 	t := &cachedTopic{
 		topicMetadata: m[name], maxBytes: int(min(limit("max.message.bytes"), limit("segment.bytes"), math.MaxInt32)),
 		compacted: strings.Contains(all["cleanup.policy"], "compact"), loaded: time.Now(),
-		maxAhead: math.MaxInt64, maxBehind: math.MaxInt64,
+		maxAhead: math.MaxInt64, maxBehind: math.MaxInt64, reloading: make(semaphore, 1),
 	}
 	if all["message.timestamp.type"] != "LogAppendTime" {
 		t.maxAhead, t.maxBehind = limit("message.timestamp.after.max.ms"), limit("message.timestamp.before.max.ms")

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"strconv"
 	"testing"
+	"time"
 
 	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
@@ -80,5 +81,25 @@ func TestFailedSequence(t *testing.T) {
 			testkit.Check(t, send(t.Context(), sequence, 0))
 		}
 		testkit.Eq(t, "records", len(drain(t, c, stream.ReadCommitted, tp("t", 0))), 4)
+	})
+}
+
+// A sequence that is resent before its first attempt has failed blocks nothing.
+func TestSequenceResentEarly(t *testing.T) {
+	everywhere(t, func(t *testing.T, c stream.Client, dial func() stream.Client) {
+		create(t, c, "t", 1)
+		p := newProducer(t, c, stream.ProducerConfig{Name: "n", Linger: time.Hour})
+		ctx, cancel := context.WithCancel(t.Context())
+		p.Produce(ctx, &stream.Record{Topic: "t", Sequence: 1}, nil)
+		cancel()
+		for sequence := int64(1); sequence <= 2; sequence++ {
+			r := &stream.Record{Topic: "t", Sequence: sequence}
+			_, err := p.ProduceSync(t.Context(), r)
+			if stream.IsRetriable(err) { // the engine fails a duplicate along with its original
+				_, err = p.ProduceSync(t.Context(), r)
+			}
+			testkit.Check(t, err)
+		}
+		testkit.Eq(t, "records", len(drain(t, c, stream.ReadCommitted, tp("t", 0))), 2)
 	})
 }

@@ -111,6 +111,9 @@ func (x *process) transform(ctx context.Context, tx *transaction, rs []stream.Re
 	if err := x.fn(ctx, processTxn{tx}, rs); err != nil {
 		return err
 	}
+	if err := x.c.checkTopics(ctx, input); err != nil {
+		return err
+	}
 	g, err := x.c.committer(input)
 	if err != nil {
 		return err

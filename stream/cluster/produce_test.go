@@ -253,3 +253,24 @@ func scenarioProduceErrors(t *testing.T, c stream.Client, _ func() stream.Client
 	is(t, "closed", err, stream.ErrClosed)
 	testkit.Eq(t, "fatal", stream.IsFatal(err), true)
 }
+
+// Timestamps that do not fit into 64 bits of nanoseconds come back unchanged, beside ordinary ones.
+func TestLateTimestamps(t *testing.T) {
+	everywhere(t, func(t *testing.T, c stream.Client, _ func() stream.Client) {
+		create(t, c, "t", 1)
+		want := []int64{1, time.Date(2263, 1, 1, 0, 0, 0, 0, time.UTC).UnixMilli(), 1 << 62}
+		var rs []stream.Record
+		for _, ms := range want {
+			rs = append(rs, stream.Record{Topic: "t", Timestamp: time.UnixMilli(ms), Value: make([]byte, 100)})
+		}
+		for _, codec := range []stream.Compression{stream.CompressionNone, stream.CompressionSnappy} {
+			p := newProducer(t, c, stream.ProducerConfig{Compression: codec, Linger: time.Hour})
+			testkit.Must(p.ProduceAll(t.Context(), rs, nil))(t)
+		}
+		co := newConsumer(t, c, stream.ConsumerConfig{Topics: []string{"t"}})
+		testkit.Check(t, co.Seek(tp("t", 0), 1))
+		for _, r := range gather(t, co, 5) {
+			testkit.Eq(t, "timestamp", r.Timestamp.UnixMilli(), want[r.Offset%3])
+		}
+	})
+}

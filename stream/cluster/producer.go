@@ -115,7 +115,7 @@ type sender struct {
 
 func (s sender) Produce(ctx context.Context, r *stream.Record, callback func(stream.Receipt, error)) {
 	e := entry{ctx: ctx, callback: callback}
-	if _, _, err := s.buffer(r, &e); err != nil {
+	if _, _, err := s.buffer(r, &e, nil); err != nil {
 		s.p.callbacks.add(func() { s.p.acknowledge(callback, stream.Result{Err: err}) })
 	}
 }
@@ -135,11 +135,11 @@ func (s sender) ProduceAll(
 		batch *producerBatch
 		index int
 	}
-	p, slots := s.p, make([]slot, len(rs))
+	p, slots, missing := s.p, make([]slot, len(rs)), map[string]error{}
 	out = slices.Grow(out[:0], len(rs))[:len(rs)]
 	for i := range rs {
 		e := entry{ctx: ctx, awaited: true}
-		b, index, err := s.buffer(&rs[i], &e)
+		b, index, err := s.buffer(&rs[i], &e, missing)
 		if out[i] = (stream.Result{Err: err}); err == nil && e.detached {
 			out[i].Receipt = e.receipt(b.pp.tp)
 		} else {

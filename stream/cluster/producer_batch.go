@@ -115,6 +115,7 @@ func (p *producer) finish(b *producerBatch, err error) {
 	if pp.spare = nil; err == nil && len(pp.batches) > 0 { // after an error a request may still refer to the memory
 		pp.spare = b.builder.Buffer(2 * p.cfg.BatchSize)
 	}
+	b.builder = batch.Builder{} // slow callbacks must not hold memory beyond BufferMemory
 	if err != nil || len(b.dropped) > 0 {
 		p.countFailures(b)
 	}
@@ -139,9 +140,9 @@ func (p *producer) countFailures(b *producerBatch) {
 			continue
 		}
 		p.mu.metrics.Failed++
-		if p.sequences != nil {
+		if p.sequences != nil && b.dropped[i] == nil { // deduplicate has recorded the others, which may be resent by now
 			p.sequences.recordFailed(b.pp.tp, b.entries[i].sequence, err)
-		} else if b.txn != nil {
+		} else if p.sequences == nil && b.txn != nil {
 			b.txn.recordFailed(err)
 		}
 	}

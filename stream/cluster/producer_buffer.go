@@ -36,14 +36,17 @@ type pendingRecord struct {
 	size    int // in bytes, at most
 	limit   int // of its batch, in bytes
 	now     time.Time
+	missing map[string]error // topics that this call has failed to load; nil for a single record
 }
 
 var errNilRecord = fmt.Errorf("%w: it is nil", kafka.ErrInvalidRecord)
 
 // buffer completes e, and appends the record to a batch. It returns the batch and the entry's index in it.
-func (s sender) buffer(record *stream.Record, e *entry) (b *producerBatch, index int, err error) {
+func (s sender) buffer(
+	record *stream.Record, e *entry, missing map[string]error,
+) (b *producerBatch, index int, err error) {
 	p := s.p
-	r := pendingRecord{now: time.Now()}
+	r := pendingRecord{now: time.Now(), missing: missing}
 	if err = errNilRecord; record != nil {
 		r.Record = p.interceptSend(record)
 		r.tp = partition(r.Topic, -1)
@@ -135,19 +138,42 @@ func (p *producer) prepare(r *pendingRecord, e *entry) error {
 	return nil
 }
 
-func (p *producer) choosePartition(ctx context.Context, r *pendingRecord) (*cachedTopic, error) {
-	t, err := p.c.topic(ctx, r.Topic, r.now)
-	if err != nil {
-		return nil, err
+func (p *producer) choosePartition(ctx context.Context, r *pendingRecord) (t *cachedTopic, err error) {
+	if t = p.c.cached(r.Topic, r.now); t == nil {
+		if t, err = p.awaitTopic(ctx, r); err != nil {
+			return nil, err
+		}
 	}
 	r.tp.Partition = p.cfg.Partitioner.Partition(r.Record, len(t.leaders))
 	if r.tp.Partition >= 0 && int(r.tp.Partition) < len(t.leaders) {
 		return t, nil
 	}
-	if t, err = p.c.loadTopic(ctx, r.Topic); err != nil { // the partition may be new
+	if t, err = p.awaitTopic(ctx, r); err != nil { // the partition may be new
 		return nil, err
 	}
 	return t, metadata{r.Topic: t.topicMetadata}.check(r.tp)
+}
+
+// awaitTopic loads a record's topic. A negative MaxBlock does not apply, or no first record could be sent.
+func (p *producer) awaitTopic(ctx context.Context, r *pendingRecord) (*cachedTopic, error) {
+	if err := r.missing[r.Topic]; err != nil {
+		return nil, err
+	}
+	limit := p.cfg.DeliveryTimeout
+	if p.cfg.MaxBlock > 0 {
+		limit = min(limit, p.cfg.MaxBlock)
+	}
+	limited, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	t, err := p.c.loadTopic(limited, r.Topic)
+	if err != nil && limited.Err() != nil && ctx.Err() == nil {
+		err = fmt.Errorf("%w: no metadata of topic %s within MaxBlock or DeliveryTimeout, %v",
+			kafka.ErrTimeout, kafka.Printable(r.Topic), limit)
+	}
+	if err != nil && r.missing != nil {
+		r.missing[r.Topic] = err
+	}
+	return t, err
 }
 
 // awaitMemory waits until size bytes fit into the buffer, or it is empty. p.mu is held, and released meanwhile.

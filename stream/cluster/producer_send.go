@@ -60,7 +60,7 @@ func (p *producer) sendBatch(b *producerBatch) error {
 	d := delivery{p: p, b: b}
 	err := d.run(ctx)
 	if err == nil {
-		b.pp.topicID = d.topicID
+		b.pp.topicID = d.topic.id
 		b.pp.sequence = (b.pp.sequence + int32(b.builder.Count())) & math.MaxInt32
 		return nil
 	}
@@ -80,9 +80,9 @@ func (p *producer) sendBatch(b *producerBatch) error {
 type delivery struct {
 	p         *producer
 	b         *producerBatch
-	data      []byte   // the encoded batch; nil until it has a producer id
-	topicID   [16]byte // at the last attempt
-	uncertain bool     // an attempt may have written it
+	data      []byte       // the encoded batch; nil until it has a producer id
+	topic     *cachedTopic // at the last attempt
+	uncertain bool         // an attempt may have written it
 }
 
 func (d *delivery) run(ctx context.Context) error {
@@ -100,9 +100,11 @@ func (d *delivery) run(ctx context.Context) error {
 				return err
 			}
 		case isAny(err, kerr.UnknownProducerID, kerr.OutOfOrderSequenceNumber) && b.txn == nil &&
-			(!d.uncertain || d.topicID != b.pp.topicID):
+			(!d.uncertain || d.topic.id != b.pp.topicID):
 			// The broker has forgotten the producer, or the topic is a new one.
-			b.pp.id, b.pp.topicID, d.data, d.uncertain = noProducerID, d.topicID, nil, false
+			b.pp.id, b.pp.topicID, d.data, d.uncertain = noProducerID, d.topic.id, nil, false
+		case isAny(err, kerr.UnknownProducerID, kerr.OutOfOrderSequenceNumber) && b.pp.sequence > 0 && d.topicIsNew(ctx):
+			b.pp.sequence, d.data, d.uncertain = 0, nil, false
 		case isUnwritable(err):
 			p.c.topics.Delete(b.pp.tp.Topic) // its limits have changed
 			return err
@@ -115,15 +117,19 @@ func (d *delivery) run(ctx context.Context) error {
 	return fmt.Errorf("%w: %s: %v", context.Cause(ctx), b.pp.tp, last)
 }
 
+// topicIsNew reports whether the topic was created again since the partition's last batch.
+func (d *delivery) topicIsNew(ctx context.Context) bool {
+	t, err := d.p.c.loadTopic(ctx, d.b.pp.tp.Topic)
+	return err == nil && t.id != d.b.pp.topicID
+}
+
 func (d *delivery) attempt(ctx context.Context) error {
 	p, b, tp := d.p, d.b, d.b.pp.tp
-	t, err := p.c.topic(ctx, tp.Topic, time.Now())
-	if err == nil && b.retries > 0 {
-		t, err = p.c.loadTopic(ctx, tp.Topic)
-	}
+	t, err := p.c.topicAfter(ctx, tp.Topic, d.topic)
 	if err != nil {
 		return err
 	}
+	d.topic = t
 	m := metadata{tp.Topic: t.topicMetadata}
 	if err := m.check(tp); err != nil {
 		return err
@@ -131,7 +137,7 @@ func (d *delivery) attempt(ctx context.Context) error {
 	if m.leader(tp) < 0 {
 		return codeError(kerr.LeaderNotAvailable.Code, tp, nil)
 	}
-	if d.topicID = t.id; d.data == nil {
+	if d.data == nil {
 		if err := d.encode(ctx); err != nil {
 			return err
 		}

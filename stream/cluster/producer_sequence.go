@@ -188,7 +188,8 @@ func (s *sequences) writeRound(ctx context.Context, round []*producerBatch) erro
 	}
 	if err != nil {
 		s.last, s.failed = nil, t
-		_ = s.load(ctx) // aborts now, so that readers need not wait; the next round tries again
+		t.inDoubt = false // the stored sequences tell the outcome, even after the id has expired
+		_ = s.load(ctx)   // aborts now, so that readers need not wait; the next round tries again
 	}
 	return err
 }

@@ -27,43 +27,57 @@ var noProducerID = producerID{-1, -1}
 func (c *conn) initProducerID(
 	ctx context.Context, name string, timeout time.Duration, current producerID,
 ) (id producerID, err error) {
-	req := &kmsg.InitProducerIDRequest{
-		TransactionalID: nullable(name), TransactionTimeoutMillis: millis(timeout),
-		ProducerID: current.id, ProducerEpoch: current.epoch,
-	}
-	err = query(ctx, c, req, func(resp *kmsg.InitProducerIDResponse) error {
-		id = producerID{resp.ProducerID, resp.ProducerEpoch}
-		return codeError(resp.ErrorCode, cmp.Or(name, "producer id"), nil)
+	err = c.retry(ctx, func(ctx context.Context) (err error) {
+		id, err = c.requestProducerID(ctx, name, timeout, current)
+		return err
 	})
 	return id, err
 }
 
+// requestProducerID is one attempt of initProducerID.
+func (c *conn) requestProducerID(
+	ctx context.Context, name string, timeout time.Duration, current producerID,
+) (producerID, error) {
+	resp, err := (&kmsg.InitProducerIDRequest{
+		TransactionalID: nullable(name), TransactionTimeoutMillis: millis(timeout),
+		ProducerID: current.id, ProducerEpoch: current.epoch,
+	}).RequestWith(ctx, c)
+	if err != nil {
+		return noProducerID, requestError(err)
+	}
+	return producerID{resp.ProducerID, resp.ProducerEpoch}, codeError(resp.ErrorCode, cmp.Or(name, "producer id"), nil)
+}
+
 // awaitMarkers waits until the last transaction of name is visible. Kafka answers EndTxn before it writes the markers.
 func (c *conn) awaitMarkers(ctx context.Context, name string) error {
-	return c.queryTxnState(ctx, name, func(state string) error {
-		if strings.HasPrefix(state, "Prepare") {
-			return fmt.Errorf("%w: the transaction is in state %s", errNotYet, state)
+	return c.retry(ctx, func(ctx context.Context) error {
+		t, err := c.readTxnState(ctx, name)
+		if strings.HasPrefix(t.state, "Prepare") {
+			return codeError(kerr.ConcurrentTransactions.Code, name, &t.state)
 		}
-		return nil
+		return err
 	})
 }
 
-// queryTxnState is query for the state of a transactional id, which is "" if the coordinator does not know it.
-func (c *conn) queryTxnState(ctx context.Context, name string, handle func(state string) error) error {
-	req := &kmsg.DescribeTransactionsRequest{TransactionalIDs: []string{name}}
-	return query(ctx, c, req, func(resp *kmsg.DescribeTransactionsResponse) error {
-		if len(resp.TransactionStates) == 0 {
-			return errNoResponse
-		}
-		switch t := resp.TransactionStates[0]; t.ErrorCode {
-		case 0:
-			return handle(t.State)
-		case kerr.TransactionalIDNotFound.Code:
-			return handle("")
-		default:
-			return codeError(t.ErrorCode, name, nil)
-		}
-	})
+// txnState is the coordinator's view of a transactional id.
+type txnState struct {
+	producerID
+	state   string // "": it does not know the id
+	timeout time.Duration
+}
+
+// readTxnState asks the coordinator once.
+func (c *conn) readTxnState(ctx context.Context, name string) (txnState, error) {
+	resp, err := (&kmsg.DescribeTransactionsRequest{TransactionalIDs: []string{name}}).RequestWith(ctx, c)
+	if err != nil || len(resp.TransactionStates) == 0 {
+		return txnState{}, cmp.Or(requestError(err), errNoResponse)
+	}
+	t := resp.TransactionStates[0]
+	if t.ErrorCode == kerr.TransactionalIDNotFound.Code {
+		return txnState{}, nil
+	}
+	return txnState{producerID{t.ProducerID, t.ProducerEpoch}, t.State, time.Duration(t.TimeoutMillis) * time.Millisecond},
+		codeError(t.ErrorCode, name, nil)
 }
 
 // txnSession is a producer's hold on a transactional id.
@@ -99,42 +113,59 @@ func (s *txnSession) renew(ctx context.Context) error {
 	if err := s.checkFenced(); err != nil {
 		return err
 	}
-	s.stale.Store(true)
-	if err := s.forgetIfExpired(ctx); err != nil {
-		return err
-	}
-	id, err := s.p.conn.initProducerID(ctx, s.name, s.p.cfg.TransactionTimeout, s.id)
-	if s.stale.Store(err != nil); err == nil {
-		s.id = id
-	}
+	err := s.p.conn.retry(ctx, s.requestEpoch)
+	s.stale.Store(err != nil)
 	s.fenced.Store(isStaleProducer(err))
 	return cmp.Or(s.checkFenced(), err)
 }
 
-// forgetIfExpired drops a producer id that the coordinator has forgotten. Kafka would replace it, but would answer a
-// retry of that request with PRODUCER_FENCED.
-func (s *txnSession) forgetIfExpired(ctx context.Context) error {
+// requestEpoch is one attempt of renew.
+//
+// Only the coordinator that granted an epoch recognizes a retry; its successor answers PRODUCER_FENCED. So the stored
+// timeout says how an epoch came about: its milliseconds are even after a takeover, and odd after a renewal. Only the
+// holder of an epoch renews it, so the next epoch with an odd timeout belongs to this producer.
+func (s *txnSession) requestEpoch(ctx context.Context) error {
+	if err := s.checkHolder(ctx); err != nil {
+		return err
+	}
+	const even = 2 * time.Millisecond
+	c, timeout := s.p.conn, max(s.p.cfg.TransactionTimeout.Round(even), even)
+	renewal := s.id != noProducerID
+	if renewal {
+		timeout -= time.Millisecond
+	}
+	id, err := c.requestProducerID(ctx, s.name, timeout, s.id)
+	if renewal && isStaleProducer(err) {
+		t, unknown := c.readTxnState(ctx, s.name)
+		id = producerID{s.id.id, s.id.epoch + 1}
+		if unknown != nil || t == (txnState{id, "Empty", timeout}) {
+			err = unknown
+		}
+	}
+	if err == nil {
+		s.id = id
+	}
+	return err
+}
+
+// checkHolder looks for the two cases in which Kafka must not be asked for a renewal.
+func (s *txnSession) checkHolder(ctx context.Context) error {
 	if s.id == noProducerID {
 		return nil
 	}
-	return s.p.conn.queryTxnState(ctx, s.name, func(state string) error {
-		if state == "" {
-			s.id = noProducerID
-		}
-		return nil
-	})
+	switch t, err := s.p.conn.readTxnState(ctx, s.name); {
+	case err != nil:
+		return err
+	case t.state == "": // Kafka would replace the expired id, but refuse a retry
+		s.id = noProducerID
+	case t.producerID != s.id && (t.state == "Ongoing" || strings.HasSuffix(t.state, "Commit")):
+		return kerr.ProducerFenced // Kafka would abort the newer instance's transaction before it checks the epoch
+	}
+	return nil
 }
 
 // isStaleProducer reports whether the broker no longer accepts a producer's id or epoch.
 func isStaleProducer(err error) bool {
 	return isAny(err, kerr.ProducerFenced, kerr.InvalidProducerEpoch, kerr.InvalidTxnState,
 		kerr.InvalidProducerIDMapping, kerr.UnknownProducerID)
-}
-
-// diagnose explains an error for which isStaleProducer holds; busy is held. Kafka has the same codes for a fenced
-// producer and for a transaction that timed out, but only the second gets a new epoch.
-func (s *txnSession) diagnose(ctx context.Context, cause error) error {
-	_ = s.renew(ctx) // if there is no answer, the next transaction asks again
-	return cmp.Or(s.checkFenced(), fmt.Errorf("%w: the cluster ended it, after TransactionTimeout (%v) or on request: %v",
-		kafka.ErrTxnAborted, s.p.cfg.TransactionTimeout, cause))
 }

@@ -102,14 +102,22 @@ func (t *transaction) coordinate(ctx context.Context, fn func(s *txnSession) err
 	return fn(s)
 }
 
-// explain replaces the error of a stale producer with its cause. The session's semaphore is held.
+// explain replaces the error of a stale producer with its cause. Kafka has the same codes for a fenced producer and for
+// a transaction that timed out, but only the second gets a new epoch. The session's semaphore is held.
 func (t *transaction) explain(ctx context.Context, err error) error {
 	if !isStaleProducer(err) {
 		return err
 	}
-	if t.lost == nil {
-		t.lost = t.p.session.diagnose(ctx, err)
+	if t.lost != nil {
+		return t.lost
 	}
+	s := t.p.session
+	if unknown := s.renew(ctx); unknown != nil && t.inDoubt { // it may have committed before it was fenced
+		return unknown
+	}
+	t.lost = cmp.Or(s.checkFenced(), fmt.Errorf(
+		"%w: the cluster ended it, after TransactionTimeout (%v) or on request: %v",
+		kafka.ErrTxnAborted, t.p.cfg.TransactionTimeout, err))
 	return t.lost
 }
 
@@ -161,9 +169,21 @@ func (t *transaction) addPartitions(ctx context.Context, tps ...stream.TopicPart
 		if !slices.ContainsFunc(tps, func(tp stream.TopicPartition) bool { return !t.partitions[tp] }) {
 			return t.lost
 		}
-		return t.extend(ctx, func() error { return t.requestPartitions(ctx, tps) })
+		return t.extend(ctx, func() error { return t.requestPartitions(ctx, append(t.waiting(), tps...)) })
 	})
 	return id, err
+}
+
+// waiting returns the partitions whose batches are about to need addPartitions, so that one request serves them all.
+func (t *transaction) waiting() (tps []stream.TopicPartition) {
+	t.p.mu.Lock()
+	defer t.p.mu.Unlock()
+	for tp, pp := range t.p.mu.partitions {
+		if len(pp.batches) > 0 && pp.batches[0].txn == t && !t.partitions[tp] {
+			tps = append(tps, tp)
+		}
+	}
+	return tps
 }
 
 func (t *transaction) requestPartitions(ctx context.Context, tps []stream.TopicPartition) error {
@@ -192,7 +212,7 @@ func (t *transaction) SendOffsets(ctx context.Context, g stream.GroupMetadata, o
 	if g.Group == "" {
 		return errNoGroup
 	}
-	if err := t.p.c.checkOwner(g, o); err != nil {
+	if err := t.p.c.checkOwner(ctx, g, o); err != nil {
 		return t.fail(err)
 	}
 	if err := t.p.conn.checkOffsets(ctx, o); err != nil {
@@ -312,7 +332,7 @@ func (t *transaction) requestEnd(ctx context.Context, commit bool) error {
 	err := update(ctx, t.p.conn, req, func(resp *kmsg.EndTxnResponse) error {
 		return codeError(resp.ErrorCode, s.name, nil)
 	})
-	if errors.Is(err, kafka.ErrOutcomeUnknown) || s.endTxns.Load() > before+1 {
+	if isAny(err, kafka.ErrOutcomeUnknown, kerr.UnknownServerError) || s.endTxns.Load() > before+1 {
 		s.stale.Store(true)
 		t.inDoubt = t.inDoubt || commit
 	}

@@ -140,6 +140,19 @@ func TestStaticMember(t *testing.T) {
 	})
 }
 
+// A member that drops a topic and takes it again between two polls gets its partitions back.
+func TestSubscribeAgain(t *testing.T) {
+	everywhere(t, func(t *testing.T, c stream.Client, dial func() stream.Client) {
+		create(t, c, "t", 1)
+		cfg := memberConfig()
+		cfg.Listener = &listener{}
+		co := newConsumer(t, c, cfg)
+		share(t, 1, co)
+		testkit.Check(t, errors.Join(co.Subscribe("other"), co.Subscribe("t")))
+		share(t, 1, co)
+	})
+}
+
 // ResetLatest counts from NewConsumer, and reads later partitions and topics from their start.
 func TestResetLatest(t *testing.T) {
 	everywhere(t, func(t *testing.T, c stream.Client, dial func() stream.Client) {

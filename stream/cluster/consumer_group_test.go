@@ -1,0 +1,83 @@
+package cluster_test
+
+import (
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/streamtest"
+)
+
+// connectSlow returns a client. After delay is called, its next response of a kind takes a second.
+func connectSlow(t *testing.T, b *streamtest.KafkaBroker, kind kmsg.Key) (c stream.Client, delay func()) {
+	var armed atomic.Bool
+	return connectLossy(t, b, func(key int32) bool {
+		if key == int32(kind) && armed.Swap(false) {
+			select {
+			case <-time.After(time.Second):
+			case <-t.Context().Done():
+			}
+		}
+		return false
+	}), func() { armed.Store(true) }
+}
+
+// A commit for a partition that stays succeeds, although the member has not heard of the new generation yet.
+func TestCommitDuringRebalance(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, delay := connectSlow(t, streamtest.Kafka(t), kmsg.JoinGroup)
+		create(t, c, "t", 1)
+		fill(t, c, tp("t", 0), 0, 2)
+		co := newConsumer(t, c, memberConfig())
+		gather(t, co, 2)
+		delay()
+		testkit.Check(t, c.Admin().AddPartitions(t.Context(), "t", 2))
+		testkit.Must(co.Poll(t.Context(), 0))(t)
+		testkit.Check(t, co.Commit(t.Context()))
+	})
+}
+
+// A consumer that closes before it knows its member id does not hold up the next rebalance.
+func TestCloseDuringFirstJoin(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, delay := connectSlow(t, streamtest.Kafka(t), kmsg.JoinGroup)
+		create(t, c, "t", 2)
+		cfg := memberConfig()
+		cfg.SessionTimeout = 2 * hang
+		first := newConsumer(t, c, cfg)
+		delay()
+		brief := newConsumer(t, c, cfg)
+		synctest.Wait()
+		testkit.Check(t, brief.Close(t.Context()))
+		share(t, 1, first, newConsumer(t, c, cfg))
+	})
+}
+
+// An automatic commit replaces an offset beyond the log end, as an unclean leader election leaves it.
+func TestCommittedOffsetBeyondTheEnd(t *testing.T) {
+	onKafka(t, func(t *testing.T, c stream.Client, _ func() stream.Client) {
+		create(t, c, "t", 1)
+		fill(t, c, tp("t", 0), 0, 2)
+		req, at := kmsg.NewPtrOffsetCommitRequest(), tp("t", 0)
+		req.Group, req.Topics = "g", []kmsg.OffsetCommitRequestTopic{{
+			Topic: "t", TopicID: testkit.Must(c.Admin().Topics(t.Context(), "t"))(t)[0].ID,
+			Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: 100}},
+		}}
+		observer := newConsumer(t, c, stream.ConsumerConfig{Group: "g"})
+		committed := func() int64 { return testkit.Must(observer.Committed(t.Context(), at))(t)[at].Offset }
+		testkit.Eq(t, "at first", committed(), 0)
+		testkit.Must(req.RequestWith(t.Context(), franz(t)))(t)
+		testkit.Eq(t, "planted", committed(), 100)
+		cfg := memberConfig()
+		cfg.ManualCommit = false
+		co := newConsumer(t, c, cfg)
+		gather(t, co, 2)
+		testkit.Check(t, co.Close(t.Context()))
+		testkit.Eq(t, "after Close", committed(), 2)
+	})
+}
