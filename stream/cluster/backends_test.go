@@ -52,6 +52,7 @@ func runTests(m *testing.M) (err error) {
 			Version: *kafkaVersion, Brokers: *kafkaBrokers, Settings: []string{
 				fmt.Sprint("transactional.id.expiration.ms=", idleExpiry.Milliseconds()),
 				"transaction.remove.expired.transaction.cleanup.interval.ms=500",
+				"producer.id.expiration.check.interval.ms=500",
 			},
 		})
 		if errors.Is(err, exec.ErrNotFound) {
