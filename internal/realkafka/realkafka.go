@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"net"
 	"os"
 	"os/exec"
@@ -39,8 +40,10 @@ type node struct {
 // Start returns once all brokers serve requests. Their data is in a temporary directory. The error matches
 // exec.ErrNotFound if Maven or Java is missing.
 func Start(ctx context.Context, o Options) (*Cluster, error) {
-	if _, err := exec.LookPath("java"); err != nil {
-		return nil, err
+	for _, program := range []string{"java", "mvn"} {
+		if _, err := exec.LookPath(program); err != nil {
+			return nil, err
+		}
 	}
 	dir, err := os.MkdirTemp("", "kafka")
 	if err != nil {
@@ -103,6 +106,11 @@ share.coordinator.state.topic.num.partitions=3
 share.coordinator.state.topic.replication.factor=%[5]d
 share.coordinator.state.topic.min.isr=%[6]d
 group.initial.rebalance.delay.ms=0
+group.consumer.min.heartbeat.interval.ms=200
+group.consumer.heartbeat.interval.ms=200
+group.consumer.assignment.interval.ms=0
+group.share.assignment.interval.ms=0
+log.cleaner.backoff.ms=250
 transaction.abort.timed.out.transaction.cleanup.interval.ms=250
 log.cleaner.dedupe.buffer.size=8388608
 `
@@ -129,7 +137,7 @@ func (c *Cluster) resolve(ctx context.Context, version string, tools bool) error
 	}
 	mvn := exec.CommandContext(ctx, "mvn", "-B", "-q", "-Dmdep.outputFile=classpath",
 		"org.apache.maven.plugins:maven-dependency-plugin:3.8.1:build-classpath")
-	mvn.Dir = c.dir
+	mvn.Dir, mvn.Env = c.dir, append(os.Environ(), "MAVEN_OPTS="+quickStart+" "+os.Getenv("MAVEN_OPTS"))
 	if out, err := mvn.CombinedOutput(); err != nil {
 		return fmt.Errorf("fetch Kafka %s: %w\n%s", version, err, out)
 	}
@@ -138,12 +146,13 @@ func (c *Cluster) resolve(ctx context.Context, version string, tools bool) error
 	return err
 }
 
-// reserve holds n free loopback ports until release is called.
+// reserve holds n free loopback ports until release is called. They lie below the range that the system hands out, so
+// that other tests do not get them while a broker starts or is down.
 func reserve(n int) (addrs []string, release func(), err error) {
 	var held []net.Listener
-	for len(held) < n && err == nil {
+	for tries := 0; len(held) < n && (err == nil || tries < 100); tries++ {
 		var ln net.Listener
-		if ln, err = net.Listen("tcp", "127.0.0.1:0"); err == nil {
+		if ln, err = net.Listen("tcp", fmt.Sprint("127.0.0.1:", 20_000+rand.IntN(12_000))); err == nil {
 			held, addrs = append(held, ln), append(addrs, ln.Addr().String())
 		}
 	}
@@ -158,8 +167,11 @@ func (c *Cluster) file(id int, kind string) string {
 	return filepath.Join(c.dir, fmt.Sprintf("%d.%s", id, kind))
 }
 
+// quickStart holds the flags for a JVM that lives for a minute.
+const quickStart = "-XX:+UseSerialGC -XX:TieredStopAtLevel=1 -XX:-UsePerfData"
+
 func (c *Cluster) java(ctx context.Context, args ...string) *exec.Cmd {
-	flags := []string{"-Xmx512m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:-UsePerfData", "-cp", c.classpath}
+	flags := append(strings.Fields(quickStart), "-Xmx512m", "-cp", c.classpath)
 	cmd := exec.CommandContext(ctx, "java", append(flags, args...)...)
 	cmd.Dir = c.dir
 	dieWithParent(cmd)

@@ -33,8 +33,18 @@ var (
 	kafka *realkafka.Cluster // nil without -kafka
 )
 
-// idleExpiry is how soon the real cluster forgets an idle transactional id. Kafka's default is 7 days.
-const idleExpiry = 5 * time.Second
+// brokerSettings makes the real cluster forget in seconds what it keeps for days by default: see TestLongRest.
+func brokerSettings() []string {
+	settings := []string{
+		"transaction.remove.expired.transaction.cleanup.interval.ms=250", "producer.id.expiration.check.interval.ms=250",
+	}
+	if *kafkaBrokers > 1 { // an id must outlast a failover
+		return append(settings, "transactional.id.expiration.ms=60000",
+			"offsets.retention.minutes=1", "offsets.retention.check.interval.ms=1000")
+	}
+	// A busy machine must not make the only broker count as dead.
+	return append(settings, "transactional.id.expiration.ms=5000", "broker.session.timeout.ms=600000")
+}
 
 func TestMain(m *testing.M) {
 	flag.Parse()
@@ -49,11 +59,7 @@ func runTests(m *testing.M) (err error) {
 		ctx, cancel := context.WithTimeout(context.Background(), 8*time.Minute)
 		defer cancel()
 		kafka, err = realkafka.Start(ctx, realkafka.Options{
-			Version: *kafkaVersion, Brokers: *kafkaBrokers, Settings: []string{
-				fmt.Sprint("transactional.id.expiration.ms=", idleExpiry.Milliseconds()),
-				"transaction.remove.expired.transaction.cleanup.interval.ms=500",
-				"producer.id.expiration.check.interval.ms=500",
-			},
+			Version: *kafkaVersion, Brokers: *kafkaBrokers, Settings: brokerSettings(),
 		})
 		if errors.Is(err, exec.ErrNotFound) {
 			fmt.Println("kfake stands in for Kafka:", err)

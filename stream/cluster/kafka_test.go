@@ -1,17 +1,19 @@
 package cluster_test
 
 import (
-	"context"
+	"errors"
+	"maps"
 	"net"
+	"slices"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
-	"github.com/runnelmq/runnel/stream/cluster"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
@@ -37,26 +39,85 @@ func awaitReplicas(t *testing.T) {
 	})
 }
 
-// Producers go on, and sequences stay, when Kafka has forgotten their ids. No group holds anything that could expire.
+// forgetProducers makes the partitions drop their producer state, as they do after a day.
+func forgetProducers(t *testing.T, c stream.Client) {
+	expireAfter := func(ms string) {
+		req := &kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{{
+			ResourceType: kmsg.ConfigResourceTypeBroker,
+			Configs:      []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: "producer.id.expiration.ms", Value: &ms}},
+		}}}
+		testkit.Eq(t, "error code", testkit.Must(req.RequestWith(t.Context(), franz(t)))(t).Resources[0].ErrorCode, 0)
+		// Brokers apply changes in order, and this call waits for them.
+		testkit.Check(t, c.Admin().AlterTopic(t.Context(), "t", map[string]string{"delete.retention.ms": ms}))
+	}
+	expireAfter("500")
+	defer expireAfter("86400000")
+	eventually(t, "the producer ids expire", func() bool {
+		return len(testkit.Must(c.Admin().Producers(t.Context(), tp("t", 0), sequenceStore))(t)) == 0
+	})
+}
+
+var sequenceStore = tp("_runnel_sequences", 0)
+
+// compactSequences waits until compaction has left one record of a key. Another name's records roll the segments.
+func compactSequences(t *testing.T, c stream.Client, key string) {
+	eager := map[string]string{"segment.ms": "1", "min.cleanable.dirty.ratio": "0.001", "delete.retention.ms": "1"}
+	testkit.Check(t, c.Admin().AlterTopic(t.Context(), sequenceStore.Topic, eager))
+	create(t, c, "other", 1)
+	p, r := newProducer(t, c, stream.ProducerConfig{Name: "other"}), &stream.Record{Topic: "other"}
+	eventually(t, "the sequences are compacted", func() bool {
+		r.Sequence++
+		testkit.Must(p.ProduceSync(t.Context(), r))(t)
+		return len(slices.DeleteFunc(drain(t, c, stream.ReadUncommitted, sequenceStore), func(r stream.Record) bool {
+			return string(r.Key) != key
+		})) == 1
+	})
+	testkit.Check(t, c.Admin().AlterTopic(t.Context(), sequenceStore.Topic, nil, slices.Collect(maps.Keys(eager))...))
+}
+
+// Producers go on, and sequences stay, after all that a month does: producer ids and transactional ids expire, records
+// are deleted, and the sequences are compacted. With three brokers it also waits the minute until offsets expire.
 func TestLongRest(t *testing.T) {
 	onKafka(t, func(t *testing.T, c stream.Client, _ func() stream.Client) {
-		ctx, r := t.Context(), &stream.Record{Topic: "t", Sequence: 7}
+		ctx, at, cfg := t.Context(), tp("t", 0), stream.ProducerConfig{Name: "idle"}
 		create(t, c, "t", 1)
+		testkit.Check(t, c.Admin().SetOffsets(ctx, "g", stream.Offsets{at: {}}))
 		var loseNextID atomic.Bool
 		lossy := connectLossy(t, &streamtest.KafkaBroker{Addr: kafka.Addrs[0], Dial: new(net.Dialer).DialContext},
 			func(key int32) bool { return key == int32(kmsg.InitProducerID) && loseNextID.Swap(false) })
 		p := newProducer(t, lossy, stream.ProducerConfig{TransactionalID: "idle"})
-		older := newProducer(t, c, stream.ProducerConfig{Name: "idle"})
-		testkit.Must(newProducer(t, c, stream.ProducerConfig{Name: "idle"}).ProduceSync(ctx, r))(t)
-		eventually(t, "the ids expire", func() bool {
+		plain := newProducer(t, c, stream.ProducerConfig{})
+		older, named := newProducer(t, c, cfg), newProducer(t, c, cfg)
+		r := &stream.Record{Topic: "t"}
+		write := func(named stream.Producer) {
+			r.Sequence++
+			testkit.Eq(t, "duplicate", testkit.Must(named.ProduceSync(ctx, r))(t).Duplicate, false)
+			testkit.Must(plain.ProduceSync(ctx, &stream.Record{Topic: "t"}))(t)
+			testkit.Check(t, begin(t, p).Commit(ctx))
+		}
+		for range 2 {
+			write(named)
+			forgetProducers(t, c)
+		}
+		testkit.Eq(t, "records", len(drain(t, c, stream.ReadCommitted, at)), 6)
+		testkit.Check(t, c.Admin().DeleteRecords(ctx, map[stream.TopicPartition]int64{at: -1}))
+		compactSequences(t, c, "t/0/idle")
+		if len(kafka.Addrs) > 1 {
+			<-time.After(30 * time.Second) // the rest of the minute is less than a hang
+			eventually(t, "the offsets expire", func() bool {
+				_, err := c.Admin().Groups(ctx, "g")
+				return errors.Is(err, stream.ErrUnknownGroup)
+			})
+		}
+		eventually(t, "the transactional ids expire", func() bool {
 			return txnOf(t, c, "idle").State == "" && txnOf(t, c, "runnel.name.idle").State == ""
 		})
-		testkit.Eq(t, "groups", len(testkit.Must(c.Admin().Groups(ctx))(t)), 0)
 		testkit.Eq(t, "duplicate", testkit.Must(older.ProduceSync(ctx, r))(t).Duplicate, true)
+		restarted := newProducer(t, c, cfg)
+		testkit.Eq(t, "last sequence", testkit.Must(restarted.LastSequence(ctx, at))(t), 2)
 		loseNextID.Store(true) // the retry must not look like a fenced producer
-		tx := testkit.Must(p.Begin(ctx))(t)
-		testkit.Must(tx.ProduceSync(ctx, &stream.Record{Topic: "t"}))(t)
-		testkit.Check(t, tx.Commit(ctx))
+		write(restarted)
+		testkit.Eq(t, "new records", len(drain(t, c, stream.ReadCommitted, at)), 3)
 	})
 }
 
@@ -71,35 +132,4 @@ func TestNewGroupProtocol(t *testing.T) {
 		})
 		share(t, 1, newConsumer(t, c, memberConfig()))
 	})
-}
-
-// BenchmarkProduce compares this package with franz-go alone: 100-byte records, 3 partitions, acks=all, uncompressed.
-func BenchmarkProduce(b *testing.B) {
-	if kafka == nil {
-		b.Skip("needs -kafka")
-	}
-	ctx, c, value := context.Background(), connect(b, kafka.Addrs, cluster.Options{}), make([]byte, 100)
-	testkit.Must(c.Admin().EnsureTopic(ctx, "bench", stream.TopicConfig{Partitions: 3}))(b)
-	p, cl := newProducer(b, c, stream.ProducerConfig{}), franz(b, kgo.ProducerBatchCompression(kgo.NoCompression()))
-	check := func(err error) {
-		if err != nil {
-			b.Error(err)
-		}
-	}
-	for range 4 { // alternating, because the broker warms up
-		b.Run("cluster", func(b *testing.B) {
-			done := func(_ stream.Receipt, err error) { check(err) }
-			for range b.N {
-				p.Produce(ctx, &stream.Record{Topic: "bench", Value: value}, done)
-			}
-			check(p.Flush(ctx))
-		})
-		b.Run("franz-go", func(b *testing.B) {
-			done := func(_ *kgo.Record, err error) { check(err) }
-			for range b.N {
-				cl.Produce(ctx, &kgo.Record{Topic: "bench", Value: value}, done)
-			}
-			check(cl.Flush(ctx))
-		})
-	}
 }
