@@ -6,6 +6,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/runnelmq/runnel/internal/testkit"
@@ -79,5 +81,34 @@ func TestCommittedOffsetBeyondTheEnd(t *testing.T) {
 		gather(t, co, 2)
 		testkit.Check(t, co.Close(t.Context()))
 		testkit.Eq(t, "after Close", committed(), 2)
+	})
+}
+
+// A member with automatic commits hands a partition over at its position.
+func TestRevocationCommits(t *testing.T) {
+	everywhere(t, func(t *testing.T, c stream.Client, _ func() stream.Client) {
+		create(t, c, "t", 2)
+		fill(t, c, tp("t", 0), 0, 2)
+		fill(t, c, tp("t", 1), 2, 4)
+		cfg := memberConfig()
+		cfg.ManualCommit, cfg.CommitInterval = false, time.Hour
+		one := newConsumer(t, c, cfg)
+		gather(t, one, 4)
+		two := newConsumer(t, c, cfg)
+		testkit.Eq(t, "records read twice", len(share(t, 1, one, two)), 0)
+		testkit.Eq(t, "position", testkit.Must(two.Position(two.Assignment()[0]))(t), 2)
+	})
+}
+
+// A member that cannot reach its coordinator for SessionTimeout gives up its partitions, which another may have by now.
+func TestSessionEndsInOutage(t *testing.T) {
+	onFaults(t, func(t *testing.T, k *kfake.Cluster, c stream.Client) {
+		cfg := memberConfig()
+		cfg.SessionTimeout = 6 * time.Second
+		co := newConsumer(t, c, cfg)
+		h := k.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Heartbeat}, Err: kerr.CoordinatorLoadInProgress, Count: -1})
+		eventually(t, "the partitions are lost", func() bool { return len(co.Assignment()) == 0 })
+		h.Remove()
+		share(t, 2, co)
 	})
 }

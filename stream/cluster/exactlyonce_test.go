@@ -113,3 +113,17 @@ func scenarioExactlyOnce(t *testing.T, c stream.Client, dial func() stream.Clien
 	}
 	t.Logf("written more than once: %v", twice)
 }
+
+// Process never sees the input of an aborted transaction.
+func TestProcessReadsCommitted(t *testing.T) {
+	everywhere(t, func(t *testing.T, c stream.Client, _ func() stream.Client) {
+		create(t, c, "t", 1)
+		testkit.Check(t, begin(t, newProducer(t, c, stream.ProducerConfig{TransactionalID: "tx"})).Abort(t.Context()))
+		fill(t, c, tp("t", 0), 0, 1)
+		err := c.Process(t.Context(), copyConfig("a"), func(_ context.Context, _ stream.Txn, rs []stream.Record) error {
+			testkit.Eq(t, "input", values(rs), numbers(0, 1))
+			return errBoom
+		})
+		is(t, "Process", err, errBoom)
+	})
+}

@@ -3,6 +3,8 @@ package cluster_test
 import (
 	"context"
 	"errors"
+	"log/slog"
+	"strings"
 	"testing"
 	"time"
 
@@ -222,5 +224,20 @@ func TestSequenceRolledBack(t *testing.T) {
 		is(t, "ProduceSync", err, stream.ErrTimeout)
 		h.Remove()
 		testkit.Eq(t, "last sequence", testkit.Must(p.LastSequence(t.Context(), tp("t", 0)))(t), 1)
+	})
+}
+
+// The log tells of a partition that polls have long been waiting for.
+func TestFetchOutageIsLogged(t *testing.T) {
+	onFake(t, func(t *testing.T, k *kfake.Cluster, dial dialFunc) {
+		var log strings.Builder
+		c := connect(t, k.ListenAddrs(),
+			cluster.Options{Dial: dial, RequestTimeout: time.Second, Logger: slog.New(slog.NewTextHandler(&log, nil))})
+		create(t, c, "t", 1)
+		k.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Fetch}, Err: kerr.KafkaStorageError, Count: -1})
+		co := newConsumer(t, c, stream.ConsumerConfig{Topics: []string{"t"}, MaxWait: 1500 * time.Millisecond})
+		testkit.Must(co.Poll(t.Context(), 0))(t)
+		testkit.Check(t, co.Close(t.Context()))
+		testkit.Eq(t, "messages", strings.Count(log.String(), "KAFKA_STORAGE_ERROR"), 1)
 	})
 }

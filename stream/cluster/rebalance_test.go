@@ -33,7 +33,7 @@ func (l *listener) note(what string, tps []stream.TopicPartition) {
 func memberConfig() stream.ConsumerConfig {
 	return stream.ConsumerConfig{
 		Group: "g", Topics: []string{"t"}, Reset: stream.ResetEarliest, ManualCommit: true,
-		MaxWait: 10 * time.Millisecond, SessionTimeout: 6 * time.Second,
+		MaxWait: 10 * time.Millisecond,
 	}
 }
 

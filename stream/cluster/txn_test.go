@@ -1,6 +1,7 @@
 package cluster_test
 
 import (
+	"context"
 	"testing"
 	"time"
 
@@ -178,5 +179,36 @@ func TestCommitIsVisible(t *testing.T) {
 			testkit.Check(t, tx.Commit(ctx))
 			testkit.Eq(t, "offset", testkit.Must(co.Committed(ctx, at))(t)[at].Offset, i+1)
 		}
+	})
+}
+
+// A member does not start in a partition whose offset an open transaction holds.
+func TestMemberWaitsForTransaction(t *testing.T) {
+	everywhere(t, func(t *testing.T, c stream.Client, _ func() stream.Client) {
+		ctx, at := t.Context(), tp("t", 0)
+		create(t, c, "t", 1)
+		fill(t, c, at, 0, 3)
+		testkit.Check(t, c.Admin().SetOffsets(ctx, "g", stream.Offsets{at: {Offset: 1}}))
+		tx := testkit.Must(newProducer(t, c, stream.ProducerConfig{TransactionalID: "tx"}).Begin(ctx))(t)
+		g := stream.GroupMetadata{Group: "g", Generation: -1}
+		testkit.Check(t, tx.SendOffsets(ctx, g, stream.Offsets{at: {Offset: 2}}))
+		co := newConsumer(t, c, memberConfig())
+		share(t, 1, co)
+		_, err := co.Position(at)
+		is(t, "Position", err, stream.ErrUnstableOffset)
+		testkit.Check(t, tx.Commit(ctx))
+		testkit.Eq(t, "records", values(gather(t, co, 1)), numbers(2, 3))
+	})
+}
+
+// A transaction cannot commit without a record whose context has ended in the buffer.
+func TestCanceledRecordFailsTransaction(t *testing.T) {
+	everywhere(t, func(t *testing.T, c stream.Client, _ func() stream.Client) {
+		create(t, c, "t", 1)
+		tx := begin(t, newProducer(t, c, stream.ProducerConfig{TransactionalID: "tx", Linger: time.Hour}))
+		ctx, cancel := context.WithCancel(t.Context())
+		tx.Produce(ctx, &stream.Record{Topic: "t"}, nil)
+		cancel()
+		is(t, "Commit", tx.Commit(t.Context()), stream.ErrTxnAborted)
 	})
 }
