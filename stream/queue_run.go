@@ -14,18 +14,7 @@ import (
 
 // Reject returns the error with which a handler of Queue.Run makes its record dead at once. It may be wrapped further.
 // It has the text of err and matches it. err may be nil.
-func Reject(err error) error { return &rejection{err} }
-
-type rejection struct{ err error }
-
-func (r *rejection) Unwrap() error { return r.err }
-
-func (r *rejection) Error() string {
-	if r.err == nil {
-		return "rejected"
-	}
-	return r.err.Error()
-}
+func Reject(err error) error { return kafka.Reject(err) }
 
 // TypedHandler returns a handler for Queue.Run that decodes each record for fn. A record that does not decode is
 // rejected, with the *DecodeError as the reason.
@@ -167,7 +156,7 @@ func (r *queueRun) handle(l *queue.Lease) {
 	ctx, ends = r.interceptHandle(ctx, d)
 	if err = r.fn(ctx, d); err != nil { // the error's methods may panic too
 		a.Verdict, a.Reason = queue.Release, err.Error()
-		if _, ok := errors.AsType[*rejection](err); ok {
+		if kafka.IsRejection(err) {
 			a.Verdict = queue.Reject
 		}
 	}
