@@ -25,6 +25,9 @@ type Client interface {
 	Process(ctx context.Context, c ProcessConfig, fn func(ctx context.Context, tx Txn, rs []Record) error) error
 	// Admin returns the interface that manages topics and groups.
 	Admin() Admin
+	// Metrics returns a snapshot; see Engine.Metrics. On a cluster it covers this client's producers and queues, and
+	// waits up to 2 s for the queues' backlogs.
+	Metrics() Metrics
 	// Close closes the client; see Engine.Close.
 	Close() error
 }
@@ -220,7 +223,7 @@ type Admin interface {
 	DeleteGroup(ctx context.Context, group string) error
 	// SetOffsets sets the committed offsets of a group without members, durably and atomically. They may move backwards.
 	// Errors: ErrGroupNotEmpty, ErrOffsetOutOfRange.
-	// On a cluster it is not atomic: repeat it after an error.
+	// On a cluster it is not atomic: repeat it after an error. There it also sets the start of a queue.
 	SetOffsets(ctx context.Context, group string, o Offsets) error
 	// ResetOffsets is SetOffsets to the position given by to, and returns the new offsets. Without tps it covers the
 	// partitions in which the group has offsets. A position outside the log is clamped to its start or end.

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -16,36 +17,87 @@ func (a admin) Explain(ctx context.Context, group string) (out []stream.Explanat
 	if err != nil {
 		return nil, err
 	}
-	txns, err := a.Transactions(ctx)
+	txns, err := a.transactions(ctx, "Ongoing", "PrepareCommit", "PrepareAbort")
 	if err != nil {
 		return nil, err
 	}
-	for _, tp := range partitionsOf(groupPositions(g)) {
-		text, before := explainPartition(g, txns, tp), len(out)
-		for _, m := range g.Members {
-			if slices.Contains(m.Assignment, tp) {
-				out = append(out, stream.Explanation{TopicPartition: tp, Member: m.MemberID, Text: text})
-			}
+	topics := append([]string{}, slices.Compact(slices.Sorted(slices.Values(g.topics)))...)
+	subscribed, err := a.c.conn.metadata(ctx, topics)
+	if err != nil {
+		return nil, err
+	}
+	texts := map[stream.TopicPartition]string{}
+	for _, tp := range append(subscribed.partitions(), partitionsOf(groupPositions(g.GroupInfo))...) {
+		texts[tp] = g.explain(tp) + explainTransactions(txns, tp)
+	}
+	for _, topic := range topics {
+		if subscribed.check(partition(topic, 0)) != nil {
+			texts[partition(topic, 0)] = "there is no topic of this name"
 		}
-		if len(out) == before {
-			text = fmt.Sprintf("no member has the partition, and the group is %s; %s", g.State, text)
-			out = append(out, stream.Explanation{TopicPartition: tp, Text: text})
+	}
+	for _, tp := range partitionsOf(texts) {
+		owners := g.owners(tp)
+		if owners == nil {
+			owners = []string{""}
+		}
+		for _, id := range owners {
+			out = append(out, stream.Explanation{TopicPartition: tp, Member: id, Text: texts[tp]})
 		}
 	}
 	return out, nil
 }
 
-func explainPartition(g stream.GroupInfo, txns []stream.TxnInfo, tp stream.TopicPartition) string {
-	text := "all records are committed"
+func (g *groupReport) owners(tp stream.TopicPartition) (ids []string) {
+	for _, m := range g.Members {
+		if slices.Contains(m.Assignment, tp) {
+			ids = append(ids, m.MemberID)
+		}
+	}
+	return ids
+}
+
+func (g *groupReport) explain(tp stream.TopicPartition) string {
+	if g.Queue != nil {
+		return g.explainQueue(tp)
+	}
+	text := ""
+	if g.owners(tp) == nil {
+		text = fmt.Sprintf("no member has the partition, and the group is %s; ", g.State)
+		if _, committed := g.Offsets[tp]; !committed {
+			return text + "nothing is committed"
+		}
+	}
 	if lag, readable := g.Lag[tp]; !readable {
-		return "the partition has no leader"
+		return text + "the partition has no leader"
 	} else if lag.Records > 0 {
-		text = fmt.Sprintf("up to %d records wait for a commit, the first for %v",
+		return text + fmt.Sprintf("up to %d records wait for a commit, the first for %v",
 			lag.Records, lag.Time.Round(time.Millisecond))
 	}
+	return text + "all records are committed"
+}
+
+func (g *groupReport) explainQueue(tp stream.TopicPartition) (text string) {
+	s, readable := g.Queue.Partitions[tp]
+	if !readable {
+		return fmt.Sprintf("the queue cannot read the partition: %v", cmp.Or(g.stored[tp].err, errNoLeader(tp)))
+	}
+	if g.Queue.Open == 0 {
+		text = "the queue has no worker; "
+	}
+	if g.Lag[tp].Records == 0 {
+		return text + "all records are finished"
+	}
+	if held := g.settings.heldBack(g.Offsets[tp].Offset, g.ends[tp].Offset); held != "" && g.Queue.Open > 0 {
+		text = held + "; "
+	}
+	return text + fmt.Sprintf("up to %d records are unfinished, the oldest for %v; this client has %d in work, %d waiting",
+		g.Lag[tp].Records, s.Oldest.Round(time.Millisecond), s.InWork, s.Waiting)
+}
+
+func explainTransactions(txns []stream.TxnInfo, tp stream.TopicPartition) (text string) {
 	for _, t := range txns {
 		if slices.Contains(t.Partitions, tp) {
-			text += fmt.Sprintf("; ReadCommitted consumers stop at open transaction %s, begun %v ago",
+			text += fmt.Sprintf("; queues and ReadCommitted consumers stop at open transaction %s, begun %v ago",
 				kafka.Printable(t.TransactionalID), time.Since(t.Started).Round(time.Millisecond))
 		}
 	}

@@ -5,10 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"iter"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -18,8 +16,41 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// describeGroup returns a group's state and members. Kafka shows neither the leader nor a classic group's generation.
-func (c *conn) describeGroup(ctx context.Context, name string) (info stream.GroupInfo, err error) {
+// groupDescription is a group's state and members. A queue's has Queue.Open.
+type groupDescription struct {
+	stream.GroupInfo
+	topics []string // to which members subscribe by name; may repeat
+}
+
+type describer func(ctx context.Context, name string) (groupDescription, error)
+
+// describeBy tries the requests in order. Each knows one type of group, and calls the others unknown.
+func describeBy(ctx context.Context, name string, requests ...describer) (groupDescription, error) {
+	if name != "" && checkLength("the group", name) == nil {
+		for _, describe := range requests {
+			if g, err := describe(ctx, name); !isAny(err, kafka.ErrUnknownGroup, kafka.ErrUnsupported) {
+				return g, err
+			}
+		}
+	}
+	return groupDescription{}, fmt.Errorf("%w: %.255q", kafka.ErrUnknownGroup, name)
+}
+
+// describeGroup describes a consumer group of either protocol.
+func (c *conn) describeGroup(ctx context.Context, name string) (stream.GroupInfo, error) {
+	g, err := describeBy(ctx, name, c.describeClassicGroup, c.describeConsumerGroup)
+	return g.GroupInfo, err
+}
+
+// describe describes a consumer group or a queue. Some brokers show a group of KIP-848 as a classic one too, with less
+// detail.
+func (a admin) describe(ctx context.Context, name string) (groupDescription, error) {
+	c := a.c.conn
+	return describeBy(ctx, name, c.describeConsumerGroup, c.describeClassicGroup, c.describeShareGroup)
+}
+
+// describeClassicGroup leaves out the leader and the generation, which Kafka does not show.
+func (c *conn) describeClassicGroup(ctx context.Context, name string) (info groupDescription, err error) {
 	req := &kmsg.DescribeGroupsRequest{Groups: []string{name}}
 	err = query(ctx, c, req, func(resp *kmsg.DescribeGroupsResponse) error {
 		if len(resp.Groups) == 0 {
@@ -29,9 +60,14 @@ func (c *conn) describeGroup(ctx context.Context, name string) (info stream.Grou
 		if g.ErrorCode == 0 && g.State == "Dead" {
 			return fmt.Errorf("%w: %s", kafka.ErrUnknownGroup, kafka.Printable(name))
 		}
-		info = stream.GroupInfo{Group: name, State: g.State, Assignor: g.Protocol, Generation: -1}
+		info.GroupInfo = stream.GroupInfo{Group: name, State: g.State, Assignor: g.Protocol, Generation: -1}
 		for _, m := range g.Members {
-			tps, _ := group.ParseAssignment(m.MemberAssignment) // groups that are not consumers have other formats
+			var tps []stream.TopicPartition
+			if g.ProtocolType == group.ConsumerProtocol { // both are empty during a rebalance
+				tps, _ = group.ParseAssignment(m.MemberAssignment)
+				s, _ := group.ParseSubscription(m.ProtocolMetadata)
+				info.topics = append(info.topics, s.Topics...)
+			}
 			info.Members = append(info.Members, stream.MemberInfo{
 				MemberID: m.MemberID, InstanceID: orEmpty(m.InstanceID), ClientID: m.ClientID, Host: m.ClientHost,
 				Assignment: tps,
@@ -39,16 +75,11 @@ func (c *conn) describeGroup(ctx context.Context, name string) (info stream.Grou
 		}
 		return codeError(g.ErrorCode, name, nil)
 	})
-	if errors.Is(err, kafka.ErrUnknownGroup) {
-		if info, err := c.describeConsumerGroup(ctx, name); !errors.Is(err, kafka.ErrUnsupported) {
-			return info, err
-		}
-	}
 	return info, err
 }
 
-// describeConsumerGroup describes a group of KIP-848, which DescribeGroups calls unknown.
-func (c *conn) describeConsumerGroup(ctx context.Context, name string) (info stream.GroupInfo, err error) {
+// describeConsumerGroup describes a group of KIP-848.
+func (c *conn) describeConsumerGroup(ctx context.Context, name string) (info groupDescription, err error) {
 	states := map[string]string{"Assigning": "PreparingRebalance", "Reconciling": "CompletingRebalance"}
 	req := &kmsg.ConsumerGroupDescribeRequest{Groups: []string{name}}
 	err = query(ctx, c, req, func(resp *kmsg.ConsumerGroupDescribeResponse) error {
@@ -56,7 +87,7 @@ func (c *conn) describeConsumerGroup(ctx context.Context, name string) (info str
 			return errNoResponse
 		}
 		g := resp.Groups[0]
-		info = stream.GroupInfo{
+		info.GroupInfo = stream.GroupInfo{
 			Group: name, State: cmp.Or(states[g.State], g.State), Assignor: g.AssignorName, Generation: g.Epoch,
 		}
 		for _, m := range g.Members {
@@ -68,62 +99,63 @@ func (c *conn) describeConsumerGroup(ctx context.Context, name string) (info str
 					member.Assignment = append(member.Assignment, partition(t.Topic, n))
 				}
 			}
-			info.Members = append(info.Members, member)
+			slices.SortFunc(member.Assignment, stream.TopicPartition.Compare)
+			info.Members, info.topics = append(info.Members, member), append(info.topics, m.SubscribedTopics...)
 		}
 		return codeError(g.ErrorCode, name, nil)
 	})
 	return info, err
 }
 
-const shareGroup = "share"
-
-// groupTypes returns the type of each group, by name.
-func (a admin) groupTypes(ctx context.Context) (map[string]string, error) {
-	types := map[string]string{}
-	return types, query(ctx, a.c.conn, kmsg.NewPtrListGroupsRequest(), func(resp *kmsg.ListGroupsResponse) error {
-		for _, g := range resp.Groups {
-			types[g.Group] = strings.ToLower(g.GroupType)
-		}
-		return codeError(resp.ErrorCode, "groups", nil)
-	})
-}
-
 func (a admin) Groups(ctx context.Context, names ...string) (out []stream.GroupInfo, err error) {
 	all := len(names) == 0
 	if all {
-		types, err := a.groupTypes(ctx)
+		err := query(ctx, a.c.conn, kmsg.NewPtrListGroupsRequest(), func(resp *kmsg.ListGroupsResponse) error {
+			names = nil
+			for _, g := range resp.Groups {
+				names = append(names, g.Group)
+			}
+			return codeError(resp.ErrorCode, "groups", nil)
+		})
 		if err != nil {
 			return nil, err
 		}
-		maps.DeleteFunc(types, func(_, kind string) bool { return kind == shareGroup })
-		names = slices.Sorted(maps.Keys(types))
+		names = slices.Compact(slices.Sorted(slices.Values(names)))
 	}
 	for _, name := range names {
 		switch g, err := a.group(ctx, name); {
-		case all && errors.Is(err, kafka.ErrUnknownGroup): // deleted meanwhile, or not a consumer group
+		case all && isAny(err, kafka.ErrUnknownGroup, ErrAccessDenied): // deleted, of another type, or another tenant's
 		case err != nil:
 			return nil, err
 		default:
-			out = append(out, g)
+			out = append(out, g.GroupInfo)
 		}
 	}
 	return out, nil
 }
 
-func (a admin) group(ctx context.Context, name string) (g stream.GroupInfo, err error) {
-	if g, err = a.c.conn.describeGroup(ctx, name); errors.Is(err, kafka.ErrUnknownGroup) {
-		if types, _ := a.groupTypes(ctx); types[name] == shareGroup {
-			err = fmt.Errorf("%w: %s is a queue; use kafka-share-groups.sh", kafka.ErrUnsupported, kafka.Printable(name))
-		}
+// groupReport is a group with its offsets and lag.
+type groupReport struct {
+	groupDescription
+	// Of a queue:
+	settings shareSettings
+	stored   map[stream.TopicPartition]sharePosition
+	ends     stream.Offsets // the last stable offsets
+}
+
+func (a admin) group(ctx context.Context, name string) (g groupReport, err error) {
+	if g.groupDescription, err = a.describe(ctx, name); err != nil {
+		return g, err
 	}
-	if err != nil {
+	if g.Queue != nil {
+		err = a.measureQueue(ctx, &g)
 		return g, err
 	}
 	slices.SortFunc(g.Members, func(x, y stream.MemberInfo) int { return cmp.Compare(x.MemberID, y.MemberID) })
 	if g.Offsets, err = a.c.conn.committed(ctx, name, nil, false); err != nil {
 		return g, err
 	}
-	positions := groupPositions(g)
+	positions := groupPositions(g.GroupInfo)
 	m, err := a.c.conn.metadata(ctx, topicsOf(partitionsOf(positions)))
 	if err != nil {
 		return g, err
@@ -145,6 +177,9 @@ func groupPositions(g stream.GroupInfo) stream.Offsets {
 }
 
 func (a admin) DeleteGroup(ctx context.Context, group string) error {
+	if checkLength("the group", group) != nil {
+		return kafka.ErrUnknownGroup
+	}
 	req := &kmsg.DeleteGroupsRequest{Groups: []string{group}}
 	return update(ctx, a.c.conn, req, func(resp *kmsg.DeleteGroupsResponse) error {
 		for _, g := range resp.Groups {
@@ -154,14 +189,32 @@ func (a admin) DeleteGroup(ctx context.Context, group string) error {
 	})
 }
 
-func (a admin) SetOffsets(ctx context.Context, group string, o stream.Offsets) error {
-	if group == "" {
-		return errNoGroup
+// idleGroup describes a group whose offsets are about to be set. State is "" if it does not exist.
+func (a admin) idleGroup(ctx context.Context, name string) (g groupDescription, err error) {
+	if name == "" {
+		return g, errNoGroup
 	}
-	if err := cmp.Or(checkLength("the group", group), a.c.conn.checkOffsets(ctx, o)); err != nil {
+	if g, err = a.describe(ctx, name); errors.Is(err, kafka.ErrUnknownGroup) {
+		return g, checkLength("the group", name)
+	}
+	if len(g.Members) > 0 || g.Queue != nil && g.Queue.Open > 0 {
+		return g, fmt.Errorf("%w: %s", kafka.ErrGroupNotEmpty, kafka.Printable(name))
+	}
+	return g, err
+}
+
+func (a admin) SetOffsets(ctx context.Context, group string, o stream.Offsets) error {
+	g, err := a.idleGroup(ctx, group)
+	if err == nil {
+		err = a.c.conn.checkOffsets(ctx, o)
+	}
+	if err != nil || len(o) == 0 {
 		return err
 	}
-	err := a.c.conn.commit(ctx, stream.GroupMetadata{Group: group, Generation: -1}, o)
+	if g.Queue != nil {
+		return a.c.conn.setQueueStart(ctx, group, o)
+	}
+	err = a.c.conn.commit(ctx, stream.GroupMetadata{Group: group, Generation: -1}, o)
 	if isCommitRejected(err) {
 		return fmt.Errorf("%w: %w", kafka.ErrGroupNotEmpty, err)
 	}
@@ -171,13 +224,24 @@ func (a admin) SetOffsets(ctx context.Context, group string, o stream.Offsets) e
 func (a admin) ResetOffsets(
 	ctx context.Context, group string, to stream.OffsetSpec, tps ...stream.TopicPartition,
 ) (stream.Offsets, error) {
-	old, err := a.c.conn.committed(ctx, group, nil, false)
-	if err == nil && len(tps) == 0 {
-		tps = partitionsOf(old)
-		_, err = a.c.conn.describeGroup(ctx, group)
+	var old stream.Offsets
+	g, err := a.idleGroup(ctx, group)
+	switch {
+	case err != nil:
+	case g.State == "" && len(tps) == 0:
+		err = fmt.Errorf("%w: %s", kafka.ErrUnknownGroup, kafka.Printable(group))
+	case g.Queue != nil:
+		report := groupReport{groupDescription: g}
+		err = a.measureQueue(ctx, &report)
+		old = report.Offsets
+	default:
+		old, err = a.c.conn.committed(ctx, group, nil, false)
 	}
 	if err != nil {
 		return nil, err
+	}
+	if len(tps) == 0 {
+		tps = partitionsOf(old)
 	}
 	starts, ends, err := a.c.conn.bounds(ctx, stream.ReadUncommitted, tps)
 	if err != nil {
@@ -206,6 +270,13 @@ func (a admin) DeleteOffsets(ctx context.Context, group string, tps ...stream.To
 	if err = cmp.Or(err, checkLength("the group", group)); err != nil {
 		return err
 	}
+	if g, err := a.describe(ctx, group); err != nil {
+		return err
+	} else if g.Queue != nil {
+		return fmt.Errorf("%w: %q is a queue, not a consumer group", kafka.ErrInconsistentProtocol, group)
+	} else if slices.ContainsFunc(tps, func(tp stream.TopicPartition) bool { return slices.Contains(g.topics, tp.Topic) }) {
+		return fmt.Errorf("%w: %q", kafka.ErrGroupSubscribed, group) // Kafka would delete those of the other topics
+	}
 	req := &kmsg.OffsetDeleteRequest{Group: group}
 	for topic, ps := range byTopic(tps) {
 		t := kmsg.OffsetDeleteRequestTopic{Topic: topic}
@@ -223,12 +294,4 @@ func (a admin) DeleteOffsets(ctx context.Context, group string, tps ...stream.To
 		}
 		return err
 	})
-}
-
-func (a admin) DeadLetters(context.Context, string) iter.Seq2[stream.DeadLetter, error] {
-	return func(yield func(stream.DeadLetter, error) bool) { yield(stream.DeadLetter{}, errNoDeadList) }
-}
-
-func (a admin) Redrive(context.Context, string, func(stream.DeadLetter) bool) (int, error) {
-	return 0, errNoDeadList
 }

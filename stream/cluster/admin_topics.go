@@ -95,6 +95,9 @@ func (a admin) awaitBrokers(
 func (a admin) awaitPartitions(ctx context.Context, topic string, n int) error {
 	return a.awaitBrokers(ctx, topic, func(ctx context.Context, broker kmsg.Requestor) (bool, error) {
 		m, err := readMetadata(ctx, broker, []string{topic})
+		if errors.Is(err, ErrAccessDenied) { // the right to create does not include Describe
+			return true, nil
+		}
 		return len(m[topic].leaders) >= n, err
 	})
 }
@@ -123,9 +126,11 @@ func (a admin) EnsureTopic(ctx context.Context, name string, c stream.TopicConfi
 	if c.Partitions != 0 && c.Partitions < have {
 		return none, fmt.Errorf("%w: %s has %d, not %d", kafka.ErrInvalidPartitions, name, have, c.Partitions)
 	}
-	_, own, err := a.c.conn.settings(ctx, topicResource(name))
-	if err != nil {
-		return none, err
+	var own map[string]string
+	if len(set) > 0 { // reading them takes a right of its own
+		if _, own, err = a.c.conn.settings(ctx, topicResource(name)); err != nil {
+			return none, err
+		}
 	}
 	change := stream.TopicChange{PartitionsAdded: max(c.Partitions-have, 0), Settings: settingChanges(own, set)}
 	if len(change.Settings) > 0 {
@@ -210,6 +215,8 @@ func (a admin) Topics(ctx context.Context, names ...string) ([]stream.TopicInfo,
 		}
 		switch _, own, err := a.c.conn.settings(ctx, topicResource(name)); {
 		case all && errors.Is(err, kafka.ErrUnknownTopic): // deleted meanwhile
+		case all && errors.Is(err, ErrAccessDenied):
+			out = append(out, stream.TopicInfo{Name: name, ID: m[name].id, Partitions: len(m[name].leaders)})
 		case err != nil:
 			return nil, err
 		default:

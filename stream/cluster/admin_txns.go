@@ -15,9 +15,16 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-func (a admin) Transactions(ctx context.Context) (out []stream.TxnInfo, err error) {
+func (a admin) Transactions(ctx context.Context) ([]stream.TxnInfo, error) {
+	return a.transactions(ctx)
+}
+
+// transactions describes the ids that are in one of the states; without states, all.
+func (a admin) transactions(ctx context.Context, states ...string) (out []stream.TxnInfo, err error) {
 	var ids []string
-	err = query(ctx, a.c.conn, kmsg.NewPtrListTransactionsRequest(), func(resp *kmsg.ListTransactionsResponse) error {
+	list := kmsg.NewPtrListTransactionsRequest()
+	list.StateFilters = states
+	err = query(ctx, a.c.conn, list, func(resp *kmsg.ListTransactionsResponse) error {
 		for _, t := range resp.TransactionStates {
 			ids = append(ids, t.TransactionalID)
 		}

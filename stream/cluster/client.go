@@ -4,11 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -20,14 +24,17 @@ import (
 // for concurrent use. Errors: stream.ErrInvalidConfig, ErrAccessDenied, and those of the network.
 func Connect(ctx context.Context, seeds []string, o *Options) (stream.Client, error) {
 	full, err := o.withDefaults()
-	if len(seeds) == 0 || slices.Contains(seeds, "") {
-		err = errors.Join(err, fmt.Errorf("%w: there is no seed broker, or an empty one", kafka.ErrInvalidConfig))
+	malformed := func(seed string) bool { return seed == "" || strings.ContainsAny(seed, ", /") }
+	if len(seeds) == 0 || slices.ContainsFunc(seeds, malformed) {
+		err = errors.Join(err, fmt.Errorf("%w: the seeds are %q; give one or more, each as host:port",
+			kafka.ErrInvalidConfig, seeds))
 	}
 	if err != nil {
 		return nil, err
 	}
 	c := &client{o: full, seeds: slices.Clone(seeds), decompressor: &decompressor{others: kgo.DefaultDecompressor()}}
 	c.mu.open = map[child]struct{}{}
+	c.mu.producers, c.mu.queues = map[string]stream.ProducerMetrics{}, map[string]stream.QueueMetrics{}
 	if c.conn, err = c.newConn(); err != nil {
 		return nil, err
 	}
@@ -35,9 +42,22 @@ func Connect(ctx context.Context, seeds []string, o *Options) (stream.Client, er
 	defer cancel()
 	if err := c.conn.Ping(ctx); err != nil {
 		c.conn.Close()
-		return nil, fmt.Errorf("cluster at %v: %w", seeds, requestError(err))
+		return nil, fmt.Errorf("cluster at %v: %w", seeds, full.connectError(err))
 	}
 	return c, nil
+}
+
+// connectError names the likely cause if a listener expects other security settings. Brokers often just hang up.
+func (o *Options) connectError(err error) error {
+	switch err = requestError(err); {
+	case errors.Is(err, kerr.IllegalSaslState):
+		return fmt.Errorf("%w: Options.SASL is set, but the listener does not use SASL: %w", kafka.ErrInvalidConfig, err)
+	case o.TLS == nil && errors.Is(err, io.ErrUnexpectedEOF):
+		return fmt.Errorf("%w (if the listener uses TLS, set Options.TLS)", err)
+	case o.TLS != nil && !strings.Contains(err.Error(), "SASL") && isAny(err, io.EOF, syscall.ECONNRESET, syscall.EPIPE):
+		return fmt.Errorf("%w (check that the listener uses TLS, and whether it needs a client certificate)", err)
+	}
+	return err
 }
 
 // client implements stream.Client.
@@ -52,6 +72,9 @@ type client struct {
 		sync.Mutex
 		closed chan struct{} // nil until Close is called; closed when it has finished
 		open   map[child]struct{}
+		// The counters of closed producers and queues, by name, and each queue's last known state.
+		producers map[string]stream.ProducerMetrics
+		queues    map[string]stream.QueueMetrics
 	}
 }
 
@@ -71,9 +94,13 @@ func (c *client) register(ch child) error {
 }
 
 func (c *client) unregister(ch child) {
+	addTo := countersOf(ch, false)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	delete(c.mu.open, ch)
+	if _, open := c.mu.open[ch]; open {
+		delete(c.mu.open, ch)
+		addTo(stream.Metrics{Producers: c.mu.producers, Queues: c.mu.queues})
+	}
 }
 
 func (c *client) Close() error {

@@ -11,7 +11,7 @@
 //   - A call that needs a broker can take up to Options.RequestTimeout for each request, even a poll.
 //   - A queue is a share group. Its delays end with its process, and a delayed record holds up its partition after
 //     2000 further offsets. Every delivery uses an attempt. MaxAttempts is from 2 to 10, and Lease from 15 s to 60 s.
-//   - DeadLetters, Redrive, Groups and Explain of a queue, and the Visibility Durable return ErrUnsupported.
+//   - DeadLetters, Redrive and the Visibility Durable return ErrUnsupported.
 //
 // franz-go provides connections, authentication, request routing and the decoding of fetches. Batching, transactions
 // and group membership are implemented here, because package stream specifies them differently: a listener runs inside

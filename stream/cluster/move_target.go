@@ -125,22 +125,5 @@ func (m *moveTarget) CheckQueues(ctx context.Context) error {
 }
 
 func (m *moveTarget) SetQueueStart(ctx context.Context, queue string, o stream.Offsets) error {
-	req := &kmsg.AlterShareGroupOffsetsRequest{GroupID: queue}
-	for topic, ps := range byTopic(partitionsOf(o)) {
-		t := kmsg.AlterShareGroupOffsetsRequestTopic{Topic: topic}
-		for _, n := range ps {
-			t.Partitions = append(t.Partitions,
-				kmsg.AlterShareGroupOffsetsRequestTopicPartition{Partition: n, StartOffset: o[partition(topic, n)].Offset})
-		}
-		req.Topics = append(req.Topics, t)
-	}
-	return update(ctx, m.p.conn, req, func(resp *kmsg.AlterShareGroupOffsetsResponse) error {
-		errs := []error{codeError(resp.ErrorCode, queue, resp.ErrorMessage)}
-		for _, t := range resp.Topics {
-			for _, p := range t.Partitions {
-				errs = append(errs, codeError(p.ErrorCode, partition(t.Topic, p.Partition), p.ErrorMessage))
-			}
-		}
-		return cmp.Or(errs...)
-	})
+	return m.p.conn.setQueueStart(ctx, queue, o)
 }

@@ -66,9 +66,15 @@ func ScramSHA512(user, password string) SASL {
 	return SASL{scram.Auth{User: user, Pass: password}.AsSha512Mechanism()}
 }
 
-// OAuthBearer is SASL OAUTHBEARER. token is called, concurrently, whenever a connection authenticates.
+// OAuthBearer is SASL OAUTHBEARER. token is called, concurrently, whenever a connection authenticates, so it
+// should cache its result. An error or panic in it fails that connection.
 func OAuthBearer(token func(ctx context.Context) (string, error)) SASL {
-	return SASL{oauth.Oauth(func(ctx context.Context) (oauth.Auth, error) {
+	return SASL{oauth.Oauth(func(ctx context.Context) (_ oauth.Auth, err error) {
+		defer func() {
+			if v := recover(); v != nil {
+				err = fmt.Errorf("OAuthBearer's token function panicked: %v", v)
+			}
+		}()
 		if token == nil {
 			return oauth.Auth{}, fmt.Errorf("%w: OAuthBearer has no token function", kafka.ErrInvalidConfig)
 		}
@@ -80,7 +86,8 @@ func OAuthBearer(token func(ctx context.Context) (string, error)) SASL {
 // withDefaults validates o, which may be nil, and returns a copy with the defaults filled in.
 func (o *Options) withDefaults() (Options, error) {
 	d := *cmp.Or(o, &Options{})
-	var errs []error
+	d.TLS = d.TLS.Clone()
+	errs := []error{checkLength("ClientID", d.ClientID)}
 	if d.ReplicationFactor < 0 || d.ReplicationFactor > math.MaxInt16 {
 		errs = append(errs, fmt.Errorf("%w: ReplicationFactor is %d", kafka.ErrInvalidConfig, d.ReplicationFactor))
 	}

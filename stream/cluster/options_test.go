@@ -26,7 +26,7 @@ import (
 func TestConnectErrors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := cluster.Options{Dial: func(context.Context, string, string) (net.Conn, error) { return nil, errBoom }}
-		for _, seeds := range [][]string{nil, {""}, {"host:port"}} {
+		for _, seeds := range [][]string{nil, {""}, {"host:port"}, {"a:1,b:1"}, {" a:1"}, {"SSL://a:1"}} {
 			_, err := cluster.Connect(t.Context(), seeds, &o)
 			is(t, "seeds", err, stream.ErrInvalidConfig)
 		}
@@ -92,6 +92,9 @@ func TestOAuthBearer(t *testing.T) {
 		create(t, connect(t, k.ListenAddrs(), with("right")), "t", 1)
 		_, err := cluster.Connect(t.Context(), k.ListenAddrs(), new(with("wrong")))
 		is(t, "a wrong token", err, cluster.ErrAccessDenied)
+		panics := cluster.OAuthBearer(func(context.Context) (string, error) { panic(errBoom) })
+		_, err = cluster.Connect(t.Context(), k.ListenAddrs(), &cluster.Options{Dial: dial, SASL: panics})
+		testkit.Eq(t, "a panic is reported", strings.Contains(err.Error(), errBoom.Error()), true)
 	})
 }
 
@@ -107,5 +110,15 @@ func TestOptions(t *testing.T) {
 		o.ReplicationFactor = 4
 		err := connect(t, k.ListenAddrs(), o).Admin().CreateTopic(t.Context(), "u", stream.TopicConfig{})
 		is(t, "more replicas than brokers", err, stream.ErrInvalidConfig)
+	})
+}
+
+// Connect says so if a listener uses no TLS or no SASL.
+func TestSecurityOnAPlainListener(t *testing.T) {
+	onKafka(t, func(t *testing.T, _ stream.Client, _ func() stream.Client) {
+		_, err := cluster.Connect(t.Context(), kafka.Addrs, &cluster.Options{SASL: cluster.Plain("user", "right")})
+		is(t, "SASL", err, stream.ErrInvalidConfig)
+		_, err = cluster.Connect(t.Context(), kafka.Addrs, &cluster.Options{TLS: &tls.Config{}})
+		testkit.Eq(t, err.Error(), strings.Contains(err.Error(), "listener uses TLS"), true)
 	})
 }

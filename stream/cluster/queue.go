@@ -5,7 +5,9 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/base64"
+	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -14,14 +16,15 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// queue implements stream.Queue as a member of a share group (KIP-932). Calls change leases under mu. One goroutine
-// (queue_session.go) fetches as many records as callers wait for, sends the answers, and renews the broker's locks.
+// queue implements stream.Queue as a member of a share group (KIP-932). Calls change leases under mu. The sessions
+// (queue_session.go) fetch as many records as callers wait for, send the answers, and renew the brokers' locks.
 type queue struct {
 	c        *client
 	cfg      stream.QueueConfig
 	conn     *conn
 	memberID string
-	accepted serialQueue // OnCommit calls
+	events   serialQueue   // OnCommit calls and log messages, which must not run under mu
+	arrived  chan struct{} // wakes one caller that waits for a ready record
 
 	closing, aborted  context.Context // end when Close begins, and when it stops waiting
 	beginClose, abort func()
@@ -30,14 +33,18 @@ type queue struct {
 
 	mu struct {
 		sync.Mutex
-		changed    signal
-		assignment map[int32][]sharePartition // by leader
+		changed    signal // wakes the sessions
+		settings   shareSettings
+		partitions map[int32][]sharePartition // of all topics, by leader
+		assigned   map[sharePartition]bool
+		fetched    map[sharePartition]fetchState
 		leases     map[leaseKey]*lease
 		delivered  map[*stream.Delivery]*lease // without an answer
 		ready      []*lease                    // not delivered yet
 		wanted     int                         // records that callers wait for
 		stopping   bool                        // no more records are fetched
-		problem    error                       // of the last request that failed, until a fetch succeeds
+		problems   map[string]error            // what holds records back, by source
+		counts     stream.QueueMetrics
 	}
 }
 
@@ -70,17 +77,20 @@ type lease struct {
 	delivery            *stream.Delivery
 	run                 *queueRun // nil with Receive
 
-	answer  int8
-	due     time.Time // zero while a handler of Run has it
-	renewed time.Time
-	done    chan struct{}
-	err     error
+	answer            int8
+	answered          bool      // the answer is final
+	reason            error     // of a release or rejection
+	due               time.Time // zero while a handler of Run has it, or its last attempt waits for a caller
+	acquired, renewed time.Time
+	done              chan struct{}
+	err               error
 }
 
 func (c *client) NewQueue(ctx context.Context, cfg stream.QueueConfig) (stream.Queue, error) {
+	var settings shareSettings
 	cfg, err := queueDefaults(cfg)
 	if err == nil {
-		err = admin{c}.configureShareGroup(ctx, cfg)
+		settings, err = admin{c}.configureShareGroup(ctx, cfg)
 	}
 	if err != nil {
 		return nil, err
@@ -89,15 +99,21 @@ func (c *client) NewQueue(ctx context.Context, cfg stream.QueueConfig) (stream.Q
 	_, _ = rand.Read(id[:])
 	q := &queue{c: c, cfg: cfg, memberID: base64.RawURLEncoding.EncodeToString(id[:]), ended: make(chan struct{})}
 	q.mu.leases, q.mu.delivered = map[leaseKey]*lease{}, map[*stream.Delivery]*lease{}
+	q.mu.fetched, q.mu.problems = map[sharePartition]fetchState{}, map[string]error{}
+	q.mu.settings, q.arrived = settings, make(chan struct{}, 1)
 	if q.conn, err = c.newConn(); err != nil {
 		return nil, err
 	}
 	q.closing, q.beginClose = context.WithCancel(context.Background())
 	q.aborted, q.abort = context.WithCancel(context.Background())
-	m := &shareMember{q: q}
+	m := &shareMember{q: q, settingsRead: time.Now()}
 	if err = m.heartbeat(ctx); err == nil {
-		q.background.Go(m.run)
-		q.background.Go((&shareSessions{q: q, open: map[int32]*shareSession{}}).run)
+		membership, leave := context.WithCancel(q.aborted)
+		q.background.Go(func() { m.run(membership) })
+		q.background.Go(func() {
+			defer leave()
+			(&shareSessions{q: q, all: map[int32]*shareSession{}}).run()
+		})
 		err = c.register(q)
 	}
 	if err != nil {
@@ -108,13 +124,18 @@ func (c *client) NewQueue(ctx context.Context, cfg stream.QueueConfig) (stream.Q
 }
 
 func (q *queue) Receive(ctx context.Context, max int) ([]*stream.Delivery, error) {
-	return q.receive(ctx, pollLimit(max), nil)
+	ls, err := q.acquire(ctx, pollLimit(max), nil)
+	var ds []*stream.Delivery
+	for _, l := range ls {
+		ds = append(ds, l.delivery)
+	}
+	q.interceptConsume(ds...)
+	return ds, err
 }
 
-func (q *queue) receive(ctx context.Context, n int, run *queueRun) ([]*stream.Delivery, error) {
-	ds, err := q.acquire(ctx, n, run)
-	if err != nil || len(q.cfg.Interceptors) == 0 {
-		return ds, err
+func (q *queue) interceptConsume(ds ...*stream.Delivery) {
+	if len(ds) == 0 || len(q.cfg.Interceptors) == 0 {
+		return
 	}
 	var rs []stream.Record
 	for _, d := range ds {
@@ -126,46 +147,51 @@ func (q *queue) receive(ctx context.Context, n int, run *queueRun) ([]*stream.De
 	for i := range rs {
 		ds[i].Record = rs[i]
 	}
-	return ds, nil
 }
 
-func (q *queue) acquire(ctx context.Context, n int, run *queueRun) (ds []*stream.Delivery, err error) {
+func (q *queue) acquire(ctx context.Context, n int, run *queueRun) (ls []*lease, err error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.mu.wanted += n; q.mu.wanted == n {
-		q.mu.changed.broadcast()
-	}
-	defer func() { q.mu.wanted -= n }()
+	defer q.wakeCaller()
+	q.mu.wanted += n
+	q.mu.changed.broadcast()
 	for len(q.mu.ready) == 0 && ctx.Err() == nil && q.closing.Err() == nil {
-		q.awaitChange(ctx, forever)
+		q.mu.Unlock()
+		select {
+		case <-q.arrived:
+		case <-ctx.Done():
+		case <-q.closing.Done():
+		}
+		q.mu.Lock()
 	}
-	switch {
-	case q.closing.Err() != nil:
+	if q.mu.wanted -= n; q.closing.Err() != nil {
 		return nil, kafka.ErrClosed
-	case ctx.Err() != nil && q.mu.problem != nil:
-		return nil, fmt.Errorf("%w: %w", ctx.Err(), q.mu.problem)
-	case ctx.Err() != nil:
-		return nil, kafka.ContextError(ctx)
 	}
-	for ; len(q.mu.ready) > 0 && len(ds) < n; q.mu.ready = q.mu.ready[1:] {
+	if err := kafka.ContextError(ctx); err != nil {
+		for _, source := range slices.Sorted(maps.Keys(q.mu.problems)) {
+			err = fmt.Errorf("%w; %w", err, q.mu.problems[source])
+		}
+		return nil, err
+	}
+	for ; len(q.mu.ready) > 0 && len(ls) < n; q.mu.ready = q.mu.ready[1:] {
 		l := q.mu.ready[0]
 		if l.run = run; run != nil { // Run enforces MaxRunTime
 			l.due, l.delivery.Deadline = time.Time{}, time.Now().Add(q.cfg.MaxRunTime)
 		} else {
-			l.due = time.Now().Add(q.cfg.Lease)
+			l.due = time.Now().Add(q.mu.settings.lease)
 			l.delivery.Deadline = l.due
 		}
-		q.mu.delivered[l.delivery], ds = l, append(ds, l.delivery)
+		q.mu.delivered[l.delivery], ls = l, append(ls, l)
+		q.mu.counts.Delivered++
 	}
-	return ds, nil
+	return ls, nil
 }
 
-// awaitChange releases mu for up to d.
-func (q *queue) awaitChange(ctx context.Context, d time.Duration) {
-	changed := q.mu.changed.next()
-	q.mu.Unlock()
-	defer q.mu.Lock()
-	awaitFor(ctx, changed, min(d, time.Hour))
+// wakeCaller passes on the news of ready records; mu is held.
+func (q *queue) wakeCaller() {
+	if len(q.mu.ready) > 0 && len(q.arrived) == 0 {
+		q.arrived <- struct{}{}
+	}
 }
 
 // withLeases calls fn for the leases of all deliveries, or of none.
@@ -207,22 +233,32 @@ func (q *queue) decide(
 			delays[i] = q.backoff(attempts[i])
 		}
 	}
-	var dead []leaseKey
 	err = q.withLeases(ctx, ds, func(i int, l *lease) {
-		if l.answer = answer; answer == ackReject || answer == ackRelease && l.attempt >= q.cfg.MaxAttempts {
-			l.answer, delays[i], dead = ackReject, 0, append(dead, l.leaseKey)
-		}
-		if l.due = time.Now().Add(delays[i]); delays[i] <= 0 {
+		if q.setAnswer(l, answer, delays[i], reason); l.isDue() {
 			sent = append(sent, l)
 		}
-		delete(q.mu.delivered, ds[i])
 	})
-	for _, l := range dead { // Kafka does not keep the reason
-		q.c.o.Logger.Warn("queue record is dead", "queue", kafka.Printable(q.cfg.Group), "partition", l.tp,
-			"offset", l.offset, "reason", reason)
-	}
 	return sent, err
 }
+
+// setAnswer makes a lease's answer final; mu is held.
+func (q *queue) setAnswer(l *lease, answer int8, delay time.Duration, reason error) {
+	if answer == ackRelease && q.isLastAttempt(l) {
+		answer, delay = ackReject, 0
+	} else if answer == ackRelease && q.mu.delivered[l.delivery] != nil {
+		q.mu.counts.Released++
+	}
+	l.answer, l.answered, l.reason, l.due = answer, true, reason, time.Now().Add(delay)
+	q.withdraw(l)
+}
+
+func (q *queue) isLastAttempt(l *lease) bool { return l.attempt >= q.mu.settings.maxAttempts }
+
+// Reasons for a release that no caller has asked for.
+var (
+	errLeaseOver = errors.New("the lease ran out")
+	errStopped   = errors.New("the queue stopped")
+)
 
 // awaitAnswers returns the first error of the leases' answers.
 func awaitAnswers(ctx context.Context, ls []*lease) (first error) {
@@ -235,28 +271,34 @@ func awaitAnswers(ctx context.Context, ls []*lease) (first error) {
 	return first
 }
 
-func (q *queue) Accept(ctx context.Context, ds ...*stream.Delivery) error {
-	sent, err := q.decide(ctx, ackAccept, 0, nil, ds...)
-	if err = cmp.Or(err, awaitAnswers(ctx, sent)); !q.accepted.runner.isCurrent() {
-		_ = q.accepted.flush(ctx)
+func (q *queue) answer(ctx context.Context, kind int8, delay time.Duration, reason error, ds []*stream.Delivery) error {
+	defer q.flushEvents(ctx)
+	sent, err := q.decide(ctx, kind, delay, reason, ds...)
+	return cmp.Or(err, awaitAnswers(ctx, sent))
+}
+
+func (q *queue) flushEvents(ctx context.Context) {
+	if !q.events.runner.isCurrent() {
+		_ = q.events.flush(ctx)
 	}
-	return err
+}
+
+func (q *queue) Accept(ctx context.Context, ds ...*stream.Delivery) error {
+	return q.answer(ctx, ackAccept, 0, nil, ds)
 }
 
 func (q *queue) Release(ctx context.Context, after time.Duration, ds ...*stream.Delivery) error {
-	sent, err := q.decide(ctx, ackRelease, after, nil, ds...)
-	return cmp.Or(err, awaitAnswers(ctx, sent))
+	return q.answer(ctx, ackRelease, after, errors.New("released at its last attempt"), ds)
 }
 
 func (q *queue) Reject(ctx context.Context, reason error, ds ...*stream.Delivery) error {
-	sent, err := q.decide(ctx, ackReject, 0, reason, ds...)
-	return cmp.Or(err, awaitAnswers(ctx, sent))
+	return q.answer(ctx, ackReject, 0, kafka.Reject(reason), ds)
 }
 
 func (q *queue) Renew(ctx context.Context, ds ...*stream.Delivery) error {
 	return q.withLeases(ctx, ds, func(i int, l *lease) {
 		if l.run == nil {
-			l.due = time.Now().Add(q.cfg.Lease)
+			l.due = time.Now().Add(q.mu.settings.lease)
 			ds[i].Deadline = l.due
 		}
 	})
@@ -275,13 +317,37 @@ func (q *queue) finish(l *lease, err error) {
 	}
 	delete(q.mu.leases, l.leaseKey)
 	q.withdraw(l)
-	if l.err = err; err == nil && l.answer == ackAccept {
+	switch l.err = err; {
+	case err != nil && l.delivery != nil && q.isLastAttempt(l):
+		q.warn("lease lost at the last attempt; the record may be dead", "partition", l.tp, "offset", l.offset, "error", err)
+	case err != nil:
+	case l.answer == ackReject: // Kafka does not keep the reason
+		q.mu.counts.Died += l.last - l.offset + 1
+		q.warn("record is dead", "partition", l.tp, "offset", l.offset, "records", l.last-l.offset+1,
+			"attempts", l.attempt, "reason", l.reason)
+	case l.answer == ackAccept:
+		q.mu.counts.Accepted++
 		for _, i := range q.cfg.Interceptors {
 			o := stream.Offsets{l.tp: {Offset: l.offset + 1, LeaderEpoch: l.leaderEpoch}}
-			q.accepted.add(func() { q.c.callRecovering(func() { i.OnCommit(o) }) })
+			q.events.add(func() { q.c.callRecovering(func() { i.OnCommit(o) }) })
 		}
 	}
 	close(l.done)
+}
+
+// warn logs a message; mu may be held.
+func (q *queue) warn(message string, args ...any) {
+	q.events.add(func() { q.c.o.Logger.With("queue", kafka.Printable(q.cfg.Group)).Warn(message, args...) })
+}
+
+// setProblem keeps an error for Receive, and logs it unless it repeats the source's last one. nil ends the problem. mu
+// is held.
+func (q *queue) setProblem(source string, err error) {
+	if last := q.mu.problems[source]; err == nil {
+		delete(q.mu.problems, source)
+	} else if q.mu.problems[source] = err; last == nil || last.Error() != err.Error() {
+		q.warn("records of the queue are held back", "error", err)
+	}
 }
 
 func (q *queue) Close(ctx context.Context) error {
@@ -301,7 +367,7 @@ func (q *queue) Close(ctx context.Context) error {
 	q.mu.Lock()
 	var final []*lease
 	for _, l := range q.mu.leases {
-		if l.due = time.Now(); l.answer != ackRelease {
+		if l.answer == ackAccept || l.answer == ackReject {
 			final = append(final, l)
 		}
 	}
@@ -309,5 +375,6 @@ func (q *queue) Close(ctx context.Context) error {
 	q.mu.changed.broadcast()
 	q.mu.Unlock()
 	q.background.Wait()
+	q.flushEvents(ctx)
 	return awaitAnswers(ctx, final)
 }

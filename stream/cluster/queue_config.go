@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"strconv"
@@ -17,6 +18,43 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
+// minLease is Kafka's default for group.share.min.record.lock.duration.ms.
+const minLease = 15 * time.Second
+
+// Settings of a share group.
+const (
+	attemptsSetting   = "share.delivery.count.limit"
+	leaseSetting      = "share.record.lock.duration.ms"
+	windowSetting     = "share.partition.max.record.locks"
+	deadLetterSetting = "errors.deadletterqueue.topic.name"
+)
+
+// shareSettings belong to a queue's name. A value that the broker does not show is zero.
+type shareSettings struct {
+	maxAttempts int
+	lease       time.Duration
+	window      int64 // how many offsets a partition delivers, from its first unfinished record
+	deadLetter  string
+}
+
+func groupResource(name string) resource { return resource{kmsg.ConfigResourceTypeGroupConfig, name} }
+
+func parseShareSettings(all map[string]string) shareSettings {
+	attempts, _ := strconv.Atoi(all[attemptsSetting])
+	lease, _ := time.ParseDuration(all[leaseSetting] + "ms")
+	window, _ := strconv.ParseInt(all[windowSetting], 10, 32)
+	return shareSettings{attempts, lease, window, all[deadLetterSetting]}
+}
+
+// heldBack describes the records that lie beyond the window of an unfinished one, or returns "".
+func (s shareSettings) heldBack(unfinished, end int64) string {
+	if s.window <= 0 || end-unfinished <= s.window {
+		return ""
+	}
+	return fmt.Sprintf("offsets from %d wait until offset %d is finished (%s is %d)",
+		unfinished+s.window, unfinished, windowSetting, s.window)
+}
+
 // queueDefaults validates c against the limits of a share group, and fills in the defaults.
 func queueDefaults(c stream.QueueConfig) (stream.QueueConfig, error) {
 	errs := []error{c.Validate()}
@@ -26,7 +64,7 @@ func queueDefaults(c stream.QueueConfig) (stream.QueueConfig, error) {
 	if c.MaxAttempts = cmp.Or(c.MaxAttempts, 10); c.MaxAttempts < 2 || c.MaxAttempts > 10 {
 		errs = append(errs, fmt.Errorf("%w: on a cluster, MaxAttempts is from 2 to 10", kafka.ErrInvalidConfig))
 	}
-	if c.Lease = cmp.Or(c.Lease, 30*time.Second); c.Lease < 15*time.Second || c.Lease > time.Minute {
+	if c.Lease = cmp.Or(c.Lease, 30*time.Second); c.Lease < minLease || c.Lease > time.Minute {
 		errs = append(errs, fmt.Errorf("%w: on a cluster, Lease is from 15 s to 60 s", kafka.ErrInvalidConfig))
 	}
 	return c, errors.Join(errs...)
@@ -46,49 +84,62 @@ func (q *queue) backoff(attempt int) time.Duration {
 
 // configureShareGroup stores a queue's settings. With Kafka's defaults it would skip existing records, and deliver
 // aborted ones.
-func (a admin) configureShareGroup(ctx context.Context, cfg stream.QueueConfig) error {
-	if err := a.checkShareGroup(ctx, cfg.Group); err != nil {
-		return err
+func (a admin) configureShareGroup(ctx context.Context, cfg stream.QueueConfig) (s shareSettings, err error) {
+	if err := a.checkShareSupport(ctx, cfg); err != nil {
+		return s, err
 	}
-	const deadLetter = "errors.deadletterqueue.topic.name"
+	switch g, err := a.describe(ctx, cfg.Group); {
+	case errors.Is(err, kafka.ErrUnknownGroup):
+	case err != nil:
+		return s, err
+	case g.Queue == nil:
+		return s, fmt.Errorf("%w: %q is a consumer group, not a queue", kafka.ErrInconsistentProtocol, cfg.Group)
+	case slices.Contains(g.topics, cfg.DeadLetter):
+		return s, fmt.Errorf("%w: the queue reads its DeadLetter %q", kafka.ErrInvalidConfig, cfg.DeadLetter)
+	}
 	want := map[string]string{
 		"share.auto.offset.reset": "earliest", "share.isolation.level": "read_committed",
-		"share.delivery.count.limit":    strconv.Itoa(cfg.MaxAttempts),
-		"share.record.lock.duration.ms": strconv.Itoa(int(millis(cfg.Lease))),
+		attemptsSetting: strconv.Itoa(cfg.MaxAttempts), leaseSetting: strconv.Itoa(int(millis(cfg.Lease))),
 	}
-	r := resource{kmsg.ConfigResourceTypeGroupConfig, cfg.Group}
-	_, own, err := a.c.conn.settings(ctx, r)
+	all, own, err := a.c.conn.settings(ctx, groupResource(cfg.Group))
 	if err == nil && cfg.DeadLetter != "" {
 		want["errors.deadletterqueue.copy.record.enable"] = "true"
 		err = a.checkDeadLetter(ctx, cfg.DeadLetter)
 	}
-	if own[deadLetter] != cfg.DeadLetter {
-		want[deadLetter] = cfg.DeadLetter
+	if err != nil {
+		return s, err
 	}
-	if err != nil || len(settingChanges(own, want)) == 0 {
-		return err
+	// Older brokers do not know these two.
+	if own[deadLetterSetting] != cfg.DeadLetter {
+		want[deadLetterSetting] = cfg.DeadLetter
 	}
-	return a.alterSettings(ctx, r, want)
+	if renew := "share.renew.acknowledge.enable"; all[renew] == "false" {
+		want[renew] = "true"
+	}
+	if len(settingChanges(own, want)) > 0 {
+		err = a.alterSettings(ctx, groupResource(cfg.Group), want)
+	}
+	maps.Copy(all, want)
+	return parseShareSettings(all), err
 }
 
-func (a admin) checkShareGroup(ctx context.Context, name string) error {
+func (a admin) checkShareSupport(ctx context.Context, cfg stream.QueueConfig) error {
 	req := &kmsg.ApiVersionsRequest{ClientSoftwareName: "runnel", ClientSoftwareVersion: "1"}
-	err := query(ctx, a.c.conn, req, func(resp *kmsg.ApiVersionsResponse) error {
-		for _, api := range resp.ApiKeys {
-			if api.ApiKey == int16(kmsg.ShareAcknowledge) && api.MaxVersion >= 2 {
-				return nil
-			}
+	return query(ctx, a.c.conn, req, func(resp *kmsg.ApiVersionsResponse) error {
+		renews := slices.ContainsFunc(resp.ApiKeys, func(api kmsg.ApiVersionsResponseApiKey) bool {
+			return api.ApiKey == int16(kmsg.ShareAcknowledge) && api.MaxVersion >= 2
+		})
+		copies := slices.ContainsFunc(resp.FinalizedFeatures, func(f kmsg.ApiVersionsResponseFinalizedFeature) bool {
+			return f.Name == "share.version" && f.MaxVersionLevel >= 2
+		})
+		switch {
+		case !renews:
+			return fmt.Errorf("%w: queues need a broker whose share groups can renew leases", kafka.ErrUnsupported)
+		case cfg.DeadLetter != "" && !copies:
+			return fmt.Errorf("%w: DeadLetter needs a cluster with the feature share.version=2", kafka.ErrUnsupported)
 		}
-		return fmt.Errorf("%w: queues need a broker whose share groups can renew leases", kafka.ErrUnsupported)
+		return nil
 	})
-	if err != nil {
-		return err
-	}
-	types, err := a.groupTypes(ctx)
-	if kind, exists := types[name]; exists && kind != shareGroup {
-		return fmt.Errorf("%w: %s is a consumer group", kafka.ErrInconsistentProtocol, kafka.Printable(name))
-	}
-	return err
 }
 
 // checkDeadLetter refuses a topic to which Kafka would silently not copy dead records.

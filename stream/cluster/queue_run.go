@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"reflect"
 	"runtime/debug"
 	"slices"
 	"sync"
@@ -50,7 +49,7 @@ func (q *queue) Run(ctx context.Context, fn func(context.Context, *stream.Delive
 	stopHandlers()
 	awaitFor(context.Background(), idle, 100*time.Millisecond)
 	err := awaitAnswers(q.aborted, r.releaseAll())
-	_ = q.accepted.flush(q.aborted)
+	q.flushEvents(q.aborted)
 	if why == kafka.ErrClosed {
 		return errors.Join(why, err)
 	}
@@ -62,53 +61,77 @@ func (r *queueRun) releaseAll() (due []*lease) {
 	r.q.mu.Lock()
 	defer r.q.mu.Unlock()
 	for _, l := range r.q.mu.leases {
-		if l.run == r && (l.due.IsZero() || l.isDue()) {
-			l.due, due = time.Now(), append(due, l)
+		if l.run == r && !l.answered {
+			r.q.setAnswer(l, ackRelease, 0, errStopped)
+		}
+		if l.run == r && l.isDue() {
+			due = append(due, l)
 		}
 	}
 	r.q.mu.changed.broadcast()
 	return due
 }
 
-// work gives each handler a goroutine of its own, so that it outlives a runtime.Goexit and can enforce MaxRunTime.
 func (r *queueRun) work(taking context.Context) {
 	for {
-		ds, err := r.q.receive(taking, 1, r)
+		ls, err := r.q.acquire(taking, 1, r)
 		if err != nil {
 			return
 		}
-		ctx, cancel := context.WithDeadline(r.handling, ds[0].Deadline)
-		done := make(chan struct{})
-		go func() {
-			defer close(done)
-			r.handle(ctx, ds[0])
-		}()
-		if _ = await(ctx, done); ctx.Err() != nil {
-			_, _ = r.q.decide(r.handling, ackRelease, -1, ctx.Err(), ds[0])
-		}
-		<-done
-		cancel()
+		r.supervise(ls[0])
 	}
 }
 
-// rejectionType is the type of stream.Reject's errors, which is not exported.
-var rejectionType = reflect.TypeOf(stream.Reject(nil))
+// supervise runs the handler on a goroutine of its own, so that the worker outlives a runtime.Goexit. The handler's
+// context ends after MaxRunTime, or when the lease is lost: another worker may then have the record.
+func (r *queueRun) supervise(l *lease) {
+	leased, lose := context.WithCancelCause(r.handling)
+	defer lose(nil)
+	ctx, cancel := context.WithDeadline(leased, l.delivery.Deadline)
+	defer cancel()
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		r.handle(ctx, l)
+	}()
+	select {
+	case <-done:
+	case <-ctx.Done():
+	case <-l.done:
+		if l.err != nil {
+			lose(l.err)
+		}
+	}
+	_, err := r.q.decide(r.handling, ackRelease, -1, errLeaseOver, l.delivery) // fails if there is an answer
+	if err == nil {
+		r.q.mu.Lock()
+		r.q.mu.counts.Expired++
+		r.q.mu.Unlock()
+	}
+	<-done
+}
 
-func (r *queueRun) handle(limit context.Context, d *stream.Delivery) {
-	q, ctx := r.q, limit
-	answer, delay, err := ackRelease, time.Duration(-1), errors.New("the handler called runtime.Goexit")
+var errGoexit = errors.New("the handler called runtime.Goexit")
+
+func (r *queueRun) handle(limit context.Context, l *lease) {
+	q, ctx, d := r.q, limit, l.delivery
+	answer, delay, err := ackRelease, time.Duration(-1), errGoexit
 	var ends []func(error)
 	defer func() {
-		if v := recover(); v != nil {
+		v := recover()
+		if v != nil {
 			err = fmt.Errorf("the handler panicked: %v", v)
-			q.c.o.Logger.Error("queue handler panicked", "queue", kafka.Printable(q.cfg.Group), "error", err,
-				"stack", string(debug.Stack()))
+		}
+		if v != nil || err == errGoexit {
+			q.c.o.Logger.Error("queue handler panicked or exited", "queue", kafka.Printable(q.cfg.Group),
+				"partition", l.tp, "offset", l.offset, "attempt", l.attempt, "error", err, "stack", string(debug.Stack()))
 		}
 		for _, end := range slices.Backward(ends) {
 			q.c.callRecovering(func() { end(err) })
 		}
 		_, _ = q.decide(limit, answer, delay, err, d) // fails if it is too late, or the handler has answered
 	}()
+	q.interceptConsume(d)
 	for _, i := range q.cfg.Interceptors {
 		if h, ok := i.(stream.HandlerInterceptor); ok {
 			q.c.callRecovering(func() {
@@ -121,7 +144,7 @@ func (r *queueRun) handle(limit context.Context, d *stream.Delivery) {
 	}
 	if err = r.fn(ctx, d); err == nil {
 		answer, delay = ackAccept, 0
-	} else if errors.As(err, reflect.New(rejectionType).Interface()) {
+	} else if kafka.IsRejection(err) {
 		answer, delay = ackReject, 0
 	}
 }

@@ -3,30 +3,41 @@ package cluster
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"math"
 	"slices"
+	"sync"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/stream"
 )
 
-// shareSessions is the state of a queue's goroutine. It asks one broker at a time, because every record that it
-// fetches uses an attempt, whether or not a worker is free.
+// shareSessions schedules a queue's requests; q.mu guards it. It fetches from one broker at a time, because every record
+// that it fetches uses an attempt, whether or not a worker is free. Answers go to all brokers at once.
 type shareSessions struct {
 	q         *queue
-	open      map[int32]*shareSession // by leader
-	turn      int                     // selects the leader to fetch from
+	all       map[int32]*shareSession // by leader
+	turn      int32                   // the leader to fetch from
 	turnBegan time.Time
 }
 
+const (
+	// maxTurn is how long a queue stays with a leader that has records, or does not respond.
+	maxTurn = time.Second
+	// renewInterval suits every Lease, because another client can shorten it at any time.
+	renewInterval = minLease / 3
+)
+
+// shareSession is a queue's session with one broker. It has one exchange at a time, which owns epoch and partitions.
 type shareSession struct {
-	epoch      int32 // of the next request
+	q          *queue
+	leader     int32
+	busySince  time.Time // zero between exchanges; q.mu guards it
+	epoch      int32     // of the next request; 0 opens a session
 	partitions []sharePartition
 }
 
@@ -43,39 +54,100 @@ type acknowledgement struct {
 
 func (s *shareSessions) run() {
 	q := s.q
-	for {
-		q.mu.Lock()
-		acks, assignment, stopping := s.dueAcknowledgements(), q.mu.assignment, q.mu.stopping
-		wanted := q.mu.wanted - len(q.mu.ready)
-		fetch := wanted > 0 && len(assignment) > 0 && q.closing.Err() == nil
-		if len(acks) == 0 && !fetch && !stopping {
-			q.awaitChange(context.Background(), retryInterval)
-		}
+	q.mu.Lock()
+	for s.startExchanges() || !q.mu.stopping {
+		changed := q.mu.changed.next()
 		q.mu.Unlock()
-		for leader, acks := range acks {
-			s.acknowledge(leader, acks)
-		}
-		if stopping {
-			break
-		}
-		if fetch {
-			s.fetchNext(assignment, wanted)
+		awaitFor(context.Background(), changed, retryInterval)
+		q.mu.Lock()
+	}
+	q.mu.Unlock()
+	var closing sync.WaitGroup
+	for _, session := range s.all {
+		if session.epoch != 0 {
+			req := &kmsg.ShareAcknowledgeRequest{GroupID: &q.cfg.Group, MemberID: &q.memberID, ShareSessionEpoch: -1}
+			closing.Go(func() { _, _ = session.request(req) })
 		}
 	}
-	for leader := range s.open {
-		_, _ = s.request(leader,
-			&kmsg.ShareAcknowledgeRequest{GroupID: &q.cfg.Group, MemberID: &q.memberID, ShareSessionEpoch: -1})
+	closing.Wait()
+}
+
+// startExchanges gives each idle session its work, and reports whether any session is busy.
+func (s *shareSessions) startExchanges() (busy bool) {
+	acks, fetcher := s.dueAcknowledgements(), s.nextFetcher()
+	for leader, session := range s.all {
+		if len(acks[leader]) > 0 || session == fetcher {
+			session.busySince = time.Now()
+			go s.exchange(session, acks[leader], session == fetcher)
+		}
+		if s.q.mu.partitions[leader] == nil {
+			session.setProblem(nil)
+		}
+		busy = busy || !session.busySince.IsZero()
+	}
+	return busy
+}
+
+// nextFetcher returns the idle session that should fetch now, or nil.
+func (s *shareSessions) nextFetcher() *shareSession {
+	if s.q.demand() <= 0 || len(s.q.mu.partitions) == 0 {
+		return nil
+	}
+	if s.q.mu.partitions[s.turn] == nil {
+		s.passTurn()
+	}
+	for range s.q.mu.partitions {
+		if s.all[s.turn] == nil {
+			s.all[s.turn] = &shareSession{q: s.q, leader: s.turn}
+		}
+		if since := s.all[s.turn].busySince; since.IsZero() {
+			return s.all[s.turn]
+		} else if time.Since(since) < maxTurn {
+			break
+		}
+		s.passTurn()
+	}
+	return nil
+}
+
+func (s *shareSessions) passTurn() {
+	if leaders := slices.Sorted(maps.Keys(s.q.mu.partitions)); len(leaders) > 0 {
+		i, _ := slices.BinarySearch(leaders, s.turn+1)
+		s.turn, s.turnBegan = leaders[i%len(leaders)], time.Now()
 	}
 }
 
-// dueAcknowledgements returns the answers and renewals to send, by leader; q.mu is held.
+func (s *shareSessions) exchange(session *shareSession, acks []acknowledgement, fetch bool) {
+	if len(acks) > 0 {
+		session.acknowledge(acks)
+	}
+	got := fetch && session.fetch()
+	s.q.mu.Lock()
+	defer s.q.mu.Unlock()
+	if fetch && s.turn == session.leader && (!got || time.Since(s.turnBegan) > maxTurn) {
+		s.passTurn()
+	}
+	session.busySince = time.Time{}
+	s.q.mu.changed.broadcast()
+}
+
+// dueAcknowledgements returns the answers and renewals for the idle sessions, by leader.
 func (s *shareSessions) dueAcknowledgements() map[int32][]acknowledgement {
 	q, acks := s.q, map[int32][]acknowledgement{}
 	for _, l := range q.mu.leases {
-		if l.isDue() || q.mu.stopping {
-			q.withdraw(l)
+		switch {
+		case !s.all[l.leader].busySince.IsZero():
+		case l.isDue() || q.mu.stopping:
+			if !l.answered && q.mu.stopping {
+				q.setAnswer(l, ackRelease, 0, errStopped)
+			} else if !l.answered {
+				if q.mu.delivered[l.delivery] != nil {
+					q.mu.counts.Expired++
+				}
+				q.setAnswer(l, ackRelease, 0, errLeaseOver)
+			}
 			acks[l.leader] = append(acks[l.leader], acknowledgement{l, l.answer})
-		} else if time.Since(l.renewed) >= q.cfg.Lease/3 {
+		case time.Since(l.renewed) >= renewInterval:
 			l.renewed = time.Now()
 			acks[l.leader] = append(acks[l.leader], acknowledgement{l, ackRenew})
 		}
@@ -83,32 +155,41 @@ func (s *shareSessions) dueAcknowledgements() map[int32][]acknowledgement {
 	return acks
 }
 
-// request gives up early enough to renew the locks on the other brokers.
-func (s *shareSessions) request(leader int32, req kmsg.Request) (kmsg.Response, error) {
-	ctx, cancel := context.WithTimeout(s.q.aborted, s.q.cfg.Lease/2)
+func (s *shareSession) request(req kmsg.Request) (kmsg.Response, error) {
+	ctx, cancel := context.WithTimeout(s.q.aborted, s.q.conn.timeout)
 	defer cancel()
-	resp, err := s.q.conn.Broker(int(leader)).Request(ctx, req)
-	if err != nil {
-		return nil, fmt.Errorf("%w %d: %v", errNoResponse, leader, err)
+	resp, err := s.q.conn.Broker(int(s.leader)).Request(ctx, req)
+	if err = requestError(err); errors.Is(err, ErrAccessDenied) {
+		return nil, err
+	} else if err != nil { // must not match a caller's context error
+		return nil, fmt.Errorf("broker %d: %v", s.leader, err)
 	}
 	return resp, nil
 }
 
-// reset gives up a session and its leases. The broker delivers their records again.
-func (s *shareSessions) reset(leader int32, cause error) {
-	delete(s.open, leader)
-	s.q.mu.Lock()
-	defer s.q.mu.Unlock()
+func (s *shareSession) setProblem(err error) { s.q.setProblem(fmt.Sprint("broker ", s.leader), err) }
+
+// reset gives up the session and its leases; q.mu is held. The broker delivers their records again.
+func (s *shareSession) reset(cause error) (lost int) {
+	s.epoch, s.partitions = 0, nil
 	for _, l := range s.q.mu.leases {
-		if l.leader == leader {
-			s.q.finish(l, fmt.Errorf("%w: %v", kafka.ErrLeaseLost, cause))
+		if l.leader == s.leader {
+			s.q.finish(l, fmt.Errorf("%w: %w", kafka.ErrLeaseLost, cause))
+			lost++
 		}
+	}
+	return lost
+}
+
+func (s *shareSession) warnOfLost(leases int, cause error) {
+	if leases > 0 {
+		s.q.warn("leases lost; their records may be delivered again", "leases", leases, "error", cause)
 	}
 }
 
-func (s *shareSessions) acknowledgeRequest(leader int32, acks []acknowledgement) *kmsg.ShareAcknowledgeRequest {
+func (s *shareSession) acknowledgeRequest(acks []acknowledgement) *kmsg.ShareAcknowledgeRequest {
 	req := &kmsg.ShareAcknowledgeRequest{
-		GroupID: &s.q.cfg.Group, MemberID: &s.q.memberID, ShareSessionEpoch: s.open[leader].nextEpoch(),
+		GroupID: &s.q.cfg.Group, MemberID: &s.q.memberID, ShareSessionEpoch: s.nextEpoch(),
 	}
 	slices.SortFunc(acks, func(a, b acknowledgement) int {
 		return cmp.Or(slices.Compare(a.topicID[:], b.topicID[:]), a.tp.Compare(b.tp), cmp.Compare(a.offset, b.offset))
@@ -130,32 +211,38 @@ func (s *shareSessions) acknowledgeRequest(leader int32, acks []acknowledgement)
 	return req
 }
 
-func (s *shareSessions) acknowledge(leader int32, acks []acknowledgement) {
+func (s *shareSession) acknowledge(acks []acknowledgement) {
 	q := s.q
-	raw, err := s.request(leader, s.acknowledgeRequest(leader, acks))
+	raw, err := s.request(s.acknowledgeRequest(acks))
 	resp, _ := raw.(*kmsg.ShareAcknowledgeResponse)
 	if err == nil {
 		err = codeError(resp.ErrorCode, q.cfg.Group, resp.ErrorMessage)
 	}
-	problem := err
 	q.mu.Lock()
+	defer q.mu.Unlock()
+	lost, cause := 0, err
 	for _, a := range acks {
-		if resp == nil {
-			q.finish(a.lease, kafka.OutcomeUnknown(err))
-		} else if refused := cmp.Or(err, acknowledgeError(resp, a.sharePartition)); refused != nil {
-			problem = refused
-			q.finish(a.lease, fmt.Errorf("%w: %v", kafka.ErrLeaseLost, refused))
-		} else if a.kind != ackRenew {
+		failure := err
+		if failure == nil {
+			failure = acknowledgeError(resp, a.sharePartition)
+		}
+		switch {
+		case failure == nil && a.kind == ackRenew:
+		case failure == nil:
 			q.finish(a.lease, nil)
+		case resp == nil && a.kind != ackRenew:
+			q.finish(a.lease, kafka.OutcomeUnknown(failure))
+		default:
+			q.finish(a.lease, fmt.Errorf("%w: %w", kafka.ErrLeaseLost, failure))
+		}
+		if failure != nil {
+			lost, cause = lost+1, failure
 		}
 	}
-	q.mu.Unlock()
 	if err != nil {
-		s.reset(leader, err)
+		lost += s.reset(err)
 	}
-	if problem != nil {
-		q.reportProblem(problem)
-	}
+	s.warnOfLost(lost, cause)
 }
 
 func acknowledgeError(resp *kmsg.ShareAcknowledgeResponse, at sharePartition) error {
@@ -167,105 +254,4 @@ func acknowledgeError(resp *kmsg.ShareAcknowledgeResponse, at sharePartition) er
 		}
 	}
 	return errNoResponse
-}
-
-// fetchNext stays with a leader while it has records, for up to a second.
-func (s *shareSessions) fetchNext(assignment map[int32][]sharePartition, wanted int) {
-	leaders := slices.Sorted(maps.Keys(assignment))
-	leader, wait, start := leaders[s.turn%len(leaders)], fetchWait/time.Duration(len(leaders)), time.Now()
-	got, err := s.fetch(leader, assignment[leader], wanted, wait)
-	if s.q.reportProblem(err); !got {
-		sleep(s.q.closing, wait-time.Since(start)) // errors come back at once
-	}
-	if !got || time.Since(s.turnBegan) > time.Second {
-		s.turn, s.turnBegan = s.turn%len(leaders)+1, time.Now()
-	}
-}
-
-func (s *shareSessions) fetchRequest(leader int32, parts []sharePartition) *kmsg.ShareFetchRequest {
-	const recordLimit = 1 // acquire no more than MaxRecords, even within a batch
-	session := cmp.Or(s.open[leader], &shareSession{})
-	req := &kmsg.ShareFetchRequest{
-		GroupID: &s.q.cfg.Group, MemberID: &s.q.memberID, ShareSessionEpoch: session.nextEpoch(),
-		MinBytes: 1, MaxBytes: partitionFetchBytes, ShareAcquireMode: recordLimit,
-	}
-	for i, p := range parts {
-		if i == 0 || p.topicID != parts[i-1].topicID {
-			req.Topics = append(req.Topics, kmsg.ShareFetchRequestTopic{TopicID: p.topicID})
-		}
-		t := &req.Topics[len(req.Topics)-1]
-		t.Partitions = append(t.Partitions, kmsg.ShareFetchRequestTopicPartition{Partition: p.tp.Partition})
-	}
-	for _, p := range session.partitions {
-		if !slices.Contains(parts, p) {
-			req.ForgottenTopicsData = append(req.ForgottenTopicsData,
-				kmsg.ShareFetchRequestForgottenTopicsData{TopicID: p.topicID, Partitions: []int32{p.tp.Partition}})
-		}
-	}
-	s.open[leader], session.partitions = session, parts
-	return req
-}
-
-func (s *shareSessions) fetch(leader int32, parts []sharePartition, n int, wait time.Duration) (got bool, err error) {
-	req := s.fetchRequest(leader, parts)
-	req.MaxWaitMillis, req.MaxRecords, req.BatchSize = millis(wait), int32(pollLimit(n)), int32(pollLimit(n))
-	raw, err := s.request(leader, req)
-	resp, _ := raw.(*kmsg.ShareFetchResponse)
-	if err == nil {
-		err = codeError(resp.ErrorCode, s.q.cfg.Group, resp.ErrorMessage)
-	}
-	if err != nil {
-		s.reset(leader, err)
-		return false, err
-	}
-	for _, t := range resp.Topics {
-		for _, p := range t.Partitions {
-			for _, at := range parts {
-				if at.topicID == t.TopicID && at.tp.Partition == p.Partition {
-					err = cmp.Or(err, codeError(p.ErrorCode, at.tp, p.ErrorMessage), s.q.onAcquired(leader, at, &p))
-					got = got || len(p.AcquiredRecords) > 0
-				}
-			}
-		}
-	}
-	return got, err
-}
-
-// onAcquired makes leases of the acquired offsets. The batches may hold other records too.
-func (q *queue) onAcquired(leader int32, at sharePartition, p *kmsg.ShareFetchResponseTopicPartition) (err error) {
-	if len(p.AcquiredRecords) == 0 {
-		return nil
-	}
-	read, _ := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{Topic: at.tp.Topic, Partition: p.Partition},
-		&kmsg.FetchResponseTopicPartition{RecordBatches: p.Records}, q.c.decompressor, nil)
-	missing := ackGap // markers, and what compaction has removed
-	if read.Err != nil {
-		missing, err = ackRelease, fmt.Errorf("%w: %s: %w", kafka.ErrCorrupt, at.tp, read.Err)
-	}
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	for _, acquired := range p.AcquiredRecords {
-		for offset := acquired.FirstOffset; offset <= acquired.LastOffset; {
-			l := &lease{
-				leaseKey: leaseKey{at, offset}, last: acquired.LastOffset, leader: leader, answer: missing,
-				attempt: int(acquired.DeliveryCount), due: time.Now(), renewed: time.Now(), done: make(chan struct{}),
-			}
-			i, found := slices.BinarySearchFunc(read.Records, offset, func(r *kgo.Record, offset int64) int {
-				return cmp.Compare(r.Offset, offset)
-			})
-			if found {
-				l.delivery = &stream.Delivery{Record: toRecord(read.Records[i]), Attempt: l.attempt}
-				l.last, l.leaderEpoch, l.answer, l.due = offset, l.delivery.LeaderEpoch, ackRelease, l.due.Add(q.cfg.Lease)
-				q.mu.ready = append(q.mu.ready, l)
-			} else if i < len(read.Records) {
-				l.last = min(l.last, read.Records[i].Offset-1)
-			}
-			if old := q.mu.leases[l.leaseKey]; old != nil {
-				q.finish(old, kafka.ErrLeaseLost)
-			}
-			q.mu.leases[l.leaseKey], offset = l, l.last+1
-		}
-	}
-	q.mu.changed.broadcast()
-	return err
 }

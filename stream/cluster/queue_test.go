@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"runtime"
 	"slices"
 	"strings"
@@ -39,13 +40,38 @@ func receive(t *testing.T, q stream.Queue, value string, attempt int) *stream.De
 	return d
 }
 
-func requireEmpty(t *testing.T, q stream.Queue) {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+// tryReceive returns the error of a short Receive.
+func tryReceive(t *testing.T, q stream.Queue) error {
+	ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
 	defer cancel()
 	_, err := q.Receive(ctx, 1)
-	is(t, "an empty queue", err, context.DeadlineExceeded)
+	return err
 }
+
+func requireEmpty(t *testing.T, q stream.Queue) {
+	t.Helper()
+	is(t, "an empty queue", tryReceive(t, q), context.DeadlineExceeded)
+}
+
+// queueLog collects what a client logs.
+type queueLog struct {
+	sync.Mutex
+	text strings.Builder
+}
+
+func (l *queueLog) Write(p []byte) (int, error) {
+	l.Lock()
+	defer l.Unlock()
+	return l.text.Write(p)
+}
+
+func (l *queueLog) count(s string) int {
+	l.Lock()
+	defer l.Unlock()
+	return strings.Count(l.text.String(), s)
+}
+
+func (l *queueLog) logger() *slog.Logger { return slog.New(slog.NewTextHandler(l, nil)) }
 
 // A queue starts at the log start and skips aborted records. Answers hold for its successor, and delays are kept.
 func TestQueueAnswers(t *testing.T) {
@@ -138,9 +164,16 @@ func TestQueueRefusals(t *testing.T) {
 			is(t, "NewQueue", err, either(c, nil, stream.ErrInvalidConfig))
 		}
 		testkit.Must(c.NewQueue(ctx, cfg))(t)
-		_, err := c.Admin().Explain(ctx, cfg.Group)
-		is(t, "Explain", err, either(c, nil, stream.ErrUnsupported))
-		_, err = c.Admin().Redrive(ctx, cfg.Group, nil)
+		var errs []error
+		for _, err := range c.Admin().DeadLetters(ctx, cfg.Group) {
+			errs = append(errs, err)
+		}
+		is(t, "DeadLetters", errors.Join(errs...), either(c, nil, stream.ErrUnsupported))
+		if !on(t, "kfake") {
+			_, err := c.NewConsumer(ctx, stream.ConsumerConfig{Group: cfg.Group, Topics: cfg.Topics})
+			is(t, "a queue's name", err, stream.ErrInconsistentProtocol)
+		}
+		_, err := c.Admin().Redrive(ctx, cfg.Group, nil)
 		is(t, "Redrive", err, either(c, nil, stream.ErrUnsupported))
 		cfg.Group = newConsumer(t, c, memberConfig()).Group().Group
 		_, err = c.NewQueue(ctx, cfg)
@@ -165,14 +198,22 @@ func TestQueueDeadLetter(t *testing.T) {
 		testkit.Check(t, q.Reject(t.Context(), nil, receive(t, q, "0", 1)))
 		co := newConsumer(t, c, stream.ConsumerConfig{Topics: []string{"dlq.t"}, Reset: stream.ResetEarliest})
 		testkit.Eq(t, "copies", values(gather(t, co, 1)), numbers(0, 1))
+
+		create(t, enabling, "dlq.u", 1)
+		testkit.Must(c.NewQueue(t.Context(), stream.QueueConfig{Group: cfg.Group, Topics: []string{"dlq.u"}}))(t)
+		cfg.DeadLetter = "dlq.u"
+		_, err = c.NewQueue(t.Context(), cfg)
+		is(t, "a loop", err, stream.ErrInvalidConfig)
 	})
 }
 
-// On Kafka a delayed record holds up its partition after 2000 offsets, as the manual warns.
+// On Kafka a delayed record holds up its partition after 2000 offsets. Receive, the log and Explain say so.
 func TestQueueWindow(t *testing.T) {
-	onKafka(t, func(t *testing.T, c stream.Client, _ func() stream.Client) {
-		ctx, cancel := context.WithTimeout(t.Context(), hang)
+	onKafka(t, func(t *testing.T, _ stream.Client, _ func() stream.Client) {
+		ctx, cancel := context.WithTimeout(t.Context(), 2*hang)
 		defer cancel()
+		var log queueLog
+		c := connect(t, kafka.Addrs, cluster.Options{Logger: log.logger()})
 		create(t, c, "t", 1)
 		for i := 0; i < 3000; i += 500 {
 			fill(t, c, tp("t", 0), i, i+500)
@@ -185,6 +226,43 @@ func TestQueueWindow(t *testing.T) {
 			testkit.Check(t, q.Accept(ctx, ds...))
 			n += len(ds)
 		}
-		requireEmpty(t, q)
+		const want = "offsets from 2000 wait until offset 0 is finished"
+		requireExplained(t, c, cfg.Group, tp("t", 0), want)
+		eventually(t, "the cause is named", func() bool {
+			return strings.Contains(fmt.Sprint(tryReceive(t, q)), want) && log.count(want) > 0
+		})
+	})
+}
+
+// A free worker gets the records of all partitions, also of later ones, though another Queue value takes none. A
+// partition with a backlog starves no other.
+func TestQueueReachesAllPartitions(t *testing.T) {
+	withQueues(t, func(t *testing.T, c stream.Client, cfg stream.QueueConfig) {
+		ctx, cancel := context.WithTimeout(t.Context(), hang)
+		defer cancel()
+		cfg.Topics = []string{"t", "later"}
+		testkit.Must(c.NewQueue(ctx, cfg))(t)
+		q := testkit.Must(c.NewQueue(ctx, cfg))(t)
+		reach := func(each int, tps ...stream.TopicPartition) {
+			for _, at := range tps {
+				fill(t, c, at, 0, each)
+			}
+			for seen := map[stream.TopicPartition]int{}; len(seen) < len(tps); {
+				ds, err := q.Receive(ctx, 1)
+				if err != nil {
+					t.Fatalf("got %v of %v: %v", seen, tps, err)
+				}
+				d := ds[0]
+				testkit.Check(t, q.Accept(ctx, d))
+				if seen[tp(d.Topic, d.Partition)]++; each > 1 && seen[tp(d.Topic, d.Partition)] == each {
+					t.Fatalf("a partition starves: %v", seen)
+				}
+				<-time.After(5 * time.Millisecond)
+			}
+		}
+		reach(1, tp("t", 0), tp("t", 1))
+		create(t, c, "later", 2)
+		reach(1, tp("later", 0), tp("later", 1))
+		reach(500, tp("t", 0), tp("t", 1), tp("later", 0), tp("later", 1))
 	})
 }

@@ -1,0 +1,187 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"iter"
+	"maps"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/runnelmq/runnel/stream"
+)
+
+func (c *conn) describeShareGroup(ctx context.Context, name string) (info groupDescription, err error) {
+	req := &kmsg.ShareGroupDescribeRequest{GroupIDs: []string{name}}
+	err = query(ctx, c, req, func(resp *kmsg.ShareGroupDescribeResponse) error {
+		for _, g := range resp.Groups {
+			info.GroupInfo = stream.GroupInfo{Group: name, State: g.GroupState, Queue: &stream.QueueInfo{Open: len(g.Members)}}
+			for _, m := range g.Members {
+				info.topics = append(info.topics, m.SubscribedTopicNames...)
+			}
+			return codeError(g.ErrorCode, name, g.ErrorMessage)
+		}
+		return errNoResponse
+	})
+	return info, err
+}
+
+// sharePosition is a share group's stored state in a partition. Both figures are -1 until a record is answered.
+type sharePosition struct {
+	start int64 // all records below it are finished
+	lag   int64 // unfinished offsets up to the log end
+	err   error
+}
+
+func (c *conn) sharePositions(ctx context.Context, name string) (map[stream.TopicPartition]sharePosition, error) {
+	out, req := map[stream.TopicPartition]sharePosition{}, kmsg.NewPtrDescribeShareGroupOffsetsRequest()
+	req.Groups = []kmsg.DescribeShareGroupOffsetsRequestGroup{{GroupID: name}}
+	return out, query(ctx, c, req, func(resp *kmsg.DescribeShareGroupOffsetsResponse) (err error) {
+		for _, g := range resp.Groups {
+			err = codeError(g.ErrorCode, name, g.ErrorMessage)
+			for _, t := range g.Topics {
+				for _, p := range t.Partitions {
+					tp := partition(t.Topic, p.Partition)
+					out[tp] = sharePosition{p.StartOffset, p.Lag, codeError(p.ErrorCode, tp, p.ErrorMessage)}
+				}
+			}
+		}
+		return err
+	})
+}
+
+// measureQueue adds the settings and figures to a queue's description. It omits unreadable partitions.
+func (a admin) measureQueue(ctx context.Context, g *groupReport) (err error) {
+	c, info := a.c.conn, g.Queue
+	all, _, err := c.settings(ctx, groupResource(g.Group))
+	if err != nil && !errors.Is(err, ErrAccessDenied) {
+		return err
+	}
+	g.settings = parseShareSettings(all)
+	info.MaxAttempts, info.Lease, info.DeadLetter = g.settings.maxAttempts, g.settings.lease, g.settings.deadLetter
+	if g.stored, err = c.sharePositions(ctx, g.Group); err != nil {
+		return err
+	}
+	g.topics = append(topicsOf(partitionsOf(g.stored)), g.topics...)
+	info.Topics = slices.Compact(slices.Sorted(slices.Values(g.topics)))
+	m, err := c.metadata(ctx, append([]string{}, info.Topics...))
+	if err != nil {
+		return err
+	}
+	tps := slices.DeleteFunc(m.partitions(), func(tp stream.TopicPartition) bool {
+		return m.leader(tp) < 0 || g.stored[tp].err != nil
+	})
+	if g.Offsets, g.ends, err = c.bounds(ctx, stream.ReadCommitted, tps); err != nil {
+		return err
+	}
+	for tp, start := range g.Offsets {
+		if p, ok := g.stored[tp]; ok && p.start > start.Offset {
+			g.Offsets[tp] = stream.OffsetMetadata{Offset: p.start, LeaderEpoch: -1}
+		}
+	}
+	return a.countQueue(ctx, g)
+}
+
+// countQueue sets a queue's lag and figures. Brokers do not show leases, so all unfinished records count as ready except
+// those that this client holds.
+func (a admin) countQueue(ctx context.Context, g *groupReport) (err error) {
+	if g.Lag, err = a.c.lag(ctx, g.Offsets, stream.ReadCommitted); err != nil {
+		return err
+	}
+	// The stored start is one answer behind, so its record may have been finished days ago. The age is taken from the
+	// last offset at which the first unfinished record can be.
+	held, firstHeld := a.c.heldRecords(g.Group)
+	later := stream.Offsets{}
+	for tp, start := range g.Offsets {
+		offset := g.ends[tp].Offset - g.stored[tp].lag
+		if first, ok := firstHeld[tp]; ok {
+			offset = min(offset, first)
+		}
+		if g.stored[tp].lag > 0 && offset > start.Offset {
+			later[tp] = stream.OffsetMetadata{Offset: offset}
+		}
+	}
+	ages, err := a.c.lag(ctx, later, stream.ReadCommitted)
+	g.Queue.Partitions = map[stream.TopicPartition]stream.QueueStats{}
+	for tp, lag := range g.Lag {
+		if p, ok := g.stored[tp]; ok && p.lag >= 0 {
+			lag.Records = min(lag.Records, p.lag)
+		}
+		if age, ok := ages[tp]; ok || lag.Records == 0 {
+			lag.Time = age.Time
+		}
+		s := held[tp]
+		s.Ready, s.Oldest = max(lag.Records-s.InWork-s.Waiting, 0), lag.Time
+		g.Lag[tp], g.Queue.Partitions[tp], g.Queue.QueueStats = lag, s, addStats(g.Queue.QueueStats, s)
+	}
+	return err
+}
+
+func addStats(s, o stream.QueueStats) stream.QueueStats {
+	if s.Waiting == 0 || o.Waiting > 0 && o.WaitingUntil.Before(s.WaitingUntil) {
+		s.WaitingUntil = o.WaitingUntil
+	}
+	s.Ready, s.InWork, s.Waiting = s.Ready+o.Ready, s.InWork+o.InWork, s.Waiting+o.Waiting
+	s.Oldest = max(s.Oldest, o.Oldest)
+	return s
+}
+
+// heldRecords counts the records that this client's Queue values of a name have in work or delay, and finds each
+// partition's first.
+func (c *client) heldRecords(
+	name string,
+) (held map[stream.TopicPartition]stream.QueueStats, first map[stream.TopicPartition]int64) {
+	c.mu.Lock()
+	open := maps.Clone(c.mu.open)
+	c.mu.Unlock()
+	held, first = map[stream.TopicPartition]stream.QueueStats{}, map[stream.TopicPartition]int64{}
+	for ch := range open {
+		if q, ok := ch.(*queue); ok && q.cfg.Group == name {
+			q.mu.Lock()
+			for _, l := range q.mu.leases {
+				if offset, ok := first[l.tp]; !ok || l.offset < offset {
+					first[l.tp] = l.offset
+				}
+				if q.mu.delivered[l.delivery] != nil {
+					held[l.tp] = addStats(held[l.tp], stream.QueueStats{InWork: 1})
+				} else if l.answered && !l.isDue() {
+					held[l.tp] = addStats(held[l.tp], stream.QueueStats{Waiting: l.last - l.offset + 1, WaitingUntil: l.due})
+				}
+			}
+			q.mu.Unlock()
+		}
+	}
+	return held, first
+}
+
+// setQueueStart makes a queue without members begin at these offsets, with no record after them finished.
+func (c *conn) setQueueStart(ctx context.Context, queue string, o stream.Offsets) error {
+	req := &kmsg.AlterShareGroupOffsetsRequest{GroupID: queue}
+	for topic, ps := range byTopic(partitionsOf(o)) {
+		t := kmsg.AlterShareGroupOffsetsRequestTopic{Topic: topic}
+		for _, n := range ps {
+			t.Partitions = append(t.Partitions,
+				kmsg.AlterShareGroupOffsetsRequestTopicPartition{Partition: n, StartOffset: o[partition(topic, n)].Offset})
+		}
+		req.Topics = append(req.Topics, t)
+	}
+	return update(ctx, c, req, func(resp *kmsg.AlterShareGroupOffsetsResponse) error {
+		errs := []error{codeError(resp.ErrorCode, queue, resp.ErrorMessage)}
+		for _, t := range resp.Topics {
+			for _, p := range t.Partitions {
+				errs = append(errs, codeError(p.ErrorCode, partition(t.Topic, p.Partition), p.ErrorMessage))
+			}
+		}
+		return cmp.Or(errs...)
+	})
+}
+
+func (a admin) DeadLetters(context.Context, string) iter.Seq2[stream.DeadLetter, error] {
+	return func(yield func(stream.DeadLetter, error) bool) { yield(stream.DeadLetter{}, errNoDeadList) }
+}
+
+func (a admin) Redrive(context.Context, string, func(stream.DeadLetter) bool) (int, error) {
+	return 0, errNoDeadList
+}

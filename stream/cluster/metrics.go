@@ -1,0 +1,100 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"sync"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// metricsTimeout limits the requests of Metrics, so that a scrape succeeds during an outage.
+const metricsTimeout = 2 * time.Second
+
+// Metrics covers the producers and queues that this client has opened. Topics, partitions and syncs are the brokers' to
+// count.
+func (c *client) Metrics() stream.Metrics {
+	ctx, cancel := context.WithTimeout(context.Background(), metricsTimeout)
+	defer cancel()
+	var requests sync.WaitGroup
+	for name := range c.counters().Queues {
+		requests.Go(func() { c.refreshQueueStats(ctx, name) })
+	}
+	requests.Wait()
+	m := c.counters()
+	for name, p := range m.Producers {
+		p.At = m.At
+		m.Producers[name] = p
+		m.AppendedBatches += p.Batches
+		m.AppendedRecords += p.Records
+		m.AppendedBytes += p.WrittenBytes
+	}
+	return m
+}
+
+// refreshQueueStats keeps the last figures after an error, since zeros would look like an empty queue.
+func (c *client) refreshQueueStats(ctx context.Context, name string) {
+	g, err := admin{c}.group(ctx, name)
+	if err != nil && !errors.Is(err, kafka.ErrUnknownGroup) {
+		c.o.Logger.Warn("cannot read the queue's backlog", "queue", kafka.Printable(name), "error", err)
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	m := c.mu.queues[name]
+	if m.QueueStats = (stream.QueueStats{}); g.Queue != nil {
+		m.QueueStats = g.Queue.QueueStats
+	}
+	c.mu.queues[name] = m
+}
+
+func (c *client) counters() stream.Metrics {
+	c.mu.Lock()
+	m := stream.Metrics{At: time.Now(), Producers: maps.Clone(c.mu.producers), Queues: maps.Clone(c.mu.queues)}
+	open := maps.Clone(c.mu.open)
+	c.mu.Unlock()
+	for ch := range open {
+		countersOf(ch, true)(m)
+	}
+	return m
+}
+
+// countersOf reads a child's counters. The result adds them to the maps of sums, and takes no lock.
+func countersOf(ch child, open bool) (addTo func(sums stream.Metrics)) {
+	switch ch := ch.(type) {
+	case *producer:
+		m := ch.Metrics()
+		if !open {
+			m.BufferBytes, m.BufferMemory = 0, 0
+		}
+		return func(sums stream.Metrics) { sums.Producers[ch.cfg.Name] = addProducer(sums.Producers[ch.cfg.Name], m) }
+	case *queue:
+		ch.mu.Lock()
+		defer ch.mu.Unlock()
+		m := ch.mu.counts
+		return func(sums stream.Metrics) { sums.Queues[ch.cfg.Group] = addQueue(sums.Queues[ch.cfg.Group], m) }
+	}
+	return func(stream.Metrics) {}
+}
+
+func addProducer(a, b stream.ProducerMetrics) stream.ProducerMetrics {
+	return stream.ProducerMetrics{
+		Records: a.Records + b.Records, Batches: a.Batches + b.Batches,
+		Bytes: a.Bytes + b.Bytes, WrittenBytes: a.WrittenBytes + b.WrittenBytes,
+		Failed: a.Failed + b.Failed, Retries: a.Retries + b.Retries,
+		QueueTime: a.QueueTime + b.QueueTime, QueuedBatches: a.QueuedBatches + b.QueuedBatches,
+		AckTime: a.AckTime + b.AckTime, AckedBatches: a.AckedBatches + b.AckedBatches,
+		BufferBytes: a.BufferBytes + b.BufferBytes, BufferMemory: a.BufferMemory + b.BufferMemory,
+		Waits: a.Waits + b.Waits, WaitTime: a.WaitTime + b.WaitTime,
+	}
+}
+
+func addQueue(a, b stream.QueueMetrics) stream.QueueMetrics {
+	return stream.QueueMetrics{
+		QueueStats: a.QueueStats, Delivered: a.Delivered + b.Delivered, Accepted: a.Accepted + b.Accepted,
+		Released: a.Released + b.Released, Expired: a.Expired + b.Expired, Died: a.Died + b.Died,
+	}
+}

@@ -1,0 +1,166 @@
+package cluster
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// fetchState is what a queue's fetches have shown of a partition.
+type fetchState struct {
+	end   int64 // after the highest acquired offset
+	empty bool  // its leader's last response had no records
+}
+
+// demand is the number of records to fetch; mu is held.
+func (q *queue) demand() int {
+	if q.closing.Err() != nil {
+		return 0
+	}
+	return q.mu.wanted - len(q.mu.ready)
+}
+
+func (s *shareSession) fetchRequest(parts []sharePartition) *kmsg.ShareFetchRequest {
+	const recordLimit = 1 // acquire no more than MaxRecords, even within a batch
+	req := &kmsg.ShareFetchRequest{
+		GroupID: &s.q.cfg.Group, MemberID: &s.q.memberID, ShareSessionEpoch: s.nextEpoch(),
+		MinBytes: 1, MaxBytes: partitionFetchBytes, ShareAcquireMode: recordLimit,
+	}
+	for i, p := range parts {
+		if i == 0 || p.topicID != parts[i-1].topicID {
+			req.Topics = append(req.Topics, kmsg.ShareFetchRequestTopic{TopicID: p.topicID})
+		}
+		t := &req.Topics[len(req.Topics)-1]
+		t.Partitions = append(t.Partitions, kmsg.ShareFetchRequestTopicPartition{Partition: p.tp.Partition})
+	}
+	changed := !slices.Equal(s.partitions, parts)
+	for _, p := range s.partitions {
+		if changed && !slices.Contains(parts, p) {
+			req.ForgottenTopicsData = append(req.ForgottenTopicsData,
+				kmsg.ShareFetchRequestForgottenTopicsData{TopicID: p.topicID, Partitions: []int32{p.tp.Partition}})
+		}
+	}
+	s.partitions = parts
+	return req
+}
+
+// fetch asks for the records that callers wait for, and reports whether it got any.
+func (s *shareSession) fetch() (got bool) {
+	q, start := s.q, time.Now()
+	q.mu.Lock()
+	n, parts, assigned, leaders := q.demand(), q.mu.partitions[s.leader], q.mu.assigned, len(q.mu.partitions)
+	q.mu.Unlock()
+	if n <= 0 || len(parts) == 0 {
+		return false
+	}
+	req, wait := s.fetchRequest(parts), fetchWait/time.Duration(min(leaders, 10))
+	req.MaxWaitMillis, req.MaxRecords, req.BatchSize = millis(wait), int32(pollLimit(n)), int32(pollLimit(n))
+	raw, err := s.request(req)
+	resp, _ := raw.(*kmsg.ShareFetchResponse)
+	if err == nil {
+		err = codeError(resp.ErrorCode, q.cfg.Group, resp.ErrorMessage)
+	}
+	var problem error
+	if err == nil {
+		got, problem = s.onFetched(resp, assigned)
+	} else if !isAny(err, kerr.ShareSessionNotFound) { // a session ends with its idle connection
+		problem = err
+	}
+	q.mu.Lock()
+	if s.setProblem(problem); err != nil {
+		s.warnOfLost(s.reset(err), err)
+	}
+	for _, p := range parts {
+		q.mu.fetched[p] = fetchState{q.mu.fetched[p].end, !got}
+	}
+	q.mu.Unlock()
+	if !got {
+		sleep(q.closing, wait-time.Since(start)) // errors come back at once
+	}
+	return got
+}
+
+// onFetched returns the first error of an assigned partition. The group may not have set up the others yet.
+func (s *shareSession) onFetched(resp *kmsg.ShareFetchResponse, assigned map[sharePartition]bool) (got bool, err error) {
+	results := map[sharePartition]*kmsg.ShareFetchResponseTopicPartition{}
+	for _, t := range resp.Topics {
+		for i, p := range t.Partitions {
+			results[sharePartition{t.TopicID, partition("", p.Partition)}] = &t.Partitions[i]
+		}
+	}
+	for _, at := range s.partitions {
+		switch p := results[sharePartition{at.topicID, partition("", at.tp.Partition)}]; {
+		case p == nil:
+		case len(p.AcquiredRecords) > 0:
+			got, err = true, cmp.Or(err, s.q.onAcquired(s.leader, at, p))
+		case assigned[at]:
+			err = cmp.Or(err, codeError(p.ErrorCode, at.tp, p.ErrorMessage))
+		}
+	}
+	return got, err
+}
+
+// ownRecord copies a record. Each response has the whole batch, which a delayed record must not keep in memory.
+func ownRecord(k *kgo.Record) stream.Record {
+	r := toRecord(k)
+	r.Key, r.Value = bytes.Clone(r.Key), bytes.Clone(r.Value)
+	for i, h := range r.Headers {
+		r.Headers[i] = stream.Header{Key: strings.Clone(h.Key), Value: bytes.Clone(h.Value)}
+	}
+	return r
+}
+
+// onAcquired makes leases of the acquired offsets. The batches may hold other records too.
+func (q *queue) onAcquired(leader int32, at sharePartition, p *kmsg.ShareFetchResponseTopicPartition) (err error) {
+	read, _ := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{Topic: at.tp.Topic, Partition: p.Partition},
+		&kmsg.FetchResponseTopicPartition{Partition: p.Partition, RecordBatches: p.Records}, q.c.decompressor, nil)
+	if read.Err != nil {
+		err = fmt.Errorf("%w: %s: %w", kafka.ErrCorrupt, at.tp, read.Err)
+	}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	now := time.Now()
+	for _, acquired := range p.AcquiredRecords {
+		q.mu.fetched[at] = fetchState{end: max(q.mu.fetched[at].end, acquired.LastOffset+1)}
+		for offset := acquired.FirstOffset; offset <= acquired.LastOffset; {
+			l := &lease{
+				leaseKey: leaseKey{at, offset}, last: acquired.LastOffset, leader: leader, answer: ackRelease,
+				attempt: int(acquired.DeliveryCount), acquired: now, renewed: now, done: make(chan struct{}),
+			}
+			i, found := slices.BinarySearchFunc(read.Records, offset, func(r *kgo.Record, offset int64) int {
+				return cmp.Compare(r.Offset, offset)
+			})
+			if i < len(read.Records) {
+				l.last = min(l.last, max(read.Records[i].Offset-1, offset))
+			}
+			switch {
+			case found:
+				l.delivery = &stream.Delivery{Record: ownRecord(read.Records[i]), Attempt: l.attempt}
+				l.leaderEpoch, q.mu.ready = l.delivery.LeaderEpoch, append(q.mu.ready, l)
+				if !q.isLastAttempt(l) { // its caller may have left
+					l.due = now.Add(q.mu.settings.lease)
+				}
+			case err != nil:
+				q.setAnswer(l, ackRelease, q.mu.settings.lease, err)
+			default: // markers, and what compaction has removed
+				q.setAnswer(l, ackGap, 0, nil)
+			}
+			if old := q.mu.leases[l.leaseKey]; old != nil {
+				q.finish(old, kafka.ErrLeaseLost)
+			}
+			q.mu.leases[l.leaseKey], offset = l, l.last+1
+		}
+	}
+	q.wakeCaller()
+	return err
+}
