@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"net"
 	"sync"
 	"time"
 
@@ -20,8 +21,9 @@ import (
 // consumer has its own set.
 type conn struct {
 	*kgo.Client
-	timeout time.Duration
-	leaders *sync.Map // topic → the last known leader of one of its partitions
+	timeout      time.Duration
+	leaders      *sync.Map // topic → the last known leader of one of its partitions
+	coordinators *sync.Map // coordinatorKey → broker id
 }
 
 // maxVersions selects the transaction protocol that Kafka 3 and 4 share, and requests that name their topics. Fetch
@@ -37,7 +39,7 @@ func (c *client) newConn(opts ...kgo.Opt) (*conn, error) {
 	for key, v := range maxVersions {
 		versions.SetMaxKeyVersion(int16(key), v)
 	}
-	opts = append(opts, kgo.SeedBrokers(c.seeds...), kgo.ClientID(c.o.ClientID), kgo.Dialer(c.o.dial),
+	opts = append(opts, kgo.SeedBrokers(c.seeds...), kgo.ClientID(c.o.ClientID), kgo.Dialer(c.dial),
 		kgo.MaxVersions(versions), kgo.DisableClientMetrics(), kgo.MetadataMinAge(10*time.Millisecond),
 		kgo.RetryBackoffFn(backoff), kgo.RequestRetries(5), kgo.BrokerMaxReadBytes(1<<30))
 	if m := c.o.SASL.mechanism; m != nil {
@@ -47,7 +49,16 @@ func (c *client) newConn(opts ...kgo.Opt) (*conn, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", kafka.ErrInvalidConfig, err)
 	}
-	return &conn{cl, c.o.RequestTimeout, new(sync.Map)}, nil
+	return &conn{cl, c.o.RequestTimeout, new(sync.Map), new(sync.Map)}, nil
+}
+
+// dial returns the only type of error after which franz-go tries another broker, whatever Options.Dial has returned.
+func (c *client) dial(ctx context.Context, network, address string) (net.Conn, error) {
+	nc, err := c.o.dial(ctx, network, address)
+	if op, ok := errors.AsType[*net.OpError](err); err != nil && (!ok || op.Op != "dial") {
+		err = &net.OpError{Op: "dial", Net: network, Err: err}
+	}
+	return nc, err
 }
 
 // backoff is the pause after a number of failed attempts.
@@ -68,6 +79,9 @@ func (c *conn) retry(ctx context.Context, attempt func(ctx context.Context) erro
 		}
 		if !isTransient(err) {
 			return err
+		}
+		if isAny(err, kerr.NotCoordinator, kerr.CoordinatorNotAvailable) {
+			c.coordinators.Clear()
 		}
 		if last = err; errors.Is(err, kerr.ConcurrentTransactions) {
 			failures = min(failures, 3) // a takeover must hit the pause between two transactions of the older instance

@@ -187,7 +187,11 @@ func (c *consumer) leave(announce bool) {
 	req := &kmsg.LeaveGroupRequest{Group: c.cfg.Group, Members: []kmsg.LeaveGroupRequestMember{
 		{MemberID: m.id, InstanceID: nullable(c.cfg.InstanceID)},
 	}}
-	c.unlocked(func() { _, _ = c.c.conn.Request(ctx, req) })
+	c.unlocked(func() {
+		_ = query(ctx, c.c.conn, req, func(resp *kmsg.LeaveGroupResponse) error {
+			return codeError(resp.ErrorCode, req.Group, nil)
+		})
+	})
 }
 
 // lose ends the membership without a chance to commit. The next poll joins again.

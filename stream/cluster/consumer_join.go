@@ -32,7 +32,8 @@ func (c *consumer) joinRequest(m *member) *kmsg.JoinGroupRequest {
 // join takes part in one rebalance, and leaves the result for a poll.
 func (c *consumer) join(m *member, req *kmsg.JoinGroupRequest) {
 	// The coordinator answers when the slowest member has polled.
-	patient := &conn{c.conn.Client, kafka.SaturatingAdd(c.cfg.MaxPollInterval, c.conn.timeout), c.conn.leaders}
+	patient := new(*c.conn)
+	patient.timeout = kafka.SaturatingAdd(c.cfg.MaxPollInterval, c.conn.timeout)
 	var joined *kmsg.JoinGroupResponse
 	err := query(m.ctx, patient, req, func(resp *kmsg.JoinGroupResponse) error {
 		if joined = resp; resp.ErrorCode != 0 && resp.ErrorCode != kerr.MemberIDRequired.Code {

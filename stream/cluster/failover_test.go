@@ -22,10 +22,11 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
+const perStep = 30 // records
+
 // pipeline writes numbers to topic t, through a plain and a named producer, while two Process calls copy them to out.
 // disturb runs during each of the steps. Every number must be acknowledged, and arrive once.
 func pipeline(t *testing.T, c stream.Client, dial func() stream.Client, steps int, disturb func(step int)) {
-	const perStep = 30
 	var h streamtest.History
 	create(t, c, "t", 3)
 	create(t, c, "out", 1)
@@ -73,6 +74,7 @@ func TestBrokersAreKilled(t *testing.T) {
 			if step%2 == 1 {
 				kafka.Kill(step / 2)
 			} else {
+				requireCopied(t, c, 3, (step+1)*perStep) // without the broker
 				testkit.Check(t, kafka.Revive(t.Context()))
 				awaitReplicas(t)
 			}
@@ -120,6 +122,36 @@ func TestLeadersMove(t *testing.T) {
 			k.ShufflePartitionLeaders()
 			k.RehashCoordinators()
 		})
+	})
+}
+
+// Calls find the new coordinators when the old ones never come back.
+func TestCoordinatorsAreGone(t *testing.T) {
+	onFake(t, func(t *testing.T, k *kfake.Cluster, dial dialFunc) {
+		var gone sync.Map
+		addrs := k.ListenAddrs()
+		c := connect(t, addrs, cluster.Options{Dial: func(ctx context.Context, network, address string) (net.Conn, error) {
+			isGone := func(int32) bool { _, ok := gone.Load(address); return ok }
+			if isGone(0) {
+				return nil, io.ErrClosedPipe
+			}
+			nc, err := dial(ctx, network, address)
+			return &lossyConn{Conn: nc, lose: isGone}, err
+		}})
+		create(t, c, "t", 1)
+		p := newProducer(t, c, stream.ProducerConfig{TransactionalID: "x"})
+		newProducer(t, c, stream.ProducerConfig{TransactionalID: "y"})
+		co := newConsumer(t, c, stream.ConsumerConfig{Group: "x"})
+		use := func() {
+			testkit.Check(t, begin(t, p).Commit(t.Context()))
+			testkit.Must(co.Committed(t.Context(), tp("t", 0)))(t)
+			testkit.Eq(t, "ids", len(testkit.Must(c.Admin().Transactions(t.Context()))(t)), 2)
+		}
+		use()
+		id := k.CoordinatorFor("x")
+		gone.Store(addrs[id], true)
+		testkit.Check(t, k.RemoveNode(id))
+		use()
 	})
 }
 

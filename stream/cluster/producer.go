@@ -9,8 +9,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kgo"
-
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
@@ -74,12 +72,10 @@ func (c *client) NewProducer(ctx context.Context, cfg stream.ProducerConfig) (st
 	if cfg.Name != "" {
 		id, p.sequences = namePrefix+cfg.Name, newSequences(p)
 	}
-	var opts []kgo.Opt
 	if id != "" {
 		p.session = &txnSession{p: p, name: id, id: noProducerID, busy: make(semaphore, 1)}
-		opts = append(opts, kgo.WithHooks(p.session))
 	}
-	if p.conn, err = c.newConn(opts...); err != nil {
+	if p.conn, err = c.newConn(); err != nil {
 		return nil, err
 	}
 	p.ctx, p.cancel = context.WithCancelCause(context.Background())

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -82,23 +81,15 @@ func (c *conn) readTxnState(ctx context.Context, name string) (txnState, error) 
 
 // txnSession is a producer's hold on a transactional id.
 type txnSession struct {
-	p       *producer
-	name    string
-	fenced  atomic.Bool
-	endTxns atomic.Int64 // requests written, including franz-go's own retries
+	p      *producer
+	name   string
+	fenced atomic.Bool
 	// stale means that the next transaction needs a new epoch. Otherwise a request of the last one that is still in the
 	// network could become part of it.
 	stale atomic.Bool
 
 	busy semaphore // held during requests to the coordinator; guards id
 	id   producerID
-}
-
-// OnBrokerWrite implements kgo.HookBrokerWrite.
-func (s *txnSession) OnBrokerWrite(_ kgo.BrokerMetadata, key int16, _ int, _, _ time.Duration, _ error) {
-	if key == int16(kmsg.EndTxn) {
-		s.endTxns.Add(1)
-	}
 }
 
 func (s *txnSession) checkFenced() error {

@@ -328,14 +328,17 @@ func (t *transaction) requestEnd(ctx context.Context, commit bool) error {
 		return err
 	}
 	req := &kmsg.EndTxnRequest{TransactionalID: s.name, ProducerID: s.id.id, ProducerEpoch: s.id.epoch, Commit: commit}
-	before := s.endTxns.Load()
-	err := update(ctx, t.p.conn, req, func(resp *kmsg.EndTxnResponse) error {
-		return codeError(resp.ErrorCode, s.name, nil)
+	err := t.p.conn.retry(ctx, func(ctx context.Context) error {
+		resp, err := req.RequestWith(ctx, t.p.conn)
+		if err = requestError(err); err == nil {
+			err = codeError(resp.ErrorCode, s.name, nil)
+		}
+		if err != nil && !isRefusal(err) { // the coordinator may have stored it
+			s.stale.Store(true)
+			t.inDoubt = t.inDoubt || commit
+		}
+		return err
 	})
-	if isAny(err, kafka.ErrOutcomeUnknown, kerr.UnknownServerError) || s.endTxns.Load() > before+1 {
-		s.stale.Store(true)
-		t.inDoubt = t.inDoubt || commit
-	}
 	if !commit && t.inDoubt && errors.Is(err, kerr.InvalidTxnState) {
 		t.committed = true
 		return nil

@@ -108,7 +108,8 @@ func TestMaxPollInterval(t *testing.T) {
 		co := newConsumer(t, c, cfg)
 		rs := gather(t, co, 2)
 		eventually(t, "the member is removed", func() bool {
-			return len(testkit.Must(c.Admin().Groups(t.Context(), "g"))(t)[0].Members) == 0
+			gs, err := c.Admin().Groups(t.Context(), "g") // Kafka deletes a group without members and offsets
+			return errors.Is(err, stream.ErrUnknownGroup) || err == nil && len(gs[0].Members) == 0
 		})
 		is(t, "commit", co.CommitRecords(t.Context(), rs...), stream.ErrUnknownMember)
 		late, ok := errors.AsType[*stream.PollTimeoutError](pollError(t, co))
