@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"fmt"
+	"runtime/debug"
 
 	"github.com/dustin/go-humanize/english"
 	"github.com/spf13/cobra"
@@ -50,6 +51,7 @@ func (a *app) move(t *ops.Target, to *clusterFlags, o move.Options) error {
 		return err
 	}
 	defer client.Close()
+	defer debug.SetGCPercent(debug.SetGCPercent(300)) // the heap is small, and franz-go allocates every response
 	o.Progress = func(done, total int64) { a.out.Progress(ops.Progress{What: "offsets", Done: done, Total: total}) }
 	info, err := move.Run(a.ctx, t.MoveSource(), client, o)
 	for _, note := range info.Notes {

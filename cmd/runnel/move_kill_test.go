@@ -12,6 +12,8 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -25,8 +27,9 @@ import (
 )
 
 var (
-	moveMB    = flag.Int("move.mb", 0, "megabytes that TestMoveKilled and TestMoveSpeed move; needs Java and Maven")
-	moveKills = flag.Int("move.kills", 50, "kills in TestMoveKilled")
+	moveMB      = flag.Int("move.mb", 0, "megabytes that TestMoveKilled and TestMoveSpeed move; needs Java and Maven")
+	moveKills   = flag.Int("move.kills", 50, "kills in TestMoveKilled")
+	moveBrokers = flag.Int("move.brokers", 1, "brokers in TestMoveKilled and TestMoveSpeed")
 )
 
 const movePartitions = 4
@@ -37,6 +40,7 @@ type realMove struct {
 	kafka    *realkafka.Cluster
 	client   stream.Client
 	binary   string
+	outage   bool // a run may give up on the cluster
 	producer stream.Producer
 	records  int                       // committed
 	sums     [movePartitions]hash.Hash // of those, as the console consumer prints them
@@ -50,10 +54,13 @@ func newRealMove(t *testing.T) *realMove {
 	m.binary = filepath.Join(m.tmp, "runnel")
 	testkit.Check(t, exec.CommandContext(ctx, "go", "build", "-o", m.binary, ".").Run())
 	// The records are old, so the broker forgets their producer at each check. By default that is every 10 minutes.
-	o := realkafka.Options{Tools: true, Settings: []string{"producer.id.expiration.check.interval.ms=1000"}}
+	o := realkafka.Options{Brokers: *moveBrokers, Tools: true, Settings: []string{
+		"producer.id.expiration.check.interval.ms=1000", "log.initial.task.delay.ms=0", "log.segment.delete.delay.ms=100",
+	}}
+	t.Setenv("_JAVA_OPTIONS", "-XX:TieredStopAtLevel=4") // a slow broker would flatter the move
 	m.kafka = testkit.Must(realkafka.Start(ctx, o))(t)
 	t.Cleanup(func() { testkit.Check(t, m.kafka.Close()) })
-	m.broker, m.client = m.kafka.Addrs[0], testkit.Must(cluster.Connect(ctx, m.kafka.Addrs, nil))(t)
+	m.broker, m.client = strings.Join(m.kafka.Addrs, ","), testkit.Must(cluster.Connect(ctx, m.kafka.Addrs, nil))(t)
 	t.Cleanup(func() { testkit.Check(t, m.client.Close()) })
 	testkit.Check(t, m.engine.Admin().CreateTopic(ctx, "load", stream.TopicConfig{Partitions: movePartitions}))
 	m.producer = testkit.Must(m.engine.NewProducer(ctx, stream.ProducerConfig{
@@ -100,8 +107,10 @@ func (m *realMove) command(ctx context.Context, flags string) (killed bool) {
 	if ctx.Err() != nil && cmd.ProcessState.ExitCode() <= 0 {
 		return cmd.ProcessState != nil && !cmd.ProcessState.Success()
 	}
-	m.t.Logf("%v: %s", time.Since(began), out)
-	testkit.Check(m.t, err)
+	m.t.Logf("%v, CPU %v: %s", time.Since(began), cmd.ProcessState.UserTime()+cmd.ProcessState.SystemTime(), out)
+	if !m.outage || !bytes.Contains(out, []byte("RequestTimeout")) {
+		testkit.Check(m.t, err)
+	}
 	return false
 }
 
@@ -116,8 +125,38 @@ func (m *realMove) arrived(ctx context.Context) (n int) {
 	return n
 }
 
+func (m *realMove) await(ctx context.Context, arrived int) {
+	for ctx.Err() == nil && m.arrived(ctx) < arrived {
+		<-time.After(5 * time.Millisecond)
+	}
+}
+
+// killBroker kills and restarts a broker while a run writes. It ends the run once that has got further.
+func (m *realMove) killBroker(ctx context.Context, id int) {
+	run, kill := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer kill()
+	step := *moveMB * 1000 / 100
+	goal := m.arrived(ctx) + step
+	wg.Go(func() {
+		m.await(run, goal)
+		m.kafka.Kill(id)
+		wg.Go(func() {
+			m.await(run, goal+2*step)
+			kill()
+		})
+		if err := m.kafka.Revive(ctx); err != nil {
+			m.t.Error(err)
+		}
+	})
+	m.outage = true
+	m.t.Logf("broker %d killed at %d offsets; the run went on: %v", id, goal, m.command(run, ""))
+	m.outage = false
+}
+
 // A move under load that is killed again and again ends with the committed records on Kafka, once and in order, even
-// for a consumer that reads uncommitted ones.
+// for a consumer that reads uncommitted ones. Three times a broker is killed too.
 func TestMoveKilled(t *testing.T) {
 	m, rand := newRealMove(t), testkit.Rand(t)
 	load, stop := context.WithCancel(t.Context())
@@ -133,7 +172,11 @@ func TestMoveKilled(t *testing.T) {
 		}
 	})
 	var points []int
-	for len(points) < *moveKills {
+	for outages := 0; len(points) < *moveKills; {
+		if outages < 3 && len(points) > (outages+1)**moveKills/4 {
+			m.killBroker(load, outages%*moveBrokers)
+			outages++
+		}
 		// Two kills in three are spread over the data. The third comes while a run starts and recovers.
 		goal, delay := max(len(points)**moveMB*1000 / *moveKills, m.arrived(load)+10), rand.IntN(5)
 		if len(points)%3 == 2 {
@@ -141,9 +184,7 @@ func TestMoveKilled(t *testing.T) {
 		}
 		ctx, kill := context.WithCancel(load)
 		wg.Go(func() {
-			for ctx.Err() == nil && m.arrived(ctx) < goal {
-				<-time.After(5 * time.Millisecond)
-			}
+			m.await(ctx, goal)
 			time.AfterFunc(time.Duration(delay)*time.Millisecond, kill)
 		})
 		if m.command(ctx, "") {
@@ -155,14 +196,20 @@ func TestMoveKilled(t *testing.T) {
 	m.command(load, "")
 	stop()
 	wg.Wait()
-	testkit.Check(t, m.engine.Admin().SetOffsets(t.Context(), "g", stream.Offsets{{Topic: "load"}: {Offset: 1}}))
+	// The group stands at a record that was written under load.
+	ctx, tp, at := t.Context(), stream.TopicPartition{Topic: "load"}, time.UnixMilli(1e12+int64(m.records-100))
+	offsets := testkit.Must(m.engine.Admin().OffsetsForTime(ctx, at, tp))(t)
+	testkit.Check(t, m.engine.Admin().SetOffsets(ctx, "g", offsets))
 	testkit.Check(t, m.engine.Close())
-	m.command(t.Context(), "--switch")
+	m.command(ctx, "--switch")
+	want := int64(m.records-100) / movePartitions
+	testkit.Eq(t, "the group's offset", testkit.Must(m.client.Admin().Groups(ctx, "g"))(t)[0].Offsets[tp].Offset, want)
+	testkit.Eq(t, "seek by time", testkit.Must(m.client.Admin().OffsetsForTime(ctx, at, tp))(t)[tp].Offset, want)
 	m.compare()
 }
 
 func (m *realMove) compare() {
-	t, args := m.t, m.args("--bootstrap-server $BROKER --topic load --from-beginning --timeout-ms 15000")
+	t, args := m.t, m.args("--bootstrap-server $BROKER --topic load --from-beginning --timeout-ms 30000")
 	for _, field := range []string{"timestamp", "partition", "headers", "key"} {
 		args = append(args, "--formatter-property", "print."+field+"=true")
 	}
@@ -189,27 +236,41 @@ func (m *realMove) compare() {
 	}
 }
 
-// It measures a move, with its verification, beside franz-go producing as many such records from memory.
+// It measures the whole command, with its verification, beside a connected franz-go client that produces as many such
+// records from memory. Both are idempotent and wait for all replicas. The first round warms the broker up.
 func TestMoveSpeed(t *testing.T) {
 	m, ctx := newRealMove(t), t.Context()
-	cl := testkit.Must(kgo.NewClient(kgo.SeedBrokers(m.broker), kgo.RecordPartitioner(kgo.ManualPartitioner()),
+	cl := testkit.Must(kgo.NewClient(kgo.SeedBrokers(m.kafka.Addrs...), kgo.RecordPartitioner(kgo.ManualPartitioner()),
 		kgo.ProducerBatchCompression(kgo.NoCompression())))(t)
 	defer cl.Close()
 	key, value := make([]byte, 10), make([]byte, 980)
 	headers := []kgo.RecordHeader{{Key: "h", Value: key}}
-	for round := range 3 {
+	speed := func(topic string, write func()) float64 {
+		began := time.Now()
+		write()
+		took := time.Since(began)
+		testkit.Check(t, m.client.Admin().DeleteTopic(ctx, topic))
+		<-time.After(time.Second) // until the files are gone
+		return float64(*moveMB) / took.Seconds()
+	}
+	var alone, moved []float64
+	for round := range 6 {
 		topic := fmt.Sprint("alone", round)
 		testkit.Check(t, m.client.Admin().CreateTopic(ctx, topic, stream.TopicConfig{Partitions: movePartitions}))
-		began, first := time.Now(), kgo.AbortingFirstErrPromise(cl)
-		for i := range m.records {
-			r := &kgo.Record{Topic: topic, Partition: int32(i % movePartitions), Key: key, Value: value, Headers: headers}
-			cl.Produce(ctx, r, first.Promise())
-		}
-		testkit.Check(t, cmp.Or(cl.Flush(ctx), first.Err()))
-		alone := time.Since(began).Seconds()
-		m.command(ctx, "")
-		moved, mb := time.Since(began).Seconds()-alone, float64(*moveMB)
-		t.Logf("franz-go %.0f MB/s, move %.0f MB/s: %.0f %%", mb/alone, mb/moved, 100*alone/moved)
-		testkit.Check(t, cmp.Or(m.client.Admin().DeleteTopic(ctx, topic), m.client.Admin().DeleteTopic(ctx, "load")))
+		testkit.Check(t, cl.ProduceSync(ctx, &kgo.Record{Topic: topic}).FirstErr())
+		alone = append(alone, speed(topic, func() {
+			first := kgo.AbortingFirstErrPromise(cl)
+			for i := range m.records {
+				r := &kgo.Record{Topic: topic, Partition: int32(i % movePartitions), Key: key, Value: value, Headers: headers}
+				cl.Produce(ctx, r, first.Promise())
+			}
+			testkit.Check(t, cmp.Or(cl.Flush(ctx), first.Err()))
+			cl.PurgeTopicsFromClient(topic)
+		}))
+		moved = append(moved, speed("load", func() { m.command(ctx, "") }))
+		t.Logf("franz-go %.0f MB/s, move %.0f MB/s", alone[round], moved[round])
 	}
+	slices.Sort(alone[1:])
+	slices.Sort(moved[1:])
+	t.Logf("medians: franz-go %.0f MB/s, move %.0f MB/s: %.0f %%", alone[3], moved[3], 100*moved[3]/alone[3])
 }

@@ -189,13 +189,6 @@ func (b Batch) SetProducerID(id int64) {
 	b.finish()
 }
 
-// SetProducer stores a producer's id, epoch and first sequence, and the new checksum.
-func (b Batch) SetProducer(id int64, epoch int16, sequence int32) {
-	binary.BigEndian.PutUint16(b[posProducerEpoch:], uint16(epoch))
-	binary.BigEndian.PutUint32(b[posBaseSequence:], uint32(sequence))
-	b.SetProducerID(id)
-}
-
 // ClearProducer takes a batch out of its transaction and its producer's sequence, and stores the new checksum.
 func (b Batch) ClearProducer() {
 	b.setAttributes(b.Attributes() &^ AttrTransactional)

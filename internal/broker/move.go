@@ -1,9 +1,15 @@
 package broker
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 
+	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/log"
 )
 
 // storedState returns kafka.ErrLocked in a read-only broker whose copy of the metadata may be out of date.
@@ -39,6 +45,56 @@ func (f *LogHandle) SyncStable(ctx context.Context) (int64, error) {
 		stable = min(stable, st.RecoveryPoint)
 	}
 	return stable, err
+}
+
+// ScanCommitted visits the committed records at the offsets [from, to), until visit returns false. to must not exceed
+// the last stable offset. A record may alias the file, and is valid only during its visit.
+func (f *LogHandle) ScanCommitted(ctx context.Context, from, to int64, visit func(*batch.Record) bool) error {
+	if err := f.p.b.beginCall(); err != nil {
+		return err
+	}
+	defer f.p.b.endCall()
+	cur, stable := f.NewCursor(from), f.LastStableOffset()
+	defer cur.Close()
+	cur.Check = log.CheckAlways
+	var (
+		aborts       log.AbortFilter
+		decompressor batch.Decompressor
+		buf          []byte
+		r            batch.Record
+		spans        [64]batch.Span
+	)
+	scan := func(b batch.Batch) (stopped bool, err error) {
+		defer vfs.Catch(vfs.Arm(), cur.File(), &err)
+		if aborted, err := aborts.Aborted(cur, b, stable); aborted || err != nil || b.Control() {
+			return false, err
+		}
+		plain, err := decompressor.Decompress(b, &buf, log.MaxDecompressed)
+		it := plain.Iter()
+		for err == nil && !it.Done() {
+			for i := range it.Spans(spans[:], len(plain)) {
+				if spans[i].Decode(&r, plain, 0); r.Offset >= to || r.Offset >= from && !visit(&r) {
+					return true, nil
+				}
+			}
+		}
+		if err = cmp.Or(err, it.Err()); err != nil {
+			err = cur.Unreadable(b, err)
+		}
+		return false, err
+	}
+	for stopped := false; !stopped && cur.Offset() < to; {
+		b, err := cur.Next(stable)
+		if b != nil && err == nil {
+			stopped, err = scan(b)
+		} else if err == nil && cur.Offset() < to {
+			err = fmt.Errorf("%w: offset %d cannot be read yet", kafka.ErrOffsetOutOfRange, cur.Offset())
+		}
+		if err = cmp.Or(f.ReadError(err), ctx.Err()); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // LastSequences returns the last sequence of each named producer that has one in the partition. It fences none.

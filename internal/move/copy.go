@@ -11,7 +11,10 @@ import (
 )
 
 // verifyEvery is the number of chunks after which a partition is read back, while they are in the broker's page cache.
-const verifyEvery = 16
+const verifyEvery = 4
+
+// ScanBytes is the size of a fetch that reads those chunks, and little of the next.
+const ScanBytes = verifyEvery * chunkBytes
 
 // partition is a partition during one pass.
 type partition struct {
@@ -23,8 +26,13 @@ type partition struct {
 }
 
 func (r *run) record(ctx context.Context, p *partition, e entry) error {
+	return r.journal.write(ctx, p.own(e))
+}
+
+// own makes an entry the partition's.
+func (p *partition) own(e entry) entry {
 	e.Topic, e.Partition = p.tp.Topic, p.tp.Partition
-	return r.journal.write(ctx, e)
+	return e
 }
 
 func eachPartition(ctx context.Context, ps []*partition, fn func(context.Context, *partition) error) error {
@@ -35,24 +43,15 @@ func eachPartition(ctx context.Context, ps []*partition, fn func(context.Context
 
 // copyAll copies and verifies partitions up to their stable offsets.
 func (r *run) copyAll(ctx context.Context, ps []*partition) error {
-	// This comes before the fence, whose markers could hide a lost end.
-	if err := r.locate(ctx, ps); err != nil {
-		return err
-	}
-	var fence []stream.TopicPartition
-	for _, p := range ps {
-		if !r.fenced[p.partitionState] && (p.verified < len(p.chunks) || p.next() < p.source.Stable) {
-			fence, r.fenced[p.partitionState] = append(fence, p.tp), true
-		}
-	}
-	if len(fence) > 0 {
-		if err := r.target.Fence(ctx, fence); err != nil {
-			return err
-		}
-	}
 	if err := r.verifyAll(ctx, ps); err != nil {
 		return err
 	}
+	if r.stuck {
+		if err := r.fence(ctx, ps, func(p *partition) bool { return len(p.rivals) > 0 }); err != nil {
+			return err
+		}
+	}
+	r.total = r.done
 	for _, p := range ps {
 		r.total += p.remaining()
 	}
@@ -72,25 +71,20 @@ func (r *run) copyAll(ctx context.Context, ps []*partition) error {
 // remaining returns the number of source offsets that this pass has yet to copy.
 func (p *partition) remaining() int64 { return max(0, p.source.Stable-max(p.next(), p.source.Start)) }
 
-// locate reads the target's bounds, and checks that they include the verified records that the source still has.
-func (r *run) locate(ctx context.Context, ps []*partition) error {
+// fence shuts earlier runs out of some partitions, and finds what has been written to any since they were verified.
+func (r *run) fence(ctx context.Context, ps []*partition, needs func(*partition) bool) error {
 	var tps []stream.TopicPartition
 	for _, p := range ps {
-		tps = append(tps, p.tp)
-	}
-	starts, ends, err := r.bounds(ctx, tps)
-	if err != nil {
-		return err
-	}
-	for _, p := range ps {
-		p.start, p.end = starts[p.tp].Offset, ends[p.tp].Offset
-		first := p.translate(p.source.Start)
-		if p.end < p.checked || !p.t.released && first < min(p.start, p.checked) {
-			return about(p.tp.String(), conflictf("the cluster has lost records: it has offsets %d to %d of %d to %d",
-				p.start, p.end, first, p.checked))
+		if needs(p) {
+			tps = append(tps, p.tp)
 		}
 	}
-	return nil
+	if len(tps) > 0 {
+		if err := r.target.Fence(ctx, tps); err != nil {
+			return err
+		}
+	}
+	return r.verifyAll(ctx, ps)
 }
 
 func (r *run) verifyAll(ctx context.Context, ps []*partition) error {
@@ -98,42 +92,6 @@ func (r *run) verifyAll(ctx context.Context, ps []*partition) error {
 		return err
 	}
 	return eachPartition(ctx, ps, func(ctx context.Context, p *partition) error { return r.verify(ctx, p, true) })
-}
-
-// verify reads the target up to p.end, and compares it with the journal. If resuming, the last chunk may be absent.
-func (r *run) verify(ctx context.Context, p *partition, resuming bool) error {
-	want := p.chunks[p.verified:]
-	if len(want) == 0 && p.checked == p.end {
-		return nil
-	}
-	var d digest
-	var seen int64 // records of want[0]
-	skipEmpty := func() {
-		for len(want) > 0 && want[0].Count == 0 {
-			want = want[1:]
-		}
-	}
-	err := r.target.Scan(ctx, p.tp, max(p.checked, p.start), p.end, func(rec *stream.Record) error {
-		if skipEmpty(); len(want) == 0 || rec.Offset != want[0].base+seen {
-			return conflictf("the record at offset %d on the cluster is not from this move", rec.Offset)
-		}
-		d.add(rec)
-		if seen++; seen == want[0].Count {
-			if d.sum != want[0].Sum {
-				return conflictf("the records at offsets %d to %d on the cluster differ from the source's",
-					want[0].base, rec.Offset)
-			}
-			want, seen, d.sum = want[1:], 0, 0
-		}
-		return nil
-	})
-	if err != nil {
-		return err
-	}
-	if skipEmpty(); len(want) > 1 || len(want) == 1 && (seen > 0 || !resuming) {
-		return conflictf("the records from offset %d on the cluster are missing or foreign", want[0].base)
-	}
-	return r.record(ctx, p, entry{Op: opVerified, Offset: p.end, Dropped: len(want) == 1})
 }
 
 var errDeleted = errors.New("the source topic was deleted")
@@ -145,7 +103,7 @@ func (r *run) read(ctx context.Context, p *partition, from, to int64) (*Chunk, e
 		return nil, errDeleted
 	case err != nil:
 		return nil, fmt.Errorf("cannot read the source: %w", err)
-	case c == nil || c.Next <= from || c.Count > 0 && batch.Check(c.Batch) != nil:
+	case c == nil || c.Next <= from || c.Count > 0 && (len(c.Batch) < batch.HeaderSize || checksum(c.Batch) != c.Sum):
 		return nil, fmt.Errorf("the source sent a malformed chunk for offset %d", from)
 	}
 	return c, nil
@@ -163,10 +121,13 @@ func (r *run) checkHistory(ctx context.Context, p *partition) error {
 			continue
 		}
 		c, err := r.read(ctx, p, last, last+1)
-		if err == nil && c.Count > 0 && c.Last != copied.Last {
+		if err != nil {
+			return err
+		}
+		if c.Release(); c.Count > 0 && c.Last != copied.Last {
 			return conflictf("the source's record at offset %d is not the one that was copied: %s", last, cause)
 		}
-		return err
+		break
 	}
 	return nil
 }
@@ -181,29 +142,73 @@ func (p *partition) mayLackTombstone(c *Chunk) bool {
 }
 
 func (r *run) copy(ctx context.Context, p *partition) error {
-	for restarted := false; p.next() < p.source.Stable; {
-		c, err := r.read(ctx, p, p.next(), p.source.Stable)
+	for restarts := 0; p.next() < p.source.Stable; {
+		err := r.pipeline(ctx, p)
 		switch {
-		case err != nil:
-		case !p.mayLackTombstone(c):
-			err = r.append(ctx, p, c)
-		case restarted:
+		case err == nil:
+			err = r.verify(ctx, p, false)
+		case !errors.Is(err, errTombstone):
+		case restarts == 2: // a rival can undo one
 			err = fmt.Errorf("%w: compaction removes tombstones faster than they are copied: raise delete.retention.ms",
 				stream.ErrInvalidConfig)
 		default:
-			restarted, err = true, r.restart(ctx, p)
+			restarts, err = restarts+1, r.restart(ctx, p)
 		}
 		if err != nil {
 			return err
 		}
 	}
-	if err := r.verify(ctx, p, false); err != nil {
-		return err
-	}
 	if !p.t.config.Compact || r.o.Switch || p.next() < p.source.Cleaner.Point {
 		return nil
 	}
 	return r.record(ctx, p, entry{Op: opBaseline, Cleaner: p.source.Cleaner})
+}
+
+var errTombstone = errors.New("a tombstone may be missing")
+
+// pipeline appends chunks while it reads the next and verifies earlier ones. It leaves the last ones unverified. It
+// stops after a chunk that has rivals, because the winner decides where the next one begins.
+func (r *run) pipeline(ctx context.Context, p *partition) error {
+	read := func(from int64) *future[*Chunk] {
+		return start(ctx, func(ctx context.Context) (*Chunk, error) { return r.read(ctx, p, from, p.source.Stable) })
+	}
+	var comparing *future[entry]
+	collect := func() error {
+		e, err := comparing.wait()
+		if comparing == nil || err != nil {
+			return err
+		}
+		return r.journal.enqueue(p.own(e))
+	}
+	reading := read(p.next())
+	r.rounds.addMembers(1)
+	defer func() {
+		r.rounds.addMembers(-1)
+		_, _ = reading.wait()
+		_, _ = comparing.wait()
+	}()
+	for reading != nil {
+		c, err := reading.wait()
+		if err != nil {
+			return err
+		}
+		if p.mayLackTombstone(c) {
+			return errTombstone
+		}
+		if reading = nil; c.Next < p.source.Stable && len(p.rivals) == 0 {
+			reading = read(c.Next)
+		}
+		if err := r.append(ctx, p, c); err != nil {
+			return err
+		}
+		if c.Release(); reading != nil && len(p.chunks)%verifyEvery == 0 {
+			if err := collect(); err != nil {
+				return err
+			}
+			comparing = start(ctx, r.comparison(p, false))
+		}
+	}
+	return collect()
 }
 
 func (r *run) restart(ctx context.Context, p *partition) error {
@@ -218,31 +223,35 @@ func (r *run) restart(ctx context.Context, p *partition) error {
 }
 
 func (r *run) append(ctx context.Context, p *partition, c *Chunk) error {
-	e, before := entry{Op: opChunk, Span: c.Span, Offset: p.end}, p.remaining()
+	e, before := entry{Op: opChunk, Span: c.Span, Offset: p.end, Stamp: p.nextStamp(r.target.Stamp())}, p.remaining()
 	if len(p.chunks) == 0 {
 		e.Cleaner = p.source.Cleaner
 	} else if c.From > p.next() {
 		r.notef("%s: the source deleted records before they were copied", p.tp)
 	}
-	if err := r.record(ctx, p, e); err != nil {
+	if err := r.journal.enqueue(p.own(e)); err != nil {
 		return err
 	}
 	if c.Count > 0 {
 		if err := r.admit(ctx, p.t, len(c.Batch)); err != nil {
 			return err
 		}
-		base, err := r.target.Append(ctx, p.tp, c.Batch)
-		if err != nil {
+		w := Write{To: p.tp, Stamp: e.Stamp, Batch: c.Batch}
+		err := r.rounds.submit(&w, func(ws []*Write) error {
+			err := r.journal.write(ctx)
+			if err == nil {
+				r.target.Append(ctx, ws...)
+			}
 			return err
+		})
+		if err != nil {
+			return fmt.Errorf("cannot write the source's offsets %d to %d (%d bytes): %w", c.From, c.Next-1, len(c.Batch), err)
 		}
-		if base != p.end {
+		if w.Base != p.end {
 			return conflictf("another producer has written to the cluster at offset %d", p.end)
 		}
 		p.end += c.Count
 	}
 	r.advance(c, before-p.remaining())
-	if len(p.chunks)-p.verified < verifyEvery {
-		return nil
-	}
-	return r.verify(ctx, p, false)
+	return nil
 }

@@ -2,15 +2,19 @@
 // It links no Kafka client: package stream/cluster implements Target.
 //
 // Records are not written in transactions. A kill would leave aborted ones, which consumers with the default isolation
-// would read as duplicates. These rules make a move exact instead:
+// would read as duplicates. And a marker has the present time, so Kafka's seek by time would stop at it, however old
+// the records after it are. These rules make a move exact instead:
 //
 //   - A chunk of source records is one batch on the target, so it is written whole or not at all.
 //   - The journal, a topic on the target, describes each chunk before it is sent. A partition has one chunk in flight.
-//   - A run fences earlier runs in the journal before it reads it, and in a partition before it reads or writes that.
-//     So only a partition's last chunk can be in doubt, and reading the partition decides it for good.
+//   - A run fences earlier runs in the journal before it reads it. So only a partition's last chunk can be in doubt.
+//   - A chunk that has not arrived may still do so. Its replacement gets the same producer id, epoch and sequence, so
+//     the broker accepts only one of these rivals. Reading the partition shows which.
+//   - A batch that may have arrived is never sent again: Kafka forgets the producer of old records within minutes.
+//   - The switch fences the partitions that have had rivals. That marker follows all records.
 //   - Every offset of a target partition is read back once. A record that the journal does not describe is an error.
 //   - Until the switch, the target's topics have neither retention nor compaction.
-//   - The first error ends a run. All recovery is that of the next run.
+//   - The first error ends an attempt. All recovery is that of the next one, which begins with the journal.
 //
 // The journal also maps source offsets to target offsets, so the source's records are not needed for that.
 package move

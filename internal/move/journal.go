@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"sort"
 	"sync"
 	"time"
@@ -21,9 +22,11 @@ var journalPartition = stream.TopicPartition{Topic: JournalTopic}
 // The kinds of entry. An unknown kind is an error, so a later version can lock this one out.
 const (
 	opClaim    = "claim"    // the topic was empty, and now belongs to the source topic
-	opChunk    = "chunk"    // Span is about to be written at Offset
-	opVerified = "verified" // the partition was read back up to Offset; with Dropped, its last chunk never arrived
-	opBaseline = "baseline" // see partitionState.baseline
+	opSettings = "settings" // the topic has got the source's settings with these Names
+	opChunk    = "chunk"    // Span is about to be written at Offset, with Stamp
+	opVerified = "verified" // Chunks were read back, up to Offset; with Dropped, the last has not arrived
+	opAdopt    = "adopt"    // the partition was read back up to Offset, and Rival has arrived
+	opBaseline = "baseline" // see history.baseline
 	opRestart  = "restart"  // the partition is copied again; the switch deletes the first copy
 	opRelease  = "release"  // the topic is about to get its retention and compaction
 	opSwitched = "switched" // the topic now belongs to the program
@@ -40,6 +43,10 @@ type entry struct {
 	TargetID  [16]byte `json:"target_id,omitzero"`
 	Span      Span     `json:"span,omitzero"`
 	Offset    int64    `json:"offset,omitzero"`
+	Names     []string `json:"names,omitzero"`
+	Stamp     Stamp    `json:"stamp,omitzero"`
+	Chunks    int      `json:"chunks,omitzero"`
+	Rival     int      `json:"rival,omitzero"`
 	Dropped   bool     `json:"dropped,omitzero"`
 	Cleaner   Cleaner  `json:"cleaner,omitzero"`
 }
@@ -48,6 +55,7 @@ type entry struct {
 type topicState struct {
 	sourceID, targetID [16]byte
 	released, switched bool
+	settings           []string // the names of those that came from the source
 	partitions         map[int32]*partitionState
 }
 
@@ -60,13 +68,25 @@ func (t *topicState) partition(n int32) *partitionState {
 
 // partitionState is what the journal says of a partition. One goroutine at a time works on it.
 type partitionState struct {
+	history
+	verified int   // chunks that have been read back
+	checked  int64 // the target offset that reading back has reached
+	// rivals are the histories whose last chunk may still arrive at the offset checked. These chunks share a stamp.
+	rivals    []history
+	contested bool // it has had rivals, so a suspended run may hold a batch for it
+}
+
+// history is what has been sent to a partition.
+type history struct {
 	chunks    []placedSpan
-	verified  int   // chunks that have been read back
-	checked   int64 // the target offset that reading back has reached
 	restarted bool  // an abandoned copy precedes the chunks
+	stamp     Stamp // of the last batch
+	count     int64 // its records
 	// baseline is from before any compaction met an uncopied tombstone of a copied record.
 	baseline Cleaner
 }
+
+func (h *history) last() *placedSpan { return &h.chunks[len(h.chunks)-1] }
 
 // placedSpan is a span whose records have consecutive target offsets from base.
 type placedSpan struct {
@@ -74,12 +94,33 @@ type placedSpan struct {
 	base int64
 }
 
+func (c *placedSpan) matches(b batch.Batch) bool {
+	return b.BaseOffset() == c.base && int64(b.Count()) == c.Count && !b.LogAppendTime() && checksum(b) == c.Sum
+}
+
+// nextStamp returns the stamp for the next batch of the Target that begins with first.
+func (p *partitionState) nextStamp(first Stamp) Stamp {
+	switch {
+	case len(p.rivals) > 0:
+		return p.rivals[0].stamp
+	case p.stamp.ID == first.ID && p.stamp.Epoch == first.Epoch:
+		return p.stamp.After(p.count)
+	}
+	return first
+}
+
+// markVerified applies the result of reading back.
+func (p *partitionState) markVerified(chunks int, offset int64) {
+	p.verified, p.checked = chunks, offset
+	p.rivals = slices.DeleteFunc(p.rivals, func(h history) bool { return h.last().base < offset })
+}
+
 // next returns the source offset at which copying continues.
 func (p *partitionState) next() int64 {
 	if len(p.chunks) == 0 {
 		return 0
 	}
-	return p.chunks[len(p.chunks)-1].Next
+	return p.last().Next
 }
 
 // translate returns the target offset of the first copied record at or after a source offset, or else p.checked.
@@ -108,10 +149,15 @@ func (p *partitionState) countFrom(offset int64) (n int64) {
 // journal is the state of all topics.
 type journal struct {
 	target Target
-	mu     sync.Mutex // held during a write
-	failed error
-	end    int64
+
+	mu     sync.Mutex
 	topics map[string]*topicState
+	queue  []entry // applied, but not yet sent
+
+	sending chan struct{} // a lock for the rest, at which a synctest bubble counts as blocked
+	failed  error
+	end     int64
+	stamp   Stamp
 }
 
 // openJournal fences earlier runs and reads what they wrote.
@@ -126,12 +172,19 @@ func openJournal(ctx context.Context, admin stream.Admin, target Target) (*journ
 	if err != nil {
 		return nil, err
 	}
-	j := &journal{target: target, end: ends[journalPartition].Offset, topics: map[string]*topicState{}}
-	return j, target.Scan(ctx, journalPartition, 0, j.end, func(r *stream.Record) error {
-		if err := j.replay(r.Offset, r.Value); err != nil {
-			return fmt.Errorf("%w: the entry at offset %d is foreign, or from a newer Runnel: %w", ErrConflict, r.Offset, err)
+	j := &journal{
+		target: target, stamp: target.Stamp(), end: ends[journalPartition].Offset, topics: map[string]*topicState{},
+		sending: make(chan struct{}, 1),
+	}
+	return j, target.Scan(ctx, journalPartition, 0, j.end, func(b batch.Batch) error {
+		var r batch.Record
+		it := b.Iter()
+		for it.Next(&r) {
+			if err := j.replay(r.Offset, r.Value); err != nil {
+				return fmt.Errorf("%w: the entry at offset %d is foreign, or from a newer Runnel: %w", ErrConflict, r.Offset, err)
+			}
 		}
-		return nil
+		return it.Err()
 	})
 }
 
@@ -158,15 +211,24 @@ func (j *journal) apply(e entry) error {
 			p.baseline = e.Cleaner
 		}
 		p.chunks = append(p.chunks, placedSpan{e.Span, e.Offset})
-	case e.Op == opVerified && (!e.Dropped || p.verified < len(p.chunks)):
-		if e.Dropped {
-			p.chunks = p.chunks[:len(p.chunks)-1]
+		if e.Span.Count > 0 {
+			p.stamp, p.count = e.Stamp, e.Span.Count
 		}
-		p.verified, p.checked = len(p.chunks), e.Offset
+	case e.Op == opVerified && e.Dropped && p.verified < len(p.chunks):
+		p.rivals, p.contested = append(p.rivals, p.history), true
+		p.chunks = slices.Clip(p.chunks[:len(p.chunks)-1])
+		p.markVerified(len(p.chunks), e.Offset)
+	case e.Op == opVerified && p.verified <= e.Chunks && e.Chunks <= len(p.chunks):
+		p.markVerified(e.Chunks, e.Offset)
+	case e.Op == opAdopt && 0 <= e.Rival && e.Rival < len(p.rivals):
+		p.history = p.rivals[e.Rival]
+		p.markVerified(len(p.chunks), e.Offset)
+	case e.Op == opSettings:
+		t.settings = e.Names
 	case e.Op == opBaseline:
 		p.baseline = e.Cleaner
 	case e.Op == opRestart:
-		*p = partitionState{checked: p.checked, restarted: true}
+		p.chunks, p.verified, p.restarted = nil, 0, true
 	case e.Op == opRelease:
 		t.released = true
 	case e.Op == opSwitched:
@@ -177,23 +239,39 @@ func (j *journal) apply(e entry) error {
 	return nil
 }
 
-// write stores and applies entries. After an error the state is undefined, and all later writes fail.
+// write applies and stores entries. Concurrent calls share a request. After an error the state is undefined.
 func (j *journal) write(ctx context.Context, entries ...entry) error {
+	if err := j.enqueue(entries...); err != nil {
+		return err
+	}
+	j.sending <- struct{}{}
+	defer func() { <-j.sending }()
 	j.mu.Lock()
-	defer j.mu.Unlock()
+	entries, j.queue = j.queue, nil
+	j.mu.Unlock()
 	for j.failed == nil && len(entries) > 0 {
 		var b batch.Builder
-		for b.Reset(nil); j.failed == nil && len(entries) > 0 && b.Len() < chunkBytes/2; entries = entries[1:] {
+		for b.Reset(nil); len(entries) > 0 && b.Len() < chunkBytes/2; entries = entries[1:] {
 			entries[0].At = j.end + int64(b.Count())
-			value, err := json.Marshal(entries[0])
-			j.failed = errors.Join(err, j.apply(entries[0])) // an entry that cannot be replayed is never stored
+			value, _ := json.Marshal(entries[0]) // no field can fail
 			b.Append(time.Now().UnixMilli(), nil, value, nil)
 		}
-		if j.failed == nil {
-			j.failed = j.append(ctx, &b)
-		}
+		j.failed = j.append(ctx, &b)
 	}
 	return j.failed
+}
+
+// enqueue applies entries, which the next write stores. An entry that cannot be replayed is never stored.
+func (j *journal) enqueue(entries ...entry) error {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	for _, e := range entries {
+		if err := j.apply(e); err != nil {
+			return err
+		}
+		j.queue = append(j.queue, e)
+	}
+	return nil
 }
 
 var errOtherWriter = fmt.Errorf("%w: %s has another writer", stream.ErrFenced, JournalTopic)
@@ -208,10 +286,10 @@ func (j *journal) checkSoleWriter(ctx context.Context, admin stream.Admin) error
 }
 
 func (j *journal) append(ctx context.Context, b *batch.Builder) error {
-	base, err := j.target.Append(ctx, journalPartition, b.Seal(batch.NoProducer()))
-	if err == nil && base != j.end {
+	w := Write{To: journalPartition, Stamp: j.stamp, Batch: b.Seal(batch.NoProducer())}
+	if j.target.Append(ctx, &w); w.Err == nil && w.Base != j.end {
 		return errOtherWriter
 	}
-	j.end += int64(b.Count())
-	return err
+	j.end, j.stamp = j.end+int64(b.Count()), j.stamp.After(int64(b.Count()))
+	return w.Err
 }

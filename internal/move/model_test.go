@@ -60,7 +60,7 @@ func (m *model) run() {
 	m.dst.hook = func(string) error {
 		switch m.n(60) {
 		case 0:
-			return errInjected
+			return []error{errInjected, errors.Join(errInjected, ErrInterrupted)}[m.n(2)]
 		case 1, 2, 3:
 			m.dst.deliver()
 		}

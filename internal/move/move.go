@@ -6,10 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"runtime/debug"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/runnelmq/runnel/stream"
@@ -58,8 +56,8 @@ type Info struct {
 }
 
 const (
-	workers   = 4           // partitions in work at once; each takes one of the inspect socket's connections
-	shortPass = time.Second // a run ends after a pass that took no longer
+	maxAttempts = 8           // in a row that are interrupted and copy nothing
+	shortPass   = time.Second // a run ends after a pass that took no longer
 )
 
 // run is one call of Run.
@@ -69,7 +67,8 @@ type run struct {
 	admin   stream.Admin
 	target  Target
 	journal *journal
-	fenced  map[*partitionState]bool
+	rounds  rounds
+	stuck   bool // the cluster keeps refusing a rival's stamp
 
 	mu          sync.Mutex // guards the rest while workers run
 	info        Info
@@ -79,15 +78,31 @@ type run struct {
 
 // Run copies what the target lacks, and switches if o says so. After an error, Info has the notes and what was copied.
 func Run(ctx context.Context, source Source, client stream.Client, o Options) (Info, error) {
-	r := &run{o: o, source: source, admin: client.Admin(), fenced: map[*partitionState]bool{}, noted: map[string]bool{}}
-	err := r.run(ctx)
+	r := &run{o: o, source: source, admin: client.Admin(), noted: map[string]bool{}}
+	var err error
+	for failures := 0; failures < maxAttempts; failures++ {
+		before := r.info.Copied
+		if err = r.attempt(ctx); !errors.Is(err, ErrInterrupted) {
+			break
+		}
+		if r.info.Copied > before {
+			failures = 0
+		}
+		r.stuck = failures >= 3 && errors.Is(err, ErrSequence)
+		select {
+		case <-ctx.Done():
+			return r.info, ctx.Err()
+		case <-time.After(20 * time.Millisecond << failures):
+		}
+	}
 	if errors.Is(err, stream.ErrFenced) {
 		err = about("another move to this cluster has taken over", err)
 	}
 	return r.info, err
 }
 
-func (r *run) run(ctx context.Context) (err error) {
+// attempt continues the move from what the journal says.
+func (r *run) attempt(ctx context.Context) (err error) {
 	opener, ok := r.admin.(Opener)
 	if !ok {
 		return fmt.Errorf("%w: the target of a move must come from cluster.Connect", stream.ErrUnsupported)
@@ -107,6 +122,8 @@ func (r *run) run(ctx context.Context) (err error) {
 	defer func() {
 		if errors.Is(err, ErrConflict) && r.journal != nil { // a newer run's records look foreign to this one
 			err = cmp.Or(r.journal.checkSoleWriter(ctx, r.admin), err)
+		} else if errors.Is(err, ErrInterrupted) { // the next attempt must not take the move back from a newer run
+			err = cmp.Or(r.target.Check(ctx), err)
 		}
 	}()
 	if r.journal, err = openJournal(ctx, r.admin, r.target); err != nil {
@@ -187,28 +204,4 @@ func (r *run) notef(format string, args ...any) {
 	if note := fmt.Sprintf(format, args...); !r.noted[note] {
 		r.noted[note], r.info.Notes = true, append(r.info.Notes, note)
 	}
-}
-
-// forEach calls fn for 0 to n-1, concurrently. The first error or panic cancels the other calls, and is returned.
-func forEach(parent context.Context, n int, fn func(ctx context.Context, i int) error) error {
-	ctx, cancel := context.WithCancelCause(parent)
-	defer cancel(nil)
-	var next atomic.Int64
-	var wg sync.WaitGroup
-	for range min(n, workers) {
-		wg.Go(func() {
-			defer func() {
-				if v := recover(); v != nil {
-					cancel(fmt.Errorf("panic during a move: %v\n%s", v, debug.Stack()))
-				}
-			}()
-			for i := int(next.Add(1)) - 1; i < n && ctx.Err() == nil; i = int(next.Add(1)) - 1 {
-				if err := fn(ctx, i); err != nil {
-					cancel(err)
-				}
-			}
-		})
-	}
-	wg.Wait()
-	return cmp.Or(parent.Err(), context.Cause(ctx))
 }

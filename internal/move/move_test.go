@@ -30,7 +30,7 @@ func withPair(t *testing.T, fn func(p *pair)) {
 		quiet := streamtest.WithOptions(stream.Options{Logger: slog.New(slog.DiscardHandler), CleanRate: -1})
 		p := &pair{t, t.Context(), streamtest.New(t, quiet), &fakeCluster{
 			Engine: streamtest.New(t, quiet), t: t, hook: func(string) error { return nil },
-			fences: map[stream.TopicPartition]int{}, queues: map[string]stream.Offsets{},
+			producers: map[stream.TopicPartition]lastBatch{}, queues: map[string]stream.Offsets{},
 		}}
 		streamtest.CreateTopic(t, p.src, "t", 1)
 		fn(p)
@@ -92,7 +92,7 @@ func TestRefusals(t *testing.T) {
 		}},
 		{"taken over", stream.ErrFenced, func(p *pair) { p.once("append t", func() { p.copy() }) }},
 		{"another writer", stream.ErrFenced, func(p *pair) {
-			p.once("append "+JournalTopic, func() { p.copy(); clear(p.dst.fences) })
+			p.once("append "+JournalTopic, func() { p.copy(); clear(p.dst.producers) })
 		}},
 		{"records were written", ErrBusy, func(p *pair) { p.once("append t", func() { p.write("b") }) }},
 		{"advanced", ErrBusy, func(p *pair) { p.once("append t", func() { p.commit(p.src, 1) }) }},
@@ -241,12 +241,79 @@ func TestCopiesOnlyDurableRecords(t *testing.T) {
 	})
 }
 
+// lose runs a move whose first batch stays in flight.
+func (p *pair) lose() {
+	p.dst.hook = func(call string) error { return map[string]error{"append t": errInjected}[call] }
+	if _, err := p.move(Options{}); !errors.Is(err, errInjected) {
+		p.Fatal(err)
+	}
+}
+
+// A killed run's batch may arrive at any time, and may differ from its replacement.
+func TestRivals(t *testing.T) {
+	for _, arrival := range []string{"append t", "append t done", "fence", "offsets"} {
+		for deleted := range int64(3) { // the replacement is longer, as long, or empty
+			t.Run(fmt.Sprint(arrival, " ", deleted), func(t *testing.T) {
+				withPair(t, func(p *pair) {
+					p.write("a")
+					p.lose()
+					p.write("b")
+					p.commit(p.src, 1)
+					testkit.Check(p, p.src.Admin().DeleteRecords(p.ctx, map[stream.TopicPartition]int64{t0: deleted}))
+					p.once("fence done", func() { p.once(arrival, p.dst.deliver) })
+					p.finish()
+					p.dst.deliver()
+					p.requireSame(t0, 0, 0)
+					p.requireSame(t0, 1, testkit.Must(p.dst.Admin().Groups(p.ctx, "g"))(p)[0].Offsets[t0].Offset)
+					p.finish()
+				})
+			})
+		}
+	}
+}
+
+// A move goes on if the cluster accepts no batch with a rival's stamp.
+func TestRefusedStamp(t *testing.T) {
+	withPair(t, func(p *pair) {
+		p.write("a")
+		p.lose()
+		p.once("fence", func() { p.dst.producers[t0] = lastBatch{Stamp: Stamp{Epoch: 1, Sequence: 9}} })
+		p.copy()
+		p.dst.deliver()
+		p.requireSame(t0, 0, 0)
+	})
+}
+
+// A setting that the source drops during the move does not stay on the cluster. The operator's own settings do.
+func TestDroppedSetting(t *testing.T) {
+	withPair(t, func(p *pair) {
+		p.alter(p.src, "delete.retention.ms", "5")
+		p.copy()
+		p.alter(p.dst.Engine, "segment.ms", "7")
+		testkit.Check(p, p.src.Admin().AlterTopic(p.ctx, "t", nil, "delete.retention.ms"))
+		p.finish()
+		got := testkit.Must(p.dst.Admin().Topics(p.ctx, "t"))(p)[0].Config
+		testkit.Eq(p, "settings", []string{got["delete.retention.ms"], got["segment.ms"]}, []string{"", "7"})
+	})
+}
+
+// A run that was suspended during another's switch does not turn retention off again.
+func TestSuspendedRunKeepsSettings(t *testing.T) {
+	withPair(t, func(p *pair) {
+		p.alter(p.src, "retention.ms", "9999")
+		p.copy()
+		p.once("topics", func() { p.finish() })
+		_, _ = p.move(Options{})
+		testkit.Eq(p, "setting", testkit.Must(p.dst.Admin().Topics(p.ctx, "t"))(p)[0].Config["retention.ms"], "9999")
+	})
+}
+
 // No journal makes the replay or a translation panic.
 func FuzzJournal(f *testing.F) {
 	f.Add(`{"op":"claim"}
 {"op":"chunk","span":{"from":1,"next":9,"count":2,"runs":"AQI="}}
 {"op":"verified","dropped":true}
-{"op":"verified","dropped":true}`, int64(3))
+{"op":"adopt"}`, int64(3))
 	f.Fuzz(func(t *testing.T, entries string, offset int64) {
 		j := journal{topics: map[string]*topicState{}}
 		for line := range strings.Lines(entries) {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/broker"
@@ -60,15 +61,32 @@ type ReadRequest struct {
 type Chunk struct {
 	Span
 	Cleaner Cleaner `json:"cleaner"` // from after the records were read
-	Batch   []byte  `json:"-"`       // uncompressed; nil without records
+	Batch   []byte  `json:"-"`       // uncompressed; the caller owns it
 }
 
 // Attachment returns the bytes that cross the socket outside the JSON.
-func (c *Chunk) Attachment() *[]byte { return &c.Batch }
+func (c *Chunk) Attachment() []byte { return c.Batch }
+
+// Attach makes Batch a buffer of n bytes, and returns it.
+func (c *Chunk) Attach(n int) []byte {
+	c.Batch = slices.Grow(buffers.Get().(*[chunkBytes]byte)[:0], n)[:n]
+	return c.Batch
+}
+
+// Release lets a later chunk reuse the memory of Batch.
+func (c *Chunk) Release() {
+	if cap(c.Batch) == chunkBytes {
+		buffers.Put((*[chunkBytes]byte)(c.Batch[:chunkBytes]))
+	}
+	c.Batch = nil
+}
+
+var buffers = sync.Pool{New: func() any { return new([chunkBytes]byte) }}
 
 const (
-	chunkBytes   = 1_000_000 // below Kafka's default max.message.bytes; a larger record is a chunk of its own
-	chunkRecords = 50_000    // keeps a journal entry below chunkBytes
+	// chunkBytes limits a chunk. It is below Kafka's default max.message.bytes. A larger record is a chunk of its own.
+	chunkBytes   = 1_000_000
+	chunkRecords = 50_000 // keeps a journal entry below chunkBytes
 )
 
 // Local is an engine in this process.
@@ -135,15 +153,17 @@ func (s Local) Read(ctx context.Context, req ReadRequest) (*Chunk, error) {
 		if err != nil {
 			return nil, err
 		}
-		start, end, _ := l.Bounds()
+		start, _, _ := l.Bounds()
+		end := l.LastStableOffset()
 		if req.From < 0 || req.From >= req.To || req.To > end {
-			return nil, fmt.Errorf("%w: %d to %d, and the log ends at %d", stream.ErrOffsetOutOfRange, req.From, req.To, end)
+			return nil, fmt.Errorf("%w: %d to %d, and the last stable offset is %d",
+				stream.ErrOffsetOutOfRange, req.From, req.To, end)
 		}
-		c, err := s.read(ctx, p.TopicPartition(), min(max(req.From, start), req.To), req.To)
+		c, err := readChunk(ctx, l, min(max(req.From, start), req.To), req.To)
 		if now, _, _ := l.Bounds(); errors.Is(err, stream.ErrOffsetOutOfRange) && now > start {
 			continue // retention was faster
 		}
-		if p.Topic().Deleted() { // the records may be those of a new topic of that name
+		if p.Topic().Deleted() {
 			return nil, p.DeletedError()
 		}
 		if err == nil {
@@ -153,44 +173,24 @@ func (s Local) Read(ctx context.Context, req ReadRequest) (*Chunk, error) {
 	}
 }
 
-func (s Local) read(ctx context.Context, tp stream.TopicPartition, from, to int64) (*Chunk, error) {
-	c, err := s.Engine.NewConsumer(ctx, stream.ConsumerConfig{
-		Reset: stream.ResetNone, Isolation: stream.ReadCommitted, Reuse: true, MaxWait: -1, MaxBytes: chunkBytes / 16,
+func readChunk(ctx context.Context, l *broker.LogHandle, from, to int64) (*Chunk, error) {
+	c, span := &Chunk{}, spanBuilder{Span: Span{From: from}}
+	var b batch.Builder
+	b.Reset(c.Attach(0))
+	err := l.ScanCommitted(ctx, from, to, func(r *batch.Record) bool {
+		if b.Count() == chunkRecords || !b.AppendRecord(r, chunkBytes) {
+			to = r.Offset
+			return false
+		}
+		span.add(r.Offset)
+		return true
 	})
 	if err != nil {
 		return nil, err
 	}
-	defer c.Close(context.WithoutCancel(ctx))
-	if err := errors.Join(c.Assign(tp), c.Seek(tp, from)); err != nil {
-		return nil, err
+	c.Batch = b.Seal(batch.NoProducer())
+	if c.Span = span.finish(to, c.Batch); c.Count == 0 {
+		c.Release()
 	}
-	span := spanBuilder{Span: Span{From: from}}
-	var b batch.Builder
-	b.Reset(make([]byte, 0, min(to-from, 1000)*(chunkBytes/1000)))
-	for at := from; at < to; {
-		rs, err := c.Poll(ctx, int(min(to-at, 500)))
-		if err != nil {
-			return nil, err
-		}
-		for i := 0; i < len(rs) && rs[i].Offset < to; i++ {
-			r := &rs[i]
-			if b.Count() == chunkRecords || b.Count() > 0 && b.Len()+batch.SizeBound(r.Key, r.Value, r.Headers) > chunkBytes {
-				to = r.Offset
-				break
-			}
-			b.Append(r.Timestamp.UnixMilli(), r.Key, r.Value, r.Headers)
-			span.add(r)
-		}
-		before := at
-		if at, err = c.Position(tp); err != nil {
-			return nil, err
-		} else if at == before {
-			return nil, fmt.Errorf("%w: offset %d cannot be read yet", stream.ErrOffsetOutOfRange, at)
-		}
-	}
-	chunk := &Chunk{Span: span.finish(to)}
-	if b.Count() > 0 {
-		chunk.Batch = b.Seal(batch.NoProducer())
-	}
-	return chunk, nil
+	return c, nil
 }

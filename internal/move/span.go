@@ -5,7 +5,7 @@ import (
 	"hash/crc32"
 	"iter"
 
-	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/internal/batch"
 )
 
 // Span describes the committed records at the source offsets [From, Next).
@@ -61,19 +61,17 @@ func (s *Span) valid() bool {
 // spanBuilder builds a Span from records in offset order.
 type spanBuilder struct {
 	Span
-	digest   digest
 	encoded  int64 // the offset that Runs reaches, less From
 	from, to int64 // the open run
 }
 
-func (b *spanBuilder) add(r *stream.Record) {
-	if r.Offset != b.to {
+func (b *spanBuilder) add(offset int64) {
+	if offset != b.to {
 		b.closeRun()
-		b.from = r.Offset
+		b.from = offset
 	}
-	b.to = r.Offset + 1
+	b.to = offset + 1
 	b.Count++
-	b.digest.add(r)
 }
 
 func (b *spanBuilder) closeRun() {
@@ -84,35 +82,26 @@ func (b *spanBuilder) closeRun() {
 	}
 }
 
-func (b *spanBuilder) finish(next int64) Span {
+func (b *spanBuilder) finish(next int64, records batch.Batch) Span {
 	b.closeRun()
-	b.Next, b.Sum, b.Last = next, b.digest.sum, crc32.Checksum(b.digest.last, castagnoli)
+	var r batch.Record
+	it := records.Iter()
+	for range b.Count - 1 {
+		it.Skip()
+	}
+	if b.Next = next; it.Next(&r) {
+		var last batch.Builder
+		last.Reset(nil)
+		last.AppendRecord(&r, 0)
+		b.Sum, b.Last = checksum(records), checksum(last.Seal(batch.NoProducer()))
+	}
 	return b.Span
 }
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// digest is a CRC-32C of records' timestamps, keys, values and headers. Null and empty differ.
-type digest struct {
-	sum  uint32
-	last []byte // the encoding of the last record
-}
-
-func (d *digest) add(r *stream.Record) {
-	// franz-go reads timestamps as int64 nanoseconds, which wrap after the year 2262. These wrap the same way.
-	p := binary.BigEndian.AppendUint64(d.last[:0], uint64(r.Timestamp.Unix()*1e9+int64(r.Timestamp.Nanosecond())))
-	p = appendNullable(appendNullable(p, r.Key), r.Value)
-	p = binary.AppendUvarint(p, uint64(len(r.Headers)))
-	for _, h := range r.Headers {
-		p = append(binary.AppendUvarint(p, uint64(len(h.Key))), h.Key...)
-		p = appendNullable(p, h.Value)
-	}
-	d.sum, d.last = crc32.Update(d.sum, castagnoli, p), p
-}
-
-func appendNullable(p, field []byte) []byte {
-	if field == nil {
-		return append(p, 0)
-	}
-	return append(binary.AppendUvarint(p, uint64(len(field))+1), field...)
+// checksum is a CRC-32C of an uncompressed batch's timestamps, keys, values and headers. It relies on the batch's own.
+func checksum(b batch.Batch) uint32 {
+	base := binary.BigEndian.AppendUint64(nil, uint64(b.BaseTimestamp()))
+	return crc32.Update(b.RecordsCRC(), castagnoli, base)
 }

@@ -34,7 +34,7 @@ func (r *run) switchOver(ctx context.Context, source Local, s Snapshot) error {
 	}
 	for _, step := range []func() error{
 		func() error { return r.copyAll(ctx, ps) },
-		func() error { return r.verifyAll(ctx, ps) }, // finds what other producers have written meanwhile
+		func() error { return r.seal(ctx, ps) },
 		func() error { return r.trim(ctx, ps) },
 		func() error { return r.setPositions(ctx, at, byName) },
 		func() error { return r.checkUnchanged(ctx, source, s, at, byName) },
@@ -42,6 +42,9 @@ func (r *run) switchOver(ctx context.Context, source Local, s Snapshot) error {
 		func() error { return eachTopic(ctx, topics, r.release) },
 		func() error { return r.mark(ctx, topics, opSwitched) },
 	} {
+		if err := r.target.Check(ctx); err != nil {
+			return err
+		}
 		if err := step(); err != nil {
 			return err
 		}
@@ -49,6 +52,14 @@ func (r *run) switchOver(ctx context.Context, source Local, s Snapshot) error {
 	r.summarize(s)
 	r.info.Groups, r.info.Queues, r.info.Producers = len(at.groups), len(at.queues), len(at.sequences)
 	return nil
+}
+
+// seal keeps the batches of earlier runs from arriving after the switch.
+func (r *run) seal(ctx context.Context, ps []*partition) error {
+	if err := r.fence(ctx, ps, func(p *partition) bool { return p.contested }); err != nil {
+		return err
+	}
+	return eachPartition(ctx, ps, r.copy) // a rival may have arrived just before
 }
 
 // trim deletes the copies of records that the source has deleted since.
@@ -125,7 +136,7 @@ func (r *run) checkUnchanged(
 }
 
 func (r *run) release(ctx context.Context, t *topic) error {
-	return r.admin.AlterTopic(ctx, t.Name, finalSettings(t.Config))
+	return r.alter(ctx, t, finalSettings(t.Config))
 }
 
 func (r *run) mark(ctx context.Context, topics []*topic, op string) error {

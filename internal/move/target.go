@@ -2,6 +2,9 @@ package move
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"math"
 
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/stream"
@@ -13,15 +16,49 @@ type Opener interface {
 	OpenMove(ctx context.Context, c stream.Compression) (Target, error)
 }
 
-// Target is what a run needs beyond stream.Client. Append and Scan are called concurrently for different partitions.
+var (
+	// ErrInterrupted means that a Target cannot go on, but that a new one can.
+	ErrInterrupted = errors.New("the move was interrupted")
+	// ErrSequence means that a partition has refused a Stamp.
+	ErrSequence = fmt.Errorf("%w by a refused sequence", ErrInterrupted)
+)
+
+// Stamp is a batch's producer id, epoch and first sequence. Of batches with the same stamp, a partition accepts one.
+type Stamp struct {
+	ID       int64 `json:"id"`
+	Epoch    int16 `json:"epoch"`
+	Sequence int32 `json:"sequence"`
+}
+
+// After returns the stamp that follows n records.
+func (s Stamp) After(n int64) Stamp {
+	s.Sequence = (s.Sequence + int32(n)) & math.MaxInt32
+	return s
+}
+
+// Write is a batch for Target.Append, and its result.
+type Write struct {
+	To    stream.TopicPartition
+	Stamp Stamp
+	Batch batch.Batch // uncompressed; Append may change it
+
+	Base int64 // its first offset, or that of an earlier batch with the same stamp and count
+	Err  error // the batch may still arrive, and its memory may still be in use
+}
+
+// Target is what a run needs beyond stream.Client. Append and Scan are called concurrently.
 type Target interface {
-	// Fence makes the partitions refuse the batches of earlier Targets, including those in flight. It may use up offsets.
+	// Stamp returns the stamp for this Target's first batch in a partition.
+	Stamp() Stamp
+	// Check returns stream.ErrFenced if the Target has been superseded.
+	Check(ctx context.Context) error
+	// Fence makes the partitions refuse the stamps of earlier Targets. It uses up an offset.
 	Fence(ctx context.Context, tps []stream.TopicPartition) error
-	// Append writes an uncompressed batch to a fenced partition, at most once, and returns its first offset. It may
-	// change b. After an error the batch may still arrive, and the partition must not be appended to again.
-	Append(ctx context.Context, tp stream.TopicPartition, b batch.Batch) (int64, error)
-	// Scan visits the records in [from, to), committed or not. A record is valid during its visit.
-	Scan(ctx context.Context, tp stream.TopicPartition, from, to int64, visit func(*stream.Record) error) error
+	// Append writes batches to different partitions, each at most once, and stores their results.
+	Append(ctx context.Context, ws ...*Write)
+	// Scan visits the batches of records in [from, to), committed or not. Each is uncompressed, passes batch.Check, and
+	// is valid during its visit.
+	Scan(ctx context.Context, tp stream.TopicPartition, from, to int64, visit func(batch.Batch) error) error
 	// SetSequences stores the last sequences of named producers.
 	SetSequences(ctx context.Context, byName map[string]map[stream.TopicPartition]int64) error
 	// CheckQueues returns stream.ErrUnsupported if SetQueueStart cannot work.

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -25,10 +26,16 @@ type fakeCluster struct {
 
 	mu        sync.Mutex
 	epoch     int
-	fences    map[stream.TopicPartition]int
+	producers map[stream.TopicPartition]lastBatch
 	inFlight  []func() (int64, error)
 	sequences map[string]map[stream.TopicPartition]int64
 	queues    map[string]stream.Offsets
+}
+
+// lastBatch is what a partition remembers of the moves' producer.
+type lastBatch struct {
+	Stamp
+	base, count int64
 }
 
 func (c *fakeCluster) Admin() stream.Admin { return fakeAdmin{c.Engine.Admin(), c} }
@@ -59,8 +66,15 @@ type fakeAdmin struct {
 	c *fakeCluster
 }
 
-func (a fakeAdmin) AlterTopic(ctx context.Context, topic string, set map[string]string, _ ...string) error {
-	return a.c.change("alter", func() error { return a.Admin.AlterTopic(ctx, topic, set) })
+func (a fakeAdmin) Topics(ctx context.Context, names ...string) ([]stream.TopicInfo, error) {
+	if err := a.c.hook("topics"); err != nil {
+		return nil, err
+	}
+	return a.Admin.Topics(ctx, names...)
+}
+
+func (a fakeAdmin) AlterTopic(ctx context.Context, topic string, set map[string]string, unset ...string) error {
+	return a.c.change("alter", func() error { return a.Admin.AlterTopic(ctx, topic, set, unset...) })
 }
 
 func (a fakeAdmin) SetOffsets(ctx context.Context, group string, o stream.Offsets) error {
@@ -83,7 +97,26 @@ type fakeTarget struct {
 	epoch int
 }
 
-func (f fakeTarget) Close() {}
+func (f fakeTarget) Close()       {}
+func (f fakeTarget) Stamp() Stamp { return Stamp{Epoch: int16(f.epoch)} }
+
+func (f fakeTarget) Check(context.Context) error {
+	f.c.mu.Lock()
+	defer f.c.mu.Unlock()
+	if f.epoch != f.c.epoch {
+		return stream.ErrFenced
+	}
+	return nil
+}
+
+func (c *fakeCluster) log(tp stream.TopicPartition) *broker.LogHandle {
+	return testkit.Must(testkit.Must(c.Broker().Partition(tp))(c.t).Log())(c.t)
+}
+
+// isMarker recognises the record that stands for a fence's marker.
+func isMarker(r stream.Record) bool { return r.Timestamp.UnixMilli() == markerTime }
+
+const markerTime = 1 << 33
 
 func (f fakeTarget) Fence(_ context.Context, tps []stream.TopicPartition) error {
 	return f.c.change("fence", func() error {
@@ -93,25 +126,42 @@ func (f fakeTarget) Fence(_ context.Context, tps []stream.TopicPartition) error 
 			return stream.ErrFenced
 		}
 		for _, tp := range tps {
-			f.c.fences[tp] = f.epoch
+			var b batch.Builder
+			b.Reset(nil)
+			b.Append(markerTime, []byte("marker"), []byte{}, nil)
+			testkit.Must(f.c.log(tp).Append(b.Seal(batch.NoProducer())))(f.c.t)
+			if int(f.c.producers[tp].Epoch) < f.epoch {
+				f.c.producers[tp] = lastBatch{Stamp: f.Stamp()}
+			}
 		}
 		return nil
 	})
 }
 
-func (f fakeTarget) Append(_ context.Context, tp stream.TopicPartition, b batch.Batch) (int64, error) {
+func (f fakeTarget) Append(_ context.Context, ws ...*Write) {
+	for _, w := range ws {
+		w.Base, w.Err = f.append(w.To, w.Stamp, w.Batch)
+	}
+}
+
+func (f fakeTarget) append(tp stream.TopicPartition, s Stamp, b batch.Batch) (int64, error) {
 	c := f.c
 	write := func() (int64, error) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		p := testkit.Must(c.Broker().Partition(tp))(c.t)
-		switch {
-		case f.epoch < c.fences[tp]:
+		switch last, known := c.producers[tp]; {
+		case s.Epoch < last.Epoch:
 			return 0, stream.ErrFenced
+		case s == last.Stamp && int64(b.Count()) == last.count:
+			return last.base, nil
+		case known && s != last.After(last.count) && (s.Epoch == last.Epoch || s.Sequence > 0):
+			return 0, ErrSequence
 		case len(b) > p.Topic().MaxMessageBytes():
 			return 0, stream.ErrRecordTooLarge
 		}
-		a, err := testkit.Must(p.Log())(c.t).Append(b)
+		a, err := c.log(tp).Append(b)
+		c.producers[tp] = lastBatch{s, a.Base, int64(b.Count())}
 		return a.Base, err
 	}
 	if err := c.hook("append " + tp.Topic); err != nil {
@@ -125,13 +175,16 @@ func (f fakeTarget) Append(_ context.Context, tp stream.TopicPartition, b batch.
 }
 
 func (f fakeTarget) Scan(
-	_ context.Context, tp stream.TopicPartition, from, to int64, visit func(*stream.Record) error,
+	_ context.Context, tp stream.TopicPartition, from, to int64, visit func(batch.Batch) error,
 ) error {
-	for _, r := range readFrom(f.c.t, f.c.Engine, tp, from, stream.ReadUncommitted) {
-		if r.Offset >= to {
-			break
+	cur := f.c.log(tp).NewCursor(from)
+	defer cur.Close()
+	for cur.Offset() < to {
+		b, err := cur.Next(to)
+		if err == nil && b.BaseTimestamp() != markerTime {
+			err = visit(b)
 		}
-		if err := visit(&r); err != nil {
+		if err != nil {
 			return err
 		}
 	}
@@ -168,6 +221,6 @@ func readFrom(
 		if len(rs) == 0 {
 			return all
 		}
-		all = slices.Concat(all, rs)
+		all = slices.Concat(all, slices.DeleteFunc(rs, isMarker))
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"sync"
 
+	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -70,7 +71,16 @@ func (r *run) admit(ctx context.Context, t *topic, size int) error {
 		return nil
 	}
 	t.limit = size
-	return r.admin.AlterTopic(ctx, t.Name, stagedSettings(t.Config, size))
+	return r.alter(ctx, t, stagedSettings(t.Config, size))
+}
+
+// alter sets a topic's settings, and removes those that the source has dropped during the move.
+func (r *run) alter(ctx context.Context, t *topic, set map[string]string) error {
+	if err := r.target.Check(ctx); err != nil { // Kafka fences no change of settings
+		return err
+	}
+	unset := slices.DeleteFunc(slices.Clone(t.settings), func(name string) bool { return set[name] != "" })
+	return r.admin.AlterTopic(ctx, t.Name, set, unset...)
 }
 
 // prepare returns the topics that are still to be moved, ready for records. It checks all before it changes any.
@@ -153,7 +163,7 @@ func (r *run) inspect(ctx context.Context, t *topic) error {
 func (r *run) checkEmpty(ctx context.Context, tps []stream.TopicPartition) error {
 	starts, ends, err := r.bounds(ctx, tps)
 	for i := 0; err == nil && i < len(tps); i++ {
-		err = r.target.Scan(ctx, tps[i], starts[tps[i]].Offset, ends[tps[i]].Offset, func(*stream.Record) error {
+		err = r.target.Scan(ctx, tps[i], starts[tps[i]].Offset, ends[tps[i]].Offset, func(batch.Batch) error {
 			return conflictf("it already has records on the cluster")
 		})
 	}
@@ -163,6 +173,15 @@ func (r *run) checkEmpty(ctx context.Context, tps []stream.TopicPartition) error
 // stage creates or adjusts the target topic, and claims it.
 func (r *run) stage(ctx context.Context, t *topic) error {
 	c := stream.TopicConfig{Partitions: len(t.Partitions), Config: stagedSettings(t.Config, 0)}
+	settings := entry{Op: opSettings, Topic: t.Name, Names: slices.Sorted(maps.Keys(t.Config))}
+	if t.topicState != nil {
+		if err := r.restage(ctx, t, settings); err != nil {
+			return err
+		}
+	}
+	if err := r.target.Check(ctx); err != nil {
+		return err
+	}
 	if _, err := r.admin.EnsureTopic(ctx, t.Name, c); err != nil || t.topicState != nil {
 		return err
 	}
@@ -173,7 +192,18 @@ func (r *run) stage(ctx context.Context, t *topic) error {
 	if err != nil {
 		return err
 	}
-	return r.journal.write(ctx, entry{Op: opClaim, Topic: t.Name, SourceID: t.ID, TargetID: infos[0].ID})
+	return r.journal.write(ctx, entry{Op: opClaim, Topic: t.Name, SourceID: t.ID, TargetID: infos[0].ID}, settings)
+}
+
+// restage follows a source that has gained or dropped settings.
+func (r *run) restage(ctx context.Context, t *topic, settings entry) error {
+	if slices.Equal(t.settings, settings.Names) {
+		return nil
+	}
+	if err := r.alter(ctx, t, stagedSettings(t.Config, 0)); err != nil {
+		return err
+	}
+	return r.journal.write(ctx, settings)
 }
 
 func partitionsOf(topic string, n int) []stream.TopicPartition {

@@ -107,8 +107,9 @@ func readAttachment(r io.Reader, n uint32, result any) error {
 	if !ok || n >= math.MaxInt32 {
 		return fmt.Errorf("a reply has %d unexpected bytes", n)
 	}
-	raw := make([]byte, 1+n)
-	_, err := io.ReadFull(r, raw)
-	*a.Attachment() = raw[1:]
+	_, err := io.ReadFull(r, make([]byte, 1))
+	if err == nil {
+		_, err = io.ReadFull(r, a.Attach(int(n)))
+	}
 	return err
 }

@@ -46,7 +46,11 @@ type replyOf[Result any] struct {
 type reply = replyOf[any]
 
 // attached is a result with bulk data, for which JSON is too slow.
-type attached interface{ Attachment() *[]byte }
+type attached interface {
+	Attachment() []byte
+	Attach(n int) []byte // returns the memory to read it into
+	Release()            // the server has sent it
+}
 
 // errorKinds are the sentinels that an error still matches after it has crossed the socket.
 var errorKinds = map[string]error{

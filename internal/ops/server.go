@@ -170,7 +170,11 @@ type replier struct {
 func (r *replier) send(v reply) error {
 	var raw []byte
 	if a, ok := v.Result.(attached); ok {
-		raw = *a.Attachment()
+		defer a.Release()
+		raw = a.Attachment()
+		if u, ok := r.conn.(*net.UnixConn); ok {
+			_ = u.SetWriteBuffer(len(raw)) // saves context switches
+		}
 		v.Bytes = uint32(len(raw))
 	}
 	b, err := json.Marshal(v)

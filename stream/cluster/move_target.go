@@ -4,11 +4,9 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"math"
 	"sync"
 
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/runnelmq/runnel/internal/batch"
@@ -20,11 +18,13 @@ import (
 // moveID is the transactional id of all moves. It gives each run the same producer id with a higher epoch.
 const moveID = "runnel.move"
 
-// moveTarget implements move.Target. Its batches are idempotent, but not transactional. The marker of an empty
-// transaction tells a partition the run's epoch, after which the partition refuses batches of lower epochs.
+// moveTarget implements move.Target. Its batches are idempotent, but not transactional. Its fence is the marker of an
+// empty transaction, after which a partition refuses batches of lower epochs.
 type moveTarget struct {
-	p          *producer
-	partitions sync.Map // stream.TopicPartition → *partitionProducer, once fenced
+	p      *producer
+	id     producerID
+	leased chan *conn // idle; a broker serves a connection's requests one by one
+	topics sync.Map   // name → metadata
 }
 
 // OpenMove implements move.Opener.
@@ -33,10 +33,45 @@ func (a admin) OpenMove(ctx context.Context, c stream.Compression) (move.Target,
 	if err != nil {
 		return nil, err
 	}
-	return &moveTarget{p: p.(*producer)}, nil
+	m := &moveTarget{p: p.(*producer), id: p.(*producer).session.id, leased: make(chan *conn, 2)}
+	for range cap(m.leased) {
+		leased, err := a.c.newLeasedConn(func() error { return m.Check(ctx) })
+		if err != nil {
+			m.Close()
+			return nil, err
+		}
+		m.leased <- leased
+	}
+	return m, nil
 }
 
-func (m *moveTarget) Close() { _ = m.p.Close(context.Background()) } // it buffers nothing
+func (m *moveTarget) Close() {
+	_ = m.p.Close(context.Background()) // it buffers nothing
+	for len(m.leased) > 0 {
+		(<-m.leased).Close()
+	}
+}
+
+func (m *moveTarget) Stamp() move.Stamp { return move.Stamp{ID: m.id.id, Epoch: m.id.epoch} }
+
+func (m *moveTarget) Check(ctx context.Context) error {
+	req := &kmsg.DescribeTransactionsRequest{TransactionalIDs: []string{moveID}}
+	return query(ctx, m.p.conn, req, func(resp *kmsg.DescribeTransactionsResponse) error {
+		if len(resp.TransactionStates) == 0 {
+			return errNoResponse
+		}
+		t := resp.TransactionStates[0]
+		if t.ErrorCode == kerr.TransactionalIDNotFound.Code {
+			return errMoveExpired
+		}
+		if t.ErrorCode == 0 && (producerID{t.ProducerID, t.ProducerEpoch}) != m.id {
+			m.p.session.fenced.Store(true)
+		}
+		return cmp.Or(m.p.session.checkFenced(), codeError(t.ErrorCode, moveID, nil))
+	})
+}
+
+var errMoveExpired = fmt.Errorf("%w: the epoch of transactional id %s has expired", move.ErrInterrupted, moveID)
 
 func (m *moveTarget) Fence(ctx context.Context, tps []stream.TopicPartition) error {
 	t := m.p.newTransaction()
@@ -44,48 +79,16 @@ func (m *moveTarget) Fence(ctx context.Context, tps []stream.TopicPartition) err
 	if err != nil {
 		return err
 	}
-	for _, tp := range tps {
-		m.partitions.Store(tp, &partitionProducer{tp: tp, id: id})
+	if err = t.coordinate(ctx, func(*txnSession) error { return t.commit(ctx) }); err == nil && id != m.id {
+		m.id = id
+		return errMoveExpired
 	}
-	return t.coordinate(ctx, func(*txnSession) error { return t.commit(ctx) })
-}
-
-// Append differs from sendBatch in that it never takes a new producer id, which no later run could fence.
-func (m *moveTarget) Append(ctx context.Context, tp stream.TopicPartition, b batch.Batch) (int64, error) {
-	fenced, _ := m.partitions.Load(tp)
-	pp := fenced.(*partitionProducer)
-	b.SetProducer(pp.id.id, pp.id.epoch, pp.sequence)
-	pp.sequence = (pp.sequence + b.Count()) & math.MaxInt32
-	d := delivery{p: m.p, b: &producerBatch{pp: pp}, data: m.p.compress(b)}
-	err := m.p.conn.retry(ctx, func(ctx context.Context) error {
-		defer func() { d.b.retries++ }()
-		return d.attempt(ctx)
-	})
-	if isAny(err, kerr.InvalidProducerEpoch, kerr.ProducerFenced) {
-		err = fmt.Errorf("%w: transactional id %s", kafka.ErrFenced, moveID)
-	}
-	return d.b.offset, err
-}
-
-func (m *moveTarget) Scan(
-	ctx context.Context, tp stream.TopicPartition, from, to int64, visit func(*stream.Record) error,
-) error {
-	var r stream.Record
-	var stopped error
-	err := m.p.c.scan(ctx, tp, from, to, fetchOptions{maxBytes: partitionFetchBytes}, func(k *kgo.Record) bool {
-		r.Offset, r.Timestamp, r.Key, r.Value, r.Headers = k.Offset, k.Timestamp, k.Key, k.Value, r.Headers[:0]
-		for _, h := range k.Headers {
-			r.Headers = append(r.Headers, stream.Header(h))
-		}
-		stopped = visit(&r)
-		return stopped == nil
-	})
-	return cmp.Or(stopped, err)
+	return err
 }
 
 func (m *moveTarget) SetSequences(ctx context.Context, byName map[string]map[stream.TopicPartition]int64) error {
 	s := newSequences(m.p)
-	store := s.store.tp
+	store, stamp := s.store.tp, m.Stamp()
 	if err := s.ensureTopic(ctx); err != nil {
 		return err
 	}
@@ -102,9 +105,11 @@ func (m *moveTarget) SetSequences(ctx context.Context, byName map[string]map[str
 			next[tp] = storedSequence{topics[tp.Topic].id, sequence}
 		}
 		for _, b := range s.encode(name, next) {
-			if _, err := m.Append(ctx, store, b.builder.Seal(batch.NoProducer())); err != nil {
-				return err
+			w := move.Write{To: store, Stamp: stamp, Batch: b.builder.Seal(batch.NoProducer())}
+			if m.Append(ctx, &w); w.Err != nil {
+				return w.Err
 			}
+			stamp = stamp.After(int64(b.builder.Count()))
 		}
 	}
 	return nil

@@ -3,6 +3,8 @@ package cluster_test
 import (
 	"context"
 	"errors"
+	"fmt"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -67,7 +69,7 @@ func TestMove(t *testing.T) {
 	})
 }
 
-// Once a run has fenced a partition, the broker refuses an earlier run's batch, though that is not transactional.
+// A superseded run sends nothing, on an old or a new connection, even to a partition that would accept it.
 func TestMoveFences(t *testing.T) {
 	onMoveTargets(t, func(t *testing.T, c stream.Client, _ func() stream.Client) {
 		create(t, c, "fenced", 1)
@@ -75,22 +77,25 @@ func TestMoveFences(t *testing.T) {
 		open := func() move.Target {
 			target := testkit.Must(c.Admin().(move.Opener).OpenMove(ctx, stream.CompressionNone))(t)
 			t.Cleanup(target.Close)
-			testkit.Check(t, target.Fence(ctx, tps))
 			return target
 		}
-		write := func(target move.Target, value string) error {
+		write := func(target move.Target, sequence int64, value string) error {
 			var b batch.Builder
 			b.Reset(nil)
 			b.Append(time.Now().UnixMilli(), nil, []byte(value), nil)
-			_, err := target.Append(ctx, tps[0], b.Seal(batch.NoProducer()))
-			return err
+			w := move.Write{To: tps[0], Stamp: target.Stamp().After(sequence), Batch: b.Seal(batch.NoProducer())}
+			target.Append(ctx, &w)
+			return w.Err
 		}
 		old := open()
-		testkit.Check(t, write(old, "old"))
+		testkit.Check(t, write(old, 0, "old"))
 		current := open()
-		is(t, "late batch", write(old, "late"), stream.ErrFenced)
+		<-time.After(1100 * time.Millisecond) // the lease
+		for range 2 {
+			is(t, "late batch", write(old, 1, "late"), stream.ErrFenced)
+		}
 		is(t, "late fence", old.Fence(ctx, tps), stream.ErrFenced)
-		testkit.Check(t, write(current, "new"))
+		testkit.Check(t, write(current, 0, "new"))
 		testkit.Eq(t, "records", values(drain(t, c, stream.ReadUncommitted, tps...)), []string{"old", "new"})
 	})
 }
@@ -115,5 +120,25 @@ func TestMoveQueue(t *testing.T) {
 		testkit.Check(t, err)
 		q = testkit.Must(c.NewQueue(ctx, config))(t)
 		testkit.Eq(t, "first job", string(testkit.Must(q.Receive(ctx, 1))(t)[0].Value), "open")
+	})
+}
+
+// A topic that the operator has created may compress batches anew. If it refuses a timestamp, the error has the remedy.
+func TestMoveToAPreparedTopic(t *testing.T) {
+	onKafka(t, func(t *testing.T, c stream.Client, _ func() stream.Client) {
+		ctx, e := t.Context(), streamtest.New(t)
+		const limit = "message.timestamp.before.max.ms"
+		settings := map[string]string{"compression.type": "zstd", limit: "1000"}
+		create(t, connect(t, kafka.Addrs, cluster.Options{TopicDefaults: settings}), "prepared", 1)
+		create(t, e, "prepared", 2)
+		for _, ms := range []int64{5, 0, 1e12} {
+			streamtest.ProduceRecords(t, e, "prepared",
+				stream.Record{Key: []byte{}, Timestamp: time.UnixMilli(ms), Headers: []stream.Header{{Key: "h"}}})
+		}
+		if _, err := cluster.Move(ctx, e, c, cluster.MoveOptions{}); !strings.Contains(fmt.Sprint(err), limit) {
+			t.Fatal(err)
+		}
+		testkit.Check(t, c.Admin().AlterTopic(ctx, "prepared", nil, limit))
+		testkit.Eq(t, "records", testkit.Must(cluster.Move(ctx, e, c, cluster.MoveOptions{Switch: true}))(t).Records, 3)
 	})
 }

@@ -1,0 +1,229 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/move"
+	"github.com/runnelmq/runnel/log"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// moveLease is how long a connection is written to without asking whether another move has taken over.
+const moveLease = time.Second
+
+// leasedConn stops a run that was suspended. A partition remembers the switch's fence for a day. By then the broker has
+// closed the idle connection, and a new one begins with a check, whatever the clocks say.
+type leasedConn struct {
+	net.Conn
+	check   func() error
+	checked time.Time
+}
+
+func (c *leasedConn) Write(p []byte) (int, error) {
+	// The monotonic clock stops while the machine sleeps.
+	if now := time.Now(); max(now.Sub(c.checked), now.Round(0).Sub(c.checked)) > moveLease {
+		if err := c.check(); err != nil {
+			return 0, err
+		}
+		c.checked = now
+	}
+	return c.Conn.Write(p)
+}
+
+func (c *client) newLeasedConn(check func() error) (*conn, error) {
+	leased := client{o: c.o, seeds: c.seeds}
+	leased.o.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
+		nc, err := c.o.Dial(ctx, network, address)
+		if err != nil {
+			return nil, err
+		}
+		return &leasedConn{Conn: nc, check: check}, nil
+	}
+	return leased.newConn(kgo.BrokerMaxWriteBytes(1 << 30))
+}
+
+// locate returns a partition's leader and topic id.
+func (m *moveTarget) locate(ctx context.Context, tp stream.TopicPartition) (leader int, id [16]byte, err error) {
+	cached, _ := m.topics.Load(tp.Topic)
+	topics, _ := cached.(metadata)
+	if topics == nil || topics.check(tp) != nil {
+		if topics, err = m.p.conn.lookup(ctx, tp); err != nil {
+			return 0, id, err
+		}
+		m.topics.Store(tp.Topic, topics)
+	}
+	if topics.leader(tp) < 0 {
+		err = codeError(kerr.LeaderNotAvailable.Code, tp, nil)
+	}
+	return int(topics.leader(tp)), topics[tp.Topic].id, err
+}
+
+// retry is c.retry, and looks up leaders and their addresses again after each failure.
+func (m *moveTarget) retry(ctx context.Context, c *conn, attempt func(context.Context) error) error {
+	return m.p.conn.retry(ctx, func(ctx context.Context) error {
+		err := attempt(ctx)
+		if isTransient(err) {
+			m.topics.Clear()
+			_, _ = c.brokers(ctx)
+		}
+		return err
+	})
+}
+
+func (m *moveTarget) Append(ctx context.Context, ws ...*move.Write) {
+	var wg sync.WaitGroup
+	for _, w := range ws {
+		if w.Batch.SetProducer(w.Stamp.ID, w.Stamp.Epoch, w.Stamp.Sequence); m.p.cfg.Compression != stream.CompressionNone {
+			wg.Go(func() { w.Batch = m.p.compress(w.Batch) })
+		}
+	}
+	wg.Wait()
+	ws = slices.Clone(ws)
+	c := <-m.leased
+	defer func() { m.leased <- c }()
+	err := m.retry(ctx, c, func(ctx context.Context) error {
+		byLeader := map[int][]*move.Write{}
+		for _, w := range ws {
+			leader, _, err := m.locate(ctx, w.To)
+			if w.Err = err; err == nil {
+				byLeader[leader] = append(byLeader[leader], w)
+			}
+		}
+		for leader, ws := range byLeader {
+			wg.Go(func() { produceOnce(ctx, c.Broker(leader), ws) })
+		}
+		wg.Wait()
+		if ws = slices.DeleteFunc(ws, func(w *move.Write) bool { return !isTransient(w.Err) }); len(ws) > 0 {
+			return ws[0].Err
+		}
+		return nil
+	})
+	for _, w := range ws {
+		w.Err = err
+	}
+}
+
+func produceOnce(ctx context.Context, leader kmsg.Requestor, ws []*move.Write) {
+	req, size := &kmsg.ProduceRequest{Acks: -1, TimeoutMillis: millis(replicationTimeout)}, 0
+	sent := map[stream.TopicPartition]*move.Write{}
+	for i, w := range ws {
+		if size += len(w.Batch); i > 0 && size > requestBytes {
+			produceOnce(ctx, leader, ws[i:])
+			break
+		}
+		sent[w.To] = w
+	}
+	for topic, ps := range byTopic(partitionsOf(sent)) {
+		t := kmsg.ProduceRequestTopic{Topic: topic}
+		for _, n := range ps {
+			t.Partitions = append(t.Partitions,
+				kmsg.ProduceRequestTopicPartition{Partition: n, Records: sent[partition(topic, n)].Batch})
+		}
+		req.Topics = append(req.Topics, t)
+	}
+	resp, err := req.RequestWith(ctx, leader)
+	for i := 0; err == nil && i < len(resp.Topics); i++ {
+		for _, p := range resp.Topics[i].Partitions {
+			if w := sent[partition(resp.Topics[i].Topic, p.Partition)]; w != nil {
+				w.Base, w.Err = p.BaseOffset, appendError(codeError(p.ErrorCode, w.To, p.ErrorMessage))
+				delete(sent, w.To)
+			}
+		}
+	}
+	for _, w := range sent {
+		w.Err = appendError(cmp.Or(requestError(err), errNoResponse))
+	}
+}
+
+// appendError returns a transient error only if the batch is certainly not in the log.
+func appendError(err error) error {
+	switch {
+	case isAny(err, kerr.InvalidProducerEpoch, kerr.ProducerFenced, kafka.ErrFenced):
+		return fmt.Errorf("%w: transactional id %s", kafka.ErrFenced, moveID)
+	case isAny(err, kerr.OutOfOrderSequenceNumber, kerr.DuplicateSequenceNumber, kerr.UnknownProducerID):
+		return fmt.Errorf("%w: %v", move.ErrSequence, err)
+	case errors.Is(err, kerr.InvalidTimestamp):
+		return fmt.Errorf("%w; raise the topic's message.timestamp.before.max.ms and message.timestamp.after.max.ms "+
+			"on the cluster, and repeat the move", err)
+	case isTransient(err) && !isRefusal(err), errors.Is(err, errMoveExpired):
+		return fmt.Errorf("%w: %v", move.ErrInterrupted, err)
+	}
+	return err
+}
+
+func (m *moveTarget) Scan(
+	ctx context.Context, tp stream.TopicPartition, from, to int64, visit func(batch.Batch) error,
+) error {
+	var decompressor batch.Decompressor
+	var buf []byte
+	for from < to {
+		data, err := m.fetch(ctx, tp, from)
+		if err != nil {
+			return err
+		}
+		for first := true; from < to; first = false {
+			size, err := batch.Peek(data)
+			if !first && (err != nil || size > len(data)) { // a response may end within a batch
+				break
+			}
+			b := batch.Batch(data[:min(size, len(data))])
+			if err = cmp.Or(err, batch.Check(b)); err == nil && b.Codec() != batch.None {
+				if b, err = decompressor.Decompress(b, &buf, log.MaxDecompressed); err == nil {
+					b.UpdateCRC()
+				}
+			}
+			if err != nil || b.LastOffset() < from {
+				return fmt.Errorf("%w: the cluster's batch at offset %d is unreadable: %v",
+					move.ErrConflict, from, cmp.Or(err, batch.ErrHeader))
+			}
+			if b.BaseOffset() < to && !b.Control() && !b.Empty() {
+				if err := visit(b); err != nil {
+					return err
+				}
+			}
+			from, data = b.LastOffset()+1, data[size:]
+		}
+	}
+	return nil
+}
+
+// fetch returns at least one batch, as it is stored.
+func (m *moveTarget) fetch(ctx context.Context, tp stream.TopicPartition, from int64) (data []byte, err error) {
+	err = m.retry(ctx, m.p.conn, func(ctx context.Context) error {
+		leader, topicID, err := m.locate(ctx, tp)
+		if err != nil {
+			return err
+		}
+		req, p := kmsg.NewPtrFetchRequest(), kmsg.NewFetchRequestTopicPartition()
+		p.Partition, p.FetchOffset, p.PartitionMaxBytes = tp.Partition, from, move.ScanBytes
+		req.Topics = []kmsg.FetchRequestTopic{
+			{Topic: tp.Topic, TopicID: topicID, Partitions: []kmsg.FetchRequestTopicPartition{p}},
+		}
+		resp, err := req.RequestWith(ctx, m.p.conn.Broker(leader))
+		if err != nil {
+			return requestError(err)
+		}
+		if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
+			return cmp.Or(codeError(resp.ErrorCode, tp, nil), errNoResponse)
+		}
+		got := resp.Topics[0].Partitions[0]
+		if data = got.RecordBatches; got.ErrorCode == 0 && len(data) == 0 {
+			return fmt.Errorf("%w: %s has nothing at offset %d", errNotYet, tp, from)
+		}
+		return codeError(got.ErrorCode, tp, nil)
+	})
+	return data, err
+}

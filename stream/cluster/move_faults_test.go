@@ -1,0 +1,117 @@
+package cluster_test
+
+import (
+	"bytes"
+	"context"
+	"net"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/cluster"
+	"github.com/runnelmq/runnel/stream/streamtest"
+)
+
+// faultyMove is an engine with the topic old, and a cluster. The records are so old that Kafka forgets their producer.
+type faultyMove struct {
+	*testing.T
+	engine  *stream.Engine
+	client  stream.Client
+	seeds   []string
+	dial    dialFunc
+	written []string
+}
+
+func onFaultyMoves(t *testing.T, fn func(m *faultyMove)) {
+	run := func(t *testing.T, seeds []string, dial dialFunc) {
+		m := &faultyMove{T: t, engine: streamtest.New(t), seeds: seeds, dial: dial}
+		m.client = connect(t, seeds, cluster.Options{Dial: dial})
+		create(t, m.engine, "old", 1)
+		fn(m)
+		testkit.Eq(t, "records", values(drain(t, m.client, stream.ReadUncommitted, tp("old", 0))), m.written)
+	}
+	t.Run("wire", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			b := streamtest.Kafka(t)
+			run(t, []string{b.Addr}, b.Dial)
+		})
+	})
+	onKafka(t, func(t *testing.T, _ stream.Client, _ func() stream.Client) {
+		run(t, kafka.Addrs, new(net.Dialer).DialContext)
+	})
+}
+
+func (m *faultyMove) write(value string) {
+	m.written = append(m.written, value)
+	at := time.Unix(int64(len(m.written)), 0)
+	streamtest.ProduceRecords(m, m.engine, "old", stream.Record{Value: []byte(value), Timestamp: at})
+}
+
+// move moves the topic. fault, if set, replaces the first write of the last record to a connection.
+func (m *faultyMove) move(final bool, fault func(c net.Conn, request []byte) (int, error)) error {
+	var hit atomic.Bool
+	value := []byte(m.written[len(m.written)-1])
+	c := connect(m, m.seeds, cluster.Options{Dial: func(ctx context.Context, network, address string) (net.Conn, error) {
+		c, err := m.dial(ctx, network, address)
+		return writeHook{c, func(p []byte) (int, error) {
+			if fault != nil && bytes.Contains(p, value) && !hit.Swap(true) {
+				return fault(c, p)
+			}
+			return c.Write(p)
+		}}, err
+	}})
+	_, err := cluster.Move(m.Context(), m.engine, c, cluster.MoveOptions{Switch: final})
+	return err
+}
+
+type writeHook struct {
+	net.Conn
+	write func([]byte) (int, error)
+}
+
+func (h writeHook) Write(p []byte) (int, error) { return h.write(p) }
+
+// awaitProducerExpiry lets two of the broker's checks pass.
+func awaitProducerExpiry() { <-time.After(time.Second) }
+
+// A seek by time finds the same record after a move. Kafka would stop at any transaction marker before it.
+func TestMoveKeepsSeekByTime(t *testing.T) {
+	onFaultyMoves(t, func(m *faultyMove) {
+		for i, value := range []string{"1st value", "2nd value", "3rd value"} {
+			m.write(value)
+			testkit.Check(m, m.move(i == 2, func(c net.Conn, p []byte) (int, error) { return len(p), c.Close() }))
+		}
+		at := testkit.Must(m.client.Admin().OffsetsForTime(m.Context(), time.Unix(3, 0), tp("old", 0)))(m)
+		testkit.Eq(m, "offset", at[tp("old", 0)].Offset, 2)
+	})
+}
+
+// A batch whose response is lost is not written twice, even if the broker has forgotten it.
+func TestMoveLosesAResponse(t *testing.T) {
+	onFaultyMoves(t, func(m *faultyMove) {
+		m.write("1st value")
+		testkit.Check(m, m.move(true, func(c net.Conn, request []byte) (int, error) {
+			defer c.Close()
+			defer awaitProducerExpiry()
+			return c.Write(request)
+		}))
+	})
+}
+
+// A run that is suspended just before it sends a batch adds nothing after another run has switched.
+func TestMoveSuspended(t *testing.T) {
+	onFaultyMoves(t, func(m *faultyMove) {
+		m.write("1st value")
+		is(m.T, "the suspended run", m.move(false, func(c net.Conn, request []byte) (int, error) {
+			if err := m.move(true, nil); err != nil {
+				m.Error(err)
+			}
+			awaitProducerExpiry()
+			_ = c.SetDeadline(time.Time{})
+			return c.Write(request)
+		}), stream.ErrFenced)
+	})
+}
