@@ -122,8 +122,8 @@ func ownRecord(k *kgo.Record) stream.Record {
 
 // onAcquired makes leases of the acquired offsets. The batches may hold other records too.
 func (q *queue) onAcquired(leader int32, at sharePartition, p *kmsg.ShareFetchResponseTopicPartition) (err error) {
-	read, _ := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{Topic: at.tp.Topic, Partition: p.Partition},
-		&kmsg.FetchResponseTopicPartition{Partition: p.Partition, RecordBatches: p.Records}, q.c.decompressor, nil)
+	read, _ := q.c.readBatches(kgo.ProcessFetchPartitionOpts{Topic: at.tp.Topic, Partition: p.Partition},
+		&kmsg.FetchResponseTopicPartition{Partition: p.Partition, RecordBatches: p.Records})
 	if read.Err != nil {
 		err = fmt.Errorf("%w: %s: %w", kafka.ErrCorrupt, at.tp, read.Err)
 	}
