@@ -27,8 +27,9 @@ import (
 )
 
 var (
-	kafkaBrokers = flag.Int("kafka", 0, "also run on Apache Kafka with this many brokers, 1 or 3; needs Java and Maven")
-	kafkaVersion = flag.String("kafka.version", "", "the version for -kafka")
+	kafkaBrokers  = flag.Int("kafka", 0, "also run on Apache Kafka with this many brokers, 1 or 3; needs Java and Maven")
+	kafkaVersion  = flag.String("kafka.version", "", "the version for -kafka")
+	offsetsExpire = flag.Bool("kafka.expire", false, "let committed offsets expire after a minute; for TestLongRest alone")
 
 	kafka *realkafka.Cluster // nil without -kafka
 )
@@ -38,9 +39,11 @@ func brokerSettings() []string {
 	settings := []string{
 		"transaction.remove.expired.transaction.cleanup.interval.ms=250", "producer.id.expiration.check.interval.ms=250",
 	}
+	if *offsetsExpire { // groups without members and offsets then vanish at once, which other scenarios do not expect
+		settings = append(settings, "offsets.retention.minutes=1", "offsets.retention.check.interval.ms=1000")
+	}
 	if *kafkaBrokers > 1 { // an id must outlast a failover
-		return append(settings, "transactional.id.expiration.ms=60000",
-			"offsets.retention.minutes=1", "offsets.retention.check.interval.ms=1000")
+		return append(settings, "transactional.id.expiration.ms=60000")
 	}
 	// A busy machine must not make the only broker count as dead.
 	return append(settings, "transactional.id.expiration.ms=5000", "broker.session.timeout.ms=600000")

@@ -76,7 +76,7 @@ func compactSequences(t *testing.T, c stream.Client, key string) {
 }
 
 // Producers go on, and sequences stay, after all that a month does: producer ids and transactional ids expire, records
-// are deleted, and the sequences are compacted. With three brokers it also waits the minute until offsets expire.
+// are deleted, and the sequences are compacted. With -kafka.expire it also waits the minute until offsets expire.
 func TestLongRest(t *testing.T) {
 	onKafka(t, func(t *testing.T, c stream.Client, _ func() stream.Client) {
 		ctx, at, cfg := t.Context(), tp("t", 0), stream.ProducerConfig{Name: "idle"}
@@ -102,8 +102,10 @@ func TestLongRest(t *testing.T) {
 		testkit.Eq(t, "records", len(drain(t, c, stream.ReadCommitted, at)), 6)
 		testkit.Check(t, c.Admin().DeleteRecords(ctx, map[stream.TopicPartition]int64{at: -1}))
 		compactSequences(t, c, "t/0/idle")
-		if len(kafka.Addrs) > 1 {
+		if len(kafka.Addrs) > 1 || *offsetsExpire {
 			<-time.After(30 * time.Second) // the rest of the minute is less than a hang
+		}
+		if *offsetsExpire {
 			eventually(t, "the offsets expire", func() bool {
 				_, err := c.Admin().Groups(ctx, "g")
 				return errors.Is(err, stream.ErrUnknownGroup)
