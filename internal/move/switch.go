@@ -87,6 +87,9 @@ func (r *run) setPositions(ctx context.Context, at positions, ps map[stream.Topi
 	}
 	groups := slices.Sorted(maps.Keys(at.groups))
 	err := forEach(ctx, len(groups), func(ctx context.Context, i int) error {
+		if gs, err := r.admin.Groups(ctx, groups[i]); err == nil && gs[0].Queue != nil { // SetOffsets would set its start
+			return fmt.Errorf("%w: group %q is a queue on the cluster", kafka.ErrInconsistentProtocol, groups[i])
+		}
 		return about("group "+kafka.Printable(groups[i]), r.admin.SetOffsets(ctx, groups[i], translate(at.groups[groups[i]])))
 	})
 	if err != nil {

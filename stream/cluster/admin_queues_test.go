@@ -8,6 +8,8 @@ import (
 
 	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/cluster"
+	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
 func requireExplained(t *testing.T, c stream.Client, group string, at stream.TopicPartition, want string) {
@@ -61,5 +63,18 @@ func TestQueueAdmin(t *testing.T) {
 		_, err := a.Groups(ctx, cfg.Group)
 		is(t, "deleted", err, stream.ErrUnknownGroup)
 		receive(t, testkit.Must(c.NewQueue(ctx, cfg))(t), "0", 1)
+	})
+}
+
+// A move does not give a consumer group's offsets to the cluster's queue of that name.
+func TestGroupIsNotMovedOntoAQueue(t *testing.T) {
+	onKafka(t, func(t *testing.T, c stream.Client, _ func() stream.Client) {
+		ctx, e := t.Context(), streamtest.New(t)
+		q := testkit.Must(c.NewQueue(ctx, stream.QueueConfig{Group: "taken", Topics: []string{"t"}}))(t)
+		testkit.Check(t, q.Close(ctx))
+		create(t, e, "t", 1)
+		testkit.Check(t, e.Admin().SetOffsets(ctx, "taken", stream.Offsets{tp("t", 0): {}}))
+		_, err := cluster.Move(ctx, e, c, cluster.MoveOptions{Switch: true})
+		is(t, "Move", err, stream.ErrInconsistentProtocol)
 	})
 }

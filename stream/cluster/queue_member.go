@@ -19,24 +19,33 @@ import (
 type shareMember struct {
 	q            *queue
 	epoch        int32
-	assigned     []kmsg.ShareGroupHeartbeatResponseAssignmentTopicPartition
+	assigned     []kmsg.ShareGroupHeartbeatResponseAssignmentTopicPartition // q.mu guards it
 	settingsRead time.Time
 }
 
 // run leaves the group when ctx ends.
 func (m *shareMember) run(ctx context.Context) {
 	q := m.q
-	for round := 0; ctx.Err() == nil; round++ {
-		m.step(ctx, "group", m.heartbeat)
-		m.step(ctx, "leaders", m.findLeaders)
-		m.readSettings(ctx)
-		m.step(ctx, "window", m.checkWindows)
-		sleep(ctx, min(retryInterval<<min(round, 4), time.Second)) // the first assignment takes a few heartbeats
-	}
+	q.background.Go(func() { // a missing coordinator must not hide new leaders
+		everySecond(ctx, func() {
+			m.step(ctx, "leaders", m.findLeaders)
+			m.readSettings(ctx)
+			m.step(ctx, "window", m.checkWindows)
+		})
+	})
+	everySecond(ctx, func() { m.step(ctx, "group", m.heartbeat) })
 	ctx, cancel := context.WithTimeout(q.aborted, 5*time.Second)
 	defer cancel()
 	m.epoch = -1
 	_ = m.heartbeat(ctx) // or the session times out
+}
+
+// everySecond calls fn until ctx ends; at first more often, because the first assignment takes a few heartbeats.
+func everySecond(ctx context.Context, fn func()) {
+	for pause := 20 * time.Millisecond; ctx.Err() == nil; pause = min(pause*3/2, time.Second) {
+		fn()
+		sleep(ctx, pause)
+	}
 }
 
 func (m *shareMember) step(ctx context.Context, name string, fn func(context.Context) error) {
@@ -57,7 +66,9 @@ func (m *shareMember) heartbeat(ctx context.Context) error {
 		err := codeError(resp.ErrorCode, req.GroupID, resp.ErrorMessage)
 		if err == nil {
 			if m.epoch = resp.MemberEpoch; resp.Assignment != nil {
+				q.mu.Lock()
 				m.assigned = resp.Assignment.TopicPartitions
+				q.mu.Unlock()
 			}
 		} else if isAny(err, kafka.ErrUnknownMember, kafka.ErrUnknownGroup, kerr.FencedMemberEpoch) {
 			m.epoch = 0
@@ -71,6 +82,8 @@ func (m *shareMember) heartbeat(ctx context.Context) error {
 func (m *shareMember) findLeaders(ctx context.Context) error {
 	q := m.q
 	known, err := q.conn.metadata(ctx, q.cfg.Topics)
+	q.mu.Lock()
+	defer q.mu.Unlock()
 	if err != nil || len(m.assigned) == 0 && len(known) > 0 { // the group's state is not set up yet
 		return err
 	}
@@ -88,8 +101,6 @@ func (m *shareMember) findLeaders(ctx context.Context) error {
 			assigned[sharePartition{t.TopicID, partition(names[t.TopicID], n)}] = true
 		}
 	}
-	q.mu.Lock()
-	defer q.mu.Unlock()
 	q.mu.partitions, q.mu.assigned = byLeader, assigned
 	maps.DeleteFunc(q.mu.fetched, func(p sharePartition, _ fetchState) bool { return names[p.topicID] == "" })
 	q.mu.changed.broadcast()
@@ -127,7 +138,7 @@ func (m *shareMember) checkWindows(ctx context.Context) error {
 	if len(first) == 0 || s.window == 0 {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Second) // a dead leader must not delay the heartbeat
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second) // a dead leader must not delay findLeaders
 	defer cancel()
 	ends, _ := q.conn.listOffsets(ctx, atEnd, stream.ReadCommitted, partitionsOf(first))
 	var errs []error

@@ -77,6 +77,20 @@ func TestQueueBesideAHangingBroker(t *testing.T) {
 	})
 }
 
+// A queue follows a new leader while its coordinator is away.
+func TestQueueWithoutItsCoordinator(t *testing.T) {
+	onFakeQueue(t, func(t *testing.T, q *fakeQueue) {
+		fill(t, q.c, tp("t", 0), 0, 1)
+		defer q.k.Fault(kfake.Fault{
+			Keys: []kmsg.Key{kmsg.ShareGroupHeartbeat}, Err: kerr.CoordinatorNotAvailable, Count: -1,
+		}).Remove()
+		start := <-time.After(2 * time.Second)
+		testkit.Check(t, q.k.MoveTopicPartition("t", 0, 2))
+		receive(t, q, "0", 1)
+		testkit.Eq(t, "prompt", time.Since(start) < 2*time.Second, true)
+	})
+}
+
 // One broker's lasting error is logged once, and Receive names it until it ends.
 func TestQueueReportsAProblemOnce(t *testing.T) {
 	onFakeQueue(t, func(t *testing.T, q *fakeQueue) {
@@ -242,7 +256,9 @@ func TestQueueWhileBrokersAreKilled(t *testing.T) {
 			kafka.Kill(id)
 			killed, open := time.Now(), jobs-int(distinct.Load())
 			add()
-			eventually(t, "all jobs are done", func() bool { return int(distinct.Load()) == jobs })
+			for n := distinct.Load(); int(n) < jobs; n = distinct.Load() {
+				eventually(t, fmt.Sprint("more than ", n, " jobs are done"), func() bool { return distinct.Load() > n })
+			}
 			eventually(t, "all jobs are accepted", func() bool {
 				gs, err := c.Admin().Groups(ctx, cfg.Group)
 				return err == nil && len(gs[0].Lag) == 3 && gs[0].Queue.Ready == 0

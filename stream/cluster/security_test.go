@@ -195,6 +195,8 @@ func (b *secureBroker) testACLs(t *testing.T) {
 	denied(nil, c.Admin().CreateTopic(ctx, "t", stream.TopicConfig{}))
 	b.allow(t, topic, "t", kmsg.ACLOperationCreate)
 	create(t, c, "t", 1)
+	denied(c.NewProducer(ctx, stream.ProducerConfig{})) // an id takes the right to write to some topic
+	b.allow(t, topic, "other", write)
 	p, r := newProducer(t, c, stream.ProducerConfig{}), &stream.Record{Topic: "t", Value: []byte("0")}
 	denied(p.ProduceSync(ctx, r))
 	b.allow(t, topic, "t", kmsg.ACLOperationDescribe)
@@ -221,10 +223,8 @@ func (b *secureBroker) testACLs(t *testing.T) {
 	})
 	b.allow(t, topic, "t", read)
 	testkit.Check(t, q.Accept(ctx, receive(t, q, "0", 1)))
-	eventually(t, "Poll goes on", func() bool {
-		rs, _ := co.Poll(ctx, 1)
-		return len(rs) == 1
-	})
+	co.Resume(tp("t", 0))
+	gather(t, co, 1)
 	testkit.Check(t, co.Commit(ctx))
 	b.allow(t, kmsg.ACLResourceTypeCluster, "kafka-cluster", kmsg.ACLOperationDescribe) // lists others' groups too
 	testkit.Eq(t, "groups", len(testkit.Must(c.Admin().Groups(ctx))(t)), 2)

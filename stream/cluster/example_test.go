@@ -1,0 +1,24 @@
+package cluster_test
+
+import (
+	"context"
+	"crypto/tls"
+	"log"
+	"log/slog"
+	"os"
+
+	"github.com/runnelmq/runnel/stream/cluster"
+)
+
+func ExampleConnect() {
+	ctx := context.Background()
+	c, err := cluster.Connect(ctx, []string{"kafka-1:9093"}, &cluster.Options{
+		TLS:    &tls.Config{}, // the system's roots; set RootCAs for your own, and Certificates for mutual TLS
+		SASL:   cluster.ScramSHA512("shop", os.Getenv("KAFKA_PASSWORD")),
+		Logger: slog.Default(),
+	})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer c.Close()
+}
