@@ -126,6 +126,8 @@ func coordinated(req kmsg.Request) (kind int8, names []string) {
 		names = r.Groups
 	case *kmsg.DeleteGroupsRequest:
 		names = r.Groups
+	case *kmsg.ShareGroupHeartbeatRequest:
+		names = []string{r.GroupID}
 	case *kmsg.ShareGroupDescribeRequest:
 		names = r.GroupIDs
 	case *kmsg.AlterShareGroupOffsetsRequest:

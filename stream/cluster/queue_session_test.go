@@ -91,6 +91,17 @@ func TestQueueWithoutItsCoordinator(t *testing.T) {
 	})
 }
 
+// A queue stays in its group when the coordinator moves.
+func TestQueueFollowsItsCoordinator(t *testing.T) {
+	onFakeQueue(t, func(t *testing.T, q *fakeQueue) {
+		for old := q.k.CoordinatorFor("q"); q.k.CoordinatorFor("q") == old; {
+			q.k.RehashCoordinators()
+		}
+		<-time.After(50 * time.Second)
+		testkit.Eq(t, "open", testkit.Must(q.c.Admin().Groups(t.Context(), "q"))(t)[0].Queue.Open, 1)
+	})
+}
+
 // One broker's lasting error is logged once, and Receive names it until it ends.
 func TestQueueReportsAProblemOnce(t *testing.T) {
 	onFakeQueue(t, func(t *testing.T, q *fakeQueue) {
@@ -261,7 +272,7 @@ func TestQueueWhileBrokersAreKilled(t *testing.T) {
 			}
 			eventually(t, "all jobs are accepted", func() bool {
 				gs, err := c.Admin().Groups(ctx, cfg.Group)
-				return err == nil && len(gs[0].Lag) == 3 && gs[0].Queue.Ready == 0
+				return err == nil && len(gs[0].Lag) == 3 && gs[0].Queue.Ready == 0 && gs[0].Queue.Open == 2
 			})
 			t.Logf("broker %d killed with %d jobs open; after %v: %d done, %d repeats",
 				id, open, time.Since(killed), jobs, repeats.Load())
