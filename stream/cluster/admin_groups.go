@@ -274,7 +274,7 @@ func (a admin) DeleteOffsets(ctx context.Context, group string, tps ...stream.To
 		return err
 	} else if g.Queue != nil {
 		return fmt.Errorf("%w: %q is a queue, not a consumer group", kafka.ErrInconsistentProtocol, group)
-	} else if slices.ContainsFunc(tps, func(tp stream.TopicPartition) bool { return slices.Contains(g.topics, tp.Topic) }) {
+	} else if slices.ContainsFunc(topicsOf(tps), func(topic string) bool { return slices.Contains(g.topics, topic) }) {
 		return fmt.Errorf("%w: %q", kafka.ErrGroupSubscribed, group) // Kafka would delete those of the other topics
 	}
 	req := &kmsg.OffsetDeleteRequest{Group: group}

@@ -59,6 +59,7 @@ func TestAdminOfNewProtocolGroup(t *testing.T) {
 		run(t, c, kgo.SeedBrokers(kafka.Addrs...))
 	})
 	onFake(t, func(t *testing.T, k *kfake.Cluster, dial dialFunc) {
-		run(t, connect(t, k.ListenAddrs(), cluster.Options{Dial: dial}), kgo.SeedBrokers(k.ListenAddrs()...), kgo.Dialer(dial))
+		run(t, connect(t, k.ListenAddrs(), cluster.Options{Dial: dial}),
+			kgo.SeedBrokers(k.ListenAddrs()...), kgo.Dialer(dial))
 	})
 }

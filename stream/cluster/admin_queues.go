@@ -17,7 +17,7 @@ func (c *conn) describeShareGroup(ctx context.Context, name string) (info groupD
 	req := &kmsg.ShareGroupDescribeRequest{GroupIDs: []string{name}}
 	err = query(ctx, c, req, func(resp *kmsg.ShareGroupDescribeResponse) error {
 		for _, g := range resp.Groups {
-			info.GroupInfo = stream.GroupInfo{Group: name, State: g.GroupState, Queue: &stream.QueueInfo{Open: len(g.Members)}}
+			info.Group, info.State, info.Queue = name, g.GroupState, &stream.QueueInfo{Open: len(g.Members)}
 			for _, m := range g.Members {
 				info.topics = append(info.topics, m.SubscribedTopicNames...)
 			}
@@ -84,8 +84,8 @@ func (a admin) measureQueue(ctx context.Context, g *groupReport) (err error) {
 	return a.countQueue(ctx, g)
 }
 
-// countQueue sets a queue's lag and figures. Brokers do not show leases, so all unfinished records count as ready except
-// those that this client holds.
+// countQueue sets a queue's lag and figures. Brokers do not show leases, so all unfinished records count as ready
+// except those that this client holds.
 func (a admin) countQueue(ctx context.Context, g *groupReport) (err error) {
 	if g.Lag, err = a.c.lag(ctx, g.Offsets, stream.ReadCommitted); err != nil {
 		return err

@@ -319,7 +319,8 @@ func (q *queue) finish(l *lease, err error) {
 	q.withdraw(l)
 	switch l.err = err; {
 	case err != nil && l.delivery != nil && q.isLastAttempt(l):
-		q.warn("lease lost at the last attempt; the record may be dead", "partition", l.tp, "offset", l.offset, "error", err)
+		q.warn("lease lost at the last attempt; the record may be dead",
+			"partition", l.tp, "offset", l.offset, "error", err)
 	case err != nil:
 	case l.answer == ackReject: // Kafka does not keep the reason
 		q.mu.counts.Died += l.last - l.offset + 1

@@ -91,7 +91,9 @@ func (s *shareSession) fetch() (got bool) {
 }
 
 // onFetched returns the first error of an assigned partition. The group may not have set up the others yet.
-func (s *shareSession) onFetched(resp *kmsg.ShareFetchResponse, assigned map[sharePartition]bool) (got bool, err error) {
+func (s *shareSession) onFetched(
+	resp *kmsg.ShareFetchResponse, assigned map[sharePartition]bool,
+) (got bool, err error) {
 	results := map[sharePartition]*kmsg.ShareFetchResponseTopicPartition{}
 	for _, t := range resp.Topics {
 		for i, p := range t.Partitions {

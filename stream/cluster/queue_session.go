@@ -16,8 +16,8 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// shareSessions schedules a queue's requests; q.mu guards it. It fetches from one broker at a time, because every record
-// that it fetches uses an attempt, whether or not a worker is free. Answers go to all brokers at once.
+// shareSessions schedules a queue's requests; q.mu guards it. It fetches from one broker at a time, because every
+// record that it fetches uses an attempt, whether or not a worker is free. Answers go to all brokers at once.
 type shareSessions struct {
 	q         *queue
 	all       map[int32]*shareSession // by leader

@@ -213,7 +213,9 @@ func (b *secureBroker) testACLs(t *testing.T) {
 		b.allow(t, group, "q", op)
 	}
 	q := testkit.Must(c.NewQueue(ctx, cfg))(t)
-	eventually(t, "Receive names the refusal", func() bool { return errors.Is(tryReceive(t, q), cluster.ErrAccessDenied) })
+	eventually(t, "Receive names the refusal", func() bool {
+		return errors.Is(tryReceive(t, q), cluster.ErrAccessDenied)
+	})
 	denied(c.NewConsumer(ctx, memberConfig()))
 	b.allow(t, group, "g", read)
 	co := newConsumer(t, c, memberConfig())
