@@ -101,6 +101,9 @@ func TestQueueAnswers(t *testing.T) {
 // A renewed lease outlasts the broker's lock. One that is not renewed ends.
 func TestQueueLeases(t *testing.T) {
 	withQueues(t, func(t *testing.T, c stream.Client, cfg stream.QueueConfig) {
+		if on(t, "kafka") && *kafkaBrokers == 1 {
+			t.Skip("waits 15 s of real time; needs -kafka 3")
+		}
 		fill(t, c, tp("t", 0), 0, 2)
 		q := testkit.Must(c.NewQueue(t.Context(), cfg))(t)
 		kept, lost := receive(t, q, "0", 1), receive(t, q, "1", 1)
