@@ -151,9 +151,10 @@ func produceOnce(ctx context.Context, leader kmsg.Requestor, ws []*move.Write) {
 // appendError returns a transient error only if the batch is certainly not in the log.
 func appendError(err error) error {
 	switch {
-	case isAny(err, kerr.InvalidProducerEpoch, kerr.ProducerFenced, kafka.ErrFenced):
+	case errors.Is(err, kafka.ErrFenced):
 		return fmt.Errorf("%w: transactional id %s", kafka.ErrFenced, moveID)
-	case isAny(err, kerr.OutOfOrderSequenceNumber, kerr.DuplicateSequenceNumber, kerr.UnknownProducerID):
+	case isStaleProducer(err), isAny(err, kerr.OutOfOrderSequenceNumber, kerr.DuplicateSequenceNumber):
+		// The stamp may be an earlier run's, so only Check can tell whether this one is fenced.
 		return fmt.Errorf("%w: %v", move.ErrSequence, err)
 	case errors.Is(err, kerr.InvalidTimestamp):
 		return fmt.Errorf("%w; raise the topic's message.timestamp.before.max.ms and message.timestamp.after.max.ms "+

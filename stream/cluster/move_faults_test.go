@@ -9,6 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kfake"
+
 	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/cluster"
@@ -113,5 +115,23 @@ func TestMoveSuspended(t *testing.T) {
 			_ = c.SetDeadline(time.Time{})
 			return c.Write(request)
 		}), stream.ErrFenced)
+	})
+}
+
+// One run copies partitions with different leaders, while these change.
+func TestMoveFollowsLeaders(t *testing.T) {
+	testkit.LongOnly(t, "needs three fake brokers")
+	onFake(t, func(t *testing.T, k *kfake.Cluster, dial dialFunc) {
+		e, c := streamtest.New(t), connect(t, k.ListenAddrs(), cluster.Options{Dial: dial})
+		topics := []string{"a", "b", "c", "d", "e", "f", "g", "h"}
+		for _, topic := range topics {
+			create(t, e, topic, 1)
+			streamtest.Produce(t, e, topic, topic)
+		}
+		o := cluster.MoveOptions{Switch: true, Progress: func(_, _ int64) { k.ShufflePartitionLeaders() }}
+		testkit.Must(cluster.Move(t.Context(), e, c, o))(t)
+		for _, topic := range topics {
+			testkit.Eq(t, "records", values(drain(t, c, stream.ReadUncommitted, tp(topic, 0))), []string{topic})
+		}
 	})
 }
