@@ -12,6 +12,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -40,7 +41,7 @@ type realMove struct {
 	kafka    *realkafka.Cluster
 	client   stream.Client
 	binary   string
-	outage   bool // a run may give up on the cluster
+	repeats  int // of runs that could not reach the cluster or the engine
 	producer stream.Producer
 	records  int                       // committed
 	sums     [movePartitions]hash.Hash // of those, as the console consumer prints them
@@ -64,13 +65,13 @@ func newRealMove(t *testing.T) *realMove {
 	t.Cleanup(func() { testkit.Check(t, m.client.Close()) })
 	testkit.Check(t, m.engine.Admin().CreateTopic(ctx, "load", stream.TopicConfig{Partitions: movePartitions}))
 	m.producer = testkit.Must(m.engine.NewProducer(ctx, stream.ProducerConfig{
-		TransactionalID: "load", Partitioner: stream.ManualPartitioner(),
+		TransactionalID: "load", Partitioner: stream.ManualPartitioner(), TransactionTimeout: 15 * time.Minute,
 	}))(t)
 	for i := range m.sums {
 		m.sums[i] = sha256.New()
 	}
-	for range *moveMB {
-		testkit.Check(t, m.write(1000, true))
+	for left := *moveMB; left > 0; left -= 10 {
+		testkit.Check(t, m.write(min(left, 10)*1000, true))
 	}
 	return m
 }
@@ -82,23 +83,32 @@ func (m *realMove) write(n int, commit bool) error {
 	if err != nil {
 		return err
 	}
-	for range n {
-		key := fmt.Appendf(nil, "%010d", m.records)
-		r := stream.Record{
-			Topic: "load", Partition: int32(m.records % movePartitions), Key: key, Value: bytes.Repeat(key, 98),
-			Headers: []stream.Header{{Key: "h", Value: key}}, Timestamp: time.UnixMilli(1e12 + int64(m.records)),
-		}
-		if tx.Produce(ctx, &r, nil); commit {
-			m.records++
-			fmt.Fprintf(m.sums[r.Partition], "CreateTime:%d\tPartition:%d\th:%s\t%s\t%s",
-				r.Timestamp.UnixMilli(), r.Partition, key, key, r.Value)
-		}
-	}
+	m.produce(tx, n, commit)
 	if commit {
 		return tx.Commit(ctx)
 	}
 	return cmp.Or(m.producer.Flush(ctx), tx.Abort(ctx))
 }
+
+func (m *realMove) produce(to stream.Sender, n int, commit bool) {
+	r := stream.Record{Topic: "load", Value: make([]byte, 980), Headers: []stream.Header{{Key: "h"}}}
+	for range n {
+		r.Key = fmt.Appendf(r.Key[:0], "%010d", m.records)
+		for i := copy(r.Value, r.Key); i < len(r.Value); i *= 2 {
+			copy(r.Value[i:], r.Value[:i])
+		}
+		r.Partition, r.Headers[0].Value = int32(m.records%movePartitions), r.Key
+		r.Timestamp = time.UnixMilli(1e12 + int64(m.records))
+		if to.Produce(m.t.Context(), &r, nil); commit {
+			m.records++
+			fmt.Fprintf(m.sums[r.Partition], "CreateTime:%d\tPartition:%d\th:%s\t%[3]s\t%s",
+				r.Timestamp.UnixMilli(), r.Partition, r.Key, r.Value)
+		}
+	}
+}
+
+// unreachable matches the errors of a run while a broker restarts, or after the machine has stalled.
+var unreachable = regexp.MustCompile("RequestTimeout|error: cluster at|the running program|does not answer")
 
 // command runs runnel move, and kills it when ctx ends.
 func (m *realMove) command(ctx context.Context, flags string) (killed bool) {
@@ -108,9 +118,12 @@ func (m *realMove) command(ctx context.Context, flags string) (killed bool) {
 		return cmd.ProcessState != nil && !cmd.ProcessState.Success()
 	}
 	m.t.Logf("%v, CPU %v: %s", time.Since(began), cmd.ProcessState.UserTime()+cmd.ProcessState.SystemTime(), out)
-	if !m.outage || !bytes.Contains(out, []byte("RequestTimeout")) {
-		testkit.Check(m.t, err)
+	if unreachable.Match(out) && m.repeats < 200 {
+		m.repeats++
+		<-time.After(5 * time.Second)
+		return m.command(ctx, flags)
 	}
+	testkit.Check(m.t, err)
 	return false
 }
 
@@ -127,7 +140,7 @@ func (m *realMove) arrived(ctx context.Context) (n int) {
 
 func (m *realMove) await(ctx context.Context, arrived int) {
 	for ctx.Err() == nil && m.arrived(ctx) < arrived {
-		<-time.After(5 * time.Millisecond)
+		<-time.After(20 * time.Millisecond)
 	}
 }
 
@@ -150,9 +163,7 @@ func (m *realMove) killBroker(ctx context.Context, id int) {
 			m.t.Error(err)
 		}
 	})
-	m.outage = true
-	m.t.Logf("broker %d killed at %d offsets; the run went on: %v", id, goal, m.command(run, ""))
-	m.outage = false
+	m.t.Logf("broker %d killed at %d offsets; the run was killed later: %v", id, goal, m.command(run, ""))
 }
 
 // A move under load that is killed again and again ends with the committed records on Kafka, once and in order, even
@@ -178,7 +189,7 @@ func TestMoveKilled(t *testing.T) {
 			outages++
 		}
 		// Two kills in three are spread over the data. The third comes while a run starts and recovers.
-		goal, delay := max(len(points)**moveMB*1000 / *moveKills, m.arrived(load)+10), rand.IntN(5)
+		goal, delay := max(len(points)**moveMB*1000 / *moveKills, m.arrived(load)+10), rand.IntN(20)
 		if len(points)%3 == 2 {
 			goal, delay = 0, rand.IntN(150)
 		}
@@ -205,17 +216,26 @@ func TestMoveKilled(t *testing.T) {
 	want := int64(m.records-100) / movePartitions
 	testkit.Eq(t, "the group's offset", testkit.Must(m.client.Admin().Groups(ctx, "g"))(t)[0].Offsets[tp].Offset, want)
 	testkit.Eq(t, "seek by time", testkit.Must(m.client.Admin().OffsetsForTime(ctx, at, tp))(t)[tp].Offset, want)
+	// The program goes on. Its records end the partitions, so the consumer meets any surplus before them.
+	p := testkit.Must(m.client.NewProducer(ctx, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()}))(t)
+	m.produce(p, movePartitions, true)
+	testkit.Check(t, p.Close(ctx))
 	m.compare()
 }
 
 func (m *realMove) compare() {
-	t, args := m.t, m.args("--bootstrap-server $BROKER --topic load --from-beginning --timeout-ms 30000")
+	t, args := m.t, m.args("--bootstrap-server $BROKER --topic load --from-beginning --timeout-ms 300000 "+
+		"--command-property group.protocol=classic --command-property session.timeout.ms=300000 "+
+		fmt.Sprint("--max-messages ", m.records))
 	for _, field := range []string{"timestamp", "partition", "headers", "key"} {
 		args = append(args, "--formatter-property", "print."+field+"=true")
 	}
 	cmd := m.kafka.Tool(t.Context(), "consumer.ConsoleConsumer", args...)
+	launcher := testkit.Must(filepath.Abs("testdata/BufferedTool.java"))(t)
+	cmd.Args = slices.Insert(cmd.Args, len(cmd.Args)-len(args)-1, launcher)
 	cmd.Stderr = os.Stderr
 	lines := bufio.NewScanner(testkit.Must(cmd.StdoutPipe())(t))
+	lines.Buffer(make([]byte, 1<<16), 1<<16)
 	testkit.Check(t, cmd.Start())
 	var want [movePartitions][]byte
 	for i, sum := range m.sums {
