@@ -20,8 +20,8 @@ type Member struct {
 	Generation int32
 }
 
-// Assignor distributes the partitions of topics among the members of a group (ConsumerPartitionAssignor). One of the
-// members, the leader, calls Assign for all of them.
+// Assignor distributes the partitions of topics among the members of a group (ConsumerPartitionAssignor). The
+// coordinator calls Assign, or the leader of a classic group.
 type Assignor interface {
 	// Name identifies the assignor. Members that use it together must report the same name.
 	Name() string
@@ -35,6 +35,19 @@ type Assignor interface {
 	Assign(members []Member, partitions map[string]int32) map[string][]kafka.TopicPartition
 }
 
+// builtins holds this package's assignors by name.
+var builtins = map[string]Assignor{
+	"uniform": Uniform(), "range": Range(), "roundrobin": RoundRobin(), "sticky": Sticky(),
+	"cooperative-sticky": CooperativeSticky(),
+}
+
+func isBuiltin(a Assignor) bool { return a == builtins[a.Name()] }
+
+// onlyBalances reports whether any subscriber is as good an owner of a partition as any other.
+func onlyBalances(a Assignor) bool {
+	return a == Uniform() || a == Sticky() || a == CooperativeSticky()
+}
+
 // userDataCodec is an assignor whose members report their previous partitions or generation in user data.
 type userDataCodec interface {
 	encodeUserData(owned []kafka.TopicPartition, generation int32) []byte
@@ -42,8 +55,8 @@ type userDataCodec interface {
 	decodeUserData(m *Member)
 }
 
-// Assign runs an assignor. If it is cooperative, Assign withholds the partitions that must be revoked first, so that
-// custom assignors need not. A partition that two members own goes to a third only after both have revoked it.
+// Assign runs an assignor for the leader of a classic group. If it is cooperative, Assign withholds the partitions that
+// must be revoked first. A partition that two members own goes to a third only after both have revoked it.
 func Assign(a Assignor, members []Member, partitions map[string]int32) map[string][]kafka.TopicPartition {
 	members = slices.Clone(members)
 	sortMembers(members)
@@ -130,10 +143,10 @@ func subscribers(members []Member, partitions map[string]int32) map[string][]int
 	return out
 }
 
-func toSet(topics []string) map[string]bool {
-	s := make(map[string]bool, len(topics))
-	for _, t := range topics {
-		s[t] = true
+func toSet[T comparable](values []T) map[T]bool {
+	s := make(map[T]bool, len(values))
+	for _, v := range values {
+		s[v] = true
 	}
 	return s
 }
@@ -150,7 +163,7 @@ func emptyAssignment(members []Member) map[string][]kafka.TopicPartition {
 }
 
 // Range returns Kafka's RangeAssignor. It splits each topic into one range of partitions per subscriber. The first
-// members get one partition more if the split is uneven.
+// members get one partition more if the split is uneven. The client's and the server's assignor of that name agree.
 func Range() Assignor { return rangeAssignor{} }
 
 type rangeAssignor struct{}

@@ -14,7 +14,7 @@ import (
 	"github.com/runnelmq/runnel/internal/wheel"
 )
 
-// Limits for remote members. The values are Kafka's defaults.
+// Limits for classic members. The values are Kafka's defaults.
 const (
 	// MinSessionTimeout and MaxSessionTimeout bound the session timeout of a remote member (group.min.session.timeout.ms,
 	// group.max.session.timeout.ms).
@@ -30,10 +30,9 @@ type Options struct {
 	Wheel  *wheel.Wheel
 	Logger *slog.Logger
 	// Now is the wall clock in ms.
-	Now func() int64
-	// Since is the current value of the clock that JoinRequest.Since uses.
-	Since int64
-	// InitialDelay is how long a group's first rebalance waits for more members, if the first member is remote
+	Now    func() int64
+	Topics Topics
+	// InitialDelay is how long a classic group's first rebalance waits for more members
 	// (group.initial.rebalance.delay.ms).
 	InitialDelay time.Duration
 	// MaxSize limits the members of a group; 0 means no limit (group.max.size).
@@ -67,10 +66,12 @@ func New(o Options) (*Coordinator, error) {
 		return nil, err
 	}
 	for name, r := range all {
-		if len(r.Members) > 0 {
+		if len(r.Members) > 0 || r.Reserved > 0 {
+			c.mu.Lock()
 			g := c.restore(name, r)
+			c.mu.Unlock()
 			g.mu.Lock()
-			g.resume()
+			g.evictIfEmpty()
 			g.unlock()
 		}
 	}
@@ -126,10 +127,12 @@ func (c *Coordinator) find(name string, create bool) (*group, error) {
 	return c.restore(name, r), nil
 }
 
-// restore builds a group from its stored record and adds it to the map. c.mu is held, or c is not shared yet.
+// restore builds a group from its stored record and adds it to the map. c.mu is held.
 func (c *Coordinator) restore(name string, r meta.Group) *group {
 	g := newGroup(c, name)
+	g.mu.Lock() // against the timers that load starts
 	g.load(r)
+	g.mu.Unlock()
 	c.mu.groups[name] = g
 	return g
 }
@@ -145,8 +148,8 @@ func (c *Coordinator) evict(g *group) {
 	}
 }
 
-// newID returns a unique member id.
-func newID(prefix string) string {
+// NewMemberID returns a unique member id.
+func NewMemberID(prefix string) string {
 	var b [16]byte
 	_, _ = rand.Read(b[:]) // it never fails
 	return prefix + "-" + hex.EncodeToString(b[:])

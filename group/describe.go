@@ -1,6 +1,10 @@
 package group
 
 import (
+	"maps"
+	"slices"
+	"time"
+
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
@@ -14,6 +18,11 @@ type Description struct {
 	Leader       string
 	EmptySince   int64 // ms, 0 while it has members
 	Members      []MemberDescription
+
+	Incremental bool             // it follows KIP-848, or did before it became empty
+	TargetEpoch int32            // behind Generation while the target is missing
+	Assigning   string           // id of the member whose request runs an application's assignor
+	Topics      map[string]Topic // the topics of the members' partitions; read only
 }
 
 // MemberDescription is a snapshot of a member.
@@ -22,6 +31,16 @@ type MemberDescription struct {
 	Local                          bool
 	Metadata, Assignment           []byte // read only
 	Waiting                        bool   // it has joined, and waits for the others
+	Classic                        bool
+
+	// In an incremental group:
+	Epoch         int32
+	Away          bool // a static member has closed, and may come back
+	Rack, Regexp  string
+	Topics        []string // those that it subscribes to by name
+	Owned, Target []kafka.TopicPartition
+	Surplus       map[kafka.TopicPartition]time.Time // the part of Owned that it has to give up, and since when
+	Missing       map[kafka.TopicPartition]time.Time // the part of Target that it lacks, and since when
 }
 
 // Describe describes a group. The state is Dead if the group was never stored and has no members.
@@ -35,6 +54,7 @@ func (c *Coordinator) Describe(name string) (Description, error) {
 		d := Description{Group: name, State: Dead}
 		if ok {
 			d = Description{Group: name, State: Empty, ProtocolType: r.Type, Generation: r.Generation, EmptySince: r.EmptySince}
+			d.Incremental, d.TargetEpoch = r.Incremental, r.Generation
 		}
 		return d, err
 	}
@@ -45,20 +65,37 @@ func (c *Coordinator) Describe(name string) (Description, error) {
 func (g *group) describe() Description {
 	d := Description{
 		Group: g.name, State: g.state, ProtocolType: g.protocolType, Protocol: g.protocol, Generation: g.generation,
-		Leader:     g.leader,
-		EmptySince: g.emptySince,
+		Leader: g.leader, EmptySince: g.emptySince, Incremental: g.incremental, TargetEpoch: g.generation,
 	}
 	for _, m := range g.members {
-		md := MemberDescription{
-			ID: m.id, InstanceID: m.instance, ClientID: m.client, Host: m.host, Local: m.local, Assignment: m.assignment,
-			Waiting: m.joining != nil,
-		}
-		if p := m.protocol(g.protocol); p != nil {
-			md.Metadata = p.Metadata
-		} else if len(m.protocols) > 0 { // before the first generation
-			md.Metadata = m.protocols[0].Metadata
-		}
-		d.Members = append(d.Members, md)
+		d.Members = append(d.Members, g.describeMember(m))
+	}
+	if !g.incremental || len(g.members) == 0 {
+		return d
+	}
+	d.TargetEpoch, d.Topics, d.Assigning = g.targetEpoch, g.topics, g.assigning
+	switch {
+	case g.needsTarget() || slices.ContainsFunc(g.members, func(m *member) bool { return m.surplus > 0 }):
+		d.State = PreparingRebalance
+	case slices.ContainsFunc(g.members, func(m *member) bool { return !m.atTarget() }):
+		d.State = CompletingRebalance
+	}
+	return d
+}
+
+func (g *group) describeMember(m *member) MemberDescription {
+	d := MemberDescription{
+		ID: m.id, InstanceID: m.instance, ClientID: m.client, Host: m.host, Local: m.kind == kindLocal,
+		Metadata: g.metadata(m, m.topics), Assignment: m.assignment, Waiting: m.joining != nil, Classic: m.kind == kindClassic,
+	}
+	if !g.incremental {
+		return d
+	}
+	d.Epoch, d.Away, d.Rack, d.Regexp, d.Topics = m.epoch, m.away, m.rack, m.regexp(), slices.Clone(m.named)
+	d.Owned, d.Target, d.Surplus = m.partitions(isHeld), slices.Clone(m.target), map[kafka.TopicPartition]time.Time{}
+	d.Assignment, d.Missing = AppendAssignment(nil, d.Owned), maps.Clone(m.missing)
+	for _, tp := range m.partitions(isSurplus) {
+		d.Surplus[tp] = m.held[tp].due
 	}
 	return d
 }

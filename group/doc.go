@@ -1,7 +1,22 @@
-// Package group decides which member owns which partition in which generation: Kafka's classic group protocol as a
-// coordinator inside the process, and the assignors that its consumers use.
+// Package group decides which member owns which partition: Kafka's group coordinator inside the process, and the
+// assignors.
 //
 // The package is exported for reading. It carries no promise of compatibility: programs use package stream.
+//
+// # Incremental groups
+//
+// These follow Kafka's consumer protocol (KIP-848). The group epoch rises when members, subscriptions or topics change,
+// and the coordinator computes a target assignment for it. Each member moves towards its target in its own heartbeats:
+//
+//	has a surplus ──── gives it up ────▶ enters the target's epoch ──── takes what is free ────▶ at its target
+//
+// Remote members send heartbeats all the time, and are removed after a session timeout without one. Local members run
+// in this process. They send one only when they are notified or have changed, and the consumer's poll timeout detects
+// one that is stuck.
+//
+// # Classic groups
+//
+// A group whose members all send Join and Sync follows Kafka's classic protocol.
 //
 //	          first Join                    all have joined, or time is up
 //	Empty ───────────────▶ PreparingRebalance ──────────────────────────▶ CompletingRebalance
@@ -12,26 +27,20 @@
 //	                         │        a member joins, leaves, or changes
 //	                         └─── and Dead when the group is deleted
 //
-// A member joins with the assignors that it supports and its subscription. When all members have joined, the generation
-// rises by one and the coordinator selects the most preferred assignor that all support. One member, the leader, gets
-// the metadata of all. It computes the assignment and sends it with its Sync. The other members get theirs in response
-// to their own Sync, which may come with their Join.
+// When all members have joined, the generation rises by one and the coordinator selects the most preferred assignor that
+// all support. One member, the leader, gets the metadata of all. It computes the assignment and sends it with its Sync.
+// Metadata and assignments pass through as opaque bytes, so any kind of client can join.
 //
-// Metadata and assignments pass through as opaque bytes, so any kind of client can join and a custom assignor can send
-// any data. The coordinator parses a subscription only for its topics: when a static member restarts, and when it loads
-// a group.
+// The first member of another kind makes the group incremental, and the coordinator translates for the classic ones.
+// The group is classic again after the last such member has left. Generation and group epoch are one counter.
 //
-// Remote members reach the coordinator through a protocol. They learn of a rebalance from a heartbeat response, and are
-// removed after a session timeout without heartbeats. Local members run in this process. They are notified of a
-// rebalance at once and send no heartbeats, since their process is the coordinator's own. The consumer's poll timeout
-// detects a local member that is stuck.
+// # Invariants
 //
-// Invariants
-//
-//   - Generation and member id fence requests: none is accepted from an unknown member or another generation.
-//   - A group's generation rises, even across restarts: the group is saved durably before any member gets its
-//     assignment.
-//   - Each of the two phases of a rebalance ends within the members' longest rebalance timeout. A member that has not
-//     joined or synced by then is removed, unless it is static.
-//   - Each callback runs once, with no lock held.
+//   - In an incremental group a member gets a partition only after its owner has given it up or was removed. Only the
+//     owner may commit in it. An application's assignor may give it several owners.
+//   - In a classic group no request is accepted from an unknown member or another generation. Each phase of a rebalance
+//     ends within the members' longest rebalance timeout.
+//   - No generation is given two assignments, even across restarts. Before a member learns of its partitions, the
+//     generation is durable or reserved, and so is the state of all members that can outlive the process.
+//   - Callbacks and an application's assignor run with no lock held. Each callback runs once.
 package group

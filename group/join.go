@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"fmt"
-	"maps"
 	"slices"
 	"time"
 
@@ -33,14 +32,6 @@ type JoinRequest struct {
 	// InitialDelay and MaxSize, if not 0, replace those of Options for this request.
 	InitialDelay time.Duration
 	MaxSize      int
-	// Synced, if set, makes the Join a Sync too, unless the member becomes the leader. After Join's callback has reported
-	// success, Synced is called once with the assignment or an error.
-	Synced func(Synced)
-	// Notify marks the member as local. It is called when the member must rejoin or has been removed; Heartbeat tells
-	// which. It must not block or call the coordinator.
-	Notify func()
-	// Since holds, by topic, when a local member subscribed. All members use the same clock.
-	Since map[string]int64
 }
 
 // Joined answers a JoinRequest.
@@ -54,19 +45,17 @@ type Joined struct {
 	Members      []JoinedMember // for the leader
 	// SkipAssignment tells a restarted static leader that the generation's assignment is still valid.
 	SkipAssignment bool
-	// Since holds, by topic, the earliest JoinRequest.Since in the group. It is read only.
-	Since map[string]int64
 }
 
 // JoinedMember describes a member to the leader.
 type JoinedMember struct {
 	ID, InstanceID string
 	Metadata       []byte
-	Assignment     []byte // the current one, if SkipAssignment is set
 }
 
 // Join joins or rejoins a group and returns the member id, or "" on error. done is called once, with the new generation
-// or an error, possibly before Join returns. The member may have been removed by then.
+// or an error, possibly before Join returns. The member may have been removed by then. In an incremental group Join
+// may call an application's assignor, so the caller must hold no lock.
 //
 // Errors: kafka.ErrInvalidGroup, ErrSessionTimeout, ErrInconsistentProtocol, ErrMemberIDRequired, ErrUnknownMember,
 // ErrFencedInstance (with ErrFenced), ErrGroupFull, ErrMetaFailed, ErrClosed.
@@ -86,23 +75,6 @@ func (c *Coordinator) Join(r JoinRequest, done func(Joined)) (memberID string) {
 	return memberID
 }
 
-// evictIfEmpty saves an empty group without pending members and drops it from memory.
-func (g *group) evictIfEmpty() {
-	if g.state != Empty || len(g.members) > 0 || len(g.pending) > 0 {
-		return
-	}
-	if g.dirty {
-		// Sync before evicting. If a store failure lost this write, the group would be read back with members that are
-		// gone. Startup needs no sync: the next start would remove the same members and reach the same generation.
-		if err := g.save(!g.c.opening.Load()); err != nil {
-			// it stays in memory, so that no generation is used twice
-			g.c.o.Logger.Warn("cannot save consumer group state", "group", g.name, "error", err)
-			return
-		}
-	}
-	g.c.evict(g)
-}
-
 func (g *group) checkName() error {
 	if g.c.o.CheckName == nil {
 		return nil
@@ -114,7 +86,7 @@ func (g *group) join(r *JoinRequest, done func(Joined)) (memberID string, err er
 	if err := g.checkName(); err != nil {
 		return "", err
 	}
-	if r.Notify == nil && (r.SessionTimeout < MinSessionTimeout || r.SessionTimeout > MaxSessionTimeout) {
+	if r.SessionTimeout < MinSessionTimeout || r.SessionTimeout > MaxSessionTimeout {
 		return "", fmt.Errorf("%w: %v is not between %v and %v",
 			kafka.ErrSessionTimeout, r.SessionTimeout, MinSessionTimeout, MaxSessionTimeout)
 	}
@@ -128,47 +100,61 @@ func (g *group) join(r *JoinRequest, done func(Joined)) (memberID string, err er
 			kafka.ErrInconsistentProtocol, kafka.Printable(r.ProtocolType), protocolNames(r.Protocols))
 	}
 	switch {
-	case m != nil && m == static && r.MemberID == "":
-		return g.replaceStatic(m, r, done), nil
-	case m != nil && (m.instance == r.InstanceID || r.InstanceID == ""):
-		g.rejoin(m, r, done)
-		return m.id, nil
+	case m != nil && r.MemberID == "":
+	case m != nil && m.kind == kindClassic && (m.instance == r.InstanceID || r.InstanceID == ""):
 	case static != nil:
 		return "", fencedInstance(r.InstanceID)
 	case m != nil:
-		return "",
-			fmt.Errorf("%w: %s has no instance id %q", kafka.ErrUnknownMember, kafka.Printable(r.MemberID), r.InstanceID)
+		return "", fmt.Errorf("%w: %s is no classic member with the instance id %q",
+			kafka.ErrUnknownMember, kafka.Printable(r.MemberID), r.InstanceID)
+	default:
+		if err := g.admit(r); err != nil {
+			return "", err
+		}
 	}
-	if err := g.admit(r); err != nil {
-		return "", err
+	switch {
+	case g.incremental && len(g.members) > 0:
+		return g.joinMixed(m, r, done)
+	case m == nil:
+		g.addMember(r, done)
+	case r.MemberID == "":
+		return g.replaceStatic(m, r, done), nil
+	default:
+		g.rejoin(m, r, done)
 	}
-	if a := g.pending[r.MemberID]; a != nil {
-		a.cancel()
-		delete(g.pending, r.MemberID)
-	}
-	g.addMember(r, done)
 	return r.MemberID, nil
+}
+
+// forgetPending withdraws a member id that was issued, and reports whether there was one.
+func (g *group) forgetPending(id string) bool {
+	a := g.pending[id]
+	if a != nil {
+		a.cancel()
+		delete(g.pending, id)
+	}
+	return a != nil
+}
+
+// checkSize checks that there is room for one more member. A limit of 0 stands for that of Options.
+func (g *group) checkSize(limit int) error {
+	if n := cmp.Or(limit, g.c.o.MaxSize); n > 0 && len(g.members)+len(g.pending) >= n {
+		return fmt.Errorf("%w: %d", kafka.ErrGroupFull, n)
+	}
+	return nil
 }
 
 // admit checks that a new member may join and gives it an id.
 func (g *group) admit(r *JoinRequest) error {
 	if r.MemberID != "" {
 		if g.pending[r.MemberID] == nil {
-			return fmt.Errorf("%w: %s", kafka.ErrUnknownMember, kafka.Printable(r.MemberID))
+			return unknownMember(r.MemberID)
 		}
 		return nil
 	}
-	if n := cmp.Or(r.MaxSize, g.c.o.MaxSize); n > 0 && len(g.members)+len(g.pending) >= n {
-		return fmt.Errorf("%w: %d", kafka.ErrGroupFull, n)
+	if err := g.checkSize(r.MaxSize); err != nil {
+		return err
 	}
-	prefix := r.ClientID
-	if r.InstanceID != "" {
-		prefix = r.InstanceID
-	}
-	if prefix == "" {
-		prefix = g.name
-	}
-	r.MemberID = newID(prefix)
+	r.MemberID = NewMemberID(cmp.Or(r.InstanceID, r.ClientID, g.name))
 	if !r.RequireMemberID || r.InstanceID != "" {
 		return nil
 	}
@@ -186,10 +172,6 @@ func (g *group) admit(r *JoinRequest) error {
 	return fmt.Errorf("%w: %s", kafka.ErrMemberIDRequired, kafka.Printable(id))
 }
 
-func fencedInstance(instance string) error {
-	return fmt.Errorf("%w: %w: %s", kafka.ErrFencedInstance, kafka.ErrFenced, kafka.Printable(instance))
-}
-
 func protocolNames(ps []Protocol) (names []string) {
 	for _, p := range ps {
 		names = append(names, kafka.Printable(p.Name))
@@ -197,39 +179,28 @@ func protocolNames(ps []Protocol) (names []string) {
 	return names
 }
 
-func (g *group) newMember(id, instance string) *member {
-	m := &member{id: id, instance: instance, assignedGeneration: -1}
-	m.session.init(g.c.o.Wheel, g.locker(), func() { g.expire(m) })
-	return m
-}
-
 // addMember adds a new member and rebalances.
 func (g *group) addMember(r *JoinRequest, done func(Joined)) {
+	g.forgetPending(r.MemberID)
 	m := g.newMember(r.MemberID, r.InstanceID)
 	m.isNew = true
 	if len(g.members) == 0 {
-		g.protocolType, g.emptySince = r.ProtocolType, 0
+		g.protocolType, g.emptySince, g.incremental = r.ProtocolType, 0, false
 		g.initialDelay = cmp.Or(r.InitialDelay, g.c.o.InitialDelay)
 	}
 	g.members = append(g.members, m)
 	g.arrived = true
 	g.updateMember(m, r)
 	m.joining = done
-	if m.notify == nil {
-		m.session.set(newMemberTimeout)
-	}
+	m.session.set(newMemberTimeout)
 	g.rebalance()
 }
 
 // updateMember copies a request's settings to the member.
 func (g *group) updateMember(m *member, r *JoinRequest) {
-	g.lastJoined = m
-	g.mergeSince(r.Since)
 	m.client, m.host = r.ClientID, r.Host
 	m.rebalanceTimeout, m.sessionTimeout = r.RebalanceTimeout, r.SessionTimeout
 	m.protocols = r.Protocols
-	m.syncAfterJoin = r.Synced
-	m.notify, m.local = r.Notify, r.Notify != nil
 }
 
 // rejoin handles a Join from an existing member.
@@ -254,29 +225,6 @@ func (g *group) rejoin(m *member, r *JoinRequest, done func(Joined)) {
 	g.rebalance()
 }
 
-// mergeSince keeps the earliest subscription time of each topic.
-func (g *group) mergeSince(since map[string]int64) {
-	earlier := func(topic string, at int64) bool {
-		have, ok := g.since[topic]
-		return !ok || at < have
-	}
-	for topic, at := range since {
-		if earlier(topic, at) { // copy the map, since members share it
-			all := maps.Clone(g.since)
-			if all == nil {
-				all = map[string]int64{}
-			}
-			for topic, at := range since {
-				if earlier(topic, at) {
-					all[topic] = at
-				}
-			}
-			g.since = all
-			return
-		}
-	}
-}
-
 func sameProtocols(a, b []Protocol) bool {
 	return slices.EqualFunc(a, b, func(x, y Protocol) bool { return x.Name == y.Name && bytes.Equal(x.Metadata, y.Metadata) })
 }
@@ -286,12 +234,8 @@ func sameProtocols(a, b []Protocol) bool {
 // compared instead of bytes, because the generation in the subscription differs after a restart.
 func (g *group) replaceStatic(m *member, r *JoinRequest, done func(Joined)) (memberID string) {
 	old, subscribed := m.id, m.subscribed(g.protocol)
-	g.answerJoin(m, Joined{Err: fencedInstance(m.instance), MemberID: old, Generation: -1})
-	g.answerSync(m, Synced{Err: fencedInstance(m.instance)})
-	if m.notify != nil {
-		g.callbacks = append(g.callbacks, m.notify)
-	}
-	m.id = newID(m.instance)
+	g.fenceInstance(m)
+	m.id = NewMemberID(m.instance)
 	leads := g.leader == old
 	if leads {
 		g.leader = m.id
@@ -305,31 +249,18 @@ func (g *group) replaceStatic(m *member, r *JoinRequest, done func(Joined)) (mem
 	}
 	if err := g.save(true); err != nil { // unsaved, the old id would be valid again after a restart
 		g.answerJoin(m, Joined{Err: err, Generation: -1})
-		m.notify = nil
 		g.renewSession(m)
 		return ""
 	}
 	j := g.joinResponse(m)
-	if leads {
-		j.SkipAssignment = true
-		for i, x := range g.members {
-			j.Members[i].Assignment = x.assignment
-		}
-	}
+	j.SkipAssignment = leads
 	g.enterGeneration(m, j)
 	return m.id
 }
 
-// enterGeneration answers a Join and handles the Sync that came with it, if any.
+// enterGeneration answers a Join.
 func (g *group) enterGeneration(m *member, j Joined) {
 	g.answerJoin(m, j)
-	if m.syncAfterJoin != nil && (m.id != g.leader || j.SkipAssignment) {
-		m.syncing, m.syncAfterJoin, m.synced = m.syncAfterJoin, nil, true
-		if g.state == Stable {
-			g.giveAssignment(m)
-			g.stopTimerIfSynced()
-		}
-	}
 	g.renewSession(m)
 }
 
@@ -351,7 +282,6 @@ func (m *member) subscribed(protocol string) []string {
 func (g *group) joinResponse(m *member) Joined {
 	j := Joined{
 		MemberID: m.id, Generation: g.generation, ProtocolType: g.protocolType, Protocol: g.protocol, Leader: g.leader,
-		Since: g.since,
 	}
 	if m.id == g.leader {
 		for _, x := range g.members {
@@ -389,16 +319,11 @@ func (g *group) prepareRebalance() {
 	g.state = PreparingRebalance
 	limit := g.maxRebalanceTimeout()
 	g.inInitialDelay = false
-	if delay := g.initialDelay; first && delay > 0 && len(g.members) > 0 && g.members[0].notify == nil {
+	if delay := g.initialDelay; first && delay > 0 && len(g.members) > 0 {
 		g.inInitialDelay, g.arrived, g.delayLeft = true, false, max(limit-delay, 0)
 		limit = min(delay, limit)
 	}
 	g.timer.set(limit)
-	for _, m := range g.members {
-		if m.notify != nil && m.joining == nil {
-			g.callbacks = append(g.callbacks, m.notify)
-		}
-	}
 	g.tryCompleteJoin()
 }
 
@@ -458,21 +383,15 @@ func (g *group) completeJoin() {
 	g.protocol = g.selectProtocol()
 	g.state = CompletingRebalance
 	g.timer.set(g.maxRebalanceTimeout())
-	// Answer the leader last, so that all members learn of the generation before any gets its assignment.
-	for _, m := range append(slices.DeleteFunc(slices.Clone(g.members), func(m *member) bool { return m == leader }),
-		leader) {
+	for _, m := range g.members {
 		m.isNew, m.synced = false, m.joining == nil // an absent static member is left to its session timeout
 		g.enterGeneration(m, g.joinResponse(m))
 	}
 }
 
-// nextLeader picks the next leader among the members that have joined, or nil if none has. If the latest Join came from
-// a local member, that member leads: it is polling now, while the others may be busy for a long time. Otherwise the
-// previous leader stays, as in Kafka, or the oldest member takes over.
+// nextLeader picks the next leader among the members that have joined, or nil if none has. The previous leader stays,
+// as in Kafka, or the oldest member takes over.
 func (g *group) nextLeader() *member {
-	if r := g.lastJoined; r != nil && r.notify != nil && r.joining != nil && slices.Contains(g.members, r) {
-		return r
-	}
 	if l := g.byID(g.leader); l != nil && l.joining != nil {
 		return l
 	}
@@ -480,14 +399,4 @@ func (g *group) nextLeader() *member {
 		return g.members[i]
 	}
 	return nil
-}
-
-// becomeEmpty moves the group to Empty after its last member has left.
-func (g *group) becomeEmpty() {
-	g.state, g.protocol, g.leader, g.since, g.lastJoined = Empty, "", "", nil, nil
-	g.generation++
-	g.emptySince = g.c.o.Now()
-	g.dirty = true
-	g.timer.cancel()
-	g.evictIfEmpty()
 }

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/meta"
 )
 
 // State is the state of a group. The names are Kafka's.
@@ -15,9 +14,10 @@ type State int8
 const (
 	// Empty: no members; committed offsets may exist.
 	Empty State = iota
-	// PreparingRebalance: waiting for members to join.
+	// PreparingRebalance: waiting for members to join; in an incremental group, for the target or for members to give
+	// up partitions.
 	PreparingRebalance
-	// CompletingRebalance: waiting for the leader's assignment.
+	// CompletingRebalance: waiting for the leader's assignment; in an incremental group, for members to take partitions.
 	CompletingRebalance
 	// Stable: every member has, or can have, its assignment.
 	Stable
@@ -41,52 +41,89 @@ type group struct {
 	c    *Coordinator
 	name string
 
-	mu                 chanMutex
-	callbacks          []func() // run after mu is released
-	evicted            bool     // removed from the coordinator's map
-	state              State
-	protocolType       string // "" until the first Join
-	protocol           string // the assignor of this generation
-	generation         int32
-	assignedGeneration int32 // the last generation that got an assignment; -1: none
-	leader             string
-	members            []*member            // in order of arrival
-	pending            map[string]*deadline // member ids that were issued and have not joined yet
-	dirty              bool                 // the group has become empty, and that is not saved yet
-	// timer bounds the current phase of a rebalance.
-	timer deadline
+	mu           chanMutex
+	callbacks    []func()             // run after mu is released
+	evicted      bool                 // removed from the coordinator's map
+	state        State                // Empty or Stable in an incremental group
+	protocolType string               // "" until the first member joins
+	protocol     string               // the assignor of this generation
+	generation   int32                // or the group epoch
+	members      []*member            // in order of arrival
+	pending      map[string]*deadline // member ids that were issued and have not joined yet
+	dirty        bool                 // there is a change to save
+	emptySince   int64                // ms; 0: not empty
+	since        map[string]int64     // see HeartbeatResponse.Since; copy on write
+	incremental  bool                 // it follows KIP-848, or did before it became empty
+
+	// In an incremental group:
+	targetEpoch int32  // the group epoch that the members' targets are for
+	reserved    int32  // after a restart, new epochs are above this one
+	assigning   string // id of the member whose request runs an application's assignor
+	owners      map[kafka.TopicPartition][]*member
+	topics      map[string]Topic // see lookUpTopics; replaced, never changed
+	changes     int64            // Topics.Changes when topics was read
+	lending
+
+	// In a classic group:
+	leader string
+	timer  deadline // bounds the current phase of a rebalance
 	// inInitialDelay is set while the first rebalance waits for more members. The wait can grow by delayLeft.
 	inInitialDelay bool
 	initialDelay   time.Duration
 	delayLeft      time.Duration
-	arrived        bool             // a member has joined since the timer was set
-	since          map[string]int64 // see Joined.Since; copy on write
-	lastJoined     *member          // the member with the latest Join
-	emptySince     int64            // ms; 0: not empty
+	arrived        bool // a member has joined since the timer was set
 }
+
+// kind says how a member talks to the coordinator.
+type kind int8
+
+const (
+	kindClassic kind = iota // Join, Sync and Heartbeat, from another process
+	kindRemote              // ConsumerHeartbeat, from another process
+	kindLocal               // ConsumerHeartbeat, from this process
+)
 
 // member is a member of a group.
 type member struct {
-	id, instance, client, host string
-	rebalanceTimeout           time.Duration
-	sessionTimeout             time.Duration
-	protocols                  []Protocol
-	assignment                 []byte
-	notify                     func() // set while a local member is attached
-	local                      bool
-	isNew                      bool         // it has not been in a generation yet
-	assignedGeneration         int32        // the last generation whose assignment it received; -1: none
-	synced                     bool         // it has asked for the assignment of this generation
-	joining                    func(Joined) // the callback of its waiting Join
-	syncing                    func(Synced) // the callback of its waiting Sync
-	syncAfterJoin              func(Synced) // JoinRequest.Synced of its last Join
-	session                    deadline     // off for attached local members
+	id, instance, client, host, rack string
+	kind                             kind
+	rebalanceTimeout                 time.Duration
+	sessionTimeout                   time.Duration
+	protocols                        []Protocol // only those of a classic member have metadata
+	session                          deadline   // off while local is set
+
+	// In an incremental group:
+	local *Local // set while a local member is not away
+	away  bool   // a static member has closed, and may come back
+	interest
+	progress
+
+	// Of a classic member:
+	assignment []byte       // in a classic group
+	isNew      bool         // it has not been in a generation yet
+	synced     bool         // it has asked for the assignment of this generation
+	joining    func(Joined) // the callback of its waiting Join
+	syncing    func(Synced) // the callback of its waiting Sync
 }
 
+func (m *member) is(x *member) bool { return m == x }
+
 func newGroup(c *Coordinator, name string) *group {
-	g := &group{c: c, name: name, mu: make(chanMutex, 1), pending: map[string]*deadline{}, assignedGeneration: -1}
+	g := &group{
+		c: c, name: name, mu: make(chanMutex, 1), pending: map[string]*deadline{},
+		owners: map[kafka.TopicPartition][]*member{},
+	}
 	g.timer.init(c.o.Wheel, g.locker(), g.onPhaseTimeout)
+	g.lendTimer.init(c.o.Wheel, g.locker(), g.lendOrphans)
 	return g
+}
+
+func (g *group) newMember(id, instance string) *member {
+	m := &member{id: id, instance: instance}
+	m.held, m.missing = map[kafka.TopicPartition]*holding{}, map[kafka.TopicPartition]time.Time{}
+	m.session.init(g.c.o.Wheel, g.locker(), func() { g.expire(m) })
+	m.revocation.init(g.c.o.Wheel, g.locker(), func() { g.onRevocationTimeout(m) })
+	return m
 }
 
 // unlock releases the lock, then runs the queued callbacks.
@@ -130,12 +167,14 @@ func (g *group) remove(m *member, err error) {
 	m.session.cancel()
 	g.answerJoin(m, Joined{Err: err, MemberID: m.id, Generation: -1})
 	g.answerSync(m, Synced{Err: err})
-	g.members = slices.DeleteFunc(g.members, func(x *member) bool { return x == m })
+	g.members = slices.DeleteFunc(g.members, m.is)
 	if g.leader == m.id {
 		g.leader = ""
 	}
-	if m.notify != nil {
-		g.callbacks = append(g.callbacks, m.notify)
+	if g.incremental {
+		g.drop(m, m.partitions(isHeld))
+		g.abandonAssignor(m)
+		g.notify(m)
 	}
 }
 
@@ -153,16 +192,16 @@ func (g *group) answerSync(m *member, s Synced) {
 	}
 }
 
-// renewSession restarts a member's session timeout, unless it is attached or waits in Join or Sync.
+// renewSession restarts a member's session timeout, unless it is local or waits in Join or Sync.
 func (g *group) renewSession(m *member) {
-	if m.notify == nil && m.joining == nil && m.syncing == nil {
+	if m.local == nil && m.joining == nil && m.syncing == nil {
 		m.session.set(m.sessionTimeout)
 	}
 }
 
 // expire runs when a member's session times out.
 func (g *group) expire(m *member) {
-	if g.byID(m.id) != m || m.notify != nil {
+	if g.byID(m.id) != m {
 		return
 	}
 	if m.syncing != nil || m.joining != nil && !m.isNew {
@@ -181,54 +220,47 @@ func (g *group) removeAndRebalance(m *member, err error) {
 
 // onMemberRemoved starts a rebalance, or checks whether the current one can proceed.
 func (g *group) onMemberRemoved() {
-	switch g.state {
-	case Stable, CompletingRebalance:
-		g.prepareRebalance()
-	case PreparingRebalance:
+	switch {
+	case g.incremental && len(g.members) == 0:
+		g.becomeEmpty()
+	case g.incremental:
+		g.outdateTarget()
+		_ = g.updateTarget(nil)
+		// Without transient members, give up the reserved epochs. A restart then changes nothing.
+		g.dirty = g.dirty || !slices.ContainsFunc(g.members, (*member).isTransient)
+		g.trySave()
+	case g.state == PreparingRebalance:
 		g.tryCompleteJoin()
+	default:
+		g.prepareRebalance()
 	}
 }
 
-// selectProtocol returns the protocol that most members prefer among those that all support. The preference of the
-// oldest member breaks a tie.
-func (g *group) selectProtocol() string {
-	votes := map[string]int{}
-	for _, m := range g.members {
-		for _, p := range m.protocols {
-			if g.allSupport(p.Name, nil) {
-				votes[p.Name]++
-				break
-			}
-		}
-	}
-	best := ""
-	for _, m := range g.members {
-		for _, p := range m.protocols {
-			if votes[p.Name] > votes[best] {
-				best = p.Name
-			}
-		}
-	}
-	return best
+// becomeEmpty moves the group to Empty after its last member has left.
+func (g *group) becomeEmpty() {
+	g.setEmpty()
+	g.evictIfEmpty()
 }
 
-// allSupport reports whether all members other than except support a protocol.
-func (g *group) allSupport(name string, except *member) bool {
-	for _, m := range g.members {
-		if m != except && m.protocol(name) == nil {
-			return false
-		}
-	}
-	return true
+func (g *group) setEmpty() {
+	g.state, g.protocol, g.leader, g.since, g.loans, g.orphans = Empty, "", "", nil, nil, nil
+	g.generation++
+	g.emptySince = g.c.o.Now()
+	g.dirty = true
+	g.timer.cancel()
+	g.lendTimer.cancel()
 }
 
-// compatible reports whether the protocol type matches and all members other than except support one of ps.
+// selectProtocol returns the protocol that most members of a classic group prefer among those that all support.
+func (g *group) selectProtocol() string { return g.voteAmong(func(*member) bool { return true }) }
+
+// compatible reports whether the protocol type matches and all classic members but except support one of ps.
 func (g *group) compatible(protocolType string, ps []Protocol, except *member) bool {
 	if len(g.members) > 0 && g.protocolType != protocolType {
 		return false
 	}
 	for _, p := range ps {
-		if g.allSupport(p.Name, except) {
+		if g.supported(p.Name, func(m *member) bool { return m != except && m.kind == kindClassic }) {
 			return true
 		}
 	}
@@ -258,71 +290,11 @@ func (g *group) close() {
 	for len(g.members) > 0 {
 		g.remove(g.members[0], kafka.ErrClosed)
 	}
-	for id, a := range g.pending {
-		a.cancel()
-		delete(g.pending, id)
+	for id := range g.pending {
+		g.forgetPending(id)
 	}
+	g.lendTimer.cancel()
 	g.timer.cancel()
 	g.evicted = true
 	g.state = Dead
-}
-
-// load initializes the group from its stored record.
-func (g *group) load(r meta.Group) {
-	g.protocolType, g.protocol, g.generation, g.leader, g.emptySince = r.Type, r.Protocol, r.Generation, r.Leader, r.EmptySince
-	for _, w := range r.Members {
-		m := g.newMember(w.ID, w.InstanceID)
-		m.client, m.host, m.local = w.ClientID, w.Host, w.Local
-		m.rebalanceTimeout = time.Duration(w.RebalanceTimeout) * time.Millisecond
-		m.sessionTimeout = time.Duration(w.SessionTimeout) * time.Millisecond
-		m.protocols = []Protocol{{r.Protocol, w.Metadata}}
-		m.assignment, m.synced, m.assignedGeneration = w.Assignment, true, r.Generation
-		g.members = append(g.members, m)
-		g.state, g.assignedGeneration = Stable, r.Generation
-		since := map[string]int64{}
-		for _, t := range m.subscribed(r.Protocol) {
-			since[t] = g.c.o.Since
-		}
-		g.mergeSince(since)
-	}
-}
-
-// resume continues a group that had members when the previous process ended.
-func (g *group) resume() {
-	n := len(g.members)
-	for _, m := range slices.Clone(g.members) {
-		if m.local && m.instance == "" {
-			g.remove(m, kafka.ErrUnknownMember)
-		} else {
-			m.session.set(m.sessionTimeout)
-		}
-	}
-	if len(g.members) < n {
-		g.prepareRebalance()
-	}
-}
-
-// save writes the group to the store, durably if sync is set.
-func (g *group) save(sync bool) error {
-	r := meta.Group{
-		Type: g.protocolType, Protocol: g.protocol, Generation: g.generation, Leader: g.leader, EmptySince: g.emptySince,
-	}
-	for _, m := range g.members {
-		w := meta.GroupMember{ID: m.id, InstanceID: m.instance, ClientID: m.client, Host: m.host, Local: m.local,
-			RebalanceTimeout: m.rebalanceTimeout.Milliseconds(), SessionTimeout: m.sessionTimeout.Milliseconds(),
-			Assignment: m.assignment}
-		if p := m.protocol(g.protocol); p != nil {
-			w.Metadata = p.Metadata
-		}
-		r.Members = append(r.Members, w)
-	}
-	b := g.c.o.Store.NewBatch()
-	if err := b.SetGroup(g.name, r); err != nil {
-		return err
-	}
-	err := b.Commit(sync)
-	if err == nil {
-		g.dirty = false
-	}
-	return err
 }

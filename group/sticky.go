@@ -15,6 +15,17 @@ func Sticky() Assignor { return sticky{} }
 // CooperativeSticky returns Sticky for a cooperative group (CooperativeStickyAssignor).
 func CooperativeSticky() Assignor { return cooperativeSticky{} }
 
+// Uniform returns Kafka's default server-side assignor (UniformAssignor). It assigns as Sticky does.
+func Uniform() Assignor { return uniform{} }
+
+type uniform struct{ cooperativeSticky }
+
+func (uniform) Name() string { return "uniform" }
+
+// maxOptimized is the largest group with overlapping subscriptions that gets the best assignment. A larger one gets one
+// that no single move improves, because the search is cubic.
+const maxOptimized = 256
+
 type sticky struct{}
 
 func (sticky) Name() string      { return "sticky" }
@@ -26,13 +37,17 @@ func (sticky) Assign(members []Member, partitions map[string]int32) map[string][
 	}
 	b := newBalancer(members, partitions)
 	b.keepOwned()
-	if b.uniform() {
-		b.trim()
+	if classes := b.classes(); classes != nil {
+		for _, c := range classes {
+			b.trim(c)
+		}
 		b.assignRest()
 	} else {
 		b.assignRest()
 		b.level()
-		b.optimize()
+		if len(members) <= maxOptimized {
+			b.optimize()
+		}
 	}
 	return b.assignment(members)
 }
@@ -122,14 +137,34 @@ func compareRefs(a, b partitionRef) int {
 	return cmp.Or(cmp.Compare(a.topic, b.topic), cmp.Compare(a.partition, b.partition))
 }
 
-// uniform reports whether all members subscribe to the same topics. Then trim and assignRest alone are optimal.
-func (b *balancer) uniform() bool {
-	for _, s := range b.subs {
-		if len(s) != len(b.assigned) {
-			return false
+// class is a set of members with the same topics.
+type class struct {
+	members    []int
+	partitions int
+}
+
+// classes groups the members by their topics. It returns nil if two classes would share a topic. Otherwise trim and
+// assignRest alone are optimal.
+func (b *balancer) classes() (all []*class) {
+	of := make([]*class, len(b.assigned)) // by member
+	for t, members := range b.subs {
+		c := of[members[0]]
+		if c == nil {
+			c = &class{members: members}
+			all = append(all, c)
 		}
+		if !slices.Equal(c.members, members) {
+			return nil
+		}
+		for _, m := range members {
+			if of[m] != nil && of[m] != c {
+				return nil
+			}
+			of[m] = c
+		}
+		c.partitions += int(b.count[t])
 	}
-	return true
+	return all
 }
 
 func (b *balancer) total() (n int) {
@@ -149,11 +184,11 @@ func (b *balancer) keepOwned() {
 	}
 }
 
-// trim cuts each member down to an equal share; subscriptions must be uniform. If the split is uneven, the first
-// members that are above the share keep one partition more.
-func (b *balancer) trim() {
-	each, more := b.total()/len(b.assigned), b.total()%len(b.assigned)
-	for i := range b.assigned {
+// trim cuts each member of a class down to an equal share. If the split is uneven, the first members that are above the
+// share keep one partition more.
+func (b *balancer) trim(c *class) {
+	each, more := c.partitions/len(c.members), c.partitions%len(c.members)
+	for _, i := range c.members {
 		quota := each
 		if more > 0 && len(b.assigned[i]) > each {
 			quota++

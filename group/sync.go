@@ -5,16 +5,7 @@ import (
 	"slices"
 
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/sabotage"
 )
-
-// Identity identifies the sender of a request.
-type Identity struct {
-	Group      string
-	MemberID   string
-	InstanceID string // optional
-	Generation int32
-}
 
 // SyncRequest asks for a member's assignment (SyncGroup).
 type SyncRequest struct {
@@ -43,6 +34,10 @@ func (c *Coordinator) Sync(r SyncRequest, done func(Synced)) {
 	}
 	defer g.unlock()
 	answer := func(s Synced) { g.callbacks = append(g.callbacks, func() { done(s) }) }
+	if g.incremental {
+		answer(g.syncMixed(m, &r))
+		return
+	}
 	if err := g.checkProtocol(&r); err != nil {
 		answer(Synced{Err: err})
 		return
@@ -87,7 +82,7 @@ func (g *group) storeAssignment(assignments map[string][]byte) {
 		g.prepareRebalance()
 		return
 	}
-	g.state, g.assignedGeneration = Stable, g.generation
+	g.state = Stable
 	for _, m := range g.members {
 		if m.syncing != nil {
 			g.giveAssignment(m)
@@ -99,7 +94,6 @@ func (g *group) storeAssignment(assignments map[string][]byte) {
 
 // giveAssignment answers a Sync with the assignment of the generation.
 func (g *group) giveAssignment(m *member) {
-	m.assignedGeneration = g.generation
 	g.answerSync(m, Synced{ProtocolType: g.protocolType, Protocol: g.protocol, Assignment: m.assignment})
 }
 
@@ -126,8 +120,8 @@ func (g *group) dropUnsynced() {
 	}
 }
 
-// Heartbeat renews a remote member's session. For any member it checks that the generation is current:
-// kafka.ErrRebalance means that the member must rejoin.
+// Heartbeat renews a classic member's session. kafka.ErrRebalance means that the member must rejoin. As for Join, the
+// caller must hold no lock.
 //
 // Errors: kafka.ErrRebalance, ErrUnknownMember, ErrIllegalGeneration, ErrFencedInstance, ErrClosed.
 func (c *Coordinator) Heartbeat(id Identity) error {
@@ -137,6 +131,9 @@ func (c *Coordinator) Heartbeat(id Identity) error {
 	}
 	defer g.unlock()
 	g.renewSession(m)
+	if g.incremental {
+		return g.heartbeatMixed(m)
+	}
 	if g.state == PreparingRebalance {
 		return kafka.ErrRebalance
 	}
@@ -150,7 +147,7 @@ func (c *Coordinator) lockMember(id Identity) (*group, *member, error) {
 		return nil, nil, err
 	}
 	if g == nil {
-		return nil, nil, fmt.Errorf("%w: %s", kafka.ErrUnknownMember, kafka.Printable(id.MemberID))
+		return nil, nil, unknownMember(id.MemberID)
 	}
 	m, err := g.validateMember(id)
 	if err != nil {
@@ -158,76 +155,4 @@ func (c *Coordinator) lockMember(id Identity) (*group, *member, error) {
 		return nil, nil, err
 	}
 	return g, m, nil
-}
-
-// validateMember checks the instance id, the member id and the generation.
-func (g *group) validateMember(id Identity) (*member, error) {
-	if s := g.byInstance(id.InstanceID); s != nil && s.id != id.MemberID {
-		return nil, fencedInstance(id.InstanceID)
-	}
-	m := g.byID(id.MemberID)
-	if m == nil || id.InstanceID != "" && m.instance != id.InstanceID {
-		return nil, fmt.Errorf("%w: %s", kafka.ErrUnknownMember, kafka.Printable(id.MemberID))
-	}
-	if (id.Generation != g.generation || m.isNew) && !sabotage.On(sabotage.AnyGeneration) {
-		return nil, fmt.Errorf("%w: %d, the group is in generation %d", kafka.ErrIllegalGeneration, id.Generation, g.generation)
-	}
-	return m, nil
-}
-
-// Fence calls fn if the member may commit now. The group stays locked until fn returns. A caller with no member id and
-// generation -1 may commit only to a group without members.
-//
-// A remote member may commit until the next generation starts, as in Kafka. A local member may commit until a later
-// generation has its assignment. A cooperative member keeps reading until it learns what to revoke, and until then no
-// other member owns its partitions.
-//
-// Errors: fn's; kafka.ErrUnknownMember, ErrIllegalGeneration, ErrFencedInstance, ErrRebalance (the next generation has
-// started but has no assignment yet), ErrClosed.
-func (c *Coordinator) Fence(id Identity, fn func() error) error { return c.fence(id, false, fn) }
-
-// FenceRemoteTxn is Fence for offsets in a remote producer's transaction, with Kafka's weaker checks. The generation
-// need not have its assignment yet. A caller without a member id may commit even if the group has members, because
-// older clients cannot send one (KIP-447).
-func (c *Coordinator) FenceRemoteTxn(id Identity, fn func() error) error {
-	return c.fence(id, true, fn)
-}
-
-func (c *Coordinator) fence(id Identity, remoteTxn bool, fn func() error) error {
-	if id.MemberID == "" && id.Generation < 0 {
-		g, err := c.lockGroup(id.Group, true)
-		if err != nil {
-			return err
-		}
-		defer g.unlock()
-		if len(g.members) > 0 && (!remoteTxn || id.InstanceID != "") {
-			return fmt.Errorf("%w: the group has members, and the caller is not one of them", kafka.ErrUnknownMember)
-		}
-		defer g.evictIfEmpty()
-		if err := g.checkName(); err != nil {
-			return err
-		}
-		return fn()
-	}
-	g, err := c.lockGroup(id.Group, false)
-	if err != nil {
-		return err
-	}
-	if g == nil {
-		return fmt.Errorf("%w: %s", kafka.ErrUnknownMember, kafka.Printable(id.MemberID))
-	}
-	defer g.unlock()
-	if m := g.byID(id.MemberID); m != nil && m.local && m.assignedGeneration == id.Generation &&
-		m.assignedGeneration == g.assignedGeneration {
-		return fn()
-	}
-	m, err := g.validateMember(id)
-	if err != nil {
-		return err
-	}
-	if g.state == CompletingRebalance && !remoteTxn {
-		return kafka.ErrRebalance
-	}
-	g.renewSession(m)
-	return fn()
 }

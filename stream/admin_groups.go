@@ -31,6 +31,9 @@ func (a admin) groupInfo(d broker.DescribedGroup) GroupInfo {
 		Group: d.Group, State: d.State.String(), Assignor: d.Protocol, Generation: d.Generation, Leader: d.Leader,
 		Offsets: Offsets{}, Lag: map[TopicPartition]Lag{},
 	}
+	if d.Incremental && len(d.Members) > 0 {
+		g.Leader = d.Members[0].ID
+	}
 	at := map[TopicPartition]int64{}
 	for _, o := range d.Offsets {
 		tp := o.Partition.TopicPartition()

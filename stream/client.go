@@ -302,11 +302,13 @@ type TopicInfo struct {
 
 // GroupInfo describes a consumer group at one moment.
 type GroupInfo struct {
-	Group      string
-	State      string // Empty, PreparingRebalance, CompletingRebalance or Stable
+	Group string
+	// State is Empty, Stable, PreparingRebalance (members have partitions to give up) or CompletingRebalance (members
+	// have partitions to take). In both of the latter, the other partitions are being read.
+	State      string
 	Assignor   string // "" without a generation
-	Generation int32
-	Leader     string // member id
+	Generation int32  // Kafka's group epoch
+	Leader     string // member id; the oldest member, unless all members use Kafka's classic protocol
 	Members    []MemberInfo
 	Offsets    Offsets
 	// Lag is the distance from the committed offset, or the log start if there is none, to the log end. It covers

@@ -28,12 +28,14 @@ type consumer struct {
 	waitTimer      wheel.Timer
 	ended          chan struct{} // closed when Close has ended
 
-	assignors            []group.Assignor
-	cooperative          bool
+	local                group.Local
+	eager                bool // it has a listener, and an assignor that is not cooperative
 	pollTimer            wheel.Timer
 	rejoinTimer          wheel.Timer // wakes the poll when the rejoin backoff ends
-	responses            groupResponses
-	rebalanceNotified    atomic.Bool  // the coordinator asked for a heartbeat
+	needsHeartbeat       atomic.Bool // the next poll sends one
+	hasSurplus           atomic.Bool // there may be work for releaseIdle
+	created              time.Time
+	busySince            atomic.Int64 // ns after created at which the application took over; notBusy while it polls
 	listenerGoroutine    atomic.Int64 // the goroutine inside the listener; 0: none
 	interceptorGoroutine atomic.Int64 // the holder of polling while inside an interceptor; 0: none
 	changing             atomic.Int32 // replaceSubscription calls that wait for or hold polling
@@ -49,6 +51,8 @@ type consumer struct {
 		changes       int64 // the broker's topic change counter at the last refreshAssignment
 		member        membership
 		activity      pollActivity
+		inBody        bool                 // a loop body runs, and has not asked for the assignment
+		releasing     bool                 // releaseIdle holds polling
 		unassigned    []*partitionConsumer // removed since the last poll; their records may still be borrowed
 		partitions    []*partitionConsumer // assigned, sorted by topic and partition
 		byTP          map[TopicPartition]*partitionConsumer
@@ -94,18 +98,13 @@ func (e *Engine) NewConsumer(ctx context.Context, c ConsumerConfig) (Consumer, e
 	c.ManualCommit = c.ManualCommit || e.o.ReadOnly
 	co := &consumer{e: e, c: c, waiter: broker.NewWaiter(),
 		polling: make(chan struct{}, 1), autoCommitting: make(chan struct{}, 1), closing: make(chan struct{}),
-		ended: make(chan struct{})}
+		ended: make(chan struct{}), created: time.Now()}
 	co.waitTimer.Init(co.waiter.Wake)
 	co.pollTimer.Init(co.checkPollTimeout)
 	co.rejoinTimer.Init(co.waiter.Wake)
-	for _, a := range c.Assignors {
-		co.assignors = append(co.assignors, toGroupAssignor(a))
-	}
-	if len(co.assignors) == 0 {
-		co.assignors = []group.Assignor{group.CooperativeSticky()}
-	}
-	co.cooperative = !slices.ContainsFunc(co.assignors, func(a group.Assignor) bool { return !a.Cooperative() })
-	co.mu.member.generation = -1
+	co.local = group.Local{Assignors: toGroupAssignors(c.Assignors), Notify: co.requestHeartbeat, Busy: co.busyFor}
+	co.eager = c.Listener != nil && slices.ContainsFunc(c.Assignors, func(a Assignor) bool { return !a.Cooperative() })
+	co.mu.member.epoch = -1
 	co.mu.lastCommit = time.Now()
 	if err := e.register(co); err != nil {
 		return nil, err
@@ -210,7 +209,7 @@ func (c *consumer) Close(ctx context.Context) error {
 	}
 	c.mu.Lock()
 	revoked := c.assigned()
-	inGroup := c.mu.member.state != memberUnjoined
+	inGroup := c.mu.member.id != ""
 	c.mu.Unlock()
 	_ = c.notifyLost(ctx)
 	if inGroup {

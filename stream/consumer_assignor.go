@@ -2,15 +2,15 @@ package stream
 
 import "github.com/runnelmq/runnel/group"
 
-// Assignor distributes partitions among the members of a group (ConsumerPartitionAssignor). The group's leader calls
-// Assign for all members.
+// Assignor distributes partitions among the members of a group (ConsumerPartitionAssignor). Assign is called for
+// all members at once, with no lock held: in a poll or Subscribe of one member, or in a request of a Kafka client that is
+// in the same group. A panic in it removes the polling member, which gets ErrInconsistentProtocol.
 type Assignor interface {
 	// Name identifies the strategy. Members agree on an assignor by its name.
 	Name() string
-	// Cooperative reports whether members keep their partitions during a rebalance and revoke only those that move
-	// (KIP-429). Otherwise they revoke all partitions first. In a cooperative group a partition that moves is withheld
-	// from its new owner until the old owner has revoked it; a second rebalance then assigns it. Assign need not
-	// handle this.
+	// Cooperative reports whether a listener hears only of the partitions that move (KIP-429). Otherwise a member with a
+	// listener revokes all its partitions whenever its assignment changes. Either way a partition that moves is withheld
+	// from its new owner until the old owner has revoked it. Assign need not handle this.
 	Cooperative() bool
 	// Assign returns the partitions of each member, by member id. partitions holds the partition count of every
 	// existing topic that a member subscribes to. Assign may give a partition to several members. They must then
@@ -31,6 +31,10 @@ type GroupMember struct {
 // RangeAssignor gives each subscriber of a topic a contiguous range of its partitions (Kafka's RangeAssignor).
 func RangeAssignor() Assignor { return builtinAssignor{group.Range()} }
 
+// UniformAssignor is the default of Kafka's clients with group.protocol=consumer (Kafka's UniformAssignor). It assigns as
+// CooperativeStickyAssignor does.
+func UniformAssignor() Assignor { return builtinAssignor{group.Uniform()} }
+
 // RoundRobinAssignor assigns all partitions to the members in turn (Kafka's RoundRobinAssignor).
 func RoundRobinAssignor() Assignor { return builtinAssignor{group.RoundRobin()} }
 
@@ -41,13 +45,19 @@ func StickyAssignor() Assignor { return builtinAssignor{group.Sticky()} }
 // only those that move (Kafka's CooperativeStickyAssignor). It is the default.
 func CooperativeStickyAssignor() Assignor { return builtinAssignor{group.CooperativeSticky()} }
 
-// toGroupAssignor converts a for package group. A built-in assignor is unwrapped, because the sticky ones exchange
-// user data through an optional interface that a wrapper would hide.
-func toGroupAssignor(a Assignor) group.Assignor {
-	if b, ok := a.(builtinAssignor); ok {
-		return b.Assignor
+// toGroupAssignors converts ConsumerConfig.Assignors. Built-in ones are unwrapped, so that the coordinator knows them.
+func toGroupAssignors(as []Assignor) (converted []group.Assignor) {
+	if len(as) == 0 {
+		return []group.Assignor{group.CooperativeSticky()}
 	}
-	return customAssignor{a}
+	for _, a := range as {
+		if b, ok := a.(builtinAssignor); ok {
+			converted = append(converted, b.Assignor)
+		} else {
+			converted = append(converted, customAssignor{a, a.Name()})
+		}
+	}
+	return converted
 }
 
 // builtinAssignor adapts a group.Assignor to Assignor.
@@ -62,7 +72,17 @@ func (a builtinAssignor) Assign(members []GroupMember, partitions map[string]int
 }
 
 // customAssignor adapts an application's Assignor to group.Assignor.
-type customAssignor struct{ Assignor }
+type customAssignor struct {
+	Assignor
+	name string // the coordinator asks for it under a lock
+}
+
+func isCustom(a group.Assignor) bool {
+	_, ok := a.(customAssignor)
+	return ok
+}
+
+func (a customAssignor) Name() string { return a.name }
 
 func (a customAssignor) Assign(members []group.Member, partitions map[string]int32) map[string][]TopicPartition {
 	converted := make([]GroupMember, len(members))

@@ -196,9 +196,6 @@ func (c *consumer) sendCommit(ctx context.Context, id committer, cs []broker.Com
 		return nil
 	}
 	err := c.e.b.CommitOffsets(ctx, id.Identity, cs)
-	if errors.Is(err, kafka.ErrIllegalGeneration) && c.advanceGeneration(&id.Identity, cs) {
-		err = c.e.b.CommitOffsets(ctx, id.Identity, cs)
-	}
 	if err == nil {
 		c.e.pollTimeouts.onCommit(c.c.Group, cs)
 	}

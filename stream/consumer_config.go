@@ -25,7 +25,7 @@ type Reset int8
 
 const (
 	// ResetLatest starts at the log end as it was when the consumer got the partition: in NewConsumer, Subscribe or
-	// Assign, or in a poll if the member has a Listener or must wait for other members. A partition created after the
+	// Assign, or in a poll if the member has a Listener or must wait for its owner. A partition created after the
 	// consumer, or another member of its group, subscribed to the topic is read from its first record.
 	ResetLatest Reset = iota
 	// ResetEarliest starts at the log start.
@@ -89,7 +89,7 @@ type ConsumerConfig struct {
 	// A static member keeps its place for SessionTimeout. Events.PollTimeout and Admin.Explain report the removal.
 	//
 	// Each record that Records yields counts as a poll, though it may be noticed an eighth of the interval later. The
-	// interval also limits a listener call, an OnConsume call, and how long a rebalance waits for the member.
+	// interval also limits a listener call, an OnConsume call, and a call of an application's Assignor.
 	MaxPollInterval time.Duration
 	// SessionTimeout is how long a closed static member keeps its place (session.timeout.ms). The default is 45 s.
 	// Members need no heartbeats.
@@ -105,11 +105,11 @@ type ConsumerConfig struct {
 	MaxBytes int
 	// Assignors lists the supported assignment strategies in order of preference (partition.assignment.strategy). The
 	// default is CooperativeStickyAssignor. A group uses one that all members support. Unless all in the list are
-	// cooperative, the consumer revokes all partitions before each rebalance. To change a group's assignor, restart its
-	// members one by one with both assignors, then again with only the new one.
+	// cooperative, a consumer with a Listener revokes all partitions when its assignment changes. To change a group's
+	// assignor, restart its members one by one with both assignors, then again with only the new one.
 	Assignors []Assignor
 	// Listener, if not nil, is notified of assignment changes. With a listener the consumer joins its group at the first
-	// poll. Without one it joins when it subscribes, unless it must wait for other members.
+	// poll. Without one it joins when it subscribes.
 	Listener RebalanceListener
 	// Interceptors are called in this order with records and commits (interceptor.classes).
 	Interceptors []ConsumerInterceptor

@@ -88,7 +88,24 @@ func (c *consumer) stopPollTimer() {
 func (c *consumer) recordPoll() {
 	if p := &c.mu.activity; p.on {
 		p.last, p.seen = time.Now(), p.progress
+		c.busySince.Store(int64(p.last.Sub(c.created)))
 	}
+}
+
+const notBusy = -1
+
+// busyFor returns how long the consumer has been running the application's code. It takes no lock.
+func (c *consumer) busyFor() time.Duration {
+	since := c.busySince.Load()
+	if since == notBusy {
+		return 0
+	}
+	return time.Since(c.created) - time.Duration(since)
+}
+
+// isPolling reports whether a poll is running, and is not in the application's code; c.mu is held.
+func (c *consumer) isPolling() bool {
+	return len(c.polling) > 0 && !c.mu.releasing && !c.mu.activity.inCallback
 }
 
 // beginUserCallback marks the poll as running application code until end is called. MaxPollInterval applies to that
@@ -103,6 +120,7 @@ func (c *consumer) beginUserCallback() (end func()) {
 		defer c.mu.Unlock()
 		c.recordPoll()
 		c.mu.activity.inCallback = false
+		c.busySince.Store(notBusy)
 	}
 }
 
@@ -114,7 +132,7 @@ func (c *consumer) checkPollTimeout() {
 	if !p.on {
 		return
 	}
-	if len(c.polling) > 0 && !p.inCallback || p.progress != p.seen { // polling, or making progress
+	if c.isPolling() || p.progress != p.seen { // polling, or making progress
 		p.last, p.seen = time.Now(), p.progress
 	}
 	limit := c.c.MaxPollInterval

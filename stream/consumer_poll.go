@@ -146,6 +146,7 @@ func (c *consumer) poll(ctx context.Context, dst []Record, wait time.Duration) (
 		pc.releaseAtFileLimit()
 	}
 	c.releaseUnassigned()
+	c.mu.inBody = false
 	c.mu.Unlock()
 	if c.c.Reuse {
 		c.reuseArena()
@@ -154,7 +155,7 @@ func (c *consumer) poll(ctx context.Context, dst []Record, wait time.Duration) (
 		return 0, err
 	}
 	if len(dst) == 0 {
-		return 0, nil
+		return 0, c.pollCoordinator(ctx)
 	}
 	if n, err := c.pollOnce(ctx, dst, wait < 0); n > 0 || err != nil && !isTransient(err) || wait < 0 {
 		return n, err
@@ -380,8 +381,7 @@ func (c *consumer) yieldRecords(rs, intercepted []Record, runs []fetchedRun, yie
 		rs, intercepted = rs[r.n:], intercepted[r.n:]
 		for i := range fetched {
 			c.mu.Lock()
-			// Stop this run if the loop body repositioned, paused or unassigned the partition, or if the group is waiting for
-			// the consumer to rejoin.
+			// Stop this run if the loop body repositioned, paused or unassigned the partition, or if the group has changed.
 			if !c.isCurrentRun(r) || !r.pc.fetchable() || c.heartbeatDue() {
 				c.mu.Unlock()
 				break
@@ -389,6 +389,7 @@ func (c *consumer) yieldRecords(rs, intercepted []Record, runs []fetchedRun, yie
 			r.pc.position, r.pc.epoch = fetched[i].Offset+1, fetched[i].LeaderEpoch
 			r.pc.processing = fetched[i].Offset
 			c.mu.activity.lastPartition = r.pc
+			c.beginBody()
 			c.mu.Unlock()
 			if !yield(toYield[i], nil) {
 				return false
@@ -406,6 +407,7 @@ func (c *consumer) yieldRecords(rs, intercepted []Record, runs []fetchedRun, yie
 func (c *consumer) rewind(runs []fetchedRun) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.mu.inBody = false
 	for _, r := range runs {
 		if c.isCurrentRun(r) && r.pc.next != r.pc.position {
 			if c.c.Borrow { // yielded records stay valid until the next poll
@@ -487,6 +489,7 @@ func (c *consumer) yieldBatch(rs, intercepted []Record, runs []fetchedRun, yield
 		c.mu.activity.lastPartition = r.pc
 		out = append(out, toYield...)
 	}
+	c.beginBody()
 	c.mu.Unlock()
 	if len(out) == 0 {
 		return true

@@ -110,8 +110,8 @@ func (c *consumer) subscribe(s subscription) (err error) {
 	return nil
 }
 
-// subscribeInGroup sets the subscription and runs the first group steps, so a member that need not wait for others has
-// its assignment on return. Polls do the rest.
+// subscribeInGroup sets the subscription and runs the first group steps, so the member has its free partitions on
+// return. Polls do the rest.
 func (c *consumer) subscribeInGroup(s subscription) error {
 	if err := c.commitBeforeRevoke(context.Background()); err != nil {
 		return err
@@ -119,7 +119,7 @@ func (c *consumer) subscribeInGroup(s subscription) error {
 	if err := c.lockIfOpen(); err != nil {
 		return err
 	}
-	if c.mu.member.state == memberUnjoined {
+	if c.mu.member.id == "" {
 		c.setAssignment(nil) // drop a manual assignment
 	}
 	s.inheritSince(&c.mu.sub, c.e.b.Changes())
@@ -127,7 +127,7 @@ func (c *consumer) subscribeInGroup(s subscription) error {
 	for _, pc := range c.mu.partitions { // they stay assigned until the next rebalance
 		pc.unsubscribed = !s.matches(pc.tp.Topic)
 	}
-	c.mu.member.needsRejoin = true
+	c.resolveSubscription()
 	c.mu.Unlock()
 	c.waiter.Wake()
 	if c.c.Listener != nil {
@@ -197,7 +197,7 @@ func (c *consumer) replaceSubscription(s subscription, ps []*broker.Partition) e
 		return err
 	}
 	c.mu.Lock()
-	inGroup := c.mu.member.state != memberUnjoined
+	inGroup := c.mu.member.id != ""
 	revoked := c.assigned()
 	c.mu.Unlock()
 	if inGroup {
@@ -323,5 +323,6 @@ func (c *consumer) selectPartitions(tps []TopicPartition) ([]*partitionConsumer,
 func (c *consumer) Assignment() []TopicPartition {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.mu.inBody = false // the caller may rely on the result until the next poll
 	return c.assigned()
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/runnelmq/runnel/group"
@@ -24,6 +23,7 @@ func (a admin) Explain(ctx context.Context, name string) ([]Explanation, error) 
 	x := explainer{
 		e: a.e, now: time.Now(), committed: map[TopicPartition]int64{}, snapshots: map[string]consumerSnapshot{},
 		owners: map[TopicPartition][]group.MemberDescription{}, standalone: map[TopicPartition][]consumerSnapshot{},
+		targets: map[TopicPartition]group.MemberDescription{},
 	}
 	ps := map[TopicPartition]*broker.Partition{}
 	var evicted []string
@@ -55,6 +55,9 @@ func (a admin) Explain(ctx context.Context, name string) ([]Explanation, error) 
 	for _, m := range d.Members {
 		for _, tp := range memberAssignment(x.d, m) {
 			x.owners[tp] = append(x.owners[tp], m)
+		}
+		for tp := range m.Missing {
+			x.targets[tp] = m
 		}
 		s, _ := group.ParseSubscription(m.Metadata)
 		for _, topic := range s.Topics {
@@ -113,7 +116,7 @@ func (c *consumer) explainSnapshot() (memberID string, v consumerSnapshot) {
 	if e := c.mu.member.evicted; e != nil {
 		v.evictedAs = e.Member
 	}
-	if len(c.polling) == 0 {
+	if !c.isPolling() {
 		v.lastPoll = c.mu.activity.last
 	}
 	for _, t := range c.mu.partitions {
@@ -137,7 +140,8 @@ type explainer struct {
 	committed  map[TopicPartition]int64
 	snapshots  map[string]consumerSnapshot // by member id
 	owners     map[TopicPartition][]group.MemberDescription
-	standalone map[TopicPartition][]consumerSnapshot // consumers that are not members
+	targets    map[TopicPartition]group.MemberDescription // the next owners
+	standalone map[TopicPartition][]consumerSnapshot      // consumers that are not members
 	timeouts   map[TopicPartition]pollTimeout
 }
 
@@ -167,10 +171,12 @@ func (x *explainer) explain(tp TopicPartition, p *broker.Partition) (out []Expla
 		say("", text)
 		return out
 	}
-	waits := x.explainRebalance()
+	waits := x.explainClassicRebalance()
 	for _, m := range x.owners[tp] {
 		if waits != "" {
 			say(m.ID, waits)
+		} else if since, ok := m.Surplus[tp]; ok {
+			say(m.ID, x.explainSurplus(p, m.ID, since))
 		} else {
 			say(m.ID, x.explainMember(p, m))
 		}
@@ -180,7 +186,7 @@ func (x *explainer) explain(tp TopicPartition, p *broker.Partition) (out []Expla
 	case waits != "":
 		say("", waits)
 	default:
-		say("", "no member has it; "+x.backlog(p, x.committedOrZero(p)))
+		say("", x.explainUnowned(p))
 	}
 	return out
 }
@@ -190,7 +196,7 @@ func (x *explainer) explainMember(p *broker.Partition, m group.MemberDescription
 	v, here := x.snapshots[m.ID]
 	id := kafka.Printable(m.ID)
 	switch {
-	case !here && m.Local:
+	case m.Away || !here && m.Local:
 		return fmt.Sprintf("static member %s has closed and has not come back; %s",
 			id, x.backlog(p, x.committedOrZero(p)))
 	case !here:
@@ -217,7 +223,7 @@ func (x *explainer) explainConsumer(p *broker.Partition, subject string, v consu
 		return fmt.Sprintf("%s stopped at offset %d until Seek or Resume: %v", subject, at, t.failure)
 	case t.paused:
 		return fmt.Sprintf("paused by the application for %v at offset %d; %s",
-			x.now.Sub(t.pausedSince).Round(time.Millisecond), at, x.backlog(p, at))
+			x.ago(t.pausedSince), at, x.backlog(p, at))
 	}
 	if _, end, durable, err := p.Bounds(); err == nil && t.durable && at >= durable && at < end {
 		return fmt.Sprintf("%s has read everything that is durable, up to offset %d; %d records are not synced yet",
@@ -267,33 +273,12 @@ func (x *explainer) blockingTxn(p *broker.Partition, at int64) string {
 		t.First, id, t.ProducerID, t.Epoch, kafka.Elapsed(t.Time, x.e.b.NowMillis()))
 }
 
-// explainRebalance names the members that a rebalance waits for, or returns "".
-func (x *explainer) explainRebalance() string {
-	switch x.d.State {
-	case group.PreparingRebalance:
-		var waits []string
-		for _, m := range x.d.Members {
-			if !m.Waiting {
-				waits = append(waits, kafka.Printable(m.ID)+x.lastPollText(x.snapshots[m.ID]))
-			}
-		}
-		if len(waits) == 0 {
-			return "a rebalance waits for more members to join"
-		}
-		return "a rebalance waits for " + strings.Join(waits, " and ") + " to give up what it has"
-	case group.CompletingRebalance:
-		return fmt.Sprintf("a rebalance waits for the assignment by leader %s%s",
-			kafka.Printable(x.d.Leader), x.lastPollText(x.snapshots[x.d.Leader]))
-	}
-	return ""
-}
-
 // lastPollText says when a member polled last, if it is not polling now.
 func (x *explainer) lastPollText(v consumerSnapshot) string {
 	if v.lastPoll.IsZero() {
 		return ""
 	}
-	return fmt.Sprintf(" (last poll %v ago, limit %v)", x.now.Sub(v.lastPoll).Round(time.Millisecond), v.limit)
+	return fmt.Sprintf(" (last poll %v ago, limit %v)", x.ago(v.lastPoll), v.limit)
 }
 
 // committedOrZero returns where a member would start: the committed offset, or 0 for the log start.

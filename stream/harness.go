@@ -72,7 +72,7 @@ func (q *queueClient) kill() {
 func (h harness) Rebalance(group string) int {
 	return h.eachMember(group, nil, func(c *consumer) {
 		c.mu.member.revokeAll = true
-		c.notifyRebalance()
+		c.requestHeartbeat(false)
 	})
 }
 

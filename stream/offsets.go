@@ -2,6 +2,7 @@ package stream
 
 import (
 	"errors"
+	"fmt"
 
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -16,7 +17,10 @@ func (e *Engine) commitsAs(g GroupMetadata, o Offsets) ([]broker.Commit, error) 
 	if g.MemberID != "" {
 		for _, c := range e.consumers(g.Group) {
 			if c.Group().MemberID == g.MemberID {
-				_, cs, err := c.commitsOf(o)
+				id, cs, err := c.commitsOf(o)
+				if err == nil && id.Generation != g.Generation { // it may have gone back to the committed offsets since
+					err = fmt.Errorf("%w: %d, the member is in generation %d", kafka.ErrIllegalGeneration, g.Generation, id.Generation)
+				}
 				return cs, err
 			}
 		}

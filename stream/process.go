@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/runnelmq/runnel/group"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/wheel"
 )
@@ -209,7 +208,7 @@ func (x *process) transform(ctx context.Context, tx *transaction, rs []Record, t
 		return fmt.Errorf("%w: the consumer is not currently a member of group %s",
 			kafka.ErrUnknownMember, kafka.Printable(x.c.c.Group))
 	}
-	return tx.sendOffsets(ctx, id.Identity, cs, func(id *group.Identity) bool { return x.c.advanceGeneration(id, cs) })
+	return tx.sendOffsets(ctx, id.Identity, cs)
 }
 
 // commitTxn commits, and retries until the outcome is known.

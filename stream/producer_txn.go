@@ -223,22 +223,16 @@ func (tx *transaction) SendOffsets(ctx context.Context, g GroupMetadata, o Offse
 	}
 	return tx.sendOffsets(ctx, group.Identity{
 		Group: g.Group, MemberID: g.MemberID, InstanceID: g.InstanceID, Generation: g.Generation,
-	}, cs, nil)
+	}, cs)
 }
 
-// sendOffsets adds offsets to the transaction. A member that the group has removed can never do so again. followed, if
-// not nil, updates id and returns true if the member has moved to a newer generation.
-func (tx *transaction) sendOffsets(
-	ctx context.Context, id group.Identity, cs []broker.Commit, followed func(id *group.Identity) bool,
-) error {
+// sendOffsets adds offsets to the transaction. A member that the group has removed can never do so again.
+func (tx *transaction) sendOffsets(ctx context.Context, id group.Identity, cs []broker.Commit) error {
 	if len(cs) == 0 {
 		return nil
 	}
 	tx.markUsed()
 	err := tx.p.e.b.CommitOffsetsInTxn(ctx, tx.p.c.TransactionalID, tx.id, id, cs)
-	if errors.Is(err, kafka.ErrIllegalGeneration) && followed != nil && followed(&id) {
-		err = tx.p.e.b.CommitOffsetsInTxn(ctx, tx.p.c.TransactionalID, tx.id, id, cs)
-	}
 	if err != nil {
 		return tx.offsetsError(err)
 	}

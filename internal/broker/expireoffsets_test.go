@@ -99,13 +99,13 @@ func (a *agingBroker) member(topic string, assignors ...group.Assignor) *joiner 
 }
 
 func (m *joiner) join() *joiner {
-	m.r.MemberID = m.a.JoinGroup(m.r, func(j group.Joined) { m.is = j })
+	m.r.MemberID = m.a.Groups().Join(m.r, func(j group.Joined) { m.is = j })
 	return m
 }
 
 // sync requests the assignment. A leader assigns nothing.
 func (m *joiner) sync() {
-	m.a.SyncGroup(group.SyncRequest{Identity: m.identity()}, func(s group.Synced) { testkit.Check(m.a, s.Err) })
+	m.a.Groups().Sync(group.SyncRequest{Identity: m.identity()}, func(s group.Synced) { testkit.Check(m.a, s.Err) })
 }
 
 func (m *joiner) identity() group.Identity {
@@ -167,7 +167,7 @@ func TestOffsetsExpireInAStableAndInAnEmptyGroup(t *testing.T) {
 			t.Fatalf("state %v", s)
 		}
 		for _, x := range []*joiner{n, m} {
-			testkit.Check(t, a.LeaveGroup(x.identity(), false))
+			testkit.Check(t, a.Groups().Leave(x.r.Group, x.r.MemberID, ""))
 			a.expireAndCheck("when one has left", "a", "b")
 		}
 		time.Sleep(retention)
@@ -230,7 +230,7 @@ func (d *manualClockBroker) join() group.Identity {
 	d.Helper()
 	s := group.NewSubscription(group.Range(), []string{"a"}, nil, -1)
 	joined, synced := make(chan group.Joined, 1), make(chan error, 1)
-	d.JoinGroup(group.JoinRequest{
+	d.Groups().Join(group.JoinRequest{
 		Group: "g", SessionTimeout: time.Hour, RebalanceTimeout: time.Hour, ProtocolType: group.ConsumerProtocol,
 		Notify:    func() {},
 		Protocols: []group.Protocol{{Name: "range", Metadata: s.Append(nil)}},
@@ -238,7 +238,7 @@ func (d *manualClockBroker) join() group.Identity {
 	j := <-joined
 	testkit.Check(d, j.Err)
 	id := group.Identity{Group: "g", MemberID: j.MemberID, Generation: j.Generation}
-	d.SyncGroup(group.SyncRequest{Identity: id}, func(s group.Synced) { synced <- s.Err })
+	d.Groups().Sync(group.SyncRequest{Identity: id}, func(s group.Synced) { synced <- s.Err })
 	testkit.Check(d, <-synced)
 	return id
 }
@@ -351,6 +351,6 @@ func TestOffsetsAreDeletedBesideMembers(t *testing.T) {
 		if !d.has("a") {
 			t.Error("an offset of a topic that a member subscribes to is gone")
 		}
-		testkit.Check(t, d.LeaveGroup(id, false))
+		testkit.Check(t, d.Groups().Leave(id.Group, id.MemberID, ""))
 	})
 }

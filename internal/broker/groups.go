@@ -14,52 +14,32 @@ import (
 // newCoordinator returns the coordinator of the groups that meta keeps.
 func (b *Broker) newCoordinator() (*group.Coordinator, error) {
 	return group.New(group.Options{
-		Store: b.meta, Wheel: b.wheel, Logger: b.o.Logger, Now: b.clock.millis, Since: b.Changes(),
+		Store: b.meta, Wheel: b.wheel, Logger: b.o.Logger, Now: b.clock.millis, Topics: groupTopics{b},
 		CheckName: b.CheckNotQueue,
 	})
 }
 
-// JoinGroup is group.Coordinator.Join.
-func (b *Broker) JoinGroup(r group.JoinRequest, done func(group.Joined)) (memberID string) {
-	if err := b.beginCall(); err != nil {
-		done(group.Joined{Err: err, MemberID: r.MemberID, Generation: -1})
-		return ""
+// groupTopics implements group.Topics.
+type groupTopics struct{ *Broker }
+
+func (b groupTopics) Topic(name string) (group.Topic, bool) {
+	t, err := b.Broker.Topic(name)
+	if err != nil {
+		return group.Topic{}, false
 	}
-	defer b.endCall()
-	return b.groups.Join(r, done)
+	return group.Topic{ID: t.ID(), Partitions: int32(len(t.Partitions()))}, true
 }
 
-// SyncGroup is group.Coordinator.Sync.
-func (b *Broker) SyncGroup(r group.SyncRequest, done func(group.Synced)) {
-	if err := b.beginCall(); err != nil {
-		done(group.Synced{Err: err})
-		return
+func (b groupTopics) Names() (names []string) {
+	for _, t := range b.sortedTopics() {
+		names = append(names, t.Name())
 	}
-	defer b.endCall()
-	b.groups.Sync(r, done)
+	return names
 }
 
-// Heartbeat is group.Coordinator.Heartbeat.
-func (b *Broker) Heartbeat(id group.Identity) error {
-	if err := b.beginCall(); err != nil {
-		return err
-	}
-	defer b.endCall()
-	return b.groups.Heartbeat(id)
-}
-
-// LeaveGroup removes a member from its group at once. With detach, a static member stays until its session times out.
-func (b *Broker) LeaveGroup(id group.Identity, detach bool) error {
-	if err := b.beginCall(); err != nil {
-		return err
-	}
-	defer b.endCall()
-	if detach {
-		b.groups.Detach(id.Group, id.MemberID)
-		return nil
-	}
-	return b.groups.Leave(id.Group, id.MemberID, id.InstanceID)
-}
+// Groups returns the coordinator, for the requests of members. They do not hold the broker open, because they may run
+// an application's assignor. Close stops the coordinator before it closes the store.
+func (b *Broker) Groups() *group.Coordinator { return b.groups }
 
 // Commit is an offset to be committed.
 type Commit struct {
@@ -78,7 +58,7 @@ const MaxMetadata = 4096
 
 // CommitOffsets commits a group's offsets durably and atomically. It syncs the logs up to the offsets first, so a
 // committed offset is never ahead of its log. An offset outside the log is kafka.ErrOffsetOutOfRange. It refuses a
-// caller from another generation, and a non-member if the group has members; see group.Coordinator.Fence. See
+// member that is not the owner, and a non-member if the group has members; see group.Coordinator.Fence. See
 // Commit.Remote for the offsets of Kafka clients.
 func (b *Broker) CommitOffsets(ctx context.Context, id group.Identity, cs []Commit) error {
 	if err := checkCommits(ctx, id, cs); err != nil || len(cs) == 0 {
@@ -101,7 +81,18 @@ func (b *Broker) CommitOffsets(ctx context.Context, id group.Identity, cs []Comm
 			batch.SetOffset(c.Partition.id, id.Group, c.toMeta(now))
 		}
 	}
-	return b.Harness.commit("", func() error { return b.commitFenced(id, batch) })
+	return b.Harness.commit("", func() error { return b.commitFenced(id, cs, batch) })
+}
+
+// partitionsOf returns the partitions of the commits, without those of deleted topics.
+func partitionsOf(cs []Commit) []kafka.TopicPartition {
+	tps := make([]kafka.TopicPartition, 0, len(cs))
+	for _, c := range cs {
+		if !c.Partition.t.Deleted() {
+			tps = append(tps, c.Partition.tp)
+		}
+	}
+	return tps
 }
 
 // toMeta returns the stored form of the offset.
@@ -132,9 +123,9 @@ func checkCommits(ctx context.Context, id group.Identity, cs []Commit) error {
 
 // commitFenced commits a batch unless the member is fenced. The batch is visible before the generation can change, and
 // durable on return. The group is not locked during the sync.
-func (b *Broker) commitFenced(id group.Identity, batch *meta.Batch) error {
+func (b *Broker) commitFenced(id group.Identity, cs []Commit, batch *meta.Batch) error {
 	var wait func() error
-	if err := b.groups.Fence(id, func() (err error) {
+	if err := b.groups.Fence(id, partitionsOf(cs), func() (err error) {
 		wait, err = batch.CommitNoWait()
 		return err
 	}); err != nil {

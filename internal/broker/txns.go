@@ -167,9 +167,9 @@ func (b *Broker) CommitOffsetsInTxn(
 	}
 	return b.txns.CommitOffsets(ctx, id, producer, member.Group, offsets, func(remote bool, hold func() error) error {
 		if remote {
-			return b.groups.FenceRemoteTxn(member, hold)
+			return b.groups.FenceRemoteTxn(member, partitionsOf(cs), hold)
 		}
-		return b.groups.Fence(member, hold)
+		return b.groups.Fence(member, partitionsOf(cs), hold)
 	})
 }
 

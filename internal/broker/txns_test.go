@@ -571,7 +571,7 @@ func TestCloseBesideTransactions(t *testing.T) {
 func TestOffsetsOfNoMemberInATransaction(t *testing.T) {
 	withTxnBroker(t, func(l *txnBroker) {
 		joined := make(chan group.Joined, 1)
-		l.JoinGroup(group.JoinRequest{
+		l.Groups().Join(group.JoinRequest{
 			Group: "g", SessionTimeout: time.Minute, RebalanceTimeout: time.Minute, ProtocolType: group.ConsumerProtocol,
 			Protocols: []group.Protocol{{Name: "range"}}, Notify: func() {},
 		},

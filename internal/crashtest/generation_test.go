@@ -52,7 +52,7 @@ func TestOldGenerationsAreRefused(t *testing.T) {
 	if err := b.CommitOffsets(ctx, id, []broker.Commit{{Partition: p}}); !errors.Is(err, stream.ErrIllegalGeneration) {
 		t.Errorf("E2: a commit of generation %d: %v", old.Generation, err)
 	}
-	if err := b.Heartbeat(id); !errors.Is(err, stream.ErrIllegalGeneration) {
+	if err := b.Groups().Heartbeat(id); !errors.Is(err, stream.ErrIllegalGeneration) {
 		t.Errorf("E2: a heartbeat of generation %d: %v", old.Generation, err)
 	}
 	id.Generation = first.Group().Generation
@@ -63,7 +63,7 @@ func TestOldGenerationsAreRefused(t *testing.T) {
 		t.Error(err)
 	}
 	id.MemberID = second.Group().MemberID
-	if err := b.Heartbeat(id); !errors.Is(err, stream.ErrUnknownMember) {
+	if err := b.Groups().Heartbeat(id); !errors.Is(err, stream.ErrUnknownMember) {
 		t.Errorf("E2: a heartbeat of an unknown member: %v", err)
 	}
 }

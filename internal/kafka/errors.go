@@ -54,6 +54,11 @@ var (
 	ErrMemberIDRequired     = &Error{79, retriable, "join again with this member id"}
 	ErrGroupFull            = &Error{81, 0, "group has reached its maximum size"}
 	ErrFencedInstance       = &Error{82, fatal, "fenced by a newer member with the same instance id"}
+	ErrFencedEpoch          = &Error{110, 0, "member epoch is fenced"}
+	ErrUnreleasedInstance   = &Error{111, 0, "another member still has the instance id"}
+	ErrUnsupportedAssignor  = &Error{112, 0, "unknown server-side assignor"}
+	ErrStaleEpoch           = &Error{113, 0, "member epoch is stale"}
+	ErrInvalidRegexp        = &Error{128, 0, "invalid regular expression"}
 	ErrGroupNotEmpty        = &Error{68, 0, "group has members"}
 	ErrUnknownGroup         = &Error{69, 0, "unknown group"}
 	ErrGroupSubscribed      = &Error{86, 0, "group subscribes to the topic"}

@@ -16,9 +16,14 @@ type Group struct {
 	Leader     string        `json:"leader,omitempty"`
 	EmptySince int64         `json:"emptySince,omitempty"` // ms, 0 while it has members
 	Members    []GroupMember `json:"members,omitempty"`
+
+	Incremental bool `json:"incremental,omitempty"` // it follows KIP-848; Generation is the group epoch
+	// Reserved is set if the group also has members that are not stored. They may have seen epochs up to this one.
+	Reserved  int32 `json:"reserved,omitempty"`
+	Unsettled bool  `json:"unsettled,omitempty"` // the members' assignments are not the assignor's target
 }
 
-// GroupMember is a member of a group that is stable.
+// GroupMember is the stored state of a member.
 type GroupMember struct {
 	ID               string `json:"id"`
 	InstanceID       string `json:"instance,omitempty"`
@@ -29,6 +34,15 @@ type GroupMember struct {
 	SessionTimeout   int64  `json:"sessionMs"`
 	Metadata         []byte `json:"metadata,omitempty"` // of the protocol
 	Assignment       []byte `json:"assignment,omitempty"`
+
+	// In an incremental group:
+	Classic   bool     `json:"classic,omitempty"` // it uses the classic protocol
+	Away      bool     `json:"away,omitempty"`    // a static member has closed
+	Epoch     int32    `json:"epoch,omitempty"`
+	Seen      int32    `json:"seen,omitempty"` // the member knows this epoch or a later one
+	Regexp    string   `json:"regexp,omitempty"`
+	Protocols [][]byte `json:"protocols,omitempty"` // the names of its assignors
+	Revoking  []byte   `json:"revoking,omitempty"`  // partitions that it was told to give up, encoded as Assignment
 }
 
 func groupKey(name string) []byte { return append([]byte{spaceGroup}, name...) }

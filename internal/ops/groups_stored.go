@@ -3,7 +3,6 @@ package ops
 import (
 	"errors"
 
-	"github.com/runnelmq/runnel/group"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -20,7 +19,7 @@ func noteStoredMembers(o Observer, name string) {
 func removeStoredMembers(e *stream.Engine, name string) error {
 	d, _ := e.Broker().DescribeGroup(name) // the change that follows reports the error
 	for _, m := range d.Members {
-		err := e.Broker().LeaveGroup(group.Identity{Group: name, MemberID: m.ID}, false)
+		err := e.Broker().Groups().Leave(name, m.ID, "")
 		if err != nil && !errors.Is(err, kafka.ErrUnknownMember) {
 			return err
 		}

@@ -123,14 +123,14 @@ func (c *conn) joinRequest(req *kmsg.JoinGroupRequest) group.JoinRequest {
 // may go on over another connection. One that has not learnt its id cannot, and leaves at once.
 func (c *conn) awaitJoin(r group.JoinRequest) group.Joined {
 	done := make(chan group.Joined, 1)
-	id := c.b.JoinGroup(r, func(j group.Joined) { done <- j })
+	id := c.b.Groups().Join(r, func(j group.Joined) { done <- j })
 	select {
 	case j := <-done:
 		return j
 	case <-c.ctx.Done():
 	}
 	if id != "" && r.MemberID == "" && r.InstanceID == "" {
-		_ = c.b.LeaveGroup(group.Identity{Group: r.Group, MemberID: id}, false) // it may be gone already
+		_ = c.b.Groups().Leave(r.Group, id, "") // it may be gone already
 	}
 	return group.Joined{Err: c.ctx.Err(), MemberID: r.MemberID, Generation: -1}
 }
@@ -144,7 +144,7 @@ func (c *conn) syncGroup(req *kmsg.SyncGroupRequest, resp *kmsg.SyncGroupRespons
 		r.Assignments[a.MemberID] = bytes.Clone(a.MemberAssignment)
 	}
 	done := make(chan group.Synced, 1)
-	c.b.SyncGroup(r, func(s group.Synced) { done <- s })
+	c.b.Groups().Sync(r, func(s group.Synced) { done <- s })
 	select {
 	case s := <-done:
 		resp.ErrorCode, resp.MemberAssignment = coordinatorCode(s.Err), s.Assignment
@@ -155,15 +155,15 @@ func (c *conn) syncGroup(req *kmsg.SyncGroupRequest, resp *kmsg.SyncGroupRespons
 }
 
 func (c *conn) heartbeat(req *kmsg.HeartbeatRequest, resp *kmsg.HeartbeatResponse) {
-	resp.ErrorCode = coordinatorCode(c.b.Heartbeat(memberOf(req.Group, req.MemberID, req.InstanceID, req.Generation)))
+	resp.ErrorCode = coordinatorCode(c.b.Groups().Heartbeat(memberOf(req.Group, req.MemberID, req.InstanceID, req.Generation)))
 }
 
 func (c *conn) leaveGroup(req *kmsg.LeaveGroupRequest, resp *kmsg.LeaveGroupResponse) {
 	if req.Version < 3 {
-		resp.ErrorCode = coordinatorCode(c.b.LeaveGroup(memberOf(req.Group, req.MemberID, nil, -1), false))
+		resp.ErrorCode = coordinatorCode(c.b.Groups().Leave(req.Group, req.MemberID, ""))
 	}
 	for _, m := range req.Members {
-		err := c.b.LeaveGroup(memberOf(req.Group, m.MemberID, m.InstanceID, -1), false)
+		err := c.b.Groups().Leave(req.Group, m.MemberID, orEmpty(m.InstanceID))
 		if err != nil && !errors.Is(err, kafka.ErrUnknownMember) && !errors.Is(err, kafka.ErrFencedInstance) {
 			resp.ErrorCode, resp.Members = coordinatorCode(err), nil
 			return

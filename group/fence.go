@@ -1,0 +1,149 @@
+package group
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/sabotage"
+)
+
+// Identity identifies the sender of a request.
+type Identity struct {
+	Group      string
+	MemberID   string
+	InstanceID string // optional
+	Generation int32  // or the member epoch
+}
+
+// Fence calls fn if the member may commit in tps now. The group stays locked until fn returns. A caller with no member
+// id and generation -1 may commit only to a group without members.
+//
+// In a classic group a member may commit until the next generation starts. In an incremental group it may commit in a
+// partition until it has given it up, with any epoch since it got it.
+//
+// Errors: fn's; kafka.ErrUnknownMember, ErrIllegalGeneration, ErrFencedInstance, ErrRebalance (the next generation has
+// started but has no assignment yet), ErrClosed. A remote member that sends ConsumerHeartbeat gets ErrStaleEpoch in
+// place of ErrIllegalGeneration.
+func (c *Coordinator) Fence(id Identity, tps []kafka.TopicPartition, fn func() error) error {
+	return c.fence(id, tps, false, fn)
+}
+
+// FenceRemoteTxn is Fence for offsets in a remote producer's transaction, with Kafka's weaker checks. The generation
+// need not have its assignment yet. A caller without a member id may commit even if the group has members, because
+// older clients cannot send one (KIP-447). It never returns ErrStaleEpoch.
+func (c *Coordinator) FenceRemoteTxn(id Identity, tps []kafka.TopicPartition, fn func() error) error {
+	return c.fence(id, tps, true, fn)
+}
+
+func (c *Coordinator) fence(id Identity, tps []kafka.TopicPartition, remoteTxn bool, fn func() error) error {
+	outsider := id.MemberID == "" && id.Generation < 0
+	g, err := c.lockGroup(id.Group, outsider)
+	if g == nil {
+		return cmp.Or(err, unknownMember(id.MemberID))
+	}
+	defer g.unlock()
+	switch {
+	case outsider && len(g.members) > 0 && (!remoteTxn || id.InstanceID != ""):
+		return fmt.Errorf("%w: the group has members, and the caller is not one of them", kafka.ErrUnknownMember)
+	case outsider:
+		defer g.evictIfEmpty()
+		err = g.checkName()
+	case g.incremental:
+		err = g.checkOwner(id, tps, remoteTxn)
+	default:
+		err = g.checkClassicCommit(id, remoteTxn)
+	}
+	if err != nil {
+		return err
+	}
+	return fn()
+}
+
+func (g *group) checkClassicCommit(id Identity, remoteTxn bool) error {
+	m, err := g.validateMember(id)
+	if err != nil {
+		return err
+	}
+	if g.state == CompletingRebalance && !remoteTxn {
+		return kafka.ErrRebalance
+	}
+	g.renewSession(m)
+	return nil
+}
+
+// checkOwner checks a commit in an incremental group. Kafka lets a member commit in any partition, and some programs do.
+// So a remote member may also commit where no other member is or will be the owner.
+func (g *group) checkOwner(id Identity, tps []kafka.TopicPartition, remoteTxn bool) error {
+	m, err := g.identify(id)
+	if err != nil || sabotage.On(sabotage.AnyGeneration) {
+		return err
+	}
+	if m.away {
+		return unknownMember(id.MemberID)
+	}
+	stale := kafka.ErrIllegalGeneration
+	if m.kind == kindRemote && !remoteTxn {
+		stale = kafka.ErrStaleEpoch
+	}
+	if id.Generation > m.epoch || id.Generation < JoinEpoch {
+		return fmt.Errorf("%w: %d, the member is in epoch %d", stale, id.Generation, m.epoch)
+	}
+	for _, tp := range tps {
+		if h := m.held[tp]; h != nil && id.Generation >= h.epoch {
+			continue
+		}
+		if m.kind == kindLocal || id.Generation < m.seen || len(g.owners[tp]) > 0 ||
+			slices.ContainsFunc(g.members, func(x *member) bool { return x != m && x.targets(tp) }) {
+			return fmt.Errorf("%w: the member has not owned %s since epoch %d", stale, tp, id.Generation)
+		}
+	}
+	return nil
+}
+
+// identify checks the instance id and the member id.
+func (g *group) identify(id Identity) (*member, error) {
+	if s := g.byInstance(id.InstanceID); s != nil && s.id != id.MemberID {
+		return nil, fencedInstance(id.InstanceID)
+	}
+	m := g.byID(id.MemberID)
+	if m == nil || id.InstanceID != "" && m.instance != id.InstanceID {
+		return nil, unknownMember(id.MemberID)
+	}
+	return m, nil
+}
+
+// validateMember identifies a classic member and checks its generation.
+func (g *group) validateMember(id Identity) (*member, error) {
+	m, err := g.identify(id)
+	if err != nil {
+		return nil, err
+	}
+	if m.kind != kindClassic {
+		return nil, unknownMember(id.MemberID)
+	}
+	current := id.Generation == g.generation && !m.isNew
+	if g.incremental {
+		current = m.seen <= id.Generation && id.Generation <= m.epoch
+	}
+	if !current && !sabotage.On(sabotage.AnyGeneration) {
+		return nil, fmt.Errorf("%w: %d, the group is in generation %d", kafka.ErrIllegalGeneration, id.Generation, g.generation)
+	}
+	return m, nil
+}
+
+// fenceInstance tells the current instance of a static member that another one takes its place.
+func (g *group) fenceInstance(m *member) {
+	g.answerJoin(m, Joined{Err: fencedInstance(m.instance), MemberID: m.id, Generation: -1})
+	g.answerSync(m, Synced{Err: fencedInstance(m.instance)})
+	g.notify(m)
+}
+
+func fencedInstance(instance string) error {
+	return fmt.Errorf("%w: %w: %s", kafka.ErrFencedInstance, kafka.ErrFenced, kafka.Printable(instance))
+}
+
+func unknownMember(id string) error {
+	return fmt.Errorf("%w: %s", kafka.ErrUnknownMember, kafka.Printable(id))
+}

@@ -1,0 +1,274 @@
+package group
+
+import (
+	"cmp"
+	"fmt"
+	"regexp"
+	"slices"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+)
+
+// Member epochs with a special meaning in a HeartbeatRequest.
+const (
+	JoinEpoch        = 0
+	LeaveEpoch       = -1
+	StaticLeaveEpoch = -2 // a static member keeps its place for its session timeout
+)
+
+// HeartbeatRequest joins or leaves a group, or reports a member's state (ConsumerGroupHeartbeat). Except in a join, a
+// field that is nil or zero has not changed. The coordinator takes ownership of the slices.
+type HeartbeatRequest struct {
+	// Generation is the member epoch. A member that joins without a MemberID is given one.
+	Identity
+	ClientID, Host, Rack string
+	SessionTimeout       time.Duration
+	RebalanceTimeout     time.Duration // how long a remote member may take to give up partitions
+	Topics               []string
+	Regexp               *string // RE2, matched against whole topic names; "": none
+	ServerAssignor       string  // a remote member's vote: "uniform" or "range"
+	Owned                []kafka.TopicPartition
+	MaxSize              int    // if not 0, replaces that of Options
+	Local                *Local // set by a member in this process
+	// Since holds, by topic, the value of Topics.Changes when a local member subscribed.
+	Since map[string]int64
+	// Rebalance starts a new group epoch even if nothing has changed.
+	Rebalance bool
+}
+
+// Local connects the coordinator with a member in this process. Its functions must not block or call the coordinator.
+type Local struct {
+	Assignors []Assignor // in the order of preference; at least one
+	// Notify asks for a heartbeat. surplus says that the member has partitions to give up.
+	Notify func(surplus bool)
+	// Busy returns how long the member has been running the application's code; 0 while it polls.
+	Busy func() time.Duration
+}
+
+// HeartbeatResponse answers a HeartbeatRequest. Its maps are read only.
+type HeartbeatResponse struct {
+	MemberID string
+	Epoch    int32
+	// Assignment is what the member may use, sorted. It must give up all else, and report that in Owned.
+	Assignment []kafka.TopicPartition
+	Changed    bool             // Assignment or Epoch may be new to the member
+	Waiting    bool             // the member has not reached its target yet
+	Topics     map[string]Topic // the topics that the names in Assignment stand for
+	Since      map[string]int64 // by topic, the earliest HeartbeatRequest.Since in the group
+}
+
+// ConsumerHeartbeat moves a member one step towards its target. It waits for no other member. It may call an
+// application's assignor, so the caller must hold no lock.
+//
+// Errors: kafka.ErrUnknownMember, ErrFencedEpoch (give up all partitions and join again); ErrMetaFailed (repeat the
+// request); ErrFencedInstance, ErrUnreleasedInstance, ErrUnsupportedAssignor, ErrInvalidRegexp, ErrInvalidGroup,
+// ErrGroupFull, ErrClosed; ErrInconsistentProtocol if the group is not one of consumers, if local members have no
+// assignor in common, or if the member's own assignor panics.
+func (c *Coordinator) ConsumerHeartbeat(r HeartbeatRequest) (resp HeartbeatResponse, err error) {
+	pattern, err := r.check()
+	if err != nil {
+		return resp, err
+	}
+	g, err := c.lockGroup(r.Group, r.Generation == JoinEpoch)
+	if g == nil {
+		return resp, cmp.Or(err, unknownMember(r.MemberID))
+	}
+	defer g.unlock()
+	if r.Generation < JoinEpoch {
+		return HeartbeatResponse{MemberID: r.MemberID, Epoch: r.Generation}, g.leaveByHeartbeat(r.Identity)
+	}
+	var m *member
+	if r.Generation == JoinEpoch {
+		m, err = g.joinByHeartbeat(&r)
+	} else {
+		m, err = g.checkEpoch(r.Identity)
+	}
+	if err != nil {
+		g.evictIfEmpty()
+		return resp, err
+	}
+	g.applyHeartbeat(m, &r, pattern)
+	if err := g.step(m, r.Owned); err != nil {
+		if r.MemberID == "" && g.byID(m.id) == m { // it has not learnt its id, so it cannot come back with it
+			g.leaveOrDetach(m, m.instance != "")
+		}
+		return resp, err
+	}
+	resp = HeartbeatResponse{
+		MemberID: m.id, Epoch: m.epoch, Assignment: m.partitions(isUsable), Topics: g.topics, Since: g.since,
+		Changed: m.untold || r.Generation != m.epoch, Waiting: !m.atTarget() || g.needsTarget(),
+	}
+	m.untold = false
+	return resp, nil
+}
+
+// check validates what does not depend on the group, and compiles the regular expression.
+func (r *HeartbeatRequest) check() (*regexp.Regexp, error) {
+	if a := r.ServerAssignor; a != "" && a != Uniform().Name() && a != Range().Name() {
+		return nil, fmt.Errorf("%w: %s; there are uniform and range", kafka.ErrUnsupportedAssignor, kafka.Printable(a))
+	}
+	if r.Regexp == nil {
+		return nil, nil
+	}
+	return compilePattern(*r.Regexp)
+}
+
+// joinByHeartbeat returns the member that a join stands for: a new one, a static one, or one that starts over.
+func (g *group) joinByHeartbeat(r *HeartbeatRequest) (*member, error) {
+	if err := g.checkName(); err != nil {
+		return nil, err
+	}
+	k := kindRemote
+	if r.Local != nil {
+		k = kindLocal
+	}
+	m := g.byID(r.MemberID)
+	if m != nil && (m.kind != k || m.instance != r.InstanceID) {
+		return nil, fmt.Errorf("%w: the id %s is another member's", kafka.ErrUnknownMember, kafka.Printable(m.id))
+	}
+	if m == nil {
+		m = g.byInstance(r.InstanceID)
+		if m != nil && k == kindRemote && m.kind != kindClassic && !m.away {
+			return nil, fmt.Errorf("%w: %s", kafka.ErrUnreleasedInstance, kafka.Printable(m.instance))
+		}
+	}
+	if err := g.checkSize(r.MaxSize); m == nil && err != nil {
+		return nil, err
+	}
+	if err := g.checkAssignors(r.Local, m); err != nil {
+		return nil, err
+	}
+	if err := g.upgrade(); err != nil {
+		return nil, err
+	}
+	id := r.MemberID
+	if id == "" {
+		id = NewMemberID(cmp.Or(r.InstanceID, r.ClientID, g.name))
+	}
+	m = g.seat(m, id, r.InstanceID, k)
+	m.local, m.protocols, m.rack, m.named, m.pattern = r.Local, nil, "", nil, nil
+	if r.Local != nil {
+		for _, a := range r.Local.Assignors {
+			m.protocols = append(m.protocols, Protocol{Name: a.Name()})
+		}
+	}
+	r.Owned = []kafka.TopicPartition{}
+	return m, nil
+}
+
+// seat adds a member if m is nil. Otherwise the caller takes the place of m, with its partitions; an earlier instance
+// is fenced.
+func (g *group) seat(m *member, id, instance string, k kind) *member {
+	g.forgetPending(id)
+	if m == nil {
+		m = g.newMember(id, instance)
+		g.members = append(g.members, m)
+		g.outdateTarget()
+	} else if m.id != id {
+		g.fenceInstance(m)
+		g.abandonAssignor(m)
+		m.revocation.cancel()
+	}
+	m.id, m.kind, m.local, m.away, m.untold = id, k, nil, false, true
+	m.session.cancel()
+	g.touch(m)
+	return m
+}
+
+// checkEpoch returns the sender of a heartbeat. Its epoch may be behind, because the coordinator advances a member that
+// has nothing to give up, and because responses get lost. It never goes back.
+func (g *group) checkEpoch(id Identity) (*member, error) {
+	m, err := g.identify(id)
+	switch {
+	case err != nil:
+		return nil, err
+	case m.kind == kindClassic || m.away:
+		return nil, unknownMember(id.MemberID)
+	case id.Generation < m.seen || id.Generation > m.epoch:
+		return nil, fmt.Errorf("%w: %d, the member is in epoch %d", kafka.ErrFencedEpoch, id.Generation, m.epoch)
+	}
+	return m, nil
+}
+
+// applyHeartbeat copies what has changed to the member.
+func (g *group) applyHeartbeat(m *member, r *HeartbeatRequest, pattern *regexp.Regexp) {
+	m.seen = max(m.seen, r.Generation)
+	m.client, m.host, m.rack = cmp.Or(r.ClientID, m.client), cmp.Or(r.Host, m.host), cmp.Or(r.Rack, m.rack)
+	m.sessionTimeout = cmp.Or(r.SessionTimeout, m.sessionTimeout)
+	m.rebalanceTimeout = cmp.Or(r.RebalanceTimeout, m.rebalanceTimeout)
+	g.renewSession(m)
+	g.mergeSince(r.Since)
+	changed := r.Generation == JoinEpoch
+	if topics := sortedSet(r.Topics); r.Topics != nil && !slices.Equal(topics, m.named) {
+		m.named, changed = topics, true
+	}
+	if r.Regexp != nil && *r.Regexp != m.regexp() {
+		m.pattern, changed = pattern, true
+	}
+	if r.ServerAssignor != "" && m.protocol(r.ServerAssignor) == nil {
+		m.protocols, changed = []Protocol{{Name: r.ServerAssignor}}, true
+	}
+	if changed {
+		g.onSubscribed(m)
+	}
+	if r.Rebalance {
+		g.outdateTarget()
+	}
+}
+
+// step brings the target up to date, reconciles m, and saves what a response would reveal. It may release the lock
+// meanwhile.
+func (g *group) step(m *member, owned []kafka.TopicPartition) error {
+	if err := g.updateTarget(m); err != nil {
+		return err
+	}
+	g.settleLoans(m)
+	g.reconcile(m, owned)
+	return g.saveIfDue()
+}
+
+func (g *group) leaveByHeartbeat(id Identity) error {
+	m, err := g.identify(id)
+	if err != nil {
+		return err
+	}
+	if m.kind == kindClassic {
+		return unknownMember(id.MemberID)
+	}
+	g.leaveOrDetach(m, id.Generation == StaticLeaveEpoch && m.instance != "")
+	return nil
+}
+
+// leaveOrDetach ends a membership at the member's own request. With detach, its place and the partitions of its target
+// wait for the next instance.
+func (g *group) leaveOrDetach(m *member, detach bool) {
+	m.local = nil
+	if !detach {
+		g.removeAndRebalance(m, kafka.ErrUnknownMember)
+		return
+	}
+	m.away = true
+	g.dirty = g.dirty || m.kind == kindRemote // a local member is away after a restart anyway
+	g.abandonAssignor(m)
+	g.renewSession(m)
+	g.release(m, m.partitions(isSurplus))
+	g.lendOrphans()
+	g.trySave()
+}
+
+// GiveUp is for a local member that is too busy for a heartbeat. It releases tps, and returns the partitions that the
+// member has yet to give up. It hands out nothing.
+func (c *Coordinator) GiveUp(id Identity, tps []kafka.TopicPartition) (surplus []kafka.TopicPartition) {
+	g, _ := c.lockGroup(id.Group, false) // the next heartbeat reports errors
+	if g == nil {
+		return nil
+	}
+	defer g.unlock()
+	m, err := g.checkEpoch(id)
+	if err != nil {
+		return nil
+	}
+	g.release(m, tps)
+	return m.partitions(isSurplus)
+}
