@@ -20,7 +20,7 @@ func TestMembershipEndsBesideAPoll(t *testing.T) {
 	} {
 		for _, again := range []bool{false, true} {
 			t.Run(name+map[bool]string{true: " while it joins again"}[again], func(t *testing.T) {
-				for at := range 3 { // sendJoin, onJoined, onSynced
+				for at := range 2 { // the heartbeat that starts a group epoch, and the one that answers its notification
 					synctest.Test(t, func(t *testing.T) {
 						e, c := groupOfOne(t)
 						if again {
