@@ -44,6 +44,8 @@ type Local struct {
 	Notify func(surplus bool)
 	// Busy returns how long the member has been running the application's code; 0 while it polls.
 	Busy func() time.Duration
+	// InHand, if not nil, returns the partition that the member works on while it could give up others, or nil.
+	InHand func() *kafka.TopicPartition
 }
 
 // HeartbeatResponse answers a HeartbeatRequest. Its maps are read only.

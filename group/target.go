@@ -25,6 +25,8 @@ func (g *group) updateTarget(caller *member) error {
 		switch {
 		case a == nil:
 			return nil
+		case onlyBalances(a):
+			g.setTarget(a, g.balanceAroundBusy(a))
 		case isBuiltin(a):
 			g.setTarget(a, a.Assign(g.assignorInput(a.Name())))
 		case caller == nil:

@@ -25,7 +25,7 @@ func TestGroupsShowAssignments(t *testing.T) {
 		y := newMember(t, eng, stream.ConsumerConfig{})
 		time.Sleep(3 * time.Second)
 		g := groupOf(t, eng)
-		testkit.Eq(t, "state", []any{g.State, g.Generation, len(g.Members)}, []any{"PreparingRebalance", 1, 2})
+		testkit.Eq(t, "state", []any{g.State, g.Generation, len(g.Members)}, []any{"PreparingRebalance", 2, 2})
 		pollUntilStable(t, eng, x, y)
 		testkit.Check(t, x.CommitOffsets(t.Context(), stream.Offsets{x.Assignment()[0]: {Offset: 1, Metadata: "m"}}))
 		g = groupOf(t, eng)

@@ -41,6 +41,8 @@ var (
 	_ = stream.BackupInfo{
 		Time: time.Time{}, Topics: int(1), Partitions: int(1), Copied: int64(1), Linked: int64(1), Reused: int64(1),
 	}
+	_ func() stream.Assignor = stream.UniformAssignor
+
 	_ = stream.ProcessConfig{DrainTimeout: time.Second}
 	_ = stream.ConsumerConfig{Reuse: true}
 	_ = stream.Options{LockTimeout: time.Second}

@@ -31,9 +31,10 @@ type consumer struct {
 	local                group.Local
 	eager                bool // it has a listener, and an assignor that is not cooperative
 	pollTimer            wheel.Timer
-	rejoinTimer          wheel.Timer // wakes the poll when the rejoin backoff ends
-	needsHeartbeat       atomic.Bool // the next poll sends one
-	hasSurplus           atomic.Bool // there may be work for releaseIdle
+	rejoinTimer          wheel.Timer                    // wakes the poll when the rejoin backoff ends
+	needsHeartbeat       atomic.Bool                    // the next poll sends one
+	hasSurplus           atomic.Bool                    // there may be work for releaseIdle
+	inHand               atomic.Pointer[TopicPartition] // of the last record of the running loop body
 	created              time.Time
 	busySince            atomic.Int64 // ns after created at which the application took over; notBusy while it polls
 	listenerGoroutine    atomic.Int64 // the goroutine inside the listener; 0: none
@@ -103,6 +104,9 @@ func (e *Engine) NewConsumer(ctx context.Context, c ConsumerConfig) (Consumer, e
 	co.pollTimer.Init(co.checkPollTimeout)
 	co.rejoinTimer.Init(co.waiter.Wake)
 	co.local = group.Local{Assignors: toGroupAssignors(c.Assignors), Notify: co.requestHeartbeat, Busy: co.busyFor}
+	if co.releasesInBackground() {
+		co.local.InHand = co.inHand.Load
+	}
 	co.eager = c.Listener != nil && slices.ContainsFunc(c.Assignors, func(a Assignor) bool { return !a.Cooperative() })
 	co.mu.member.epoch = -1
 	co.mu.lastCommit = time.Now()

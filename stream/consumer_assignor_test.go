@@ -111,7 +111,9 @@ func TestRollingRestartFromEagerToCooperative(t *testing.T) {
 		before := ms[0].Assignment()
 		late.pollOnce(t)
 		ms[0].pollOnce(t)
-		testkit.Eq(t, "kept while the rebalance goes on", ms[0].Assignment(), before)
+		if kept := ms[0].Assignment(); len(kept) < 2 || !slices.Equal(kept, before[:len(kept)]) {
+			t.Errorf("of %v it has kept %v", before, kept)
+		}
 	})
 }
 
@@ -181,7 +183,7 @@ func TestOwnAssignorThatAnswersNonsense(t *testing.T) {
 	}
 }
 
-// A panic in an assignor is an error of the leader's poll. Nothing crashes, and the group recovers when the assignor
+// A panic in an assignor is an error of the poll that runs it. Nothing crashes, and the group recovers when the assignor
 // does.
 func TestAssignorThatPanics(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
@@ -213,7 +215,7 @@ func TestAssignorThatPanics(t *testing.T) {
 		pollUntilStable(t, eng, ms...)
 		owners(t, ms, 2, 2)
 		testkit.Eq(t, "read", sortedValues(ms[0].read(), ms[1].read()), numbers(0, 3))
-		// A group that works continues when the leader's assignor panics later.
+		// A group that works continues when the assignor panics later.
 		bad = true
 		third := newMember(t, eng, stream.ConsumerConfig{Assignors: []stream.Assignor{own}})
 		ms = append(ms, third)
@@ -239,9 +241,9 @@ func (a ownAssignor) Assign(ms []stream.GroupMember, partitions map[string]int32
 	return a.assign(ms, partitions)
 }
 
-// A leader whose assignor fails in a rebalance is removed from the group. It learns of the loss before other members
+// A member whose assignor fails in a rebalance is removed from the group. It learns of the loss before other members
 // get its partitions, neither reads nor commits them, and can rejoin (E1).
-func TestLeaderWhoseAssignorFailsIsOut(t *testing.T) {
+func TestMemberWhoseAssignorFailsIsOut(t *testing.T) {
 	for _, cooperative := range []bool{true, false} {
 		t.Run(fmt.Sprint("cooperative ", cooperative), func(t *testing.T) {
 			streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
@@ -256,22 +258,23 @@ func TestLeaderWhoseAssignorFailsIsOut(t *testing.T) {
 							return stream.CooperativeStickyAssignor().Assign(ms, partitions)
 						}}}}
 				}
-				leader := newListener(t, eng, own(true))
-				pollUntilStable(t, eng, leader)
-				testkit.Eq(t, "heard", leader.listenerEvents(), []string{"assigned [a-0 a-1 a-2 a-3]"})
+				failing := newListener(t, eng, own(true))
+				pollUntilStable(t, eng, failing)
+				testkit.Eq(t, "heard", failing.listenerEvents(), []string{"assigned [a-0 a-1 a-2 a-3]"})
 				for _, p := range partitionsOf("a", 0, 4) {
 					fill(t, eng, p, 0, 5)
 				}
-				testkit.Eq(t, "read", len(leader.pollOnce(t)), 20)
+				testkit.Eq(t, "read", len(failing.pollOnce(t)), 20)
 				bad = true
 				other := newMember(t, eng, own(false))
+				testkit.Check(t, failing.Subscribe("a", "b")) // its next poll runs the assignor
 				testkit.Eq(t, "the other one has", other.Assignment(), nil)
-				_, err := leader.Poll(t.Context(), 0)
+				_, err := failing.Poll(t.Context(), 0)
 				wantErr(t, err, stream.ErrInconsistentProtocol)
 				containsAll(t, err, "on purpose")
-				testkit.Eq(t, "the leader has", leader.Assignment(), nil)
-				testkit.Eq(t, "member", leader.Group().MemberID, "")
-				wantErr(t, leader.Commit(t.Context()), stream.ErrUnknownMember)
+				testkit.Eq(t, "it has", failing.Assignment(), nil)
+				testkit.Eq(t, "member", failing.Group().MemberID, "")
+				wantErr(t, failing.Commit(t.Context()), stream.ErrUnknownMember)
 				pollUntilStable(t, eng, other)
 				testkit.Eq(t, "the other one has", other.Assignment(), partitionsOf("a", 0, 4))
 				testkit.Eq(t, "and reads", len(other.read()), 20) // nothing was committed
@@ -279,16 +282,12 @@ func TestLeaderWhoseAssignorFailsIsOut(t *testing.T) {
 				for _, p := range partitionsOf("a", 0, 4) {
 					fill(t, eng, p, 5, 6)
 				}
-				rs, err := leader.Poll(t.Context(), 0) // joins again
+				rs, err := failing.Poll(t.Context(), 0) // joins again
 				testkit.Check(t, err)
 				testkit.Eq(t, "read by the member without partitions", values(rs), []string{})
-				heard := []string{"lost [a-0 a-1 a-2 a-3]"}
-				if !cooperative { // it revoked all partitions for the rebalance
-					heard = []string{"revoked [a-0 a-1 a-2 a-3]"}
-				}
-				testkit.Eq(t, "heard", leader.listenerEvents(), heard)
-				pollUntilStable(t, eng, leader, other)
-				owners(t, []*member{leader, other}, 2, 2)
+				testkit.Eq(t, "heard", failing.listenerEvents(), []string{"lost [a-0 a-1 a-2 a-3]"})
+				pollUntilStable(t, eng, failing, other)
+				owners(t, []*member{failing, other}, 2, 2)
 			})
 		})
 	}
@@ -316,8 +315,7 @@ func TestStickyMembersKeepWhatTheyHadAcrossRebalances(t *testing.T) {
 					for _, m := range append(ms, leave[i+1:]...) {
 						m.pollOnce(t)
 					}
-					testkit.Check(t, x.Close(t.Context())) // now all have joined, and the leader does not poll
-					testkit.Eq(t, "state", groupOf(t, eng).State, "CompletingRebalance")
+					testkit.Check(t, x.Close(t.Context()))
 					ms = append(ms, sticky())
 				}
 				pollUntilStable(t, eng, ms...)

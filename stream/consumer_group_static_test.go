@@ -231,6 +231,7 @@ func TestStaticLeaderSeesWhatWasAddedWhileItWasAway(t *testing.T) {
 					}
 					for range 3 {
 						other.pollOnce(t)
+						testkit.Check(t, other.Commit(t.Context())) // it stands in for the absent member
 						time.Sleep(10 * time.Second)
 					}
 					leader = static("x", "a")

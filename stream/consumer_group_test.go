@@ -473,9 +473,9 @@ func TestMembersWaitForAStoreThatIsDown(t *testing.T) {
 		defer eng.Close()
 		create(t, eng, "a", 4)
 		var ms []stream.Consumer
-		for range 3 {
+		for _, instance := range []string{"x", "y", ""} { // only static members need the store
 			ms = append(ms, newConsumer(t, eng, stream.ConsumerConfig{
-				Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, MaxWait: time.Hour,
+				Group: "g", InstanceID: instance, Topics: []string{"a"}, Reset: stream.ResetEarliest, MaxWait: time.Hour,
 			}))
 		}
 		for _, m := range ms[:2] {
@@ -498,13 +498,14 @@ func TestMembersWaitForAStoreThatIsDown(t *testing.T) {
 		testkit.Check(t, leaves.Close(t.Context()))
 		<-stop
 		time.Sleep(time.Minute)
+		if len(ms[0].Assignment())+len(ms[1].Assignment()) == 4 {
+			t.Error("a member has a partition that is not saved")
+		}
 		sim.Inject(nil)
 		time.Sleep(time.Minute)
 		g := groupOf(t, eng)
 		testkit.Eq(t, "state", g.State, "Stable")
-		if n := g.Generation - before; n < 2 || n > 200 {
-			t.Errorf("%d generations in two minutes", n)
-		}
+		testkit.Eq(t, "generation", g.Generation, before+1)
 		testkit.Eq(t, "partitions of the first", len(ms[0].Assignment()), 2)
 		testkit.Eq(t, "partitions of the second", len(ms[1].Assignment()), 2)
 		testkit.Check(t, ms[0].Close(t.Context()))
@@ -750,6 +751,7 @@ func TestRecordsDuringRejoinBackoff(t *testing.T) {
 		c := testkit.Must(eng.NewConsumer(ctx, config))(t)
 		testkit.Check(t, c.SeekToStart())
 		defer streamtest.FailMetadata(t, eng)()
+		config.InstanceID = "stored"
 		testkit.Must(eng.NewConsumer(ctx, config))(t)
 		if _, err := c.Poll(ctx, 1); !errors.Is(err, stream.ErrMetaFailed) {
 			t.Fatalf("poll during the rebalance: %v", err)

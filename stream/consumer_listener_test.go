@@ -176,10 +176,11 @@ func TestCooperativeMembersReadOnDuringARebalance(t *testing.T) {
 		slow, a, late := newListener(t, eng, stream.ConsumerConfig{}), newListener(t, eng,
 			stream.ConsumerConfig{}), newListener(t, eng, stream.ConsumerConfig{})
 		pollUntilStable(t, eng, slow, a)
-		mine := a.Assignment()[0]
-		n := 0
 		goesOn := func(state string) {
 			t.Helper()
+			a.pollOnce(t)
+			mine := a.Assignment()[0]
+			n := int(endOf(t, eng, mine))
 			a.listenerEvents()
 			for range 3 {
 				fill(t, eng, mine, n, n+2)
@@ -194,23 +195,11 @@ func TestCooperativeMembersReadOnDuringARebalance(t *testing.T) {
 		}
 		late.pollOnce(t)
 		goesOn("PreparingRebalance") // waits for the slow one
-		gone := newListener(t, eng, stream.ConsumerConfig{})
-		pollUntilStable(t, eng, slow, a, late, gone)
-		mine = a.Assignment()[0]
-		n = int(endOf(t, eng, mine))
-		later := newListener(t, eng, stream.ConsumerConfig{})
-		later.pollOnce(t)
-		late.pollOnce(t)
-		a.pollOnce(t)
-		slow.pollOnce(t) // the last one that can join: it leads
-		testkit.Check(t, gone.Close(t.Context()))
-		goesOn("CompletingRebalance") // waits for its assignment
-		last := newListener(t, eng, stream.ConsumerConfig{})
-		last.pollOnce(t)
-		goesOn("PreparingRebalance") // in another generation, before any member has an assignment from the interrupted one
-		ms := []*member{slow, a, late, later, last}
+		slow.pollOnce(t)
+		goesOn("CompletingRebalance") // waits for the late one
+		ms := []*member{slow, a, late}
 		pollUntilStable(t, eng, ms...)
-		owners(t, ms, 1, 2)
+		owners(t, ms, 3, 3)
 		for _, m := range ms {
 			for _, s := range m.listenerEvents() {
 				if strings.HasPrefix(s, "lost") {

@@ -303,59 +303,6 @@ func TestJoinWaitsForAMemberAtWorkAtMostItsInterval(t *testing.T) {
 	}
 }
 
-// The group evicts a member that does not poll, even if no other poll watches it. A leader that sends no assignment
-// blocks the group only for its poll interval (E6).
-func TestLeaderThatStopsHoldsTheGroupUpForItsInterval(t *testing.T) {
-	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
-		create(t, eng, "a", 4)
-		c := stream.ConsumerConfig{MaxPollInterval: limit}
-		leader, a, gone := newMember(t, eng, c), newMember(t, eng, c), newMember(t, eng, c)
-		pollUntilStable(t, eng, leader, a, gone)
-		late := newMember(t, eng, c)
-		late.pollOnce(t)
-		a.pollOnce(t)
-		leader.pollOnce(t)
-		// now all have joined: the leader would make the assignment with its next poll
-		testkit.Check(t, gone.Close(t.Context()))
-		testkit.Eq(t, "state", groupOf(t, eng).State, "CompletingRebalance")
-		begin := time.Now()
-		for len(late.Assignment()) == 0 && time.Since(begin) < 3*limit {
-			time.Sleep(time.Millisecond)
-			a.pollOnce(t)
-			late.pollOnce(t)
-		}
-		testkit.Eq(t, "waited", time.Since(begin).Truncate(10*time.Millisecond), limit)
-		pollUntilStable(t, eng, a, late)
-		owners(t, []*member{a, late}, 2, 2)
-		_, err := leader.Poll(t.Context(), 1)
-		wantErr(t, err, stream.ErrTimeout)
-		pollUntilStable(t, eng, leader, a, late)
-		owners(t, []*member{leader, a, late}, 1, 2)
-	})
-}
-
-// The assignment follows as soon as all members have joined, even if the former leader is busy (E6).
-func TestRebalanceDoesNotWaitForAFormerLeaderAtWork(t *testing.T) {
-	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
-		create(t, eng, "a", 6)
-		ms := []*member{
-			newMember(t, eng, stream.ConsumerConfig{}), newMember(t, eng, stream.ConsumerConfig{}),
-			newMember(t, eng, stream.ConsumerConfig{}),
-		}
-		pollUntilStable(t, eng, ms...)
-		for i, m := range ms {
-			if m.Group().MemberID == groupOf(t, eng).Leader {
-				ms[0], ms[i] = m, ms[0]
-			}
-		}
-		testkit.Check(t, ms[2].Close(t.Context()))
-		ms[0].pollOnce(t) // has joined and is busy
-		ms[1].pollOnce(t)
-		testkit.Eq(t, "state", groupOf(t, eng).State, "Stable")
-		testkit.Eq(t, "owned by the polling member", len(ms[1].Assignment()), 3)
-	})
-}
-
 // Borrowed records stay valid until the next poll, even if the member is evicted and its partitions are reassigned.
 func TestBorrowedRecordsOutliveAnEviction(t *testing.T) {
 	for name, open := range map[string]func(t *testing.T) *stream.Engine{
@@ -388,9 +335,8 @@ func TestBorrowedRecordsOutliveAnEviction(t *testing.T) {
 	}
 }
 
-// If another member is waiting, the group may notice a slow record before the loop does. The loop still reports the
-// eviction.
-func TestLoopThatTheGroupFindsOutFirst(t *testing.T) {
+// A loop that stops after steady progress loses its partitions at most an eighth of the interval late.
+func TestLoopThatStopsIsOut(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 2)
 		fill(t, eng, tp("a", 0), 0, 100)
@@ -416,7 +362,9 @@ func TestLoopThatTheGroupFindsOutFirst(t *testing.T) {
 			for len(other.Assignment()) < 2 && time.Since(begin) < 2*limit {
 				other.pollOnce(t)
 			}
-			testkit.Eq(t, "the other one has them after", time.Since(begin).Truncate(10*time.Millisecond), limit)
+			if d := time.Since(begin); d < limit || d > limit+limit/8 {
+				t.Errorf("the other one has them after %v", d)
+			}
 		}
 		testkit.Eq(t, "heard", m.listenerEvents(), []string{"assigned [a-0 a-1]", "lost [a-0 a-1]"})
 	})

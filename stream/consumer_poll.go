@@ -408,6 +408,7 @@ func (c *consumer) rewind(runs []fetchedRun) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.mu.inBody = false
+	c.inHand.Store(nil)
 	for _, r := range runs {
 		if c.isCurrentRun(r) && r.pc.next != r.pc.position {
 			if c.c.Borrow { // yielded records stay valid until the next poll

@@ -15,6 +15,9 @@ func (c *consumer) releasesInBackground() bool {
 // beginBody notes that a body of Records or Batches is about to run; c.mu is held.
 func (c *consumer) beginBody() {
 	c.mu.inBody = true
+	if pc := c.mu.activity.lastPartition; pc != nil && c.inHand.Load() != &pc.tp {
+		c.inHand.Store(&pc.tp)
+	}
 	if c.hasSurplus.Load() {
 		go c.releaseIdle()
 	}

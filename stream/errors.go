@@ -45,7 +45,7 @@ var (
 	ErrRebalance error = kafka.ErrRebalance
 	// ErrUnknownMember: the group does not know the member.
 	ErrUnknownMember error = kafka.ErrUnknownMember
-	// ErrIllegalGeneration: the group has had a rebalance that the member has not taken part in.
+	// ErrIllegalGeneration: the generation is not the member's, or the partition has moved since.
 	ErrIllegalGeneration error = kafka.ErrIllegalGeneration
 	// ErrInconsistentProtocol: the member has no assignor that all other members support, or a consumer group's name
 	// is used for a queue, or a queue's for a consumer group.

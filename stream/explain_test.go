@@ -37,15 +37,12 @@ func TestExplainSaysWhy(t *testing.T) {
 			return nil
 		}, "member m is at offset 0 and has not asked for more (last poll 2s ago, limit 16s); 5 records wait, the first for 2s"},
 		"given and not taken": {func(t *testing.T, eng *stream.Engine, m *member) map[string]stream.Consumer {
-			m.pollOnce(t)
+			y := newMember(t, eng, stream.ConsumerConfig{MaxPollInterval: time.Minute})
+			time.Sleep(time.Second)
 			testkit.Check(t, m.Close(t.Context()))
-			fill(t, eng, tp("a", 0), 5, 7)
-			x, y := newMember(t, eng, stream.ConsumerConfig{Topics: []string{"b"}}), newMember(t, eng,
-				stream.ConsumerConfig{MaxPollInterval: time.Minute})
-			x.pollOnce(t) // leads
-			time.Sleep(3 * time.Second)
-			return map[string]stream.Consumer{"x": x, "y": y}
-		}, "member y has been given it and has not polled since (last poll 3s ago, limit 1m0s)"},
+			time.Sleep(2 * time.Second)
+			return map[string]stream.Consumer{"y": y}
+		}, "it has waited 2s for member y (last poll 3s ago, limit 1m0s) to take it; 5 records wait, the first for 3s"},
 		"paused": {func(t *testing.T, eng *stream.Engine, m *member) map[string]stream.Consumer {
 			_ = testkit.Must(m.Poll(t.Context(), 1))(t)
 			m.Pause(tp("a", 0))
@@ -54,22 +51,6 @@ func TestExplainSaysWhy(t *testing.T) {
 			time.Sleep(time.Second)
 			return nil
 		}, "paused by the application for 4s at offset 1; 4 records wait, the first for 4s"},
-		"rebalance": {func(t *testing.T, eng *stream.Engine, m *member) map[string]stream.Consumer {
-			m.pollOnce(t)
-			x := newMember(t, eng, stream.ConsumerConfig{})
-			time.Sleep(2 * time.Second)
-			return map[string]stream.Consumer{"x": x}
-		}, "a rebalance waits for m (last poll 2s ago, limit 16s) to give up what it has"},
-		"leader": {func(t *testing.T, eng *stream.Engine, m *member) map[string]stream.Consumer {
-			x := newMember(t, eng, stream.ConsumerConfig{})
-			pollUntilStable(t, eng, m, x)
-			y := newMember(t, eng, stream.ConsumerConfig{})
-			m.pollOnce(t) // the last that could join, except for x
-			time.Sleep(time.Second)
-			testkit.Check(t, x.Close(t.Context()))
-			time.Sleep(time.Second)
-			return map[string]stream.Consumer{"y": y}
-		}, "a rebalance waits for the assignment by leader m (last poll 2s ago, limit 16s)"},
 		"no member": {func(t *testing.T, eng *stream.Engine, m *member) map[string]stream.Consumer {
 			_ = testkit.Must(m.Poll(t.Context(), 2))(t)
 			testkit.Check(t, m.Close(t.Context()))

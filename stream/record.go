@@ -94,7 +94,7 @@ type Offsets map[TopicPartition]OffsetMetadata
 // GroupMetadata identifies a consumer in its group.
 type GroupMetadata struct {
 	Group, MemberID, InstanceID string
-	Generation                  int32
+	Generation                  int32 // Kafka's member epoch; a busy member may be behind the group
 }
 
 // Lag is how far a position is behind the log's end.

@@ -6,10 +6,11 @@ import (
 
 	"github.com/runnelmq/runnel/group"
 	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A member of an old generation can neither commit nor send heartbeats, regardless of earlier responses. (E2)
+// A member of an old generation can neither commit in a partition that has moved nor send heartbeats. (E2)
 func TestOldGenerationsAreRefused(t *testing.T) {
 	eng, err := stream.OpenMemory(nil)
 	if err != nil {
@@ -40,11 +41,14 @@ func TestOldGenerationsAreRefused(t *testing.T) {
 	old := first.Group()
 	second := join()
 	poll(first, second)
+	if err := first.Subscribe("topic"); err != nil { // its heartbeat shows that it knows the new generation
+		t.Fatal(err)
+	}
 	if now := first.Group(); now.Generation <= old.Generation || now.MemberID != old.MemberID {
 		t.Fatalf("E2: %+v became %+v", old, now)
 	}
 	b := eng.Broker()
-	p, err := b.Partition(stream.TopicPartition{Topic: "topic"})
+	p, err := b.Partition(second.Assignment()[0])
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -52,18 +56,17 @@ func TestOldGenerationsAreRefused(t *testing.T) {
 	if err := b.CommitOffsets(ctx, id, []broker.Commit{{Partition: p}}); !errors.Is(err, stream.ErrIllegalGeneration) {
 		t.Errorf("E2: a commit of generation %d: %v", old.Generation, err)
 	}
-	if err := b.Groups().Heartbeat(id); !errors.Is(err, stream.ErrIllegalGeneration) {
+	if _, err := b.Groups().ConsumerHeartbeat(group.HeartbeatRequest{Identity: id}); !errors.Is(err, kafka.ErrFencedEpoch) {
 		t.Errorf("E2: a heartbeat of generation %d: %v", old.Generation, err)
 	}
-	id.Generation = first.Group().Generation
+	id.MemberID, id.Generation = second.Group().MemberID, second.Group().Generation
 	if err := b.CommitOffsets(ctx, id, []broker.Commit{{Partition: p}}); err != nil {
-		t.Errorf("E2: a commit of generation %d: %v", id.Generation, err)
+		t.Errorf("E2: a commit of the owner: %v", err)
 	}
 	if err := second.Close(ctx); err != nil {
 		t.Error(err)
 	}
-	id.MemberID = second.Group().MemberID
-	if err := b.Groups().Heartbeat(id); !errors.Is(err, stream.ErrUnknownMember) {
-		t.Errorf("E2: a heartbeat of an unknown member: %v", err)
+	if err := b.CommitOffsets(ctx, id, []broker.Commit{{Partition: p}}); !errors.Is(err, stream.ErrUnknownMember) {
+		t.Errorf("E2: a commit of a member that has left: %v", err)
 	}
 }

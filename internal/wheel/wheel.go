@@ -320,3 +320,10 @@ func (w *Wheel) cascade(b *bucket) {
 
 // popBucket removes the first bucket from the queue.
 func (w *Wheel) popBucket() { heap.Pop(&w.mu.queue).(*bucket).queued = false }
+
+// Idle reports whether the clock has nothing to wait for. A cancelled timer may count until it would have been due.
+func (w *Wheel) Idle() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return len(w.mu.queue) == 0
+}

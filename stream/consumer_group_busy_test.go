@@ -1,0 +1,289 @@
+package stream_test
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/streamtest"
+)
+
+// work runs a Records loop of a new member of group "g" until the test ends.
+func work(t testing.TB, eng *stream.Engine, c stream.ConsumerConfig, body func(stream.Consumer, stream.Record)) *member {
+	c.MaxPollInterval = 2 * time.Hour
+	m := newMember(t, eng, c)
+	go func() {
+		for r, err := range m.Records(t.Context()) {
+			if err == nil {
+				body(m, r)
+			}
+		}
+	}()
+	return m
+}
+
+func longJob(t testing.TB) {
+	select {
+	case <-time.After(time.Hour):
+	case <-t.Context().Done():
+	}
+}
+
+// busyGroup starts n members on topic a. Each has four partitions with records, and works on one record for an hour.
+// Topic b has records and no subscriber.
+func busyGroup(t testing.TB, eng *stream.Engine, n int) {
+	create(t, eng, "a", 4*n)
+	create(t, eng, "b", 1)
+	fill(t, eng, tp("b", 0), 0, 1)
+	var ms []*member
+	for range n {
+		ms = append(ms, newMember(t, eng, stream.ConsumerConfig{MaxPollInterval: 2 * time.Hour}))
+	}
+	pollUntilStable(t, eng, ms...)
+	for _, p := range partitionsOf("a", 0, int32(4*n)) {
+		fill(t, eng, p, 0, 1)
+	}
+	var started sync.WaitGroup
+	for _, m := range ms {
+		started.Add(1)
+		go func() {
+			for range m.Records(t.Context()) {
+				started.Done()
+				longJob(t)
+				return
+			}
+		}()
+	}
+	started.Wait()
+}
+
+// timeToFirstRecord joins group "g" for a topic, reads a record, and leaves without a commit.
+func timeToFirstRecord(t testing.TB, eng *stream.Engine, topic string) time.Duration {
+	begin := time.Now()
+	m := newMember(t, eng, stream.ConsumerConfig{Topics: []string{topic}, MaxWait: time.Minute, ManualCommit: true})
+	got := poll(t, m, 1)
+	took := time.Since(begin)
+	testkit.Eq(t, "read", got, []string{"0"})
+	testkit.Check(t, m.Close(t.Context()))
+	return took
+}
+
+// The time from joining to the first record does not depend on busy members, whether the topic is theirs or another.
+func TestJoinDoesNotWaitForBusyMembers(t *testing.T) {
+	for _, n := range []int{2, 10, 100} {
+		t.Run(fmt.Sprint(n, " members"), func(t *testing.T) {
+			streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+				busyGroup(t, eng, n)
+				for _, topic := range []string{"a", "b", "a"} {
+					testkit.Eq(t, "wait for "+topic, timeToFirstRecord(t, eng, topic), 0)
+					time.Sleep(time.Minute)
+				}
+			})
+		})
+	}
+}
+
+// BenchmarkJoin reports the median time from NewConsumer to the first record, on disk, beside busy members.
+func BenchmarkJoin(b *testing.B) {
+	for _, n := range []int{2, 10, 100} {
+		b.Run(fmt.Sprint(n, " members"), func(b *testing.B) {
+			eng := testkit.Must(stream.Open(b.TempDir(), nil))(b)
+			defer eng.Close()
+			busyGroup(b, eng, n)
+			var times []time.Duration
+			for b.Loop() {
+				times = append(times, timeToFirstRecord(b, eng, "b"))
+			}
+			slices.Sort(times)
+			b.ReportMetric(float64(times[len(times)/2].Microseconds()), "median-µs")
+		})
+	}
+}
+
+// A long job holds up only its own partition, even if its worker had all partitions when it began. No job runs twice.
+func TestLongJobHoldsUpOnlyItsPartition(t *testing.T) {
+	for slow := range int32(3) {
+		streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+			create(t, eng, "a", 3)
+			var done atomic.Int64
+			for i := range 3 {
+				work(t, eng, stream.ConsumerConfig{}, func(_ stream.Consumer, r stream.Record) {
+					if r.Partition == slow && r.Offset == 2 {
+						longJob(t)
+					}
+					done.Add(1)
+				})
+				for _, p := range partitionsOf("a", 0, 3) {
+					fill(t, eng, p, 5*i, 5*i+5)
+				}
+				synctest.Wait()
+			}
+			testkit.Eq(t, "done at once", done.Load(), 15+15+2)
+			time.Sleep(time.Hour + time.Second)
+			testkit.Eq(t, "done in the end", done.Load(), 45)
+		})
+	}
+}
+
+// A member keeps all partitions during a loop body if the application could notice otherwise. Explain says which
+// partition waits for it, and since when.
+func TestBusyMemberKeepsWhatItMayRelyOn(t *testing.T) {
+	for name, c := range map[string]stream.ConsumerConfig{
+		"manual commits": {ManualCommit: true}, "listener": {Listener: &member{}}, "Assignment": {},
+		"interceptor": {Interceptors: []stream.ConsumerInterceptor{onEachFetch(func() {})}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+				create(t, eng, "a", 2)
+				fill(t, eng, tp("a", 0), 0, 1)
+				busy := work(t, eng, c, func(c stream.Consumer, _ stream.Record) {
+					if name == "Assignment" {
+						c.Assignment()
+					}
+					longJob(t)
+				})
+				time.Sleep(time.Second)
+				next := work(t, eng, stream.ConsumerConfig{}, nil)
+				time.Sleep(2 * time.Second)
+				work(t, eng, stream.ConsumerConfig{Topics: []string{"b"}}, nil) // a new target does not restart the clock
+				testkit.Eq(t, "explained", explained(t, eng, tp("a", 1), map[string]stream.Consumer{"x": busy, "y": next}),
+					"it has waited 2s for member x (last poll 3s ago, limit 2h0m0s) to give it up for member y; caught up")
+				time.Sleep(time.Hour)
+				testkit.Eq(t, "handed over", next.Assignment(), partitionsOf("a", 1, 2))
+			})
+		})
+	}
+}
+
+// A body of Batches keeps each partition that it has records of, and no other that has to move.
+func TestBusyBatchKeepsItsPartitions(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		create(t, eng, "a", 4)
+		fill(t, eng, tp("a", 2), 0, 1)
+		c := stream.ConsumerConfig{Assignors: []stream.Assignor{stream.RangeAssignor()}, InstanceID: "x"}
+		for range newMember(t, eng, c).Batches(t.Context(), 10, 0) {
+			c.InstanceID = "y"
+			next := work(t, eng, c, func(stream.Consumer, stream.Record) {})
+			synctest.Wait()
+			testkit.Eq(t, "handed over", next.Assignment(), partitionsOf("a", 3, 4))
+			break
+		}
+	})
+}
+
+// The partitions of a member that leaves do not wait for a busy member. It gets its share when it polls again.
+func TestOrphansDoNotWaitForABusyMember(t *testing.T) {
+	for busyFor, wait := range map[time.Duration]time.Duration{time.Second: 0, 0: 101 * time.Millisecond} {
+		streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+			create(t, eng, "a", 6)
+			busy, gone := newMember(t, eng, stream.ConsumerConfig{}), newMember(t, eng, stream.ConsumerConfig{})
+			ready := work(t, eng, stream.ConsumerConfig{}, nil)
+			settle := func(ms ...*member) {
+				for range 3 {
+					for _, m := range ms {
+						m.pollOnce(t)
+						synctest.Wait()
+					}
+				}
+			}
+			settle(busy, gone)
+			time.Sleep(busyFor)
+			testkit.Check(t, gone.Close(t.Context()))
+			time.Sleep(wait)
+			synctest.Wait()
+			testkit.Eq(t, "partitions of the polling member", len(ready.Assignment()), 4)
+			settle(busy)
+			owners(t, []*member{busy, ready}, 3, 3)
+		})
+	}
+}
+
+// If balance allows a choice, a new member takes from a member that polls.
+func TestJoinTakesFromMembersThatPoll(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		create(t, eng, "a", 20)
+		var ms []*member
+		for i := range 10 {
+			ms = append(ms, newMember(t, eng, stream.ConsumerConfig{InstanceID: fmt.Sprint(i)}))
+		}
+		pollUntilStable(t, eng, ms...)
+		time.Sleep(time.Second)
+		ms[4].pollOnce(t)
+		late := newMember(t, eng, stream.ConsumerConfig{})
+		pollUntilStable(t, eng, ms[4], late)
+		owners(t, []*member{ms[4], late}, 1, 1)
+	})
+}
+
+// A member that joins 100 others moves only its own share.
+func TestJoinMovesOnlyItsShare(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		create(t, eng, "a", 505)
+		var ms []*member
+		for range 101 {
+			ms = append(ms, newListener(t, eng, stream.ConsumerConfig{Assignors: []stream.Assignor{stream.UniformAssignor()}}))
+		}
+		pollUntilStable(t, eng, ms[:100]...)
+		moved := map[string]int{}
+		for _, m := range ms {
+			m.on = func(what string, tps []stream.TopicPartition) { moved[what] += len(tps) }
+		}
+		pollUntilStable(t, eng, ms...)
+		owners(t, ms, 5, 5)
+		testkit.Eq(t, "moved", moved, map[string]int{"assigned": 5, "revoked": 5})
+	})
+}
+
+// An idle group has no timer and does not touch the disk. Neither does a member that joins and leaves it.
+func TestIdleGroupCostsNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		sim := vfs.NewSim(1)
+		eng := testkit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1}))(t)
+		defer eng.Close()
+		create(t, eng, "a", 20)
+		for i := range 10 {
+			work(t, eng, stream.ConsumerConfig{InstanceID: map[int]string{3: "x", 7: "y"}[i]}, nil)
+		}
+		time.Sleep(time.Minute)
+		var ops atomic.Int64
+		sim.OnOp(func(vfs.Op) { ops.Add(1) })
+		testkit.Check(t, newMember(t, eng, stream.ConsumerConfig{Topics: []string{"b"}}).Close(t.Context()))
+		time.Sleep(time.Hour)
+		testkit.Eq(t, "disk operations", ops.Load(), 0)
+		testkit.Eq(t, "no timer runs", eng.Broker().Wheel().Idle(), true)
+	})
+}
+
+// An application's assignor may call the engine. One that hangs stops no reading and no commit, and delays changes only
+// for the poll interval of the member that runs it.
+func TestAssignorThatHangs(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		create(t, eng, "a", 2)
+		config := func(first func()) stream.ConsumerConfig {
+			return stream.ConsumerConfig{MaxPollInterval: limit, Assignors: []stream.Assignor{ownAssignor{true,
+				func(ms []stream.GroupMember, n map[string]int32) map[string][]stream.TopicPartition {
+					first()
+					return stream.UniformAssignor().Assign(ms, n)
+				}}}}
+		}
+		healthy := config(func() { _, _ = eng.Admin().Groups(context.Background()) })
+		a := work(t, eng, healthy, func(c stream.Consumer, _ stream.Record) { report(t, c.Commit(t.Context())) })
+		hangs := newListener(t, eng, config(func() { longJob(t) }))
+		go hangs.Poll(t.Context(), 1)
+		synctest.Wait()
+		b := work(t, eng, healthy, nil)
+		fill(t, eng, tp("a", 0), 0, 1)
+		synctest.Wait()
+		testkit.Eq(t, "committed", committed(t, a, tp("a", 0)), 1)
+		time.Sleep(limit + time.Second)
+		owners(t, []*member{a, b}, 1, 1)
+	})
+}
