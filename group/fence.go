@@ -102,6 +102,26 @@ func (g *group) checkOwner(id Identity, tps []kafka.TopicPartition, remoteTxn bo
 	return nil
 }
 
+// CheckReader checks a member that asks for committed offsets (OffsetFetch). Only an incremental group with members
+// refuses it.
+//
+// Errors: kafka.ErrUnknownMember, ErrStaleEpoch (never for a classic member), ErrInvalidGroup, ErrClosed.
+func (c *Coordinator) CheckReader(id Identity) error {
+	g, err := c.lockGroup(id.Group, false)
+	if g == nil {
+		return err
+	}
+	defer g.unlock()
+	if !g.incremental || len(g.members) == 0 {
+		return nil
+	}
+	m, err := g.identify(id)
+	if err == nil && m.kind != kindClassic && (m.away || id.Generation < m.seen || id.Generation > m.epoch) {
+		return fmt.Errorf("%w: %d, the member is in epoch %d", kafka.ErrStaleEpoch, id.Generation, m.epoch)
+	}
+	return err
+}
+
 // identify checks the instance id and the member id.
 func (g *group) identify(id Identity) (*member, error) {
 	if s := g.byInstance(id.InstanceID); s != nil && s.id != id.MemberID {
