@@ -66,15 +66,17 @@ func (c *conn) apiVersions(_ *kmsg.ApiVersionsRequest, resp *kmsg.ApiVersionsRes
 				kmsg.ApiVersionsResponseApiKey{ApiKey: a.key, MinVersion: a.min, MaxVersion: a.max})
 		}
 	}
-	// With this feature, clients take a new producer epoch for each transaction (KIP-890).
-	const name, level = "transaction.version", 2
 	resp.FinalizedFeaturesEpoch = 1
-	resp.FinalizedFeatures = []kmsg.ApiVersionsResponseFinalizedFeature{
-		{Name: name, MinVersionLevel: level, MaxVersionLevel: level},
+	feature := func(name string, level int16) {
+		resp.FinalizedFeatures = append(resp.FinalizedFeatures,
+			kmsg.ApiVersionsResponseFinalizedFeature{Name: name, MinVersionLevel: level, MaxVersionLevel: level})
+		if resp.Version >= 4 { // older Java clients refuse a minimum of 0
+			resp.SupportedFeatures = append(resp.SupportedFeatures,
+				kmsg.ApiVersionsResponseSupportedFeature{Name: name, MaxVersion: level})
+		}
 	}
-	if resp.Version >= 4 { // older Java clients refuse a minimum of 0
-		resp.SupportedFeatures = []kmsg.ApiVersionsResponseSupportedFeature{{Name: name, MaxVersion: level}}
-	}
+	feature("transaction.version", 2) // clients take a new producer epoch for each transaction (KIP-890)
+	feature("group.version", 1)       // KIP-848
 }
 
 // unsupportedResponse returns the response that says UNSUPPORTED_VERSION. It returns nil if the response is unknown, or

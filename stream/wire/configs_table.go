@@ -160,6 +160,10 @@ func (c *conn) brokerEntries() (out []configEntry) {
 	}
 	add("default.replication.factor", anInt, 1)
 	add("delete.topic.enable", aBool, true)
+	add("group.consumer.assignors", aList, "uniform,range")
+	add("group.consumer.max.size", anInt, maxGroupSize)
+	add("group.consumer.migration.policy", aString, "bidirectional")
+	add("group.coordinator.rebalance.protocols", aList, "classic,consumer")
 	add("group.max.session.timeout.ms", anInt, group.MaxSessionTimeout.Milliseconds())
 	add("group.max.size", anInt, maxGroupSize)
 	add("group.min.session.timeout.ms", anInt, group.MinSessionTimeout.Milliseconds())
@@ -172,6 +176,10 @@ func (c *conn) brokerEntries() (out []configEntry) {
 	add("auto.create.topics.enable", aBool, c.b.AutoCreate() != nil)
 	add("broker.id", anInt, nodeID)
 	add("connections.max.idle.ms", aLong, c.o.IdleTimeout.Milliseconds())
+	for _, bound := range []string{"", "min.", "max."} { // a group cannot have its own values
+		add("group.consumer."+bound+"heartbeat.interval.ms", anInt, c.o.heartbeatInterval().Milliseconds())
+		add("group.consumer."+bound+"session.timeout.ms", anInt, c.o.ConsumerSessionTimeout.Milliseconds())
+	}
 	add("group.initial.rebalance.delay.ms", anInt, c.o.InitialRebalanceDelay.Milliseconds())
 	add("log.dirs", aString, dir)
 	add("max.connections", anInt, c.o.MaxConnections)

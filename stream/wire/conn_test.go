@@ -22,7 +22,7 @@ func TestUnsupportedRequests(t *testing.T) {
 		testkit.Eq(t, "keys", versions.ApiKeys, []kmsg.ApiVersionsResponseApiKey{{ApiKey: 18, MaxVersion: 4}})
 		versions = call[*kmsg.ApiVersionsResponse](r.rawClient, &kmsg.ApiVersionsRequest{Version: 4})
 		testkit.Eq(t, "Produce", versions.ApiKeys[0], kmsg.ApiVersionsResponseApiKey{MaxVersion: 13})
-		beat := call[*kmsg.ConsumerGroupHeartbeatResponse](r.rawClient, &kmsg.ConsumerGroupHeartbeatRequest{})
+		beat := call[*kmsg.ShareGroupHeartbeatResponse](r.rawClient, &kmsg.ShareGroupHeartbeatRequest{})
 		testkit.Eq(t, "code", beat.ErrorCode, 35)
 		r.send(&kmsg.FetchRequest{Version: 3})
 		testkit.Eq(t, "closed after", r.awaitClose(), 0)

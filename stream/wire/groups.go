@@ -24,6 +24,8 @@ var groupAPIs = []api{
 	handler(0, 6, (*conn).describeGroups),
 	handler(0, 5, (*conn).listGroups),
 	handler(0, 2, (*conn).deleteGroups),
+	handler(0, 1, (*conn).consumerGroupHeartbeat),
+	handler(0, 1, (*conn).consumerGroupDescribe),
 }
 
 // Limits of what a client can make the coordinators keep. maxDecoded limits metadata and assignments.
@@ -56,6 +58,11 @@ func coordinatorCode(err error) int16 {
 
 func memberOf(name, member string, instance *string, generation int32) group.Identity {
 	return group.Identity{Group: name, MemberID: member, InstanceID: orEmpty(instance), Generation: generation}
+}
+
+// memberName returns the client id that a member is shown with.
+func (c *conn) memberName() string {
+	return strings.ToValidUTF8(c.clientID[:min(len(c.clientID), maxMemberName)], "?")
 }
 
 func (c *conn) findCoordinator(req *kmsg.FindCoordinatorRequest, resp *kmsg.FindCoordinatorResponse) {
@@ -107,7 +114,7 @@ func checkJoin(req *kmsg.JoinGroupRequest) error {
 func (c *conn) joinRequest(req *kmsg.JoinGroupRequest) group.JoinRequest {
 	r := group.JoinRequest{
 		Group: req.Group, MemberID: req.MemberID, InstanceID: orEmpty(req.InstanceID), ProtocolType: req.ProtocolType,
-		ClientID: strings.ToValidUTF8(c.clientID[:min(len(c.clientID), maxMemberName)], "?"), Host: c.clientHost,
+		ClientID: c.memberName(), Host: c.clientHost,
 		SessionTimeout:  time.Duration(req.SessionTimeoutMillis) * time.Millisecond,
 		RequireMemberID: req.Version >= 4, InitialDelay: c.o.InitialRebalanceDelay, MaxSize: maxGroupSize,
 	}

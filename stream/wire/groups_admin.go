@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"cmp"
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -25,14 +26,15 @@ func (c *conn) describeGroups(req *kmsg.DescribeGroupsRequest, resp *kmsg.Descri
 	}
 }
 
-// describedGroup shows protocol, metadata and assignments only for a stable group, as Kafka does.
+// describedGroup shows protocol, metadata and assignments of a classic group only while it is stable, as Kafka does.
+// Unlike Kafka it also shows incremental groups, so that older tools see the engine's own consumers.
 func describedGroup(d group.Description) kmsg.DescribeGroupsResponseGroup {
 	g := kmsg.DescribeGroupsResponseGroup{Group: d.Group, State: d.State.String(), ProtocolType: d.ProtocolType}
 	for _, m := range d.Members {
 		out := kmsg.DescribeGroupsResponseGroupMember{
 			MemberID: m.ID, InstanceID: orNull(m.InstanceID), ClientID: m.ClientID, ClientHost: m.Host,
 		}
-		if d.State == group.Stable {
+		if d.State == group.Stable || d.Incremental {
 			g.Protocol, out.ProtocolMetadata, out.MemberAssignment = d.Protocol, m.Metadata, m.Assignment
 		}
 		g.Members = append(g.Members, out)
@@ -40,15 +42,74 @@ func describedGroup(d group.Description) kmsg.DescribeGroupsResponseGroup {
 	return g
 }
 
+func (c *conn) consumerGroupDescribe(req *kmsg.ConsumerGroupDescribeRequest, resp *kmsg.ConsumerGroupDescribeResponse) {
+	for _, name := range distinct(req.Groups) {
+		d, err := c.b.Groups().Describe(name)
+		if err == nil && !d.Incremental { // clients then try DescribeGroups
+			err = refusef(kerr.GroupIDNotFound, "Group %s not found, or it is a classic group.", name)
+		}
+		g := kmsg.ConsumerGroupDescribeResponseGroup{
+			Group: name, ErrorCode: coordinatorCode(err), ErrorMessage: errorMessage(err),
+			AuthorizedOperations: operationsIf(req.IncludeAuthorizedOperations && err == nil, allOnGroup),
+		}
+		if err == nil {
+			g.State, g.Epoch, g.AssignmentEpoch = consumerState(d), d.Generation, d.TargetEpoch
+			g.AssignorName = cmp.Or(d.Protocol, group.Uniform().Name())
+			for _, m := range d.Members {
+				g.Members = append(g.Members, describedConsumer(m, d.Topics))
+			}
+		}
+		resp.Groups = append(resp.Groups, g)
+	}
+}
+
+func describedConsumer(
+	m group.MemberDescription, topics map[string]group.Topic,
+) kmsg.ConsumerGroupDescribeResponseGroupMember {
+	const classic, consumer = 0, 1
+	out := kmsg.ConsumerGroupDescribeResponseGroupMember{
+		MemberID: m.ID, InstanceID: orNull(m.InstanceID), RackID: orNull(m.Rack), MemberEpoch: m.Epoch,
+		ClientID: m.ClientID, ClientHost: m.Host, SubscribedTopics: m.Topics, SubscribedTopicRegex: &m.Regexp,
+		Assignment: assignmentOf(m.Owned, topics), TargetAssignment: assignmentOf(m.Target, topics),
+		MemberType: consumer,
+	}
+	if m.Classic {
+		out.MemberType = classic
+	}
+	if m.Away {
+		out.MemberEpoch = group.StaticLeaveEpoch
+	}
+	return out
+}
+
+// consumerState returns KIP-848's name for the state of an incremental group.
+func consumerState(d group.Description) string {
+	switch {
+	case d.TargetEpoch != d.Generation:
+		return "Assigning"
+	case d.State == group.PreparingRebalance || d.State == group.CompletingRebalance:
+		return "Reconciling"
+	}
+	return d.State.String()
+}
+
+// listGroups gives the state of an incremental group its classic name if the client is older than KIP-848, or asks for
+// it only by that name.
 func (c *conn) listGroups(req *kmsg.ListGroupsRequest, resp *kmsg.ListGroupsResponse) {
-	const classic = "classic"
 	hasState, hasType := filterOf(lowered(req.StatesFilter)), filterOf(lowered(req.TypesFilter))
 	ds, err := c.b.DescribeGroups()
 	resp.ErrorCode = coordinatorCode(err)
 	for _, d := range ds {
-		if hasType(classic) && hasState(strings.ToLower(d.State.String())) && storable(d.Group) {
+		kind, state := "classic", d.State.String()
+		if d.Incremental {
+			kind = "consumer"
+			if s := consumerState(d.Description); req.Version >= 5 && hasState(strings.ToLower(s)) {
+				state = s
+			}
+		}
+		if hasType(kind) && hasState(strings.ToLower(state)) && storable(d.Group) {
 			resp.Groups = append(resp.Groups, kmsg.ListGroupsResponseGroup{
-				Group: d.Group, ProtocolType: d.ProtocolType, GroupState: d.State.String(), GroupType: classic,
+				Group: d.Group, ProtocolType: d.ProtocolType, GroupState: state, GroupType: kind,
 			})
 		}
 	}

@@ -149,7 +149,7 @@ func TestRefusedJoins(t *testing.T) {
 	})
 }
 
-// Remote and native members share a group under every assignor, with either as leader.
+// Remote and native members share a group under every assignor, whichever joins first.
 func TestMixedGroup(t *testing.T) {
 	for _, c := range []struct {
 		native stream.Assignor
@@ -160,11 +160,11 @@ func TestMixedGroup(t *testing.T) {
 		{stream.RoundRobinAssignor(), kgo.RoundRobinBalancer()},
 		{stream.StickyAssignor(), kgo.StickyBalancer()},
 	}[:testkit.Size(2, 4)] {
-		for _, remoteLeads := range []bool{false, true} {
+		for _, remoteFirst := range []bool{false, true} {
 			onSite(t, func(t *testing.T, s *site) {
 				var in inbox
 				sides := []side{nativeSide{s, c.native}, kgoSide{s, []kgo.Opt{kgo.Dialer(s.dial), kgo.Balancers(c.remote)}}}
-				if remoteLeads {
+				if remoteFirst {
 					sides[0], sides[1] = sides[1], sides[0]
 				}
 				for _, side := range sides {
@@ -175,9 +175,6 @@ func TestMixedGroup(t *testing.T) {
 				testkit.Eq(t, "members", len(g.Members), 2)
 				for _, m := range g.Members {
 					testkit.Eq(t, "share", len(m.Assignment), sitePartitions/2)
-				}
-				if !c.native.Cooperative() { // otherwise a second rebalance may have changed the leader
-					testkit.Eq(t, "remote leader", strings.HasPrefix(g.Leader, "kgo"), remoteLeads)
 				}
 				w := nativeSide{site: s}.writer("")
 				for p := range int32(sitePartitions) {

@@ -78,6 +78,9 @@ func (c *conn) offsetCommit(req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetComm
 			// Without a generation, an empty group takes a commit under any member id.
 			err = c.b.CommitOffsets(c.ctx, memberOf(req.Group, "", nil, -1), cs)
 		}
+		if errors.Is(err, kafka.ErrStaleEpoch) && req.Version < 9 {
+			err = kafka.ErrIllegalGeneration
+		}
 		return coordinatorCode(err)
 	})
 }
@@ -116,6 +119,9 @@ func (c *conn) groupOffsets(req *kmsg.OffsetFetchRequest, g kmsg.OffsetFetchRequ
 	err := c.ctx.Err()
 	if len(g.Group) > maxName {
 		err = kafka.ErrInvalidGroup
+	}
+	if member := orEmpty(g.MemberID); err == nil && member != "" {
+		err = c.b.Groups().CheckReader(memberOf(g.Group, member, nil, g.MemberEpoch))
 	}
 	if err == nil && g.Topics == nil {
 		g.Topics, err = c.committedTopics(g.Group)

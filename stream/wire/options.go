@@ -33,9 +33,12 @@ type Options struct {
 	// ClampReplication accepts new topics with any replication factor, and gives them one replica. Default: a factor
 	// above 1 gets INVALID_REPLICATION_FACTOR.
 	ClampReplication bool
-	// InitialRebalanceDelay is how long an empty group waits for more members after the first has joined
+	// InitialRebalanceDelay is how long an empty classic group waits for more members after the first has joined
 	// (group.initial.rebalance.delay.ms). Default: no wait.
 	InitialRebalanceDelay time.Duration
+	// ConsumerSessionTimeout removes a KIP-848 member that sends no heartbeat (group.consumer.session.timeout.ms). Such
+	// a client cannot choose its own. Default: 45 seconds; from 100 ms to 30 minutes.
+	ConsumerSessionTimeout time.Duration
 
 	// MaxRequestBytes limits a request (socket.request.max.bytes), and the records of one batch after decompression.
 	// Default: 100 MiB; at most 1 GiB.
@@ -61,6 +64,7 @@ type Options struct {
 // withDefaults validates o, which may be nil, and returns a copy with the defaults filled in.
 func (o *Options) withDefaults() (Options, error) {
 	d := *cmp.Or(o, &Options{})
+	d.ConsumerSessionTimeout = cmp.Or(d.ConsumerSessionTimeout, 45*time.Second)
 	d.MaxRequestBytes = cmp.Or(d.MaxRequestBytes, 100<<20)
 	d.RequestMemory = cmp.Or(d.RequestMemory, max(256<<20, d.MaxRequestBytes))
 	d.MaxConnections = cmp.Or(d.MaxConnections, 1024)
@@ -79,6 +83,8 @@ func (o *Options) withDefaults() (Options, error) {
 	refuse(d.RequestMemory < d.MaxRequestBytes, "RequestMemory is less than MaxRequestBytes")
 	refuse(d.MaxConnections < 0, "MaxConnections is negative")
 	refuse(d.InitialRebalanceDelay < 0, "InitialRebalanceDelay is negative")
+	refuse(d.ConsumerSessionTimeout < 100*time.Millisecond || d.ConsumerSessionTimeout > 30*time.Minute,
+		"ConsumerSessionTimeout is not from 100 ms to 30 minutes")
 	refuse(d.IdleTimeout < 0, "IdleTimeout is negative")
 	refuse(d.TransferTimeout < 0, "TransferTimeout is negative")
 	refuse(d.ProduceRate < 0, "ProduceRate is negative")

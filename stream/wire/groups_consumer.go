@@ -1,0 +1,153 @@
+package wire
+
+import (
+	"cmp"
+	"errors"
+	"regexp/syntax"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/runnelmq/runnel/group"
+	"github.com/runnelmq/runnel/internal/kafka"
+)
+
+// Limits of a member's regular expression.
+const (
+	maxRegexp     = 8192   // bytes
+	maxRegexpSize = 50_000 // see expandedSize
+)
+
+// heartbeatInterval is the longest time until a member learns of a change. Kafka's is 5 s.
+func (o *Options) heartbeatInterval() time.Duration {
+	return min(time.Second, o.ConsumerSessionTimeout/3)
+}
+
+// waitingInterval is the heartbeat interval of a member that has partitions to give up or to take.
+const waitingInterval = 100 * time.Millisecond
+
+// consumerGroupHeartbeat serves the members that speak KIP-848.
+func (c *conn) consumerGroupHeartbeat(
+	req *kmsg.ConsumerGroupHeartbeatRequest, resp *kmsg.ConsumerGroupHeartbeatResponse,
+) {
+	var got group.HeartbeatResponse
+	err := cmp.Or(checkHeartbeat(req), checkRegexp(orEmpty(req.SubscribedTopicRegex)))
+	if err == nil {
+		got, err = c.b.Groups().ConsumerHeartbeat(c.heartbeatRequest(req))
+	}
+	if errors.Is(err, kafka.ErrInconsistentProtocol) {
+		err = refusef(kerr.GroupIDNotFound, "not a consumer group: %v", err)
+	}
+	if resp.ErrorCode, resp.ErrorMessage = coordinatorCode(err), errorMessage(err); err != nil {
+		return
+	}
+	if resp.MemberID, resp.MemberEpoch = &got.MemberID, got.Epoch; req.MemberEpoch < group.JoinEpoch {
+		return
+	}
+	interval := c.o.heartbeatInterval()
+	if got.Waiting {
+		interval = min(interval, waitingInterval)
+	}
+	resp.HeartbeatIntervalMillis = int32(interval.Milliseconds())
+	if got.Changed || isFull(req) {
+		resp.Assignment = &kmsg.ConsumerGroupHeartbeatResponseAssignment{}
+		for _, t := range assignmentOf(got.Assignment, got.Topics).TopicPartitions {
+			resp.Assignment.Topics = append(resp.Assignment.Topics,
+				kmsg.ConsumerGroupHeartbeatResponseAssignmentTopic{TopicID: t.TopicID, Partitions: t.Partitions})
+		}
+	}
+}
+
+// isFull reports whether a heartbeat has all fields. A client sends such a one to join, and after a lost response.
+func isFull(req *kmsg.ConsumerGroupHeartbeatRequest) bool {
+	return req.RebalanceTimeoutMillis != -1 && req.Topics != nil &&
+		(req.SubscribedTopicNames != nil || req.SubscribedTopicRegex != nil)
+}
+
+// checkHeartbeat makes Kafka's checks, except that a static member may leave without its instance id: franz-go does.
+func checkHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequest) error {
+	blank := func(s *string) bool { return s != nil && strings.TrimSpace(*s) == "" }
+	joins := req.MemberEpoch == group.JoinEpoch
+	switch {
+	case blank(&req.MemberID) && (req.Version >= 1 || !joins):
+		return refusef(kerr.InvalidRequest, "the member id is empty")
+	case blank(&req.Group):
+		return refusef(kerr.InvalidRequest, "the group id is empty")
+	case blank(req.InstanceID):
+		return refusef(kerr.InvalidRequest, "the instance id is empty")
+	case blank(req.RackID):
+		return refusef(kerr.InvalidRequest, "the rack is empty")
+	case req.MemberEpoch < group.StaticLeaveEpoch:
+		return refusef(kerr.InvalidRequest, "%d is not a member epoch", req.MemberEpoch)
+	case joins && (!isFull(req) || len(req.Topics) > 0):
+		return refusef(kerr.InvalidRequest,
+			"a join needs a rebalance timeout, topics or a regular expression, and an empty list of partitions")
+	case !storable(req.Group, orEmpty(req.InstanceID), orEmpty(req.RackID)), !storable(req.SubscribedTopicNames...),
+		joins && !storable(req.MemberID):
+		return refusef(kerr.InvalidRequest, "a name or id is not UTF-8, or has more than %d bytes", maxName)
+	case blank(req.ServerAssignor):
+		return refusef(kerr.UnsupportedAssignor, "the name of the assignor is empty")
+	}
+	return nil
+}
+
+// checkRegexp bounds the memory and time that a regular expression takes. The coordinator reports syntax errors.
+func checkRegexp(expr string) error {
+	if len(expr) > maxRegexp {
+		return refusef(kerr.InvalidRegularExpression, "the regular expression has more than %d bytes", maxRegexp)
+	}
+	if re, err := syntax.Parse(expr, syntax.Perl); err == nil && expandedSize(re) > maxRegexpSize {
+		return refusef(kerr.InvalidRegularExpression, "the regular expression has too many repetitions or classes")
+	}
+	return nil
+}
+
+// expandedSize counts the operators, characters and ends of ranges in re, with counted repetitions written out.
+func expandedSize(re *syntax.Regexp) int64 {
+	n := int64(1 + len(re.Rune))
+	for _, sub := range re.Sub {
+		n += expandedSize(sub)
+	}
+	if re.Op == syntax.OpRepeat {
+		n *= int64(max(re.Min, re.Max, 1))
+	}
+	return n
+}
+
+func (c *conn) heartbeatRequest(req *kmsg.ConsumerGroupHeartbeatRequest) group.HeartbeatRequest {
+	r := group.HeartbeatRequest{
+		Identity: memberOf(req.Group, req.MemberID, req.InstanceID, req.MemberEpoch),
+		ClientID: c.memberName(), Host: c.clientHost, Rack: orEmpty(req.RackID),
+		Topics: req.SubscribedTopicNames, Regexp: req.SubscribedTopicRegex, ServerAssignor: orEmpty(req.ServerAssignor),
+		SessionTimeout: c.o.ConsumerSessionTimeout, MaxSize: maxGroupSize,
+	}
+	if ms := req.RebalanceTimeoutMillis; ms != -1 {
+		r.RebalanceTimeout = cmp.Or(time.Duration(max(ms, 0))*time.Millisecond, r.SessionTimeout)
+	}
+	if req.Topics != nil {
+		r.Owned = []kafka.TopicPartition{}
+	}
+	for _, owned := range req.Topics {
+		if t := c.b.TopicByID(owned.TopicID); t != nil { // a deleted topic has no owners
+			for _, n := range owned.Partitions {
+				r.Owned = append(r.Owned, kafka.TopicPartition{Topic: t.Name(), Partition: n})
+			}
+		}
+	}
+	return r
+}
+
+// assignmentOf groups sorted partitions by topic. It takes the group's topic ids, since a name may have a new topic.
+func assignmentOf(tps []kafka.TopicPartition, topics map[string]group.Topic) kmsg.Assignment {
+	var ts []kmsg.AssignmentTopicPartition
+	for i, tp := range tps {
+		if i == 0 || tps[i-1].Topic != tp.Topic {
+			ts = append(ts, kmsg.AssignmentTopicPartition{Topic: tp.Topic, TopicID: topics[tp.Topic].ID})
+		}
+		last := &ts[len(ts)-1]
+		last.Partitions = append(last.Partitions, tp.Partition)
+	}
+	return kmsg.Assignment{TopicPartitions: ts}
+}
