@@ -36,7 +36,7 @@ type history struct {
 	counts map[string]int
 }
 
-// The coordinator matches a model of the protocol at every step of random histories. Local, remote and static members
+// The coordinator matches a model of the protocol at every step of random histories. Dynamic and static members
 // join, commit, pause, crash, leave and return, and the coordinator restarts. Once all members behave, the group ends
 // up stable or empty (E1, E2, E6).
 func TestHistories(t *testing.T) {
@@ -58,7 +58,7 @@ func TestHistories(t *testing.T) {
 		return // a few histories need not reach every case
 	}
 	for what, least := range map[string]int{
-		"generation": 3, "restart": 1, "accepted": 10, "accepted of the generation before": 0, "refused": 10,
+		"generation": 3, "restart": 1, "accepted": 10, "refused": 10,
 	} {
 		if n := counts[what]; n <= least**histories/2 && !t.Failed() {
 			t.Errorf("%s: only %d", what, n)
@@ -182,11 +182,7 @@ func (h *history) restartProcess() error {
 	h.counts["restart"]++
 	h.restart(how)
 	for _, p := range h.players {
-		switch {
-		case p.local:
-			p.reset(true)
-			h.paused[p] = time.Time{}
-		case p.phase == playerJoining || p.phase == playerSyncing:
+		if p.phase == playerJoining || p.phase == playerSyncing {
 			p.reset(false) // the answer is lost
 		}
 	}
@@ -203,10 +199,6 @@ func (h *history) restartProcess() error {
 			delete(h.l.mu.leaders, g)
 		}
 	}
-	for _, m := range d.Members { // a restarted static local member counts as having its assignment
-		h.l.mu.took[m.ClientID] = d.Generation
-	}
-	h.l.mu.past = slices.DeleteFunc(h.l.mu.past, func(x past) bool { return x.local })
 	return nil
 }
 
@@ -223,9 +215,6 @@ func (h *history) commit(x *past) error {
 	}
 	if err == nil {
 		h.counts["accepted"]++
-		if x.Generation < h.number {
-			h.counts["accepted of the generation before"]++
-		}
 	} else {
 		h.counts["refused"]++
 	}
@@ -245,8 +234,6 @@ func (h *history) verdict(x *past) (why string, err error) {
 		return "another member has its instance id", kafka.ErrFencedInstance
 	case !there:
 		return "it is not in the group", kafka.ErrUnknownMember
-	case x.local && x.Generation == h.l.mu.took[x.player] && x.Generation == h.settled && d.State != Stable:
-		return "no later generation has its assignment", nil
 	case x.Generation != d.Generation:
 		return fmt.Sprintf("the group is in %d", d.Generation), kafka.ErrIllegalGeneration
 	case d.State == CompletingRebalance:
@@ -455,7 +442,6 @@ type ledger struct {
 		given   map[string][]int // partitions, by their encoding
 		calls   []*atomic.Int32  // how often each Join and Sync was answered
 		wrong   error            // the first violation
-		took    map[string]int32 // by player: the last generation whose assignment was given to it
 		past    []past           // identities of current and former members
 	}
 }
@@ -464,14 +450,13 @@ type ledger struct {
 type past struct {
 	Identity
 	player string
-	local  bool
 	owns   []int
 }
 
 func newLedger(c func() *Coordinator) *ledger {
 	l := &ledger{c: c}
 	l.mu.leaders, l.mu.sent, l.mu.chosen = map[int32]string{}, map[int32]int{}, map[int32]int{}
-	l.mu.given, l.mu.took = map[string][]int{}, map[string]int32{}
+	l.mu.given = map[string][]int{}
 	return l
 }
 
@@ -524,14 +509,12 @@ type player struct {
 	l      *ledger
 	r      *rand.Rand
 	name   string
-	local  bool
 	req    JoinRequest
 	phase  playerPhase
 	number int32 // the generation that it has joined
 	leads  bool
 	shares map[string][]byte // as the leader has made them
 	had    past              // what it works on: of the last generation whose assignment it has got
-	told   atomic.Bool
 	// attempt distinguishes responses to the last call from earlier ones.
 	attempt int
 	got     struct {
@@ -543,15 +526,13 @@ type player struct {
 }
 
 func newPlayer(l *ledger, r *rand.Rand, i int) *player {
-	p := &player{l: l, r: r, name: fmt.Sprintf("p%d", i), local: r.IntN(2) == 0, number: -1}
+	p := &player{l: l, r: r, name: fmt.Sprintf("p%d", i), number: -1}
 	p.req = JoinRequest{Group: groupName, ClientID: p.name, ProtocolType: ConsumerProtocol,
 		SessionTimeout: time.Duration(6+r.IntN(10)) * time.Second, RebalanceTimeout: time.Duration(5+r.IntN(15)) * time.Second}
 	if r.IntN(3) == 0 {
 		p.req.InstanceID = "i" + p.name
 	}
-	if !p.local {
-		p.req.RequireMemberID = r.IntN(2) == 0
-	}
+	p.req.RequireMemberID = r.IntN(2) == 0
 	p.subscribe()
 	p.reset(true)
 	return p
@@ -568,9 +549,6 @@ func (p *player) reset(forget bool) {
 	p.attempt++ // ignore outstanding responses
 	if forget {
 		p.req.MemberID, p.number, p.had = "", -1, past{}
-	}
-	if p.local {
-		p.req.Notify = func() { p.told.Store(true) }
 	}
 }
 
@@ -599,9 +577,7 @@ func (p *player) step() {
 	case playerSyncing:
 		p.onSynced()
 	case playerIn:
-		if !p.local || p.told.Swap(false) {
-			p.handleError(p.l.c().Heartbeat(p.identity()))
-		}
+		p.handleError(p.l.c().Heartbeat(p.identity()))
 	}
 }
 
@@ -613,7 +589,6 @@ func (p *player) begin(phase playerPhase) (attempt int, n *atomic.Int32) {
 
 func (p *player) join() {
 	attempt, n := p.begin(playerJoining)
-	p.told.Store(false)
 	id := p.l.c().Join(p.req, func(j Joined) {
 		n.Add(1)
 		p.got.Lock()
@@ -652,7 +627,7 @@ func (p *player) onJoined() {
 	}
 	p.req.MemberID, p.number, p.phase = j.MemberID, j.Generation, playerJoined
 	p.leads = j.Leader == j.MemberID
-	p.remember(past{Identity: p.identity(), player: p.name, local: p.local})
+	p.remember(past{Identity: p.identity(), player: p.name})
 	p.l.mu.Lock()
 	defer p.l.mu.Unlock()
 	if p.leads != (len(j.Members) > 0) {
@@ -699,11 +674,6 @@ func (p *player) sync() {
 	attempt, n := p.begin(playerSyncing)
 	p.l.c().Sync(r, func(s Synced) {
 		n.Add(1)
-		if s.Err == nil {
-			p.l.mu.Lock()
-			p.l.mu.took[p.name] = r.Generation
-			p.l.mu.Unlock()
-		}
 		p.got.Lock()
 		defer p.got.Unlock()
 		if p.got.attempt <= attempt {
@@ -736,7 +706,7 @@ func (p *player) onSynced() {
 	p.l.mu.chosen[p.number] = n
 	owns := p.l.mu.given[string(s.Assignment)]
 	p.l.mu.Unlock()
-	p.had = past{Identity: p.identity(), player: p.name, local: p.local, owns: owns}
+	p.had = past{Identity: p.identity(), player: p.name, owns: owns}
 	p.remember(p.had)
 }
 
@@ -744,10 +714,8 @@ func (p *player) onSynced() {
 func (p *player) handleError(err error) {
 	switch {
 	case err == nil:
-	case errors.Is(err, kafka.ErrRebalance), errors.Is(err, kafka.ErrMemberIDRequired):
+	case errors.Is(err, kafka.ErrRebalance), errors.Is(err, kafka.ErrMemberIDRequired), errors.Is(err, kafka.ErrClosed):
 		p.reset(false)
-	case errors.Is(err, kafka.ErrClosed): // the process has restarted, with its local members
-		p.reset(p.local)
 	case errors.Is(err, kafka.ErrUnknownMember), errors.Is(err, kafka.ErrIllegalGeneration),
 		errors.Is(err, kafka.ErrFencedInstance):
 		p.reset(true)
@@ -763,7 +731,7 @@ func (l *ledger) commit(x *past, r *rand.Rand) (partition int, err error) {
 	if partition = -1; len(x.owns) > 0 {
 		partition = x.owns[r.IntN(len(x.owns))]
 	}
-	return partition, l.c().Fence(x.Identity, func() error {
+	return partition, l.c().Fence(x.Identity, nil, func() error {
 		if l.commits != nil && partition >= 0 {
 			l.commits(partition, x)
 		}
@@ -771,12 +739,9 @@ func (l *ledger) commit(x *past, r *rand.Rand) (partition int, err error) {
 	})
 }
 
-// leave closes the member cleanly. A static local member stays in the group.
+// leave closes the member cleanly.
 func (p *player) leave() {
-	id := p.req.MemberID
-	if p.local && p.req.InstanceID != "" {
-		p.l.c().Detach(groupName, id)
-	} else if id != "" {
+	if id := p.req.MemberID; id != "" {
 		_ = p.l.c().Leave(groupName, id, p.req.InstanceID) // it may be out already
 	}
 	p.reset(true)
@@ -795,11 +760,7 @@ func (p *player) misbehave() {
 	case 1:
 		p.leave()
 	case 2:
-		if p.local && p.req.InstanceID == "" {
-			p.leave() // it cannot go without its process
-		} else {
-			p.reset(true)
-		}
+		p.reset(true)
 	case 3: // it subscribes to something else
 		p.subscribe()
 		if p.phase == playerIn {

@@ -2,9 +2,11 @@ package group
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/testkit"
 )
 
@@ -46,7 +48,7 @@ func TestRestartOfRemoteMembers(t *testing.T) {
 			if d := b.describe(); d.State != Empty || d.Generation <= before.Generation {
 				b.Fatalf("%+v", d)
 			}
-			n := b.local("n")
+			n := b.steady("n")
 			if j := n.join().answer(); j.Err != nil || j.Generation <= before.Generation {
 				b.Fatalf("%+v", j)
 			}
@@ -54,14 +56,34 @@ func TestRestartOfRemoteMembers(t *testing.T) {
 	})
 }
 
-// A restart removes dynamic local members. The group becomes empty, or the other members rebalance.
+// storeAsLocal marks stored members as local. Earlier releases wrote such records.
+func (b *fixture) storeAsLocal(as ...*actor) {
+	b.Helper()
+	r, _, err := b.store.Group(groupName)
+	testkit.Check(b, err)
+	for i, m := range r.Members {
+		r.Members[i].Local = slices.ContainsFunc(as, func(a *actor) bool { return a.r.MemberID == m.ID })
+	}
+	b.put(r)
+}
+
+// put replaces the stored group.
+func (b *fixture) put(r meta.Group) {
+	b.Helper()
+	batch := b.store.NewBatch()
+	testkit.Check(b, batch.SetGroup(groupName, r))
+	testkit.Check(b, batch.Commit(true))
+}
+
+// A restart removes the dynamic local members of an earlier release. The group becomes empty, or the others rebalance.
 func TestRestartWithoutLocalMembers(t *testing.T) {
 	eachStop(t, func(t *testing.T, how stop) {
-		bubble(t, Options{InitialDelay: time.Hour}, func(b *fixture) {
-			a, n := b.local("a"), b.local("n")
+		bubble(t, Options{}, func(b *fixture) {
+			a, n := b.steady("a"), b.steady("n")
 			b.stable(a, n)
+			b.storeAsLocal(a, n)
 			generation := b.describe().Generation
-			b.advance(time.Hour)
+			b.advance(time.Minute)
 			b.restart(how)
 			if d := b.describe(); d.State != Empty || d.Generation <= generation || d.EmptySince != time.Now().UnixMilli() {
 				b.Fatalf("%+v", d)
@@ -69,15 +91,16 @@ func TestRestartWithoutLocalMembers(t *testing.T) {
 			b.wantErr(a.heartbeat(), unknown)
 			b.wantErr(a.fence(), unknown)
 			testkit.Check(b, b.fence(Identity{Group: groupName, Generation: -1}))
-			next := b.local("next")
+			next := b.steady("next")
 			b.stable(next)
 			if d := b.describe(); d.Generation <= generation+1 {
 				b.Fatalf("%+v", d)
 			}
 		})
 		bubble(t, Options{}, func(b *fixture) {
-			a, f, g := b.local("a"), b.remote("f"), b.remote("g")
+			a, f, g := b.steady("a"), b.remote("f"), b.remote("g")
 			b.stable(a, f, g)
+			b.storeAsLocal(a)
 			generation := b.describe().Generation
 			b.restart(how)
 			b.wantState(PreparingRebalance, f, g)
@@ -98,9 +121,10 @@ func TestRestartWithoutLocalMembers(t *testing.T) {
 // A rebalance caused by a restart ends at the rebalance timeout (E6).
 func TestRestartBeginsARebalanceThatEnds(t *testing.T) {
 	bubble(t, Options{}, func(b *fixture) {
-		a, f, g := b.local("a"), b.remote("f"), b.remote("g")
+		a, f, g := b.steady("a"), b.remote("f"), b.remote("g")
 		f.r.SessionTimeout, g.r.SessionTimeout = 10*rebalance, 10*rebalance
 		b.stable(a, f, g)
+		b.storeAsLocal(a)
 		b.restart(kill)
 		j := f.join()
 		b.wantAfter(rebalance, "generation begins", j.answered)
@@ -108,11 +132,11 @@ func TestRestartBeginsARebalanceThatEnds(t *testing.T) {
 	})
 }
 
-// After a restart, static members, local ones too, have their session timeout to return and keep their assignment.
+// After a restart, static members have their session timeout to return and keep their assignment.
 func TestRestartOfStaticMembers(t *testing.T) {
 	eachStop(t, func(t *testing.T, how stop) {
-		eachKind(t, func(b *fixture, member func(string) *actor) {
-			leader, s := member("leader").withInstanceID("l"), member("s").withInstanceID("i")
+		bubble(t, Options{}, func(b *fixture) {
+			leader, s := b.remote("leader").withInstanceID("l"), b.remote("s").withInstanceID("i")
 			b.stable(leader, s)
 			before := b.describe()
 			b.restart(how)
@@ -190,7 +214,7 @@ func TestRestartInTheMiddleOfARebalance(t *testing.T) {
 func TestRestartBeforeTheFirstAssignment(t *testing.T) {
 	eachStop(t, func(t *testing.T, how stop) {
 		bubble(t, Options{}, func(b *fixture) {
-			f, s := b.remote("f"), b.local("s").withInstanceID("i")
+			f, s := b.remote("f"), b.steady("s").withInstanceID("i")
 			b.joinAll(f, s)
 			b.restart(how)
 			if d := b.describe(); d.State != Dead {

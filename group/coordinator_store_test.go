@@ -44,14 +44,11 @@ func (b *fixture) repairStore() {
 // needed. It recovers with the store, in the same process and after a restart (E2, F4).
 func TestAssignmentCannotBeWritten(t *testing.T) {
 	bubble(t, Options{}, func(b *fixture) {
-		leader, f, n, s := b.local("leader"), b.remote("f"), b.local("n"), b.remote("s").withInstanceID("i")
+		leader, f, n, s := b.steady("leader"), b.remote("f"), b.steady("n"), b.remote("s").withInstanceID("i")
 		b.stable(leader, f)
 		last := leader.joined().Generation
 		before := leader.identity()
 		joins := []*call[Joined]{n.join(), s.join(), leader.join(), f.join()}
-		for _, a := range []*actor{leader, n} {
-			a.told.Store(0)
-		}
 		b.failStore()
 		for range 3 {
 			for _, j := range joins {
@@ -71,8 +68,6 @@ func TestAssignmentCannotBeWritten(t *testing.T) {
 			}
 			b.wantState(PreparingRebalance, leader, f, n, s)
 			b.wantErr(s.sync().answer().Err, again)
-			leader.wantNotified(1)
-			n.wantNotified(1)
 			for _, m := range b.describe().Members {
 				if m.Assignment != nil {
 					b.Fatalf("%+v", m)
@@ -81,7 +76,6 @@ func TestAssignmentCannotBeWritten(t *testing.T) {
 			b.wantErr(f.heartbeat(), again)
 			joins = []*call[Joined]{n.join(), s.join(), leader.join(), f.join()}
 		}
-		b.wantErr(b.fence(before), nil) // nothing has taken its place
 		b.repairStore()
 		b.syncAll(leader, f, n, s)
 		if leader.joined().Generation <= last {
@@ -90,8 +84,8 @@ func TestAssignmentCannotBeWritten(t *testing.T) {
 		last = leader.joined().Generation
 		b.wantErr(b.fence(before), illegal)
 		b.restart(power)
-		b.wantState(PreparingRebalance, f, s)
-		joins = []*call[Joined]{f.join(), s.join()}
+		b.wantState(Stable, leader, f, n, s)
+		joins = []*call[Joined]{leader.join(), n.join(), f.join(), s.join()}
 		for _, j := range joins {
 			if a := j.answer(); a.Err != nil || a.Generation <= last {
 				b.Fatalf("%+v", a)
@@ -104,7 +98,7 @@ func TestAssignmentCannotBeWritten(t *testing.T) {
 // (E6).
 func TestAssignmentCannotBeWrittenWithoutWaiters(t *testing.T) {
 	bubble(t, Options{}, func(b *fixture) {
-		leader, f := b.local("leader"), b.remote("f")
+		leader, f := b.steady("leader"), b.remote("f")
 		b.joinAll(leader, f)
 		waits := f.sync()
 		b.failStore()
@@ -113,7 +107,7 @@ func TestAssignmentCannotBeWrittenWithoutWaiters(t *testing.T) {
 		b.wantAfter(session, "f is out", func() bool { return !b.has(f) })
 		b.wantAfter(rebalance-session, "leader is out", func() bool { return !b.has(leader) })
 		b.repairStore()
-		n := b.local("n")
+		n := b.steady("n")
 		b.stable(n)
 		if n.joined().Generation <= leader.joined().Generation {
 			b.Fatalf("%+v", n.joined())
@@ -124,11 +118,9 @@ func TestAssignmentCannotBeWrittenWithoutWaiters(t *testing.T) {
 // A restarted static member gets an error if its new id cannot be saved. It keeps its membership only if it retries
 // within its session timeout.
 func TestStaticMemberCannotBeWritten(t *testing.T) {
-	comesBack := func(b *fixture, member func(string) *actor) (leader, next *actor) {
-		leader, s := b.local("leader"), member("s").withInstanceID("i")
+	comesBack := func(b *fixture) (leader, next *actor) {
+		leader, s := b.steady("leader"), b.remote("s").withInstanceID("i")
 		b.stable(leader, s)
-		leader.wantNotified(1)
-		s.told.Store(0)
 		b.failStore()
 		next = s.nextInstance()
 		j := next.join().answer()
@@ -138,21 +130,20 @@ func TestStaticMemberCannotBeWritten(t *testing.T) {
 		return leader, next
 	}
 	t.Run("tries again", func(t *testing.T) {
-		eachKind(t, func(b *fixture, member func(string) *actor) {
-			leader, next := comesBack(b, member)
+		bubble(t, Options{}, func(b *fixture) {
+			leader, next := comesBack(b)
 			b.advance(session - moment)
 			b.repairStore()
 			next.r.MemberID = ""
 			testkit.Check(b, next.join().answer().Err)
 			testkit.Check(b, next.sync().answer().Err)
 			b.wantState(Stable, leader, next)
-			leader.wantNotified(0)
 			testkit.Check(b, next.fence())
 		})
 	})
 	t.Run("returns no id", func(t *testing.T) {
 		bubble(t, Options{}, func(b *fixture) {
-			if _, next := comesBack(b, b.local); next.r.MemberID != "" {
+			if _, next := comesBack(b); next.r.MemberID != "" {
 				// a Join with that id would count as a member's, and the id would never be saved
 				b.Fatal(next.r.MemberID)
 			}
@@ -160,10 +151,10 @@ func TestStaticMemberCannotBeWritten(t *testing.T) {
 	})
 	t.Run("gives up", func(t *testing.T) {
 		bubble(t, Options{}, func(b *fixture) {
-			leader, _ := comesBack(b, b.remote)
+			leader, _ := comesBack(b)
 			b.repairStore()
 			b.wantAfter(session, "it is out", func() bool { return len(b.describe().Members) == 1 })
-			leader.wantNotified(1)
+			b.wantErr(leader.heartbeat(), again)
 		})
 	})
 }
@@ -190,7 +181,7 @@ func TestEmptinessCannotBeWritten(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, Options{}, func(b *fixture) {
-				a, f := b.local("a"), b.remote("f")
+				a, f := b.steady("a"), b.remote("f")
 				b.stable(a, f)
 				b.failStore()
 				testkit.Check(b, f.leave())
@@ -202,7 +193,7 @@ func TestEmptinessCannotBeWritten(t *testing.T) {
 				if d := b.describe(); d.State != Empty || d.Generation < last || len(d.Members) > 0 {
 					b.Fatalf("%+v", d)
 				}
-				n := b.local("n")
+				n := b.steady("n")
 				j := n.join().answer()
 				if j.Err != nil || j.Generation <= last || len(j.Members) != 1 {
 					b.Fatalf("%+v", j)
@@ -210,7 +201,7 @@ func TestEmptinessCannotBeWritten(t *testing.T) {
 				b.wantErr(f.heartbeat(), unknown)
 				b.wantErr(f.fence(), unknown)
 				b.syncAll(n)
-				b.advance(time.Hour)
+				b.advance(10 * time.Minute)
 				b.wantState(Stable, n)
 			})
 		})
@@ -221,14 +212,14 @@ func TestEmptinessCannotBeWritten(t *testing.T) {
 func TestGroupCannotBeRead(t *testing.T) {
 	bubble(t, Options{}, func(b *fixture) {
 		b.failStore()
-		j := b.local("a").join().answer()
+		j := b.steady("a").join().answer()
 		if !errors.Is(j.Err, errMetaFailed) || j.Generation != -1 {
 			b.Fatalf("%+v", j)
 		}
 		_, err := b.c.Describe(groupName)
 		b.wantErr(err, errMetaFailed)
 		b.repairStore()
-		b.stable(b.local("a"))
+		b.stable(b.steady("a"))
 	})
 }
 
@@ -244,14 +235,14 @@ var endings = map[string]func(b *fixture) (end func()){
 		return func() { b.advance(session) }
 	},
 	"it does not join again": func(b *fixture) func() {
-		a, n := b.local("a"), b.local("n")
+		a, n := b.steady("a"), b.steady("n")
 		b.stable(a)
 		n.join()
 		testkit.Check(b, n.leave()) // the rebalance that it has begun waits for a
 		return func() { b.advance(rebalance) }
 	},
 	"it goes into a rebalance and leaves": func(b *fixture) func() {
-		a, f := b.local("a"), b.remote("f")
+		a, f := b.steady("a"), b.remote("f")
 		b.stable(a, f)
 		testkit.Check(b, a.leave())
 		return func() { testkit.Check(b, f.leave()) }
@@ -295,7 +286,7 @@ func TestEmptinessThatTheStoreLoses(t *testing.T) {
 		b.failStore()
 		b.repairStore()
 		b.wantState(Empty)
-		n := b.local("n")
+		n := b.steady("n")
 		j := n.join().answer()
 		if testkit.Check(b, j.Err); j.Generation <= last || len(j.Members) != 1 {
 			b.Fatalf("%+v after %d", j, last)

@@ -11,7 +11,7 @@ import (
 func TestCallbacksMayCallBack(t *testing.T) {
 	bubble(t, Options{}, func(b *fixture) {
 		rounds := 0
-		a := b.local("a")
+		a := b.steady("a")
 		var joined func(Joined)
 		synced := func(s Synced) {
 			b.wantErr(s.Err, nil)
@@ -33,18 +33,6 @@ func TestCallbacksMayCallBack(t *testing.T) {
 		if rounds != 5 {
 			b.Fatal(rounds)
 		}
-		told := 0
-		a.r.Notify = func() {
-			told++
-			_, _ = b.c.Describe(groupName)
-			_ = b.c.Heartbeat(Identity{Group: groupName, MemberID: a.r.MemberID})
-		}
-		b.c.Join(a.r, func(Joined) {})
-		f := b.remote("f")
-		f.join()
-		if told != 1 {
-			b.Fatal(told)
-		}
 	})
 }
 
@@ -52,7 +40,7 @@ func TestCallbacksMayCallBack(t *testing.T) {
 func TestClose(t *testing.T) {
 	for _, sc := range scenes {
 		onScene(t, sc.state, func(s *scene) {
-			more := s.local("more")
+			more := s.steady("more")
 			waits := more.join()
 			s.remote.sync()
 			id := s.of(s.remote)
@@ -60,9 +48,6 @@ func TestClose(t *testing.T) {
 			s.c.Close()
 			if sc.state != Dead && sc.state != Empty {
 				s.wantErr(waits.answer().Err, kafka.ErrClosed)
-				if more.told.Load() == 0 {
-					s.Fatal("not told")
-				}
 			}
 			s.wantErr(s.remote.join().answer().Err, kafka.ErrClosed)
 			c := newCall[Synced](s.fixture, nil)
@@ -76,7 +61,6 @@ func TestClose(t *testing.T) {
 				s.Fatal("called")
 				return false, nil
 			}), kafka.ErrClosed)
-			s.c.Detach(groupName, s.static.r.MemberID)
 			_, err := s.c.Describe(groupName)
 			s.wantErr(err, kafka.ErrClosed)
 			_, err = s.c.Names()

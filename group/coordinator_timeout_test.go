@@ -20,9 +20,8 @@ func TestSessionTimeout(t *testing.T) {
 	for name, sign := range signs {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, Options{}, func(b *fixture) {
-				other, a := b.local("other"), b.remote("a")
+				other, a := b.steady("other"), b.remote("a")
 				b.stable(other, a)
-				other.wantNotified(1) // when a came
 				for range 3 {
 					b.advance(session - moment)
 					sign(b, a)
@@ -32,7 +31,6 @@ func TestSessionTimeout(t *testing.T) {
 				b.wantAfter(session, "member is out", func() bool { return !b.has(a) })
 				b.wantErr(a.heartbeat(), kafka.ErrUnknownMember)
 				b.wantErr(a.fence(), kafka.ErrUnknownMember)
-				other.wantNotified(1)
 				b.wantErr(other.heartbeat(), kafka.ErrRebalance)
 			})
 		})
@@ -43,7 +41,7 @@ func TestSessionTimeout(t *testing.T) {
 // before the rebalance timeout (E6).
 func TestSessionBeginsWithTheGeneration(t *testing.T) {
 	bubble(t, Options{}, func(b *fixture) {
-		slow, f := b.local("slow"), b.remote("f")
+		slow, f := b.steady("slow"), b.remote("f")
 		b.stable(slow)
 		j := f.join()
 		b.advance(session / 2)
@@ -57,7 +55,7 @@ func TestSessionBeginsWithTheGeneration(t *testing.T) {
 // A refused request does not renew the session (E2).
 func TestRefusalsDoNotProlongTheSession(t *testing.T) {
 	bubble(t, Options{}, func(b *fixture) {
-		other, a := b.local("other"), b.remote("a")
+		other, a := b.steady("other"), b.remote("a")
 		b.stable(other, a)
 		b.advance(session - moment)
 		id := a.identity()
@@ -72,22 +70,10 @@ func TestRefusalsDoNotProlongTheSession(t *testing.T) {
 	})
 }
 
-// Local members send no heartbeats and stay.
-func TestLocalMembersHaveNoSession(t *testing.T) {
-	bubble(t, Options{}, func(b *fixture) {
-		a, s := b.local("a"), b.local("s").withInstanceID("i")
-		b.stable(a, s)
-		b.advance(24 * time.Hour)
-		b.wantState(Stable, a, s)
-		b.wantErr(a.fence(), nil)
-		b.wantErr(s.fence(), nil)
-	})
-}
-
 // A member does not expire while it waits in Join or Sync. Its session restarts with the response (E6).
 func TestWaitingMembersDoNotExpire(t *testing.T) {
 	bubble(t, Options{}, func(b *fixture) {
-		a, slow := b.remote("a"), b.local("slow")
+		a, slow := b.remote("a"), b.steady("slow")
 		b.stable(slow, a)
 		waiting := a.join() // unchanged, and a follower: at once
 		testkit.Check(b, waiting.answer().Err)
@@ -121,14 +107,12 @@ func TestJoinPhaseEnds(t *testing.T) {
 	bubble(t, Options{}, func(b *fixture) {
 		patient := b.remote("patient")
 		patient.r.RebalanceTimeout = 2 * rebalance
-		a, late, gone, static := b.local("a"), b.local("late"), b.remote("gone"), b.remote("static").withInstanceID("i")
+		a, late, gone, static := b.steady("a"), b.steady("late"), b.remote("gone"), b.remote("static").withInstanceID("i")
 		for _, x := range []*actor{patient, gone, static} {
 			x.r.SessionTimeout = 10 * rebalance // so that it is not this one
 		}
 		b.stable(a, late, gone, static, patient)
-		late.wantNotified(3) // regardless of which members joined
 		testkit.Check(b, patient.leave())
-		late.wantNotified(1)
 		a.r.RebalanceTimeout = 90 * time.Second
 		joined := a.join()
 		b.wantAfter(rebalance, "generation begins", joined.answered) // the others' time; a's own counts from the next one on
@@ -136,7 +120,6 @@ func TestJoinPhaseEnds(t *testing.T) {
 			b.Fatalf("%+v", j)
 		}
 		b.wantState(CompletingRebalance, a, static)
-		late.wantNotified(1)
 		b.wantErr(late.heartbeat(), kafka.ErrUnknownMember)
 		b.wantErr(gone.heartbeat(), kafka.ErrUnknownMember)
 		b.wantErr(late.fence(), kafka.ErrUnknownMember)
@@ -146,10 +129,10 @@ func TestJoinPhaseEnds(t *testing.T) {
 // The join phase uses the longest rebalance timeout of all members.
 func TestJoinPhaseWaitsForTheMostPatient(t *testing.T) {
 	bubble(t, Options{}, func(b *fixture) {
-		a, late, patient := b.local("a"), b.local("late"), b.local("patient")
+		a, late, patient := b.steady("a"), b.steady("late"), b.steady("patient")
 		patient.r.RebalanceTimeout = 2 * rebalance
 		b.stable(a, late, patient)
-		n := b.local("n")
+		n := b.steady("n")
 		calls := []*call[Joined]{n.join(), a.join(), patient.join()}
 		b.wantAfter(2*rebalance, "generation begins", calls[0].answered)
 		b.wantState(CompletingRebalance, a, patient, n)
@@ -160,15 +143,12 @@ func TestJoinPhaseWaitsForTheMostPatient(t *testing.T) {
 func TestSyncPhaseEnds(t *testing.T) {
 	t.Run("leader", func(t *testing.T) {
 		bubble(t, Options{}, func(b *fixture) {
-			leader, a := b.local("leader"), b.local("a")
+			leader, a := b.steady("leader"), b.steady("a")
 			b.joinAll(leader, a)
-			a.wantNotified(0)
 			waiting := a.sync()
 			b.wantAfter(rebalance, "sync is answered", waiting.answered)
 			b.wantErr(waiting.answer().Err, kafka.ErrRebalance)
 			b.wantState(PreparingRebalance, a)
-			a.wantNotified(1)
-			leader.wantNotified(2) // once for a's arrival, once for its own removal
 			b.wantErr(leader.sync().answer().Err, kafka.ErrUnknownMember)
 			testkit.Check(b, a.join().answer().Err)
 			b.syncAll(a)
@@ -176,25 +156,21 @@ func TestSyncPhaseEnds(t *testing.T) {
 	})
 	t.Run("follower", func(t *testing.T) {
 		bubble(t, Options{}, func(b *fixture) {
-			leader, a, f := b.local("leader"), b.local("a"), b.remote("f")
+			leader, a, f := b.steady("leader"), b.steady("a"), b.remote("f")
 			f.r.SessionTimeout = 10 * rebalance
-			b.joinAll(a, leader, f)
+			b.joinAll(leader, a, f)
 			testkit.Check(b, leader.sync().answer().Err)
 			b.advance(rebalance - moment)
 			b.wantState(Stable, leader, a, f)
-			a.wantNotified(2)
-			leader.wantNotified(1)
 			testkit.Check(b, f.sync().answer().Err)
 			b.wantAfter(moment, "a is out", func() bool { return !b.has(a) })
 			b.wantState(PreparingRebalance, leader, f)
-			a.wantNotified(1)
-			leader.wantNotified(1)
 			b.wantErr(f.heartbeat(), kafka.ErrRebalance)
 		})
 	})
 	t.Run("in time", func(t *testing.T) {
 		bubble(t, Options{}, func(b *fixture) {
-			leader, a := b.local("leader"), b.local("a")
+			leader, a := b.steady("leader"), b.steady("a")
 			b.joinAll(leader, a)
 			testkit.Check(b, leader.sync().answer().Err)
 			b.advance(rebalance - moment)
@@ -205,7 +181,7 @@ func TestSyncPhaseEnds(t *testing.T) {
 	})
 }
 
-// A group's first rebalance waits for more members if the first is remote. Arrivals extend the wait, up to the first
+// A group's first rebalance waits for more members. Arrivals extend the wait, up to the first
 // member's rebalance timeout.
 func TestInitialDelay(t *testing.T) {
 	const delay = 3 * time.Second
@@ -220,7 +196,7 @@ func TestInitialDelay(t *testing.T) {
 		bubble(t, o, func(b *fixture) {
 			calls := []*call[Joined]{b.remote("a").join()}
 			b.advance(2 * time.Second)
-			calls = append(calls, b.remote("b").join(), b.local("c").join())
+			calls = append(calls, b.remote("b").join(), b.steady("c").join())
 			b.advance(3 * time.Second) // in the second step
 			calls = append(calls, b.remote("d").join())
 			b.wantAfter(4*time.Second, "generation begins", calls[0].answered) // with the third
@@ -272,11 +248,6 @@ func TestInitialDelay(t *testing.T) {
 			b.wantAfter(delay, "generation begins", j.answered)
 		})
 	})
-	t.Run("not for a local one", func(t *testing.T) {
-		bubble(t, o, func(b *fixture) {
-			testkit.Check(b, b.local("a").join().answer().Err)
-		})
-	})
 	t.Run("no member is left", func(t *testing.T) {
 		bubble(t, o, func(b *fixture) {
 			a := b.remote("a")
@@ -284,8 +255,7 @@ func TestInitialDelay(t *testing.T) {
 			testkit.Check(b, a.leave())
 			b.wantErr(j.answer().Err, kafka.ErrUnknownMember)
 			b.wantState(Empty)
-			n := b.local("n")
-			testkit.Check(b, n.join().answer().Err)
+			b.wantAfter(delay, "generation begins", b.remote("n").join().answered)
 		})
 	})
 }
@@ -295,7 +265,7 @@ func TestNewMemberExpiresInJoin(t *testing.T) {
 	for name, twice := range map[string]bool{"once": false, "twice": true} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, Options{}, func(b *fixture) {
-				slow, n, static := b.local("slow"), b.remote("n"), b.remote("static").withInstanceID("i")
+				slow, n, static := b.steady("slow"), b.remote("n"), b.remote("static").withInstanceID("i")
 				slow.r.RebalanceTimeout = time.Hour
 				b.stable(slow)
 				calls := []*call[Joined]{n.join(), static.join()}

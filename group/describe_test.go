@@ -74,12 +74,12 @@ func TestHold(t *testing.T) {
 // Names and Describe cover all groups, including empty ones.
 func TestNamesAndDescriptions(t *testing.T) {
 	bubble(t, Options{}, func(b *fixture) {
-		a, s := b.local("a"), b.remote("s").withInstanceID("i")
+		a, s := b.steady("a"), b.remote("s").withInstanceID("i")
 		b.stable(a, s)
-		other := b.local("other")
+		other := b.steady("other")
 		other.r.Group = "new"
 		other.join()
-		past := b.local("past")
+		past := b.steady("past")
 		past.r.Group = "past"
 		past.join()
 		past.sync()
@@ -104,8 +104,7 @@ func TestNamesAndDescriptions(t *testing.T) {
 		}
 		for i, x := range []*actor{a, s} {
 			m := d.Members[i]
-			if m.InstanceID != x.r.InstanceID || m.ClientID != x.r.ClientID || m.Host != x.r.Host || m.Local != (x == a) ||
-				m.Waiting ||
+			if m.InstanceID != x.r.InstanceID || m.ClientID != x.r.ClientID || m.Host != x.r.Host || m.Local || m.Waiting ||
 				string(m.Metadata) != "says to range" || string(m.Assignment) != string(share(2, x.r.MemberID)) {
 				b.Fatalf("%+v", m)
 			}

@@ -5,13 +5,13 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"go.uber.org/goleak"
 
+	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/internal/vfs"
@@ -175,12 +175,11 @@ func (c *call[T]) waits() {
 	}
 }
 
-// An actor is a member that a test drives.
+// An actor is a classic member that a test drives.
 type actor struct {
-	b    *fixture
-	r    JoinRequest // MemberID is the one that it has got
-	told atomic.Int32
-	mu   struct {
+	b  *fixture
+	r  JoinRequest // MemberID is the one that it has got
+	mu struct {
 		sync.Mutex
 		joined Joined
 	}
@@ -193,17 +192,17 @@ func protocols(names ...string) (ps []Protocol) {
 	return ps
 }
 
-// remote returns a member that reaches the coordinator by a protocol.
+// remote returns a classic member.
 func (b *fixture) remote(name string) *actor {
 	return &actor{b: b, r: JoinRequest{Group: groupName, ClientID: name, Host: "host of " + name,
 		ProtocolType:   ConsumerProtocol,
 		SessionTimeout: session, RebalanceTimeout: rebalance, Protocols: protocols("range")}}
 }
 
-// local returns an in-process member.
-func (b *fixture) local(name string) *actor {
+// steady returns a classic member with the longest session, so that a test need not send its heartbeats.
+func (b *fixture) steady(name string) *actor {
 	a := b.remote(name)
-	a.r.Notify = func() { a.told.Add(1) }
+	a.r.SessionTimeout = MaxSessionTimeout
 	return a
 }
 
@@ -218,9 +217,6 @@ func (a *actor) nextInstance() *actor {
 	next := a.b.remote(a.r.ClientID)
 	next.r = a.r
 	next.r.MemberID = ""
-	if a.r.Notify != nil {
-		next.r.Notify = func() { next.told.Add(1) }
-	}
 	return next
 }
 
@@ -252,16 +248,6 @@ func (a *actor) identity() Identity {
 
 func (a *actor) leads() bool { j := a.joined(); return j.Leader == j.MemberID }
 
-// leader returns the actor that leads the generation.
-func (b *fixture) leader(as ...*actor) *actor {
-	b.Helper()
-	i := slices.IndexFunc(as, (*actor).leads)
-	if i < 0 {
-		b.Fatal("no leader")
-	}
-	return as[i]
-}
-
 // share is what the leader of a generation gives to a member.
 func share(generation int32, memberID string) []byte {
 	return append([]byte{byte(generation)}, memberID...)
@@ -291,10 +277,10 @@ func (a *actor) leave() error     { return a.b.c.Leave(a.r.Group, a.r.MemberID, 
 // fence asks whether the actor may commit; no error means that it could.
 func (a *actor) fence() error { return a.b.fence(a.identity()) }
 
-func (b *fixture) fence(id Identity) error {
+func (b *fixture) fence(id Identity, tps ...kafka.TopicPartition) error {
 	b.Helper()
 	ran := 0
-	err := b.c.Fence(id, func() error { ran++; return nil })
+	err := b.c.Fence(id, tps, func() error { ran++; return nil })
 	if ran > 1 || (ran == 1) != (err == nil) {
 		b.Fatalf("ran %d times, error %v", ran, err)
 	}
@@ -404,28 +390,5 @@ func (b *fixture) wantErr(err, kind error) {
 	b.Helper()
 	if kind == nil && err != nil || kind != nil && !errors.Is(err, kind) {
 		b.Fatalf("%v, want %v", err, kind)
-	}
-}
-
-// wantNotified requires the number of notifications since the last check.
-func (a *actor) wantNotified(n int32) {
-	a.b.Helper()
-	synctest.Wait()
-	if got := a.told.Swap(0); got != n {
-		a.b.Fatalf("%s was told %d times, want %d", a.r.ClientID, got, n)
-	}
-}
-
-func (b *fixture) detach(a *actor) { b.c.Detach(groupName, a.r.MemberID) }
-
-// syncAmong syncs some of a generation's actors, the leader last.
-func (b *fixture) syncAmong(leader *actor, as ...*actor) {
-	b.Helper()
-	var calls []*call[Synced]
-	for _, a := range as {
-		calls = append(calls, a.sync())
-	}
-	for _, c := range append(calls, leader.sync()) {
-		testkit.Check(b, c.answer().Err)
 	}
 }

@@ -2,28 +2,18 @@ package group
 
 import (
 	"testing"
-	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/testkit"
 )
 
-// eachKind runs fn with remote and with local members.
-func eachKind(t *testing.T, fn func(b *fixture, member func(string) *actor)) {
-	t.Helper()
-	t.Run("remote", func(t *testing.T) { bubble(t, Options{}, func(b *fixture) { fn(b, b.remote) }) })
-	t.Run("local", func(t *testing.T) { bubble(t, Options{}, func(b *fixture) { fn(b, b.local) }) })
-}
-
-// A restarted static member gets its assignment back without a rebalance. The old instance is fenced in every call, and
-// notified if it is local (E2).
+// A restarted static member gets its assignment back without a rebalance. The old instance is fenced in every call
+// (E2).
 func TestStaticMemberComesBack(t *testing.T) {
-	eachKind(t, func(b *fixture, member func(string) *actor) {
-		leader, s := b.local("leader"), member("s").withInstanceID("i")
+	bubble(t, Options{}, func(b *fixture) {
+		leader, s := b.steady("leader"), b.remote("s").withInstanceID("i")
 		b.stable(leader, s)
-		leader.wantNotified(1)
 		before := b.describe()
-		s.told.Store(0)
 		next := s.nextInstance()
 		j := next.join().answer()
 		if j.Err != nil || j.Generation != before.Generation || j.Leader != leader.r.MemberID ||
@@ -34,11 +24,6 @@ func TestStaticMemberComesBack(t *testing.T) {
 			b.Fatalf("%+v", y)
 		}
 		b.wantState(Stable, leader, next)
-		leader.wantNotified(0)
-		next.wantNotified(0)
-		if s.r.Notify != nil {
-			s.wantNotified(1)
-		}
 		b.wantErr(s.heartbeat(), fenced)
 		b.wantErr(s.fence(), fenced)
 		b.wantErr(s.sync().answer().Err, fenced)
@@ -51,8 +36,8 @@ func TestStaticMemberComesBack(t *testing.T) {
 
 // The waiting calls of a static member's old instance are fenced (E2).
 func TestStaticMemberComesBackWhileItsLastInstanceWaits(t *testing.T) {
-	eachKind(t, func(b *fixture, member func(string) *actor) {
-		leader, s := b.local("leader"), member("s").withInstanceID("i")
+	bubble(t, Options{}, func(b *fixture) {
+		leader, s := b.steady("leader"), b.remote("s").withInstanceID("i")
 		b.stable(leader)
 		join := s.join()
 		next := s.nextInstance()
@@ -77,11 +62,10 @@ func TestStaticMemberComesBackWhileItsLastInstanceWaits(t *testing.T) {
 
 // A restarted static leader stays the leader and is told to skip the assignment.
 func TestStaticLeaderComesBack(t *testing.T) {
-	eachKind(t, func(b *fixture, member func(string) *actor) {
-		s, f := member("s").withInstanceID("i"), b.local("f")
+	bubble(t, Options{}, func(b *fixture) {
+		s, f := b.remote("s").withInstanceID("i"), b.steady("f")
 		b.stable(s, f)
 		generation := s.joined().Generation
-		f.wantNotified(0)
 		next := s.nextInstance()
 		j := next.join().answer()
 		if j.Err != nil || j.Generation != generation || j.Leader != next.r.MemberID || !j.SkipAssignment ||
@@ -91,7 +75,6 @@ func TestStaticLeaderComesBack(t *testing.T) {
 		if y := next.sync().answer(); string(y.Assignment) != string(share(generation, s.r.MemberID)) {
 			b.Fatalf("%+v", y)
 		}
-		f.wantNotified(0)
 		joins := []*call[Joined]{next.join(), f.join()} // as any leader's, this begins another generation
 		for _, j := range joins {
 			if a := j.answer(); a.Generation != generation+1 || a.SkipAssignment {
@@ -121,11 +104,10 @@ func TestStaticMemberComesBackChanged(t *testing.T) {
 		"bytes that are no subscribe": {protocols("range"), true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			eachKind(t, func(b *fixture, member func(string) *actor) {
-				leader, s := b.local("leader"), member("s").withInstanceID("i")
+			bubble(t, Options{}, func(b *fixture) {
+				leader, s := b.steady("leader"), b.remote("s").withInstanceID("i")
 				leader.r.Protocols, s.r.Protocols = subscription("", "t"), subscription("", "t", "u")
 				b.stable(leader, s)
-				leader.wantNotified(1)
 				next := s.nextInstance()
 				next.r.Protocols = tc.ps
 				j := next.join()
@@ -134,11 +116,9 @@ func TestStaticMemberComesBackChanged(t *testing.T) {
 				}
 				if !tc.changed {
 					b.wantState(Stable, leader, next)
-					leader.wantNotified(0)
 					return
 				}
 				b.wantState(PreparingRebalance, leader, next)
-				leader.wantNotified(1)
 				leader.join()
 				testkit.Check(b, j.answer().Err)
 				b.syncAll(leader, next)
@@ -147,24 +127,19 @@ func TestStaticMemberComesBackChanged(t *testing.T) {
 	}
 }
 
-// A silent or detached static member stays in the group for its session timeout. Then the others share its partitions.
+// A silent static member stays in the group for its session timeout. Then the others share its partitions.
 func TestStaticMemberIsAwaited(t *testing.T) {
 	gone := func(t *testing.T, fn func(b *fixture, leader, s *actor)) {
 		t.Helper()
-		eachKind(t, func(b *fixture, member func(string) *actor) {
-			leader, s := b.local("leader"), member("s").withInstanceID("i")
+		bubble(t, Options{}, func(b *fixture) {
+			leader, s := b.steady("leader"), b.remote("s").withInstanceID("i")
 			b.stable(leader, s)
-			leader.wantNotified(1)
-			if s.r.Notify != nil {
-				b.detach(s)
-			}
 			fn(b, leader, s)
 		})
 	}
 	t.Run("too long", func(t *testing.T) {
 		gone(t, func(b *fixture, leader, s *actor) {
 			b.wantAfter(session, "it is out", func() bool { return !b.has(s) })
-			leader.wantNotified(1)
 			next := s.nextInstance()
 			j := next.join()
 			j.waits()
@@ -179,19 +154,13 @@ func TestStaticMemberIsAwaited(t *testing.T) {
 			next := s.nextInstance()
 			testkit.Check(b, next.join().answer().Err)
 			testkit.Check(b, next.sync().answer().Err)
-			leader.wantNotified(0)
-			if s.r.Notify == nil {
-				b.wantAfter(session, "it is out", func() bool { return !b.has(next) })
-				return
-			}
-			b.advance(time.Hour)
 			b.wantState(Stable, leader, next)
-			s.wantNotified(0) // it has closed
+			b.wantAfter(session, "it is out", func() bool { return !b.has(next) })
 		})
 	})
 	t.Run("while others rebalance", func(t *testing.T) {
 		gone(t, func(b *fixture, leader, s *actor) {
-			n := b.local("n")
+			n := b.steady("n")
 			n.r.RebalanceTimeout, leader.r.RebalanceTimeout = session, session
 			joins := []*call[Joined]{n.join(), leader.join()}
 			joins[0].waits()
@@ -214,10 +183,10 @@ func TestStaticMemberIsAwaited(t *testing.T) {
 // members are absent, the group waits until their sessions expire.
 func TestStaticMembersMissAGeneration(t *testing.T) {
 	bubble(t, Options{}, func(b *fixture) {
-		leader, s := b.local("leader"), b.remote("s").withInstanceID("i")
+		leader, s := b.steady("leader"), b.remote("s").withInstanceID("i")
 		s.r.SessionTimeout = 5 * rebalance
 		b.stable(leader, s)
-		n := b.local("n")
+		n := b.steady("n")
 		joins := []*call[Joined]{n.join(), leader.join()}
 		b.wantAfter(rebalance, "generation begins", joins[0].answered)
 		if j := leader.joined(); len(j.Members) != 3 {
@@ -240,7 +209,7 @@ func TestStaticMembersMissAGeneration(t *testing.T) {
 		s1, s2 := b.remote("s1").withInstanceID("1"), b.remote("s2").withInstanceID("2")
 		s1.r.SessionTimeout, s2.r.SessionTimeout = 5*rebalance, 3*rebalance
 		b.stable(s1, s2)
-		n := b.local("n")
+		n := b.steady("n")
 		j := n.join()
 		testkit.Check(b, n.leave())
 		b.wantErr(j.answer().Err, kafka.ErrUnknownMember)
@@ -249,79 +218,5 @@ func TestStaticMembersMissAGeneration(t *testing.T) {
 		b.wantAfter(moment, "s2 is out", func() bool { return !b.has(s2) })
 		b.wantAfter(2*rebalance, "s1 is out", func() bool { return !b.has(s1) })
 		b.wantState(Empty)
-	})
-}
-
-// A local member is notified once of each rebalance and of its removal, unless it knows already. That includes a static
-// member that another caller removes by instance id.
-func TestLocalMembersAreTold(t *testing.T) {
-	bubble(t, Options{}, func(b *fixture) {
-		a, f, n := b.local("a"), b.local("f"), b.local("n")
-		a.join()
-		a.wantNotified(0)
-		b.syncAll(a)
-		f.join()
-		a.wantNotified(1)
-		f.wantNotified(0)
-		n.join() // a has been told, f waits already
-		a.wantNotified(0)
-		f.wantNotified(0)
-		a.join()
-		for _, x := range []*actor{a, f, n} {
-			x.wantNotified(0)
-		}
-		b.syncAll(a, f, n)
-		f.join() // unchanged
-		b.advance(time.Hour)
-		for _, x := range []*actor{a, f, n} {
-			x.wantNotified(0)
-		}
-		testkit.Check(b, f.leave())
-		f.wantNotified(0)
-		a.wantNotified(1)
-		n.wantNotified(1)
-		n.join()
-		b.advance(rebalance)
-		a.wantNotified(1) // out
-		n.wantNotified(0)
-		b.wantState(CompletingRebalance, n)
-		b.c.Close()
-		n.wantNotified(1)
-		a.wantNotified(0)
-	})
-	bubble(t, Options{}, func(b *fixture) {
-		a, s := b.local("a"), b.local("s").withInstanceID("i")
-		b.stable(a, s)
-		a.wantNotified(1)
-		testkit.Check(b, b.c.Leave(groupName, "", "i"))
-		a.wantNotified(1)
-		s.wantNotified(1)
-		b.wantErr(s.heartbeat(), unknown)
-	})
-}
-
-// Detach answers waiting calls, stops notifications and ignores unknown members.
-func TestDetach(t *testing.T) {
-	bubble(t, Options{}, func(b *fixture) {
-		a, s := b.local("a"), b.local("s").withInstanceID("i")
-		b.c.Detach("nothing", "unknown")
-		b.stable(a)
-		b.c.Detach(groupName, "unknown")
-		join := s.join()
-		b.detach(s)
-		b.wantErr(join.answer().Err, kafka.ErrClosed)
-		b.wantState(PreparingRebalance, a, s)
-		next := s.nextInstance()
-		joins := []*call[Joined]{next.join(), a.join()}
-		for _, j := range joins {
-			testkit.Check(b, j.answer().Err)
-		}
-		sync := next.sync()
-		b.detach(next)
-		b.wantErr(sync.answer().Err, kafka.ErrClosed)
-		testkit.Check(b, a.sync().answer().Err)
-		b.wantAfter(session, "it is out", func() bool { return !b.has(next) })
-		s.wantNotified(0)
-		next.wantNotified(0)
 	})
 }

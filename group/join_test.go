@@ -2,7 +2,6 @@ package group
 
 import (
 	"fmt"
-	"maps"
 	"reflect"
 	"slices"
 	"strings"
@@ -37,7 +36,7 @@ func TestVote(t *testing.T) {
 			bubble(t, Options{}, func(b *fixture) {
 				var as []*actor
 				for i, ps := range strings.Fields(tc.members) {
-					a := b.local(fmt.Sprint(i))
+					a := b.steady(fmt.Sprint(i))
 					a.r.Protocols = protocols(strings.Split(ps, "")...)
 					as = append(as, a)
 				}
@@ -60,7 +59,7 @@ func TestVote(t *testing.T) {
 // A member may change its protocols as long as all current members still have one in common.
 func TestProtocolsChange(t *testing.T) {
 	bubble(t, Options{}, func(b *fixture) {
-		a, f := b.local("a"), b.local("f")
+		a, f := b.steady("a"), b.steady("f")
 		a.r.Protocols, f.r.Protocols = protocols("x", "y"), protocols("x", "y")
 		b.stable(a, f)
 		f.r.Protocols = protocols("y")
@@ -78,7 +77,7 @@ func TestProtocolsChange(t *testing.T) {
 			b.Fatalf("%+v", j)
 		}
 		testkit.Check(b, a.leave())
-		c := b.local("c")
+		c := b.steady("c")
 		c.r.ProtocolType, c.r.Protocols = "connect", protocols("eager")
 		if j := c.join().answer(); j.Err != nil || j.ProtocolType != "connect" || j.Protocol != "eager" {
 			b.Fatalf("%+v", j)
@@ -89,7 +88,7 @@ func TestProtocolsChange(t *testing.T) {
 // If a group has only a pending member id, the next member to join sets the protocol type, whatever the group's state.
 func TestProtocolTypeOfAGroupThatAMemberIsAboutToJoin(t *testing.T) {
 	bubble(t, Options{}, func(b *fixture) {
-		a, slow, p := b.local("a"), b.local("slow"), b.remote("p")
+		a, slow, p := b.steady("a"), b.steady("slow"), b.remote("p")
 		b.stable(a, slow)
 		p.r.RequireMemberID, p.r.ProtocolType = true, ConsumerProtocol
 		p.r.MemberID = p.join().answer().MemberID
@@ -107,11 +106,11 @@ func TestProtocolTypeOfAGroupThatAMemberIsAboutToJoin(t *testing.T) {
 // MaxSize counts members and pending ids. A member that leaves frees a slot.
 func TestGroupSize(t *testing.T) {
 	bubble(t, Options{MaxSize: 3}, func(b *fixture) {
-		a, s, p := b.local("a"), b.remote("s").withInstanceID("i"), b.remote("p")
+		a, s, p := b.steady("a"), b.remote("s").withInstanceID("i"), b.remote("p")
 		p.r.RequireMemberID = true
 		b.stable(a, s)
 		p.r.MemberID = p.join().answer().MemberID
-		for _, more := range []*actor{b.local("more"), b.remote("more"), b.remote("more").withInstanceID("j")} {
+		for _, more := range []*actor{b.steady("more"), b.remote("more"), b.remote("more").withInstanceID("j")} {
 			b.wantErr(more.join().answer().Err, kafka.ErrGroupFull)
 		}
 		b.wantState(Stable, a, s)
@@ -121,9 +120,9 @@ func TestGroupSize(t *testing.T) {
 		for _, j := range joins {
 			testkit.Check(b, j.answer().Err) // members of a full group go on
 		}
-		b.wantErr(b.local("more").join().answer().Err, kafka.ErrGroupFull)
+		b.wantErr(b.steady("more").join().answer().Err, kafka.ErrGroupFull)
 		testkit.Check(b, a.leave())
-		n := b.local("n")
+		n := b.steady("n")
 		n.join()
 		if !b.has(n) {
 			b.Fatal("no place")
@@ -131,8 +130,8 @@ func TestGroupSize(t *testing.T) {
 	})
 }
 
-// Each generation has one leader: the previous one if it joins, otherwise the oldest member. A local member that joined
-// last takes precedence, since it is not busy. Only the leader gets the member list, in a fixed order.
+// Each generation has one leader: the previous one if it joins, otherwise the oldest member. Only the leader
+// gets the member list, in a fixed order.
 func TestLeader(t *testing.T) {
 	bubble(t, Options{}, func(b *fixture) {
 		as := []*actor{b.remote("0"), b.remote("1"), b.remote("2").withInstanceID("i"), b.remote("3")}
@@ -171,36 +170,21 @@ func TestLeader(t *testing.T) {
 			testkit.Check(b, j.answer().Err)
 		}
 		leads(as[2], as[2:]...)
-		n, m := b.local("n"), b.local("m")
+		n, m := b.steady("n"), b.steady("m")
 		as = append(as[2:], n, m)
 		joins = []*call[Joined]{n.join(), m.join(), as[0].join(), as[1].join()}
 		for _, j := range joins {
 			testkit.Check(b, j.answer().Err)
 		}
 		leads(as[0], as...)
-		for _, last := range []*actor{n, m} {
-			as[1].r.Protocols = protocols("range", last.r.ClientID) // changed
-			joins = []*call[Joined]{as[1].join(), as[0].join()}
-			for _, a := range []*actor{n, m} {
-				if a != last {
-					joins = append(joins, a.join())
-				}
-			}
-			joins = append(joins, last.join())
-			for _, j := range joins {
-				testkit.Check(b, j.answer().Err)
-			}
-			leads(last, as...)
-		}
 	})
 }
 
 // A follower that rejoins unchanged gets the current generation. A changed follower, or the leader, starts a new one.
 func TestRejoinOfAStableGroup(t *testing.T) {
 	bubble(t, Options{}, func(b *fixture) {
-		leader, f := b.local("leader"), b.remote("f")
+		leader, f := b.steady("leader"), b.remote("f")
 		b.stable(leader, f)
-		leader.wantNotified(1)
 		before := f.joined()
 		if j := f.join().answer(); j.Err != nil || j.Generation != before.Generation || j.Leader != leader.r.MemberID ||
 			len(j.Members) > 0 {
@@ -210,7 +194,6 @@ func TestRejoinOfAStableGroup(t *testing.T) {
 			b.Fatalf("%+v", s)
 		}
 		b.wantState(Stable, leader, f)
-		leader.wantNotified(0)
 		for _, change := range []func(){
 			func() { f.r.Protocols = []Protocol{{"range", []byte("something else")}} },
 			func() { f.r.Protocols = append(slices.Clone(f.r.Protocols), Protocol{"other", nil}) },
@@ -220,7 +203,6 @@ func TestRejoinOfAStableGroup(t *testing.T) {
 			j := f.join()
 			j.waits()
 			b.wantState(PreparingRebalance, leader, f)
-			leader.wantNotified(1)
 			leader.join()
 			if a := j.answer(); a.Generation != before.Generation+1 {
 				b.Fatalf("%+v", a)
@@ -242,21 +224,18 @@ func TestRejoinOfAStableGroup(t *testing.T) {
 // one starts a new generation.
 func TestRejoinWhileTheAssignmentIsMade(t *testing.T) {
 	bubble(t, Options{}, func(b *fixture) {
-		leader, f := b.local("leader"), b.remote("f")
+		leader, f := b.steady("leader"), b.remote("f")
 		b.joinAll(leader, f)
-		leader.wantNotified(1)
 		for _, a := range []*actor{leader, f} {
 			before := a.joined()
 			if j := a.join().answer(); fmt.Sprint(j) != fmt.Sprint(before) {
 				b.Fatalf("%+v, was %+v", j, before)
 			}
 		}
-		leader.wantNotified(0)
 		waiting := f.sync()
-		n := b.local("n")
+		n := b.steady("n")
 		n.join()
 		b.wantErr(waiting.answer().Err, kafka.ErrRebalance)
-		leader.wantNotified(1)
 		leader.join()
 		f.join()
 		b.wantState(CompletingRebalance, leader, f, n)
@@ -271,9 +250,9 @@ func TestRejoinWhileTheAssignmentIsMade(t *testing.T) {
 // A repeated Join or Sync replaces the earlier one. Each is answered once.
 func TestDuplicates(t *testing.T) {
 	bubble(t, Options{}, func(b *fixture) {
-		leader, f := b.local("leader"), b.remote("f")
+		leader, f := b.steady("leader"), b.remote("f")
 		b.stable(leader, f)
-		n := b.local("n")
+		n := b.steady("n")
 		joins := []*call[Joined]{n.join(), n.join(), f.join(), f.join(), n.join()}
 		for _, j := range []int{0, 1, 2} {
 			b.wantErr(joins[j].answer().Err, kafka.ErrRebalance)
@@ -296,33 +275,12 @@ func TestDuplicates(t *testing.T) {
 	})
 }
 
-// Every generation reports the earliest subscription time of each topic, until the group becomes empty.
-func TestSince(t *testing.T) {
-	bubble(t, Options{}, func(b *fixture) {
-		a, f := b.local("a"), b.local("f")
-		a.r.Since = map[string]int64{"x": 7, "y": 8}
-		f.r.Since = map[string]int64{"y": 5, "z": 9}
-		b.stable(a)
-		first := a.joined().Since
-		b.joinAll(a, f)
-		want := map[string]int64{"x": 7, "y": 5, "z": 9}
-		if !maps.Equal(first, a.r.Since) || !maps.Equal(a.joined().Since, want) || !maps.Equal(f.joined().Since, want) {
-			b.Fatalf("%v, then %v and %v", first, a.joined().Since, f.joined().Since)
-		}
-		testkit.Check(b, a.leave())
-		testkit.Check(b, f.leave())
-		if j := a.nextInstance().join().answer(); !maps.Equal(j.Since, a.r.Since) {
-			b.Fatalf("%+v", j)
-		}
-	})
-}
-
 // The generation rises through every change of a group, including becoming empty (E2).
 func TestGenerationsRise(t *testing.T) {
 	bubble(t, Options{}, func(b *fixture) {
 		last := int32(0)
 		for range 5 {
-			a, f := b.local("a"), b.remote("f")
+			a, f := b.steady("a"), b.remote("f")
 			for _, j := range []Joined{a.join().answer(), func() Joined { c := f.join(); a.join(); return c.answer() }()} {
 				if j.Generation <= last {
 					b.Fatalf("%d after %d", j.Generation, last)
@@ -379,26 +337,24 @@ func TestPendingMember(t *testing.T) {
 	})
 	t.Run("stable", func(t *testing.T) {
 		bubble(t, Options{}, func(b *fixture) {
-			a := b.local("a")
+			a := b.steady("a")
 			b.stable(a)
 			pend(b)
 			b.advance(2 * session)
 			b.wantState(Stable, a)
-			a.wantNotified(0)
 		})
 	})
 	t.Run("leaves a stable group", func(t *testing.T) {
 		bubble(t, Options{}, func(b *fixture) {
-			a := b.local("a")
+			a := b.steady("a")
 			b.stable(a)
 			testkit.Check(b, pend(b).leave())
 			b.wantState(Stable, a)
-			a.wantNotified(0)
 		})
 	})
 	t.Run("while the assignment is made", func(t *testing.T) {
 		bubble(t, Options{}, func(b *fixture) {
-			a := b.local("a")
+			a := b.steady("a")
 			b.joinAll(a)
 			pend(b)
 			b.advance(2 * session)
@@ -407,7 +363,7 @@ func TestPendingMember(t *testing.T) {
 	})
 	t.Run("a rebalance waits", func(t *testing.T) {
 		bubble(t, Options{}, func(b *fixture) {
-			a, n := b.local("a"), b.local("n")
+			a, n := b.steady("a"), b.steady("n")
 			b.stable(a)
 			p := pend(b)
 			b.advance(time.Second)
@@ -420,7 +376,7 @@ func TestPendingMember(t *testing.T) {
 	})
 	t.Run("a rebalance goes on when it leaves", func(t *testing.T) {
 		bubble(t, Options{}, func(b *fixture) {
-			a, n := b.local("a"), b.local("n")
+			a, n := b.steady("a"), b.steady("n")
 			b.stable(a)
 			p := pend(b)
 			calls := []*call[Joined]{n.join(), a.join()}
@@ -432,11 +388,11 @@ func TestPendingMember(t *testing.T) {
 	})
 	t.Run("no longer than the rebalance timeout", func(t *testing.T) {
 		bubble(t, Options{}, func(b *fixture) {
-			a, p := b.local("a"), b.remote("p")
+			a, p := b.steady("a"), b.remote("p")
 			b.stable(a)
 			p.r.RequireMemberID, p.r.SessionTimeout = true, 10*rebalance
 			p.r.MemberID = p.join().answer().MemberID
-			n := b.local("n")
+			n := b.steady("n")
 			calls := []*call[Joined]{n.join(), a.join()}
 			b.wantAfter(rebalance, "generation begins", calls[0].answered)
 			b.wantState(CompletingRebalance, a, n)
@@ -450,58 +406,6 @@ func TestPendingMember(t *testing.T) {
 			s.r.RequireMemberID = true
 			testkit.Check(b, s.join().answer().Err)
 		})
-	})
-}
-
-// The Sync that comes with a Join is answered once, with the assignment of that Join's generation. It is not answered
-// again when a static member misses the next generation.
-func TestSyncThatCameWithAJoinIsAnsweredOnce(t *testing.T) {
-	bubble(t, Options{}, func(b *fixture) {
-		leader, s, n := b.remote("leader"), b.local("s").withInstanceID("i"), b.remote("n")
-		leader.r.SessionTimeout = 10 * rebalance
-		testkit.Check(b, leader.join().answer().Err)
-		synced := newCall[Synced](b, nil)
-		s.r.Synced = synced.done
-		joins := []*call[Joined]{s.join(), leader.join()}
-		for _, j := range joins {
-			testkit.Check(b, j.answer().Err)
-		}
-		synced.waits()
-		generation := leader.joined().Generation
-		testkit.Check(b, leader.sync().answer().Err)
-		if y := synced.answer(); string(y.Assignment) != string(share(generation, s.r.MemberID)) {
-			b.Fatalf("%+v", y)
-		}
-		joins = []*call[Joined]{n.join(), leader.join()}
-		b.advance(rebalance)
-		for _, j := range joins {
-			if a := j.answer(); a.Err != nil || a.Generation != generation+1 {
-				b.Fatalf("%+v", a)
-			}
-		}
-		b.syncAmong(leader, n)
-		b.wantState(Stable, leader, s, n)
-		synced.answer() // one and no more
-		// It has missed a generation, and does not join in the next one either.
-		joins = []*call[Joined]{leader.join(), n.join()}
-		b.advance(rebalance)
-		for _, j := range joins {
-			testkit.Check(b, j.answer().Err)
-		}
-		synced.answer()
-		// When it joins again it is answered anew.
-		again := newCall[Synced](b, nil)
-		s.r.Synced = again.done
-		joins = []*call[Joined]{s.join(), leader.join(), n.join()}
-		for _, j := range joins {
-			testkit.Check(b, j.answer().Err)
-		}
-		generation = leader.joined().Generation
-		b.syncAmong(leader, n)
-		if y := again.answer(); string(y.Assignment) != string(share(generation, s.r.MemberID)) {
-			b.Fatalf("%+v", y)
-		}
-		synced.answer()
 	})
 }
 
@@ -574,14 +478,11 @@ func TestJoinAdmission(t *testing.T) {
 	}
 }
 
-// The session timeout bounds are inclusive and do not apply to local members.
+// The session timeout bounds are inclusive.
 func TestSessionTimeoutBounds(t *testing.T) {
 	bubble(t, Options{}, func(b *fixture) {
-		for i, d := range []time.Duration{MinSessionTimeout, MaxSessionTimeout, time.Millisecond} {
+		for _, d := range []time.Duration{MinSessionTimeout, MaxSessionTimeout} {
 			a := b.remote("a")
-			if i == 2 {
-				a = b.local("a")
-			}
 			a.r.SessionTimeout = d
 			testkit.Check(b, a.join().answer().Err)
 			testkit.Check(b, a.leave())

@@ -11,7 +11,7 @@ import (
 	"github.com/runnelmq/runnel/internal/testkit"
 )
 
-// A scene is a group in some state: a remote, a local and a static member, of which the local one leads.
+// A scene is a group in some state: a leader, a dynamic follower and a static one.
 type scene struct {
 	*fixture
 	leader, remote, static *actor
@@ -32,7 +32,7 @@ var scenes = []struct {
 	}},
 	{PreparingRebalance, func(s *scene) {
 		s.stable(s.leader, s.remote, s.static)
-		s.local("n").join()
+		s.steady("n").join()
 	}},
 	{CompletingRebalance, func(s *scene) { s.joinAll(s.leader, s.remote, s.static) }},
 	{Stable, func(s *scene) { s.stable(s.leader, s.remote, s.static) }},
@@ -46,7 +46,7 @@ func onScene(t *testing.T, state State, fn func(s *scene)) {
 		}
 		bubble(t, Options{}, func(b *fixture) {
 			s := &scene{
-				fixture: b, leader: b.local("leader"), remote: b.remote("remote"), static: b.remote("static").withInstanceID("i"),
+				fixture: b, leader: b.steady("leader"), remote: b.remote("remote"), static: b.remote("static").withInstanceID("i"),
 			}
 			sc.make(s)
 			d := b.describe()
@@ -66,7 +66,7 @@ var identities = []struct {
 }{
 	{"right", func(s *scene) Identity { return s.of(s.remote) }},
 	{"right static", func(s *scene) Identity { return s.of(s.static) }},
-	{"right local", func(s *scene) Identity { return s.of(s.leader) }},
+	{"right leader", func(s *scene) Identity { return s.of(s.leader) }},
 	{"static without its instance id", func(s *scene) Identity { id := s.of(s.static); id.InstanceID = ""; return id }},
 	{"unknown", func(s *scene) Identity { id := s.of(s.remote); id.MemberID = "unknown"; return id }},
 	{"none", func(s *scene) Identity { id := s.of(s.remote); id.MemberID = ""; return id }},
@@ -76,7 +76,7 @@ var identities = []struct {
 	{"fenced", func(s *scene) Identity { id := s.of(s.static); id.MemberID = "old instance"; return id }},
 	{"another instance", func(s *scene) Identity { id := s.of(s.remote); id.InstanceID = "j"; return id }},
 	{"another's instance", func(s *scene) Identity { id := s.of(s.remote); id.InstanceID = "i"; return id }},
-	{"stale local", func(s *scene) Identity { id := s.of(s.leader); id.Generation--; return id }},
+	{"stale leader", func(s *scene) Identity { id := s.of(s.leader); id.Generation--; return id }},
 }
 
 // of returns the identity of a member of the scene.
@@ -211,7 +211,7 @@ func TestFenceOfRemoteTransactions(t *testing.T) {
 		t.Run(state.String(), func(t *testing.T) {
 			onScene(t, state, func(s *scene) {
 				ran := 0
-				fence := func(id Identity) error { return s.c.FenceRemoteTxn(id, func() error { ran++; return nil }) }
+				fence := func(id Identity) error { return s.c.FenceRemoteTxn(id, nil, func() error { ran++; return nil }) }
 				testkit.Check(s, fence(Identity{Group: groupName, Generation: -1}))
 				want := 1
 				if state == CompletingRebalance || state == Stable {
@@ -234,7 +234,7 @@ func TestFenceOfRemoteTransactions(t *testing.T) {
 func TestFenceReturnsTheErrorOfWhatItGuards(t *testing.T) {
 	onScene(t, Stable, func(s *scene) {
 		reason := errors.New("reason")
-		if err := s.c.Fence(s.of(s.remote), func() error { return reason }); err != reason {
+		if err := s.c.Fence(s.of(s.remote), nil, func() error { return reason }); err != reason {
 			s.Fatal(err)
 		}
 	})
@@ -261,11 +261,10 @@ func TestSyncSaysTheProtocol(t *testing.T) {
 	}
 }
 
-// A local member may commit until a later generation has its assignment, even across generations that never get one. A
-// remote member may commit until the next generation starts (E2).
+// A classic member may commit until the next generation starts (E2).
 func TestHowLongAGenerationLasts(t *testing.T) {
 	bubble(t, Options{}, func(b *fixture) {
-		a, f, n, m := b.local("a"), b.remote("f"), b.local("n"), b.local("m")
+		a, f, n, m := b.steady("a"), b.remote("f"), b.steady("n"), b.steady("m")
 		b.stable(a, f)
 		before := a.identity()
 		remote := f.identity()
@@ -276,14 +275,12 @@ func TestHowLongAGenerationLasts(t *testing.T) {
 		b.wantErr(b.fence(before), nil)
 		f.join()
 		b.wantState(CompletingRebalance, a, f, n)
-		b.wantErr(b.fence(before), nil)
 		b.wantErr(b.fence(remote), illegal)
 		b.wantErr(a.fence(), again)
 		b.wantErr(f.fence(), again)
 		b.wantErr(n.fence(), again)
 		joins := []*call[Joined]{m.join()} // the generation of three never has an assignment
 		b.wantState(PreparingRebalance, a, f, n, m)
-		b.wantErr(b.fence(before), nil)
 		b.wantErr(b.fence(remote), illegal)
 		for _, x := range []*actor{a, f, n} {
 			joins = append(joins, x.join())
@@ -291,8 +288,7 @@ func TestHowLongAGenerationLasts(t *testing.T) {
 		for _, j := range joins {
 			testkit.Check(b, j.answer().Err)
 		}
-		b.wantErr(b.fence(before), nil)
-		testkit.Check(b, b.leader(a, f, n, m).sync().answer().Err)
+		testkit.Check(b, a.sync().answer().Err)
 		b.wantState(Stable, a, f, n, m)
 		b.wantErr(b.fence(before), illegal)
 		testkit.Check(b, a.sync().answer().Err)
@@ -303,14 +299,13 @@ func TestHowLongAGenerationLasts(t *testing.T) {
 // A member that missed a whole generation cannot commit its old partitions, which have other owners by now (E1, E2).
 func TestNoCommitPastAGenerationThatWasMissed(t *testing.T) {
 	bubble(t, Options{}, func(b *fixture) {
-		lead, slow, n := b.local("lead"), b.local("slow"), b.local("n")
+		lead, slow, n := b.steady("lead"), b.steady("slow"), b.steady("n")
 		b.stable(lead, slow)
 		before := slow.identity()
 		joins := []*call[Joined]{n.join(), slow.join(), lead.join()}
 		for _, j := range joins {
 			testkit.Check(b, j.answer().Err)
 		}
-		b.wantErr(b.fence(before), nil) // no member has its assignment yet
 		testkit.Check(b, lead.sync().answer().Err)
 		testkit.Check(b, n.sync().answer().Err)
 		b.wantErr(n.fence(), nil)
@@ -340,9 +335,9 @@ func TestNothingHappensWhileFenceRuns(t *testing.T) {
 					id = Identity{Group: groupName, Generation: -1}
 				}
 				entered := make(chan struct{})
-				n := s.local("n")
+				n := s.steady("n")
 				joins := newCall[Joined](s.fixture, nil)
-				err := s.c.Fence(id, func() error {
+				err := s.c.Fence(id, nil, func() error {
 					go func() {
 						s.c.Join(n.r, joins.done)
 						close(entered)
@@ -370,7 +365,7 @@ func TestNothingHappensWhileFenceRuns(t *testing.T) {
 // are ignored.
 func TestAssignmentIsTheLeaders(t *testing.T) {
 	bubble(t, Options{}, func(b *fixture) {
-		leader, f, n := b.local("leader"), b.remote("f"), b.local("n")
+		leader, f, n := b.steady("leader"), b.remote("f"), b.steady("n")
 		b.joinAll(leader, f, n)
 		send := func(a *actor, what string) *call[Synced] {
 			c := newCall[Synced](b, nil)

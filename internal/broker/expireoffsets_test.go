@@ -76,7 +76,7 @@ func (a *agingBroker) expireAndCheck(when string, want ...string) {
 	}
 }
 
-// joiner is a member of the group.
+// joiner is a classic member of the group.
 type joiner struct {
 	a  *agingBroker
 	r  group.JoinRequest
@@ -88,7 +88,6 @@ func (a *agingBroker) member(topic string, assignors ...group.Assignor) *joiner 
 	m := &joiner{
 		a: a, r: group.JoinRequest{
 			Group: "g", SessionTimeout: 10 * time.Second, RebalanceTimeout: time.Minute, ProtocolType: group.ConsumerProtocol,
-			Notify: func() {}, InitialDelay: 3 * time.Second,
 		},
 	}
 	for _, x := range assignors {
@@ -121,7 +120,7 @@ func TestOffsetsDoNotExpireWhileMembersJoin(t *testing.T) {
 	}{
 		{"a remote member waits for others", func(a *agingBroker) {
 			m := a.member("a", group.Range())
-			m.r.Notify = nil
+			m.r.InitialDelay = 3 * time.Second
 			m.join()
 		}, group.PreparingRebalance},
 		{"the assignment is in the making", func(a *agingBroker) {
@@ -153,12 +152,14 @@ func TestOffsetsDoNotExpireWhileMembersJoin(t *testing.T) {
 // millisecond, when the group becomes empty. The group is then removed with them.
 func TestOffsetsExpireInAStableAndInAnEmptyGroup(t *testing.T) {
 	withAgingBroker(t, func(a *agingBroker) {
-		m := a.member("a", group.Range()).join()
-		m.sync()
-		n := a.member("b", group.Range()).join()
-		m.join()
-		n.sync()
-		m.sync()
+		for _, topic := range []string{"a", "b"} {
+			testkit.Must(a.Groups().ConsumerHeartbeat(group.HeartbeatRequest{
+				Identity: group.Identity{Group: "g", MemberID: topic}, Topics: []string{topic},
+				Local: &group.Local{
+					Assignors: []group.Assignor{group.Range()}, Notify: func(bool) {}, Busy: func() time.Duration { return 0 },
+				},
+			}))(t)
+		}
 		time.Sleep(retention)
 		a.expireAndCheck("before it is over", a.topics...)
 		time.Sleep(time.Millisecond)
@@ -166,9 +167,8 @@ func TestOffsetsExpireInAStableAndInAnEmptyGroup(t *testing.T) {
 		if s := a.state(); s != group.Stable {
 			t.Fatalf("state %v", s)
 		}
-		for _, x := range []*joiner{n, m} {
-			testkit.Check(t, a.Groups().Leave(x.r.Group, x.r.MemberID, ""))
-			a.expireAndCheck("when one has left", "a", "b")
+		for _, id := range []string{"b", "a"} {
+			testkit.Check(t, a.Groups().Leave("g", id, ""))
 		}
 		time.Sleep(retention)
 		a.expireAndCheck("empty for so long", "a", "b")
@@ -231,8 +231,7 @@ func (d *manualClockBroker) join() group.Identity {
 	s := group.NewSubscription(group.Range(), []string{"a"}, nil, -1)
 	joined, synced := make(chan group.Joined, 1), make(chan error, 1)
 	d.Groups().Join(group.JoinRequest{
-		Group: "g", SessionTimeout: time.Hour, RebalanceTimeout: time.Hour, ProtocolType: group.ConsumerProtocol,
-		Notify:    func() {},
+		Group: "g", SessionTimeout: group.MaxSessionTimeout, RebalanceTimeout: time.Hour, ProtocolType: group.ConsumerProtocol,
 		Protocols: []group.Protocol{{Name: "range", Metadata: s.Append(nil)}},
 	}, func(j group.Joined) { joined <- j })
 	j := <-joined

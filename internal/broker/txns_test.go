@@ -573,7 +573,7 @@ func TestOffsetsOfNoMemberInATransaction(t *testing.T) {
 		joined := make(chan group.Joined, 1)
 		l.Groups().Join(group.JoinRequest{
 			Group: "g", SessionTimeout: time.Minute, RebalanceTimeout: time.Minute, ProtocolType: group.ConsumerProtocol,
-			Protocols: []group.Protocol{{Name: "range"}}, Notify: func() {},
+			Protocols: []group.Protocol{{Name: "range"}},
 		},
 			func(j group.Joined) { joined <- j })
 		testkit.Check(l, (<-joined).Err)
