@@ -213,7 +213,7 @@ func eachSeed(t *testing.T, f func(t *testing.T, rng *rand.Rand)) {
 }
 
 func builtIn() []group.Assignor {
-	return []group.Assignor{group.Range(), group.RoundRobin(), group.Sticky(), group.CooperativeSticky()}
+	return []group.Assignor{group.Range(), group.RoundRobin(), group.Sticky(), group.CooperativeSticky(), group.Uniform()}
 }
 
 // topology is a group before a rebalance, and the topics that are there.
@@ -222,15 +222,19 @@ type topology struct {
 	partitions map[string]int32
 	next       int // number of the next member
 	uniform    bool
+	classes    int // if not 0, two subscriptions are equal or disjoint
 }
 
 // randomTopology is of any size up to 12 members and 8 topics of 12 partitions, or small enough to try out every
 // assignment.
 func randomTopology(rng *rand.Rand) *topology {
-	top := &topology{partitions: map[string]int32{}, uniform: rng.IntN(2) == 0}
+	top := &topology{partitions: map[string]int32{}, uniform: rng.IntN(3) == 0}
 	members, topics, partitions := 1+rng.IntN(12), 1+rng.IntN(8), 13
 	if rng.IntN(3) == 0 {
 		members, topics, partitions = 1+rng.IntN(4), 1+rng.IntN(3), 3
+	}
+	if !top.uniform && rng.IntN(3) == 0 {
+		top.classes = 2 + rng.IntN(3)
 	}
 	for i := range topics {
 		top.partitions[fmt.Sprint("t", i)] = int32(rng.IntN(partitions))
@@ -257,8 +261,9 @@ func (top *topology) join(rng *rand.Rand) {
 
 // subscription is a choice of topics; one may be named twice, and one may not be there.
 func (top *topology) subscription(rng *rand.Rand) (topics []string) {
-	for _, t := range slices.Sorted(maps.Keys(top.partitions)) {
-		if rng.IntN(3) > 0 {
+	class := rng.IntN(max(top.classes, 1))
+	for i, t := range slices.Sorted(maps.Keys(top.partitions)) {
+		if top.classes > 0 && i%top.classes == class || top.classes == 0 && rng.IntN(3) > 0 {
 			topics = append(topics, t)
 		}
 	}
@@ -438,6 +443,7 @@ var differences = []struct {
 	of   func(rng *rand.Rand, i int, all []string) []string
 }{
 	{"uniform", func(_ *rand.Rand, _ int, all []string) []string { return all }},
+	{"disjoint", func(_ *rand.Rand, i int, all []string) []string { return []string{all[i%len(all)]} }},
 	{"all but one", func(_ *rand.Rand, i int, all []string) []string {
 		return slices.Delete(slices.Clone(all), i%len(all), i%len(all)+1)
 	}},

@@ -73,7 +73,10 @@ func (g *group) describe() Description {
 	if !g.incremental || len(g.members) == 0 {
 		return d
 	}
-	d.TargetEpoch, d.Topics, d.Assigning = g.targetEpoch, g.topics, g.assigning
+	d.TargetEpoch, d.Topics = g.targetEpoch, g.topics
+	if g.assigning != nil {
+		d.Assigning = g.assigning.caller.id
+	}
 	switch {
 	case g.needsTarget() || slices.ContainsFunc(g.members, func(m *member) bool { return m.surplus > 0 }):
 		d.State = PreparingRebalance

@@ -32,7 +32,8 @@
 // Metadata and assignments pass through as opaque bytes, so any kind of client can join.
 //
 // The first member of another kind makes the group incremental, and the coordinator translates for the classic ones.
-// The group is classic again after the last such member has left. Generation and group epoch are one counter.
+// The group is classic again after the last such member has left. Generation and group epoch are one counter. A classic
+// member has its rebalance timeout for each Join or Sync that the group needs of it.
 //
 // # Invariants
 //

@@ -153,11 +153,13 @@ func (g *group) validateMember(id Identity) (*member, error) {
 	return m, nil
 }
 
-// fenceInstance tells the current instance of a static member that another one takes its place.
-func (g *group) fenceInstance(m *member) {
+// fenceInstance tells the current instance of a static member that another one takes its place, with a new id.
+func (g *group) fenceInstance(m *member, id string) {
 	g.answerJoin(m, Joined{Err: fencedInstance(m.instance), MemberID: m.id, Generation: -1})
 	g.answerSync(m, Synced{Err: fencedInstance(m.instance)})
 	g.notify(m)
+	delete(g.ids, m.id)
+	m.id, g.ids[id] = id, m
 }
 
 func fencedInstance(instance string) error {

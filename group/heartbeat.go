@@ -30,7 +30,7 @@ type HeartbeatRequest struct {
 	ServerAssignor       string  // a remote member's vote: "uniform" or "range"
 	Owned                []kafka.TopicPartition
 	MaxSize              int    // if not 0, replaces that of Options
-	Local                *Local // set by a member in this process
+	Local                *Local // set by a member in this process, except in a leave
 	// Since holds, by topic, the value of Topics.Changes when a local member subscribed.
 	Since map[string]int64
 	// Rebalance starts a new group epoch even if nothing has changed.
@@ -84,21 +84,22 @@ func (c *Coordinator) ConsumerHeartbeat(r HeartbeatRequest) (resp HeartbeatRespo
 	if r.Generation == JoinEpoch {
 		m, err = g.joinByHeartbeat(&r)
 	} else {
-		m, err = g.checkEpoch(r.Identity)
+		m, err = g.checkEpoch(r.Identity, r.Local != nil)
 	}
 	if err != nil {
 		g.evictIfEmpty()
 		return resp, err
 	}
 	g.applyHeartbeat(m, &r, pattern)
+	id := m.id
 	if err := g.step(m, r.Owned); err != nil {
-		if r.MemberID == "" && g.byID(m.id) == m { // it has not learnt its id, so it cannot come back with it
+		if r.MemberID == "" && g.byID(id) == m { // it has not learnt its id, so it cannot come back with it
 			g.leaveOrDetach(m, m.instance != "")
 		}
 		return resp, err
 	}
 	resp = HeartbeatResponse{
-		MemberID: m.id, Epoch: m.epoch, Assignment: m.partitions(isUsable), Topics: g.topics, Since: g.since,
+		MemberID: m.id, Epoch: m.epoch, Assignment: m.usable(), Topics: g.topics, Since: g.since,
 		Changed: m.untold || r.Generation != m.epoch, Waiting: !m.atTarget() || g.needsTarget(),
 	}
 	m.untold = false
@@ -144,6 +145,9 @@ func (g *group) joinByHeartbeat(r *HeartbeatRequest) (*member, error) {
 	if err := g.upgrade(); err != nil {
 		return nil, err
 	}
+	if m != nil && m.isNew { // the upgrade has removed it
+		m = nil
+	}
 	id := r.MemberID
 	if id == "" {
 		id = NewMemberID(cmp.Or(r.InstanceID, r.ClientID, g.name))
@@ -165,27 +169,28 @@ func (g *group) seat(m *member, id, instance string, k kind) *member {
 	g.forgetPending(id)
 	if m == nil {
 		m = g.newMember(id, instance)
-		g.members = append(g.members, m)
+		g.add(m)
 		g.outdateTarget()
 	} else if m.id != id {
-		g.fenceInstance(m)
+		g.fenceInstance(m, id)
 		g.abandonAssignor(m)
 		m.revocation.cancel()
 	}
-	m.id, m.kind, m.local, m.away, m.untold = id, k, nil, false, true
+	m.kind, m.local, m.away, m.untold = k, nil, false, true
 	m.session.cancel()
+	m.rejoin.cancel()
 	g.touch(m)
 	return m
 }
 
 // checkEpoch returns the sender of a heartbeat. Its epoch may be behind, because the coordinator advances a member that
 // has nothing to give up, and because responses get lost. It never goes back.
-func (g *group) checkEpoch(id Identity) (*member, error) {
+func (g *group) checkEpoch(id Identity, local bool) (*member, error) {
 	m, err := g.identify(id)
 	switch {
 	case err != nil:
 		return nil, err
-	case m.kind == kindClassic || m.away:
+	case m.kind == kindClassic || m.away || local != isLocal(m):
 		return nil, unknownMember(id.MemberID)
 	case id.Generation < m.seen || id.Generation > m.epoch:
 		return nil, fmt.Errorf("%w: %d, the member is in epoch %d", kafka.ErrFencedEpoch, id.Generation, m.epoch)
@@ -208,7 +213,7 @@ func (g *group) applyHeartbeat(m *member, r *HeartbeatRequest, pattern *regexp.R
 	if r.Regexp != nil && *r.Regexp != m.regexp() {
 		m.pattern, changed = pattern, true
 	}
-	if r.ServerAssignor != "" && m.protocol(r.ServerAssignor) == nil {
+	if m.kind == kindRemote && r.ServerAssignor != "" && m.protocol(r.ServerAssignor) == nil {
 		m.protocols, changed = []Protocol{{Name: r.ServerAssignor}}, true
 	}
 	if changed {
@@ -222,12 +227,17 @@ func (g *group) applyHeartbeat(m *member, r *HeartbeatRequest, pattern *regexp.R
 // step brings the target up to date, reconciles m, and saves what a response would reveal. It may release the lock
 // meanwhile.
 func (g *group) step(m *member, owned []kafka.TopicPartition) error {
+	m.steps++
 	if err := g.updateTarget(m); err != nil {
 		return err
 	}
 	g.settleLoans(m)
 	g.reconcile(m, owned)
-	return g.saveIfDue()
+	err := g.saveIfDue()
+	if err != nil {
+		m.revocation.cancel() // it cannot be told what to give up
+	}
+	return err
 }
 
 func (g *group) leaveByHeartbeat(id Identity) error {
@@ -267,7 +277,7 @@ func (c *Coordinator) GiveUp(id Identity, tps []kafka.TopicPartition) (surplus [
 		return nil
 	}
 	defer g.unlock()
-	m, err := g.checkEpoch(id)
+	m, err := g.checkEpoch(id, true)
 	if err != nil {
 		return nil
 	}

@@ -34,18 +34,22 @@ const (
 // A fixture is a coordinator in virtual time, over a simulated disk.
 type fixture struct {
 	*testing.T
-	o     Options
-	disk  *vfs.Sim
-	store *meta.Store
-	c     *Coordinator
-	calls []interface{ times() int }
+	o      Options
+	disk   *vfs.Sim
+	store  *meta.Store
+	c      *Coordinator
+	calls  []interface{ times() int }
+	topics fakeTopics       // at first t, with 6 partitions
+	grants map[grant]string // see peer.record
 }
 
 // bubble runs fn with a fixture. At the end every call has been answered once.
 func bubble(t *testing.T, o Options, fn func(b *fixture)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		b := &fixture{T: t, o: o, disk: vfs.NewSim(1)}
+		b := &fixture{T: t, o: o, disk: vfs.NewSim(1), grants: map[grant]string{}}
+		b.topics.grow("t", 6)
+		b.o.Topics = &b.topics
 		b.open()
 		defer b.close()
 		fn(b)

@@ -188,7 +188,7 @@ func (g *group) addMember(r *JoinRequest, done func(Joined)) {
 		g.protocolType, g.emptySince, g.incremental = r.ProtocolType, 0, false
 		g.initialDelay = cmp.Or(r.InitialDelay, g.c.o.InitialDelay)
 	}
-	g.members = append(g.members, m)
+	g.add(m)
 	g.arrived = true
 	g.updateMember(m, r)
 	m.joining = done
@@ -234,8 +234,7 @@ func sameProtocols(a, b []Protocol) bool {
 // compared instead of bytes, because the generation in the subscription differs after a restart.
 func (g *group) replaceStatic(m *member, r *JoinRequest, done func(Joined)) (memberID string) {
 	old, subscribed := m.id, m.subscribed(g.protocol)
-	g.fenceInstance(m)
-	m.id = NewMemberID(m.instance)
+	g.fenceInstance(m, NewMemberID(m.instance))
 	leads := g.leader == old
 	if leads {
 		g.leader = m.id

@@ -17,8 +17,8 @@ const busyAfter = 100 * time.Millisecond
 // two members that poll in turn would pass it back and forth for ever.
 type lending struct {
 	loans     map[kafka.TopicPartition]loan
-	orphans   map[kafka.TopicPartition]bool // without an owner since the assignor ran
-	lendTimer deadline                      // runs while an orphan waits for a member that may turn out to be busy
+	orphans   map[kafka.TopicPartition]*member // without an owner since the assignor ran, and whose target they are in
+	lendTimer deadline                         // runs while an orphan waits for a member that may turn out to be busy
 }
 
 type loan struct{ from, to *member }
@@ -28,101 +28,132 @@ func (m *member) isBusy() bool { return m.away || m.local != nil && m.local.Busy
 // planLoans adjusts a new target. Only balancing assignors allow it: with the others it matters which member gets which
 // partition.
 func (g *group) planLoans(a Assignor) {
-	g.loans, g.orphans = map[kafka.TopicPartition]loan{}, map[kafka.TopicPartition]bool{}
+	g.loans, g.orphans = map[kafka.TopicPartition]loan{}, map[kafka.TopicPartition]*member{}
 	if !onlyBalances(a) {
 		return
 	}
+	mv := moves{}
 	for _, m := range g.members {
-		for _, tp := range slices.Clone(m.target) {
+		for _, tp := range m.target {
 			if m.held[tp] != nil {
 				continue
 			}
 			owners := g.owners[tp]
 			switch {
 			case len(owners) == 0:
-				g.orphans[tp] = true
+				g.orphans[tp] = m
 			case isUsable(owners[0].held[tp]) && owners[0].subscribes(tp.Topic) && !owners[0].away && m.isBusy():
-				g.lend(tp, m, owners[0])
+				g.lend(mv, tp, m, owners[0])
 			}
 		}
 	}
+	mv.apply()
 	g.moveOrphans()
 }
 
 // moveOrphans lends the orphans of busy members to the least loaded subscribers that are not busy.
 func (g *group) moveOrphans() (moved bool) {
-	if len(g.orphans) == 0 {
-		g.lendTimer.cancel()
+	var waiting []kafka.TopicPartition
+	for tp, m := range g.orphans {
+		if m.isBusy() {
+			waiting = append(waiting, tp)
+		} else {
+			g.watch(m)
+		}
+	}
+	if len(waiting) == 0 {
 		return false
 	}
-	var busy, ready []*member
-	for _, m := range g.members {
-		if m.isBusy() {
-			busy = append(busy, m)
-		} else {
-			ready = append(ready, m)
-		}
-	}
-	for _, m := range busy {
-		for _, tp := range slices.Clone(m.target) {
-			if !g.orphans[tp] {
-				continue
-			}
-			if to := leastLoaded(ready, tp.Topic); to != nil {
-				g.lend(tp, m, to)
-				moved = true
+	slices.SortFunc(waiting, kafka.TopicPartition.Compare)
+	ready, mv := slices.DeleteFunc(slices.Clone(g.members), (*member).isBusy), moves{}
+	var takers []*member
+	var loads []int
+	gained := map[*member]int{}
+	for i, tp := range waiting {
+		if i == 0 || tp.Topic != waiting[i-1].Topic {
+			takers, loads = takers[:0], loads[:0]
+			for _, m := range ready {
+				if m.subscribes(tp.Topic) {
+					takers, loads = append(takers, m), append(loads, len(m.target)+gained[m])
+				}
 			}
 		}
+		if len(takers) > 0 {
+			k := slices.Index(loads, slices.Min(loads))
+			g.lend(mv, tp, g.orphans[tp], takers[k])
+			g.watch(takers[k])
+			loads[k]++
+			gained[takers[k]]++
+		}
 	}
-	if g.lendTimer.at.IsZero() && slices.ContainsFunc(ready, func(m *member) bool {
-		return m.local != nil && slices.ContainsFunc(m.target, func(tp kafka.TopicPartition) bool { return g.orphans[tp] })
-	}) {
+	return mv.apply()
+}
+
+// watch looks at the orphans again soon, if m can turn out to be busy.
+func (g *group) watch(m *member) {
+	if isLocal(m) && g.lendTimer.at.IsZero() {
 		g.lendTimer.set(busyAfter)
 	}
-	return moved
 }
 
-func leastLoaded(members []*member, topic string) (best *member) {
-	for _, m := range members {
-		if (best == nil || len(m.target) < len(best.target)) && m.subscribes(topic) {
-			best = m
-		}
+// lend adds a move to mv. A move back to the member that the assignor chose ends the loan.
+func (g *group) lend(mv moves, tp kafka.TopicPartition, from, to *member) {
+	mv[tp] = loan{from, to}
+	if g.orphans[tp] != nil {
+		g.orphans[tp] = to
 	}
-	return best
-}
-
-func (g *group) lend(tp kafka.TopicPartition, from, to *member) {
-	moveTarget(tp, from, to)
 	if l, ok := g.loans[tp]; ok {
 		from = l.from
 	}
-	g.loans[tp] = loan{from, to}
+	if g.loans[tp] = (loan{from, to}); from == to {
+		delete(g.loans, tp)
+	}
 }
 
-func moveTarget(tp kafka.TopicPartition, from, to *member) {
-	i, _ := slices.BinarySearchFunc(from.target, tp, kafka.TopicPartition.Compare)
-	from.target = slices.Delete(from.target, i, i+1)
-	i, _ = slices.BinarySearchFunc(to.target, tp, kafka.TopicPartition.Compare)
-	to.target = slices.Insert(to.target, i, tp)
+// moves collects changes of targets, so that each target is rewritten once.
+type moves map[kafka.TopicPartition]loan
+
+func (mv moves) apply() (moved bool) {
+	changed := map[*member]bool{}
+	for tp, l := range mv {
+		l.to.target = append(l.to.target, tp)
+		changed[l.from], changed[l.to] = true, true
+	}
+	for m := range changed {
+		m.target = slices.DeleteFunc(m.target, func(tp kafka.TopicPartition) bool {
+			return mv[tp].from == m && mv[tp].to != m
+		})
+		slices.SortFunc(m.target, kafka.TopicPartition.Compare)
+		m.target = slices.Compact(m.target)
+	}
+	return len(mv) > 0
 }
 
-// lendOrphans is for when a member may have become busy.
-func (g *group) lendOrphans() { g.settleLoans(nil) }
+// lendOrphans is for when a member may have become busy. If all subscribers are, the first to poll takes the orphans.
+func (g *group) lendOrphans() {
+	g.settleLoans(nil)
+	if len(g.orphans) == 0 {
+		return
+	}
+	for _, m := range g.members {
+		if m.isBusy() {
+			g.notify(m)
+		}
+	}
+}
 
 // settleLoans returns to m what was lent from it, and lends the orphans that can be lent now.
 func (g *group) settleLoans(m *member) {
 	if g.needsTarget() { // the next target replaces all loans
 		return
 	}
-	moved := false
+	mv := moves{}
 	for tp, l := range g.loans {
 		if l.from == m {
-			moveTarget(tp, l.to, m)
-			delete(g.loans, tp)
-			moved = true
+			g.lend(mv, tp, l.to, m)
 		}
 	}
-	if g.moveOrphans() || moved {
+	if returned := mv.apply(); g.moveOrphans() || returned {
 		g.generation++
 		g.announceTarget()
 	}

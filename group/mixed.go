@@ -45,13 +45,16 @@ func (g *group) upgrade() error {
 }
 
 // unassignedClaims returns the partitions that a cooperative member owned at its last Join and may still be revoking.
+// If several members claim one, it waits for all of them.
 func (g *group) unassignedClaims(m *member) []kafka.TopicPartition {
 	s, _ := subscriptionOf(ConsumerProtocol, m.protocols)
-	return slices.DeleteFunc(s.Owned, func(tp kafka.TopicPartition) bool { return len(g.owners[tp]) > 0 })
+	return slices.DeleteFunc(s.Owned, func(tp kafka.TopicPartition) bool {
+		return slices.ContainsFunc(g.owners[tp], func(x *member) bool { return x.targets(tp) })
+	})
 }
 
 // adoptAssignments builds the state of an incremental group from the members' encoded subscriptions and assignments.
-// These become the target, unless a partition is left over.
+// These become the target, unless a partition is left over, shared, or with a member that does not subscribe to it.
 func (g *group) adoptAssignments(revoking func(*member) []kafka.TopicPartition) {
 	g.incremental, g.state, g.protocolType, g.leader, g.emptySince = true, Stable, ConsumerProtocol, "", 0
 	g.targetEpoch, g.changes = g.generation, g.c.o.Topics.Changes()
@@ -72,19 +75,22 @@ func (g *group) adoptAssignments(revoking func(*member) []kafka.TopicPartition) 
 		hold(m, tps, false)
 		m.target, m.assignment = m.partitions(isHeld), nil
 	}
-	total := 0
+	total, valid := 0, true
 	for _, m := range g.members {
 		if !m.away {
 			hold(m, revoking(m), true)
 		}
 		g.compare(m)
 		total += len(m.target)
+		valid = valid && !slices.ContainsFunc(m.target, func(tp kafka.TopicPartition) bool {
+			return len(g.owners[tp]) > 1 || !m.subscribes(tp.Topic)
+		})
 	}
 	g.topics = g.lookUpTopics()
 	for _, t := range g.topics {
 		total -= int(t.Partitions)
 	}
-	if total < 0 {
+	if total != 0 || !valid {
 		g.outdateTarget()
 	}
 }
@@ -120,7 +126,7 @@ func (g *group) joinMixed(m *member, r *JoinRequest, done func(Joined)) (memberI
 	g.renewSession(m)
 	g.onSubscribed(m)
 	if err := g.step(m, append([]kafka.TopicPartition{}, s.Owned...)); err != nil {
-		if isNew && g.byID(m.id) == m { // it may come back with another id
+		if isNew && m.steps == 1 && g.byID(m.id) == m { // it may come back with another id
 			g.removeAndRebalance(m, err)
 		}
 		return "", err
@@ -137,29 +143,32 @@ func (g *group) syncMixed(m *member, r *SyncRequest) Synced {
 	if r.ProtocolType != "" && r.ProtocolType != ConsumerProtocol || m.protocol(protocol) == nil {
 		return Synced{Err: fmt.Errorf("%w: %q %q", kafka.ErrInconsistentProtocol, r.ProtocolType, r.Protocol)}
 	}
+	_ = g.updateTarget(nil) // a topic may be gone since the Join
 	if m.untold {
 		return Synced{Err: kafka.ErrRebalance}
 	}
 	m.synced = true
+	m.rejoin.cancel()
 	return Synced{
-		ProtocolType: ConsumerProtocol, Protocol: protocol, Assignment: AppendAssignment(nil, m.partitions(isUsable)),
+		ProtocolType: ConsumerProtocol, Protocol: protocol, Assignment: AppendAssignment(nil, m.usable()),
 	}
 }
 
-// heartbeatMixed asks for a Join only if the member's partitions change, because an eager member stops for it.
+// heartbeatMixed answers a Heartbeat. The member has its rebalance timeout for a Join or Sync that it owes.
 func (g *group) heartbeatMixed(m *member) error {
 	if err := g.updateTarget(m); err != nil {
 		return err
 	}
-	g.limitRevocation(m)
-	if m.untold || m.surplus > 0 || g.canTake(m) {
-		return kafka.ErrRebalance
+	allClassic := !slices.ContainsFunc(g.members, func(x *member) bool { return x.kind != kindClassic })
+	// An eager member stops for a Join, so a new epoch alone is no reason for one. But a leader trusts only the claims
+	// of the latest generation, so all members reach the same one before a downgrade.
+	mustJoin := m.untold || m.surplus > 0 || g.canTake(m) || allClassic && m.seen != g.generation
+	if !mustJoin && m.synced {
+		m.rejoin.cancel()
+	} else if m.rejoin.at.IsZero() {
+		m.rejoin.set(m.rebalanceTimeout)
 	}
-	if slices.ContainsFunc(g.members, func(x *member) bool { return x.kind != kindClassic }) {
-		return nil
-	}
-	// A leader trusts only the claims of the latest generation, so all members reach the same one first.
-	if m.seen != g.generation || g.tryDowngrade() {
+	if mustJoin || allClassic && g.tryDowngrade() {
 		return kafka.ErrRebalance
 	}
 	return nil
@@ -168,12 +177,15 @@ func (g *group) heartbeatMixed(m *member) error {
 // tryDowngrade returns a group of classic members to their protocol once all have the current target. The rebalance
 // then gives them a leader, and their own assignor.
 func (g *group) tryDowngrade() bool {
-	if slices.ContainsFunc(g.members, func(m *member) bool { return m.seen != g.generation || !m.atTarget() || !m.synced }) {
+	if slices.ContainsFunc(g.members, func(m *member) bool {
+		return m.seen != g.generation || !m.atTarget() || !m.synced || m.untold
+	}) {
 		return false
 	}
 	for _, m := range g.members {
 		m.assignment, m.target = AppendAssignment(nil, m.target), nil
 		clear(m.held)
+		m.rejoin.cancel()
 	}
 	clear(g.owners)
 	g.incremental, g.protocol, g.loans, g.orphans = false, g.selectProtocol(), nil, nil

@@ -17,6 +17,7 @@ type progress struct {
 	missing map[kafka.TopicPartition]time.Time // in target and not held, and since when
 	surplus int                                // partitions that it has to give up
 	untold  bool                               // held has changed since the last response
+	steps   int                                // counts its requests that report partitions
 	// revocation limits the time in which a remote member gives up partitions. A local one has its poll timeout.
 	revocation deadline
 }
@@ -42,6 +43,14 @@ func (p *progress) partitions(match func(*holding) bool) (tps []kafka.TopicParti
 	}
 	slices.SortFunc(tps, kafka.TopicPartition.Compare)
 	return tps
+}
+
+// usable returns the partitions that the member may use, sorted.
+func (p *progress) usable() []kafka.TopicPartition {
+	if p.atTarget() {
+		return append([]kafka.TopicPartition(nil), p.target...)
+	}
+	return p.partitions(isUsable)
 }
 
 func (p *progress) atTarget() bool { return p.surplus == 0 && len(p.missing) == 0 }
@@ -93,6 +102,9 @@ func (g *group) announceTarget() {
 // partitions of its target. Only a member's own request gets it partitions, so a busy member holds none that it does
 // not know of. A nil owned has not changed.
 func (g *group) reconcile(m *member, owned []kafka.TopicPartition) {
+	if m.atTarget() && m.epoch == g.targetEpoch && m.epoch != JoinEpoch {
+		return
+	}
 	if m.surplus > 0 {
 		g.revoke(m, owned)
 	}
@@ -125,18 +137,13 @@ func (g *group) revoke(m *member, owned []kafka.TopicPartition) {
 		m.revocation.cancel() // what is left may have been asked for later
 	}
 	g.release(m, released)
-	g.limitRevocation(m)
-}
-
-// limitRevocation starts the rebalance timeout of a remote member that has partitions to give up.
-func (g *group) limitRevocation(m *member) {
 	if m.surplus > 0 && m.kind != kindLocal && m.revocation.at.IsZero() {
 		m.revocation.set(m.rebalanceTimeout)
 	}
 }
 
-func (g *group) onRevocationTimeout(m *member) {
-	g.c.o.Logger.Info("removing consumer group member: it did not give up partitions within the rebalance timeout",
+func (g *group) onRebalanceTimeout(m *member, duty string) {
+	g.c.o.Logger.Info("removing consumer group member: it did not "+duty+" within the rebalance timeout",
 		"group", g.name, "member", m.id)
 	g.removeAndRebalance(m, kafka.ErrUnknownMember)
 }
@@ -161,7 +168,9 @@ func (g *group) hold(m *member, tp kafka.TopicPartition, h *holding) {
 	if m.held[tp] == nil {
 		m.held[tp] = h
 		g.owners[tp] = append(g.owners[tp], m)
-		delete(g.orphans, tp)
+		if delete(g.orphans, tp); len(g.orphans) == 0 {
+			g.lendTimer.cancel()
+		}
 	}
 }
 

@@ -49,6 +49,8 @@ type group struct {
 	protocol     string               // the assignor of this generation
 	generation   int32                // or the group epoch
 	members      []*member            // in order of arrival
+	ids          map[string]*member   // members by id
+	instances    map[string]*member   // static members by instance id
 	pending      map[string]*deadline // member ids that were issued and have not joined yet
 	dirty        bool                 // there is a change to save
 	emptySince   int64                // ms; 0: not empty
@@ -56,9 +58,9 @@ type group struct {
 	incremental  bool                 // it follows KIP-848, or did before it became empty
 
 	// In an incremental group:
-	targetEpoch int32  // the group epoch that the members' targets are for
-	reserved    int32  // after a restart, new epochs are above this one
-	assigning   string // id of the member whose request runs an application's assignor
+	targetEpoch int32 // the group epoch that the members' targets are for
+	reserved    int32 // after a restart, new epochs are above this one
+	assigning   *assignorRun
 	owners      map[kafka.TopicPartition][]*member
 	topics      map[string]Topic // see lookUpTopics; replaced, never changed
 	changes     int64            // Topics.Changes when topics was read
@@ -104,6 +106,7 @@ type member struct {
 	synced     bool         // it has asked for the assignment of this generation
 	joining    func(Joined) // the callback of its waiting Join
 	syncing    func(Synced) // the callback of its waiting Sync
+	rejoin     deadline     // in an incremental group: for the Join or Sync that it owes
 }
 
 func (m *member) is(x *member) bool { return m == x }
@@ -111,7 +114,7 @@ func (m *member) is(x *member) bool { return m == x }
 func newGroup(c *Coordinator, name string) *group {
 	g := &group{
 		c: c, name: name, mu: make(chanMutex, 1), pending: map[string]*deadline{},
-		owners: map[kafka.TopicPartition][]*member{},
+		owners: map[kafka.TopicPartition][]*member{}, ids: map[string]*member{}, instances: map[string]*member{},
 	}
 	g.timer.init(c.o.Wheel, g.locker(), g.onPhaseTimeout)
 	g.lendTimer.init(c.o.Wheel, g.locker(), g.lendOrphans)
@@ -122,7 +125,8 @@ func (g *group) newMember(id, instance string) *member {
 	m := &member{id: id, instance: instance}
 	m.held, m.missing = map[kafka.TopicPartition]*holding{}, map[kafka.TopicPartition]time.Time{}
 	m.session.init(g.c.o.Wheel, g.locker(), func() { g.expire(m) })
-	m.revocation.init(g.c.o.Wheel, g.locker(), func() { g.onRevocationTimeout(m) })
+	m.revocation.init(g.c.o.Wheel, g.locker(), func() { g.onRebalanceTimeout(m, "give up partitions") })
+	m.rejoin.init(g.c.o.Wheel, g.locker(), func() { g.onRebalanceTimeout(m, "rejoin") })
 	return m
 }
 
@@ -144,34 +148,30 @@ type groupLocker struct{ g *group }
 func (l groupLocker) Lock()   { l.g.mu.Lock() }
 func (l groupLocker) Unlock() { l.g.unlock() }
 
-func (g *group) byID(id string) *member {
-	for _, m := range g.members {
-		if m.id == id {
-			return m
-		}
-	}
-	return nil
-}
+func (g *group) byID(id string) *member             { return g.ids[id] }
+func (g *group) byInstance(instance string) *member { return g.instances[instance] }
 
-func (g *group) byInstance(instance string) *member {
-	for _, m := range g.members {
-		if instance != "" && m.instance == instance {
-			return m
-		}
+func (g *group) add(m *member) {
+	g.members, g.ids[m.id] = append(g.members, m), m
+	if m.instance != "" {
+		g.instances[m.instance] = m
 	}
-	return nil
 }
 
 // remove removes a member. Its waiting calls get err.
 func (g *group) remove(m *member, err error) {
 	m.session.cancel()
+	m.rejoin.cancel()
 	g.answerJoin(m, Joined{Err: err, MemberID: m.id, Generation: -1})
 	g.answerSync(m, Synced{Err: err})
 	g.members = slices.DeleteFunc(g.members, m.is)
+	delete(g.ids, m.id)
+	delete(g.instances, m.instance)
 	if g.leader == m.id {
 		g.leader = ""
 	}
 	if g.incremental {
+		m.target = nil
 		g.drop(m, m.partitions(isHeld))
 		g.abandonAssignor(m)
 		g.notify(m)

@@ -169,7 +169,7 @@ func fewEnough(items []item) bool {
 func evenScore(items []item, members int) (s score) {
 	each, more := len(items)/members, len(items)%members
 	s.squares = (members-more)*each*each + more*(each+1)*(each+1)
-	owned := make([]int, members)
+	owned := map[int]int{}
 	for _, it := range items {
 		if it.owner != noOwner {
 			owned[it.owner]++
@@ -186,8 +186,21 @@ func evenScore(items []item, members int) (s score) {
 	return s
 }
 
-// The oracle itself is right: in small groups it agrees with trying out everything, and in uniform ones with the
-// formula.
+// disjointScore is the best score if any two subscriptions are equal or disjoint.
+func disjointScore(items []item) (s score) {
+	classes := map[int][]item{} // by the first subscriber
+	for _, it := range items {
+		classes[it.subs[0]] = append(classes[it.subs[0]], it)
+	}
+	for _, c := range classes {
+		even := evenScore(c, len(c[0].subs))
+		s = score{s.squares + even.squares, s.moves + even.moves}
+	}
+	return s
+}
+
+// The oracle itself is right: in small groups it agrees with trying out everything, and in uniform or disjoint ones
+// with the formula.
 func TestOracle(t *testing.T) {
 	tried, uniform := 0, 0
 	eachSeed(t, func(t *testing.T, rng *rand.Rand) {
@@ -201,9 +214,9 @@ func TestOracle(t *testing.T) {
 				t.Errorf("%+v, of all %+v\n%v", got, want, top)
 			}
 		}
-		if top.uniform {
+		if top.uniform || top.classes > 0 {
 			uniform++
-			if want := evenScore(items, len(top.members)); got != want {
+			if want := disjointScore(items); got != want {
 				t.Errorf("%+v, by the formula %+v\n%v", got, want, top)
 			}
 		}
@@ -238,7 +251,7 @@ func (top *topology) assertBest(t *testing.T, a group.Assignor, out map[string][
 }
 
 // The sticky assignors are optimal, checked without the oracle: by brute force in small groups and by formula in
-// uniform ones.
+// uniform or disjoint ones.
 func TestStickyIsBestOfAll(t *testing.T) {
 	eachSeed(t, func(t *testing.T, rng *rand.Rand) {
 		top := randomTopology(rng)
@@ -250,8 +263,8 @@ func TestStickyIsBestOfAll(t *testing.T) {
 				t.Errorf("%+v, the best of all is %+v\n%v", got, want, top)
 			}
 		}
-		if top.uniform {
-			if want := evenScore(items, len(top.members)); got != want {
+		if top.uniform || top.classes > 0 {
+			if want := disjointScore(items); got != want {
 				t.Errorf("%+v, by the formula %+v\n%v", got, want, top)
 			}
 		}

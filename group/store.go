@@ -1,6 +1,7 @@
 package group
 
 import (
+	"math"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -10,6 +11,9 @@ import (
 // epochReserve is how many epochs one write sets aside, so that transient members come and go without the disk. A
 // crash skips those that are left.
 const epochReserve = 256
+
+// lastEpoch is where a stored group starts over, because clients take a negative epoch for a leave.
+const lastEpoch = math.MaxInt32 - 1<<20
 
 // isTransient reports whether the member ends with this process. Such a member is not stored.
 func (m *member) isTransient() bool { return m.kind == kindLocal && m.instance == "" }
@@ -67,7 +71,7 @@ func (g *group) storedMember(m *member) meta.GroupMember {
 		return w
 	}
 	w.Classic, w.Away, w.Epoch, w.Seen, w.Regexp = m.kind == kindClassic, m.away, m.epoch, m.seen, m.regexp()
-	w.Assignment = AppendAssignment(nil, m.partitions(isUsable))
+	w.Assignment = AppendAssignment(nil, m.usable())
 	if tps := m.partitions(isRevoking); len(tps) > 0 {
 		w.Revoking = AppendAssignment(nil, tps)
 	}
@@ -93,14 +97,19 @@ func (g *group) metadata(m *member, topics []string) []byte {
 func (g *group) load(r meta.Group) {
 	g.protocolType, g.protocol, g.leader, g.emptySince = r.Type, r.Protocol, r.Leader, r.EmptySince
 	g.generation, g.incremental = max(r.Generation, r.Reserved), r.Incremental
+	if g.generation < 0 || g.generation > lastEpoch {
+		g.generation = 0
+	}
 	g.reserved = g.generation
 	shrunk := r.Reserved > 0
 	revoking := map[*member][]byte{}
 	for _, w := range r.Members {
-		if m := g.loadMember(&r, w); m.isTransient() {
+		m := g.loadMember(&r, w)
+		if m.isTransient() || m.id == "" || g.byID(m.id) != nil || g.byInstance(m.instance) != nil {
 			shrunk = true
 		} else {
-			g.members, g.state, revoking[m] = append(g.members, m), Stable, w.Revoking
+			g.add(m)
+			g.state, revoking[m] = Stable, w.Revoking
 			g.incremental = g.incremental || w.Local
 			g.renewSession(m)
 		}
@@ -126,17 +135,19 @@ func (g *group) load(r meta.Group) {
 
 func (g *group) loadMember(r *meta.Group, w meta.GroupMember) *member {
 	m := g.newMember(w.ID, w.InstanceID)
-	m.client, m.host, m.assignment, m.synced, m.away = w.ClientID, w.Host, w.Assignment, true, w.Away || w.Local
+	m.client, m.host, m.assignment, m.synced, m.away = w.ClientID, w.Host, w.Assignment, true, w.Local
 	m.rebalanceTimeout = time.Duration(w.RebalanceTimeout) * time.Millisecond
 	m.sessionTimeout = time.Duration(w.SessionTimeout) * time.Millisecond
 	m.epoch, m.seen = r.Generation, r.Generation
 	if r.Incremental {
 		m.epoch, m.seen, m.untold = w.Epoch, w.Seen, true // its last response may be lost
 	}
+	m.epoch = min(m.epoch, g.generation)
+	m.seen = min(m.seen, m.epoch)
 	if w.Local {
 		m.kind = kindLocal
 	} else if r.Incremental && !w.Classic {
-		m.kind = kindRemote
+		m.kind, m.away = kindRemote, w.Away
 	}
 	for _, name := range w.Protocols {
 		m.protocols = append(m.protocols, Protocol{string(name), w.Metadata})

@@ -2,6 +2,7 @@ package group
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -9,7 +10,7 @@ import (
 
 // outdateTarget starts a new group epoch, unless the current one has no target and none is being computed.
 func (g *group) outdateTarget() {
-	if !g.needsTarget() || g.assigning != "" {
+	if !g.needsTarget() || g.assigning != nil {
 		g.generation++
 	}
 }
@@ -20,7 +21,7 @@ func (g *group) needsTarget() bool { return g.targetEpoch != g.generation }
 // engine, so it runs without the lock, and only in the request of a member, the caller. The others go on with the old
 // target meanwhile. Without a caller there is no error.
 func (g *group) updateTarget(caller *member) error {
-	for g.refreshTopics(); g.needsTarget() && g.assigning == ""; g.refreshTopics() {
+	for g.refreshTopics(); g.needsTarget() && g.assigning == nil; g.refreshTopics() {
 		a := g.selectAssignor(caller)
 		switch {
 		case a == nil:
@@ -47,25 +48,20 @@ func (g *group) notifyAll() {
 	}
 }
 
-// assignUnlocked runs an application's assignor. The result counts only if the group has not changed meanwhile.
+// assignorRun is a call of an application's assignor.
+type assignorRun struct {
+	caller *member // its request makes the call
+	owner  *member // the assignor is from its configuration
+}
+
+// assignUnlocked runs an application's assignor. The result counts only if the group has not changed meanwhile. The
+// request fails if a later one of the caller has overtaken it, because what it reports is out of date.
 func (g *group) assignUnlocked(a Assignor, caller *member) (ok bool, err error) {
-	id, epoch, name := Identity{MemberID: caller.id, InstanceID: caller.instance}, g.generation, a.Name()
-	members, counts := g.assignorInput(name)
-	var target map[string][]kafka.TopicPartition
-	g.assigning = caller.id
-	g.unlock()
-	func() {
-		defer func() {
-			if v := recover(); v != nil {
-				err = fmt.Errorf("%w: assignor %s panicked: %v", kafka.ErrInconsistentProtocol, kafka.Printable(name), v)
-			}
-			g.mu.Lock()
-			if g.assigning == id.MemberID {
-				g.assigning = ""
-			}
-		}()
-		target = a.Assign(members, counts)
-	}()
+	id, epoch, steps := Identity{MemberID: caller.id, InstanceID: caller.instance}, g.generation, caller.steps
+	target, err := g.runAssignor(a, &assignorRun{caller, g.assignorOwner(caller)})
+	if target != nil && g.generation == epoch {
+		g.setTarget(a, target)
+	}
 	switch m, gone := g.identify(id); {
 	case g.state == Dead:
 		return false, kafka.ErrClosed
@@ -73,24 +69,45 @@ func (g *group) assignUnlocked(a Assignor, caller *member) (ok bool, err error) 
 		return false, gone
 	case m != caller || m.away:
 		return false, unknownMember(id.MemberID)
-	case err != nil:
-		g.notifyAll()
-		if m.kind == kindLocal {
-			return false, err
+	case m.steps != steps || !g.incremental:
+		g.notifyAll() // the target may still be missing
+		if m.kind == kindClassic {
+			return false, kafka.ErrRebalance
 		}
+		return false, fmt.Errorf("%w: the member has sent a later request", kafka.ErrFencedEpoch)
+	case err != nil && m.kind != kindLocal:
 		g.c.o.Logger.Warn("cannot assign partitions", "group", g.name, "error", err)
 		return false, nil
 	}
-	if g.generation == epoch && g.needsTarget() {
-		g.setTarget(a, target)
-	}
-	return true, nil
+	return err == nil, err
 }
 
-// abandonAssignor lets other members compute the target if m is still at it.
+// runAssignor calls Assign without the lock. The target is nil after a panic, or if the run was abandoned.
+func (g *group) runAssignor(a Assignor, run *assignorRun) (target map[string][]kafka.TopicPartition, err error) {
+	members, counts := g.assignorInput(a.Name())
+	g.assigning = run
+	g.unlock()
+	defer func() {
+		if v := recover(); v != nil {
+			err = fmt.Errorf("%w: assignor %s panicked: %v", kafka.ErrInconsistentProtocol, kafka.Printable(a.Name()), v)
+		}
+		g.mu.Lock()
+		switch {
+		case g.assigning != run:
+			target = nil
+		case target == nil:
+			g.abandonAssignor(run.caller)
+		default:
+			g.assigning = nil
+		}
+	}()
+	return maps.Collect(maps.All(a.Assign(members, counts))), nil // never nil
+}
+
+// abandonAssignor lets other members compute the target if m's request or m's assignor is still at it.
 func (g *group) abandonAssignor(m *member) {
-	if g.assigning == m.id {
-		g.assigning = ""
+	if run := g.assigning; run != nil && (run.caller == m || run.owner == m) {
+		g.assigning = nil
 		g.notifyAll()
 	}
 }
@@ -101,8 +118,8 @@ func (g *group) assignorInput(assignor string) ([]Member, map[string]int32) {
 	members := make([]Member, len(g.members))
 	for i, m := range g.members {
 		x := Member{ID: m.id, InstanceID: m.instance, Topics: slices.Clone(m.topics), Generation: -1}
-		x.Owned = slices.DeleteFunc(m.partitions(isUsable), func(tp kafka.TopicPartition) bool {
-			return !m.subscribes(tp.Topic) || len(g.owners[tp]) > 1
+		x.Owned = slices.DeleteFunc(m.usable(), func(tp kafka.TopicPartition) bool {
+			return !m.subscribes(tp.Topic) || !g.exists(tp) || len(g.owners[tp]) > 1
 		})
 		if m.epoch != JoinEpoch {
 			x.Generation = m.epoch
@@ -115,9 +132,11 @@ func (g *group) assignorInput(assignor string) ([]Member, map[string]int32) {
 	}
 	sortMembers(members)
 	counts := map[string]int32{}
-	for name, t := range g.topics {
-		if slices.ContainsFunc(g.members, func(m *member) bool { return m.subscribes(name) }) {
-			counts[name] = t.Partitions
+	for _, m := range g.members {
+		for _, name := range m.topics {
+			if t, ok := g.topics[name]; ok {
+				counts[name] = t.Partitions
+			}
 		}
 	}
 	return members, counts
@@ -156,9 +175,8 @@ func (g *group) selectAssignor(caller *member) Assignor {
 	if !slices.ContainsFunc(g.members, func(m *member) bool { return !m.away }) {
 		return nil
 	}
-	isLocal := func(m *member) bool { return m.local != nil }
-	i := slices.IndexFunc(g.members, isLocal)
-	if i < 0 { // as in Kafka, classic members have no vote
+	owner := g.assignorOwner(caller)
+	if owner == nil { // as in Kafka, classic members have no vote
 		name := g.vote(func(m *member, name string) bool { return m.kind != kindClassic && builtins[name] != nil })
 		if name == "" {
 			return Uniform()
@@ -169,10 +187,20 @@ func (g *group) selectAssignor(caller *member) Assignor {
 	if name == "" {
 		name = g.voteAmong(isLocal)
 	}
-	if caller == nil || caller.local == nil {
-		caller = g.members[i]
+	return owner.local.Assignors[slices.IndexFunc(owner.protocols, func(p Protocol) bool { return p.Name == name })]
+}
+
+func isLocal(m *member) bool { return m.local != nil }
+
+// assignorOwner returns the local member whose assignors a request uses, or nil if there is none.
+func (g *group) assignorOwner(caller *member) *member {
+	if caller != nil && isLocal(caller) {
+		return caller
 	}
-	return caller.local.Assignors[slices.IndexFunc(caller.protocols, func(p Protocol) bool { return p.Name == name })]
+	if i := slices.IndexFunc(g.members, isLocal); i >= 0 {
+		return g.members[i]
+	}
+	return nil
 }
 
 // voteAmong is vote for the protocols that all matching members support.

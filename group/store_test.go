@@ -1,0 +1,85 @@
+package group
+
+import (
+	"math"
+	"testing"
+
+	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/testkit"
+)
+
+// Epochs rise across a power cut, on both sides of the end of a reserve (E2).
+func TestEpochsRiseAcrossCuts(t *testing.T) {
+	bubble(t, Options{}, func(b *fixture) {
+		p, last := b.peer("p", local), int32(0)
+		for _, epochs := range []int{5, epochReserve + 1, epochReserve + 5, 1} {
+			p.reset()
+			for range epochs {
+				r := p.request()
+				r.Rebalance = true
+				if p.epoch = testkit.Must(b.c.ConsumerHeartbeat(r))(b).Epoch; p.epoch <= last {
+					b.Fatalf("epoch %d after %d", p.epoch, last)
+				}
+				last = p.epoch
+			}
+			b.restart(power)
+		}
+	})
+}
+
+// A static local member of an earlier release gets its partitions back, and a remote member beside it notices nothing.
+func TestOldRecordWithAStaticLocalMember(t *testing.T) {
+	bubble(t, Options{}, func(b *fixture) {
+		s, c := b.peer("s", cooperative).static(), b.peer("c", cooperative)
+		b.pollAll(s, c)
+		b.storeAsLocal(&actor{r: JoinRequest{MemberID: s.id}})
+		b.restart(power)
+		b.wantErr(c.poll(), nil)
+		next := b.peer("s", local).static()
+		b.wantErr(next.poll(), nil)
+		testkit.Eq(b, "partitions", next.assigned, s.assigned)
+		testkit.Eq(b, "epoch", next.epoch, s.epoch)
+		b.wantErr(c.poll(), nil)
+		b.wantErr(b.fence(c.identity(), c.reads...), nil)
+	})
+}
+
+// A group recovers from a stored record that makes no sense (E6).
+func TestDamagedRecord(t *testing.T) {
+	type member = meta.GroupMember
+	for name, damage := range map[string]func(g *meta.Group, r, c *member){
+		"epochs from the future": func(_ *meta.Group, r, c *member) { r.Seen, r.Epoch, c.Seen = 99, 99, 99 },
+		"negative generation":    func(g *meta.Group, _, _ *member) { g.Generation, g.Reserved = -9, -9 },
+		"last generation":        func(g *meta.Group, _, _ *member) { g.Generation, g.Unsettled = math.MaxInt32, true },
+		"two owners":             func(_ *meta.Group, r, c *member) { r.Assignment = c.Assignment },
+		"a member twice":         func(g *meta.Group, r, _ *member) { g.Members = append(g.Members, *r) },
+		"no id":                  func(_ *meta.Group, r, _ *member) { r.ID = "" },
+		"away":                   func(_ *meta.Group, r, c *member) { r.Away, c.Away = true, true },
+		"bad bytes": func(_ *meta.Group, r, c *member) {
+			r.Metadata, r.Regexp, c.Assignment, c.Revoking, c.Protocols = []byte{1}, "(", []byte{1}, []byte{1}, nil
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, Options{}, func(b *fixture) {
+				r, c := b.peer("r", remote), b.peer("c", eager)
+				b.pollAll(r, c)
+				g, _, err := b.store.Group(groupName)
+				testkit.Check(b, err)
+				damage(&g, &g.Members[0], &g.Members[1])
+				b.put(g)
+				b.restart(inOrder)
+				r.loseAll()
+				b.repeatFor(rebalance, func() {
+					for _, p := range []*peer{r, c} {
+						clear(b.grants)
+						_ = p.poll()
+					}
+				})
+				b.wantReads(map[*peer]int{r: 3, c: 3})
+				b.wantErr(r.poll(), nil)
+				b.wantErr(b.fence(r.identity(), r.reads...), nil)
+				testkit.Eq(b, "members", len(b.describe().Members), 2)
+			})
+		})
+	}
+}
