@@ -174,6 +174,9 @@ func (g *group) seat(m *member, id, instance string, k kind) *member {
 	} else if m.id != id {
 		g.fenceInstance(m, id)
 		g.abandonAssignor(m)
+		if g.assigning != nil { // its result will name the old id
+			g.outdateTarget()
+		}
 		m.revocation.cancel()
 	}
 	m.kind, m.local, m.away, m.untold = k, nil, false, true

@@ -77,6 +77,21 @@ func TestInstanceReplacedDuringAssign(t *testing.T) {
 	})
 }
 
+// A static member that gets a new id while another member runs the assignor still gets its share (E6).
+func TestMemberRenamedDuringAssign(t *testing.T) {
+	bubble(t, Options{}, func(b *fixture) {
+		s, _ := b.customPeer("s")
+		n, next := b.customPeer("n")
+		b.pollAll(s.static())
+		next <- func() {
+			s.close()
+			b.pollAll(s)
+		}
+		b.pollAll(n, s)
+		b.wantReads(map[*peer]int{s: 3, n: 3})
+	})
+}
+
 // If an assignor panics or ends its goroutine, another member computes the target (E6).
 func TestAssignorDoesNotReturn(t *testing.T) {
 	for _, end := range []func(){func() { panic("broken") }, runtime.Goexit} {
