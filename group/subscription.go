@@ -58,7 +58,7 @@ func ParseSubscription(b []byte) (s Subscription, err error) {
 	}
 	s.UserData = r.bytes()
 	s.Generation = -1
-	if version >= 1 {
+	if version > 1 || version == 1 && len(r.b) > 0 { // kafka-go writes version 1 with the fields of version 0
 		s.Owned = r.partitions()
 	}
 	if version >= 2 {

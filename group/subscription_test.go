@@ -182,6 +182,14 @@ func TestParseNewerAndNothing(t *testing.T) {
 	}
 }
 
+// A subscription of kafka-go is read, although it says version 1 and has no owned partitions.
+func TestParseShortVersion1(t *testing.T) {
+	got, err := group.ParseSubscription([]byte("\x00\x01\x00\x00\x00\x01\x00\x01a\xff\xff\xff\xff"))
+	if err != nil || !slices.Equal(got.Topics, []string{"a"}) {
+		t.Errorf("%+v, %v", got, err)
+	}
+}
+
 // Every truncation of a message gives an error, never a panic.
 func TestParseCut(t *testing.T) {
 	s := group.Subscription{
