@@ -50,3 +50,26 @@ func TestKafkaSurvivesPowerCut(t *testing.T) {
 		run(t, false)
 	})
 }
+
+// A KIP-848 member works in virtual time, and keeps its epoch and position across a power cut.
+func TestKafkaIncrementalGroup(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		k := streamtest.Kafka(t)
+		streamtest.CreateTopic(t, k.Engine, "t", 1)
+		c := testkit.Must(kgo.NewClient(kgo.SeedBrokers(k.Addr), kgo.Dialer(k.Dial), kgo.DefaultProduceTopic("t"),
+			kgo.ConsumerGroup("g"), kgo.ConsumeTopics("t"), kgo.ServerSideBalancer()))(t)
+		defer c.Close()
+		defer time.AfterFunc(time.Hour, c.Close).Stop() // ends a hang
+		for _, v := range []string{"a", "b"} {
+			testkit.Check(t, c.ProduceSync(t.Context(), kgo.StringRecord(v)).FirstErr())
+			fetches := c.PollFetches(t.Context())
+			testkit.Check(t, fetches.Err())
+			testkit.Eq(t, "value", string(fetches.Records()[0].Value), v)
+			k.Engine = streamtest.PowerCut(t, k.Engine)
+			time.Sleep(time.Minute)
+		}
+		g := testkit.Must(k.Engine.Admin().Groups(t.Context(), "g"))(t)[0]
+		testkit.Eq(t, "assignor", g.Assignor, "uniform")
+		testkit.Eq(t, "epoch", g.Generation, 1)
+	})
+}

@@ -51,6 +51,15 @@ func sampleRequests() []kmsg.Request {
 			if p, ok := req.(*kmsg.ProduceRequest); ok {
 				p.Acks = 1 // with 0, its error would close the connection
 			}
+			if beat, ok := req.(*beatRequest); ok { // a valid join goes first, so that the coordinator is reached
+				beat.Group = "incremental"
+				join := *beat
+				allFields(&join)
+				reqs, beat.MemberEpoch, beat.ServerAssignor = append(reqs, &join), 1, new("uniform")
+			}
+			if d, ok := req.(*kmsg.ConsumerGroupDescribeRequest); ok {
+				d.Groups[0] = "incremental"
+			}
 			reqs = append(reqs, req)
 		}
 	}

@@ -93,8 +93,8 @@ func consumerState(d group.Description) string {
 	return d.State.String()
 }
 
-// listGroups gives the state of an incremental group its classic name if the client is older than KIP-848, or asks for
-// it only by that name.
+// listGroups finds an incremental group under both names of its state, and answers with the one in the filter. Without
+// a filter, a client that is older than KIP-848 gets the classic name.
 func (c *conn) listGroups(req *kmsg.ListGroupsRequest, resp *kmsg.ListGroupsResponse) {
 	hasState, hasType := filterOf(lowered(req.StatesFilter)), filterOf(lowered(req.TypesFilter))
 	ds, err := c.b.DescribeGroups()
@@ -103,7 +103,8 @@ func (c *conn) listGroups(req *kmsg.ListGroupsRequest, resp *kmsg.ListGroupsResp
 		kind, state := "classic", d.State.String()
 		if d.Incremental {
 			kind = "consumer"
-			if s := consumerState(d.Description); req.Version >= 5 && hasState(strings.ToLower(s)) {
+			s := consumerState(d.Description)
+			if hasState(strings.ToLower(s)) && (req.Version >= 5 || len(req.StatesFilter) > 0) {
 				state = s
 			}
 		}

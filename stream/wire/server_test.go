@@ -23,7 +23,10 @@ func (l *wildcardListener) Close() error            { l.closed = true; return ni
 // Serve refuses invalid options and an address beyond loopback, and closes the listener.
 func TestServeRefuses(t *testing.T) {
 	eng := newServer(t, nil).eng
-	for _, o := range []*Options{nil, {AllowRemote: true, Advertise: "host"}, {AllowRemote: true, RequestMemory: 1}} {
+	for _, o := range []*Options{
+		nil, {AllowRemote: true, Advertise: "host"}, {AllowRemote: true, RequestMemory: 1},
+		{AllowRemote: true, ConsumerSessionTimeout: 45},
+	} {
 		ln := new(wildcardListener)
 		if _, err := Serve(eng, ln, o); !errors.Is(err, stream.ErrInvalidConfig) || !ln.closed {
 			t.Errorf("%+v: error %v, closed %v", o, err, ln.closed)

@@ -51,8 +51,9 @@ func newBroker(t *testing.T) broker {
 		testkit.Must(wire.Serve(eng, ln, o))(t)
 		return ln.Addr().String()
 	}
+	plain := serve(&wire.Options{ConsumerSessionTimeout: sessionTimeout})
 	cert, file := selfSigned(t)
-	return broker{serve(nil), serve(&wire.Options{TLS: &tls.Config{Certificates: []tls.Certificate{cert}},
+	return broker{plain, serve(&wire.Options{TLS: &tls.Config{Certificates: []tls.Certificate{cert}},
 		Authenticate: func(u, p string) bool { return u == user && p == password }}), file}
 }
 

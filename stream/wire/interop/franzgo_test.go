@@ -65,6 +65,9 @@ func (franzGo) consume(ctx context.Context, r *run, c *consumer) error {
 	if !c.cooperative {
 		opts = append(opts, kgo.Balancers(kgo.RangeBalancer()))
 	}
+	if c.kip848 {
+		opts = append(opts, kgo.ServerSideBalancer())
+	}
 	if c.instance != "" {
 		opts = append(opts, kgo.InstanceID(c.instance))
 	}

@@ -1,6 +1,7 @@
 package interop
 
 import (
+	"cmp"
 	"context"
 	"flag"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/runnelmq/runnel/internal/testkit"
 )
@@ -29,6 +31,7 @@ type scenario struct {
 	steps  func(*run, client) // for the Go clients
 	seeded bool               // partition 0 starts with one batch: a, b, c, d at 1000, 3000, 2000, 5000 ms
 	verify func(*run)         // optional
+	mixes  string             // if set, programs play that scenario, and the group also has an idle KIP-848 member
 }
 
 var scenarios = []scenario{
@@ -41,6 +44,8 @@ var scenarios = []scenario{
 	{name: "offsets", steps: offsets, seeded: true},
 	{name: "rebalance", steps: rebalance(false)},
 	{name: "cooperative", steps: rebalance(true)},
+	{name: "mixed", steps: rebalance(false), mixes: "rebalance"},
+	{name: "kip848", steps: kip848},
 	{name: "static", steps: static},
 	{name: "pattern", steps: pattern, seeded: true},
 	{name: "transactions", steps: transactions, verify: holds("first last")},
@@ -55,18 +60,18 @@ var clients = []struct {
 	name    string
 	client  client   // a Go client, or
 	command []string // a program in testdata
-	lacks   string   // the scenarios that the client has no feature for
+	lacks   string   // the scenarios that the client has no feature for, or that do not apply
 }{
 	{name: "franz-go", client: franzGo{}},
-	{name: "sarama", client: saramaClient{}, lacks: "pattern"},
-	{name: "kafka-go", client: kafkaGo{}, lacks: "cooperative static pattern transactions fencing txntimeout"},
-	{name: "librdkafka", command: python("librdkafka.py")},
+	{name: "sarama", client: saramaClient{}, lacks: "kip848 pattern"},
+	{name: "kafka-go", client: kafkaGo{}, lacks: "cooperative kip848 static pattern transactions fencing txntimeout"},
+	{name: "librdkafka", command: python("librdkafka.py"), lacks: "kip848"},
 	{name: "kafka-python", command: python("kafka_python.py"),
-		lacks: "cooperative static transactions fencing txntimeout"},
-	{name: "kcat", command: []string{"bash", "kcat.sh"}},
-	{name: "kafkajs", command: []string{"node", "kafkajs.js"}, lacks: "cooperative static"},
+		lacks: "cooperative kip848 static transactions fencing txntimeout"},
+	{name: "kcat", command: []string{"bash", "kcat.sh"}, lacks: "kip848"},
+	{name: "kafkajs", command: []string{"node", "kafkajs.js"}, lacks: "cooperative kip848 static"},
 	{name: "java", command: java("JavaClient.java")},
-	{name: "tools", command: java("Tools.java")},
+	{name: "tools", command: java("Tools.java"), lacks: "mixed"},
 }
 
 // Each client passes each scenario that it has the features for.
@@ -92,7 +97,7 @@ func TestClients(t *testing.T) {
 				case c.client != nil:
 					running.Go(func() { s.run(t, b, topic, func(r *run) { s.steps(r, c.client) }) })
 				default:
-					s.run(t, b, topic, func(r *run) { p.play(r, s.name) })
+					s.run(t, b, topic, func(r *run) { p.play(r, cmp.Or(s.mixes, s.name)) })
 				}
 			}
 		}
@@ -113,10 +118,16 @@ func (s scenario) run(t *testing.T, b broker, topic string, steps func(*run)) {
 		if s.name == "sasl" && b.secureAddr == "" {
 			t.Skip("needs -secure and -ca")
 		}
+		if s.mixes != "" && *brokerAddr != "" {
+			t.Skip("Kafka computes no target after a leave while the KIP-848 member is idle")
+		}
 		ctx, cancel := context.WithTimeout(t.Context(), *patience)
 		defer cancel()
 		r := &run{t, b, ctx, topic}
 		r.createTopic(s.seeded)
+		if s.mixes != "" {
+			r.addIdleMember()
+		}
 		steps(r)
 		if s.verify != nil {
 			s.verify(r)
@@ -143,6 +154,15 @@ func (r *run) createTopic(seeded bool) {
 		testkit.Check(r, cl.Flush(r.ctx))
 		testkit.Check(r, first.Err())
 	}
+}
+
+// addIdleMember makes the group incremental for a session timeout, as one of the engine's own consumers does.
+func (r *run) addIdleMember() {
+	join := kmsg.ConsumerGroupHeartbeatRequest{
+		Group: r.topic, MemberID: "idle", RebalanceTimeoutMillis: 60_000, ServerAssignor: new("range"),
+		SubscribedTopicNames: []string{}, Topics: []kmsg.ConsumerGroupHeartbeatRequestTopic{},
+	}
+	testkit.Eq(r, "code of the join", testkit.Must(join.RequestWith(r.ctx, newKgo(r)))(r).ErrorCode, 0)
 }
 
 // eventually waits until get returns want.

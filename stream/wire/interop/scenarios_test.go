@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/runnelmq/runnel/internal/testkit"
@@ -84,8 +85,8 @@ const fetchBytes = 64 << 10
 
 // consumer is a running consumer's settings and what it has seen.
 type consumer struct {
-	group, cooperative, pattern, uncommitted bool
-	instance                                 string
+	group, cooperative, kip848, pattern, uncommitted bool
+	instance                                         string
 
 	stop        func()
 	mu          sync.Mutex
@@ -260,6 +261,21 @@ func rebalance(cooperative bool) func(*run, client) {
 			testkit.Eq(r, "partitions revoked", n, 1)
 		}
 	}
+}
+
+// A KIP-848 member with a pattern joins a classic group. It takes over one partition, then the other and a new topic.
+func kip848(r *run, cl client) {
+	a := start(r, cl, &consumer{group: true, cooperative: true})
+	a.owns(r, 2)
+	b := start(r, cl, &consumer{group: true, cooperative: true, kip848: true, pattern: true})
+	send(r, cl, b.owns(r, 1), "b")
+	b.reads(r, "b")
+	g := testkit.Must(kadm.NewClient(newKgo(r)).DescribeConsumerGroups(r.ctx, r.topic))(r)[r.topic]
+	testkit.Eq(r, "assignor and members", []any{g.AssignorName, len(g.Members)}, []any{"uniform", 2})
+	a.stop()
+	send(r.newTopic(), cl, 0, "new")
+	b.reads(r, "b", "new")
+	b.owns(r, 2)
 }
 
 // A static member restarts and has its partition again, without a rebalance.

@@ -11,6 +11,7 @@ import org.apache.kafka.common.serialization.*;
 
 /** The Java client. ../scenarios_test.go says what each scenario guards. */
 public class JavaClient {
+    static final String KIP848 = "group.protocol=consumer";
     static final Admin admin = Admin.create(config());
     final List<KafkaProducer<String, String>> producers = new ArrayList<>();
     final List<Reader> readers = new ArrayList<>();
@@ -77,9 +78,10 @@ public class JavaClient {
         int revocations;
 
         Reader(String settings) {
+            var classic = settings.contains(KIP848) ? "" : "session.timeout.ms=180000 heartbeat.interval.ms=100";
             client = new KafkaConsumer<>(config("auto.offset.reset=earliest isolation.level=read_committed",
-                "session.timeout.ms=180000 heartbeat.interval.ms=100 fetch.max.wait.ms=100",
-                "max.partition.fetch.bytes=65536", settings), new StringDeserializer(), new StringDeserializer());
+                "fetch.max.wait.ms=100 max.partition.fetch.bytes=65536", classic, settings),
+                new StringDeserializer(), new StringDeserializer());
             readers.add(this);
         }
 
@@ -215,6 +217,28 @@ public class JavaClient {
 
     void cooperative() throws Exception {
         eq(rebalance("partition.assignment.strategy=" + CooperativeStickyAssignor.class.getName()).revocations, 1);
+    }
+
+    /** Here the member is also static, and commits in a transaction. */
+    void kip848() throws Exception {
+        var a = member("");
+        a.owns(2);
+        var b = new Reader(KIP848 + " group.instance.id=b enable.auto.commit=false group.id=" + topic);
+        b.client.subscribe(new SubscriptionPattern(topic + ".*"));
+        var partition = b.owns(1);
+        send(partition, "b");
+        b.reads("b");
+        var group = admin.describeConsumerGroups(List.of(topic)).all().get().get(topic);
+        eq(group.members().stream().map(m -> m.upgraded().get()).sorted().toList(), List.of(false, true));
+        a.stop();
+        send(new TopicPartition(newTopic, 0), "new");
+        b.reads("b", "new").owns(3);
+        var p = begin(180_000);
+        p.sendOffsetsToTransaction(Map.of(partition, new OffsetAndMetadata(1)), b.client.groupMetadata());
+        p.commitTransaction();
+        b.stop();
+        send(partition, "c");
+        member(KIP848 + " group.instance.id=b").reads("c").client.commitSync();
     }
 
     void staticMember() throws Exception {

@@ -208,6 +208,19 @@ public class Tools {
             "+partition.assignment.strategy=org.apache.kafka.clients.consumer.CooperativeStickyAssignor");
     }
 
+    static void kip848() throws Exception {
+        var c = new Tool("consumer.ConsoleConsumer --from-beginning --topic $T --group $T --max-messages 1"
+            + " +group.protocol=consumer +fetch.max.wait.ms=100 +client.id=a");
+        until(GROUPS + "--describe --group $T --members --verbose", " a +2 +(\\d+) +$T:0,1 +\\1 +$T:0,1");
+        run(GROUPS + "--describe --group $T --state", " uniform +Stable +1");
+        run(GROUPS + "--list --type consumer --state Stable", "^$T +Consumer +Stable");
+        send("k:x", "");
+        c.reads("x");
+        run(GROUPS + "--describe --group $T", "^$T +$T +0 +1 +1 +0 ");
+        run(GROUPS + "--reset-offsets --group $T --topic $T:0 --to-earliest --execute", "^$T +$T +0 +0");
+        run(GROUPS + "--delete --group $T", "was successful");
+    }
+
     static void staticMember() {
         send("k:a\nk:b", "");
         member(1, "+group.instance.id=one").reads("a");

@@ -32,8 +32,8 @@ async function send(value, fields, settings) {
   return result?.baseOffset
 }
 
-async function consume(settings, subscription = topic) {
-  const c = await connect(kafka.consumer({
+async function consume(settings, subscription = topic, client = kafka) {
+  const c = await connect(client.consumer({
     groupId: topic, sessionTimeout, heartbeatInterval: 100, maxWaitTimeInMs: 100, maxBytesPerPartition: 65536,
     ...settings,
   }))
@@ -113,7 +113,8 @@ const scenarios = {
   async rebalance() {
     const a = await consume()
     await a.owns(2)
-    const b = await consume()
+    // Members from one Kafka object share their offsets, and an empty assignment of one crashes the other.
+    const b = await consume({}, topic, new Kafka(config))
     await send('b', { partition: await b.owns(1) })
     await send('a', { partition: await a.owns(1) })
     await a.reads('a')
