@@ -35,6 +35,7 @@ func TestOldRecordWithAStaticLocalMember(t *testing.T) {
 		b.storeAsLocal(&actor{r: JoinRequest{MemberID: s.id}})
 		b.restart(power)
 		b.wantErr(c.poll(), nil)
+		testkit.Eq(b, "incremental", b.describe().Incremental, true)
 		next := b.peer("s", local).static()
 		b.wantErr(next.poll(), nil)
 		testkit.Eq(b, "partitions", next.assigned, s.assigned)
@@ -70,7 +71,7 @@ func TestDamagedRecord(t *testing.T) {
 				b.restart(inOrder)
 				r.loseAll()
 				b.repeatFor(rebalance, func() {
-					for _, p := range []*peer{r, c} {
+					for _, p := range []*peer{r, c, r, c} {
 						clear(b.grants)
 						_ = p.poll()
 					}
