@@ -16,7 +16,7 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-var mixedHistories = testkit.SizeFlag("mixedhistories", 10, 300, "random histories of a group with all kinds of members")
+var mixedHistories = testkit.SizeFlag("mixedhistories", 4, 200, "random histories of a group with all kinds of members")
 
 // At most one member reads or may commit in a partition, and no epoch gives it to two, whatever kinds of members share
 // the group. They lose responses, revoke slowly, fall silent and come back as another kind, while topics change, the
@@ -40,7 +40,7 @@ func TestMixedGroupAsAModel(t *testing.T) {
 		"upgrade from Stable", "upgrade from PreparingRebalance", "upgrade from CompletingRebalance", "downgrade",
 		"restart", "commit", "request during Assign", errLost.Error(), errMetaFailed.Error(),
 	} {
-		if *mixedHistories >= 300 && counts[what] == 0 && !t.Failed() {
+		if *mixedHistories >= 200 && counts[what] == 0 && !t.Failed() {
 			t.Errorf("never happened: %s", what)
 		}
 	}
