@@ -19,7 +19,8 @@ import (
 var programs = testkit.SizeFlag("programs", 1, 10, "random programs of TestSameLogOverTheWire")
 
 // A random program of produces, fetches, commits, transactions and rebalances sees the same at every step, and leaves
-// the same log, through the native API and over the wire. Clients of three ages cover both transaction protocols.
+// the same log, through the native API and over the wire. Clients of three ages cover both transaction protocols and
+// both group protocols.
 func TestSameLogOverTheWire(t *testing.T) {
 	first := testkit.Seed(t)
 	// Not zstd: the finalizer of kgo's decoder closes a channel from outside the bubble, which is fatal.
@@ -32,7 +33,7 @@ func TestSameLogOverTheWire(t *testing.T) {
 			got := runProgram(t, seed, func(s *site) side {
 				return kgoSide{s, []kgo.Opt{
 					kgo.Dialer(Dialer(s.eng)), kgo.MaxVersions(versions), kgo.Balancers(kgo.RangeBalancer()),
-					kgo.ProducerBatchCompression(codecs[seed%4], kgo.NoCompression()),
+					kgo.ProducerBatchCompression(codecs[seed%4], kgo.NoCompression()), kgo.ServerSideBalancer(),
 				}}
 			})
 			for i := range want { // both end with the same line, so got is long enough
@@ -102,9 +103,13 @@ func (p *program) step() {
 	switch w, n := p.writers[i], p.rand.IntN(20); {
 	case n < 2 && len(p.members) < 3:
 		p.note("join")
+		p.commitAll()
 		p.members, p.read = append(p.members, p.side.join(&p.in)), nil
 	case n == 2 && len(p.members) > 0:
 		p.note("leave")
+		if len(p.members) > 1 {
+			p.commitAll()
+		}
 		m := p.rand.IntN(len(p.members))
 		p.members[m].leave()
 		p.members, p.read = slices.Delete(p.members, m, m+1), nil
@@ -123,6 +128,16 @@ func (p *program) step() {
 		p.note("produced", i, offsets)
 		if p.open[i] = i > 0; p.open[i] && n%2 == 0 {
 			w.sendOffset("copy", rs[0].Partition, offsets[0])
+		}
+	}
+}
+
+// commitAll precedes a rebalance. Which uncommitted records are read again depends on the protocol and on member ids.
+func (p *program) commitAll() {
+	seen := seenSet[int32]{}
+	for _, d := range slices.Backward(p.read) {
+		if seen.first(d.Partition) {
+			d.to.commit(d.Partition, d.Offset+1)
 		}
 	}
 }
