@@ -16,7 +16,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-var groupHistories = testkit.SizeFlag("grouphistories", 4, 300, "random histories of TestGroupsAsAModel")
+var groupHistories = testkit.SizeFlag("grouphistories", 10, 100, "stepwise histories of TestGroupsAsAModel")
 
 // Consumers join, leave, pause, seek, stall, commit in every way and close inside loops, while two topics get new
 // records and partitions. In every history:
@@ -26,27 +26,42 @@ var groupHistories = testkit.SizeFlag("grouphistories", 4, 300, "random historie
 //   - A partition is read in order, without gaps.
 //   - A commit covers only delivered records. An automatic one covers no record whose loop body has not ended.
 //   - Automatic commits go back only after an explicit one has (E4).
+//
+// Those are the "free" histories, on a slow disk. In "steps", members also hang in bodies, listeners, assignors and
+// transactions. They are killed, evicted and fenced, topics come and go, and the engine crashes. After each step:
+//
+//   - A partition's owner can commit in it, and no other member can (E1). No generation repeats (E2).
+//   - A member keeps a partition until it lets go or times out, and its listener hears of every change.
+//   - A member that polls has all that is due to it and that no busy member holds (E6).
+//   - If all members poll, the group is stable and balanced.
 func TestGroupsAsAModel(t *testing.T) {
-	histories := *groupHistories
+	t.Run("free", func(t *testing.T) { runGroupHistories(t, (*groupHistories+1)/2, runFreeModel) })
+	t.Run("steps", func(t *testing.T) { runGroupHistories(t, *groupHistories, runStepModel) })
+}
+
+func runGroupHistories(t *testing.T, histories int, run func(t *testing.T, seed uint64)) {
 	rnd := testkit.Rand(t)
 	for i := range histories {
 		seed := rnd.Uint64()
-		if testkit.SeedOr(0) != 0 && histories == 1 { // replay of a failed seed
+		if testkit.SeedOr(0) != 0 && *groupHistories == 1 { // replay of a failed seed
 			seed = testkit.SeedOr(0)
 		}
-		onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
-			r := rand.New(rand.NewPCG(seed, 1))
-			if r.IntN(2) == 0 { // slow commits
-				most := 1 + r.Int64N(2000)
-				d.onSync(func(string) { time.Sleep(time.Duration(rand.Int64N(most)) * time.Millisecond) })
-			}
-			g := &groupModel{t: t, eng: eng, seed: seed, parts: map[stream.TopicPartition]*partModel{}}
-			g.run(r)
-		})
-		if t.Failed() {
+		if !t.Run(fmt.Sprint(i), func(t *testing.T) { run(t, seed) }) {
 			t.Fatalf("history %d (repeat with -args -seed=%d -grouphistories=1)", i, seed)
 		}
 	}
+}
+
+func runFreeModel(t *testing.T, seed uint64) {
+	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+		r := rand.New(rand.NewPCG(seed, 1))
+		if r.IntN(2) == 0 { // slow commits
+			most := 1 + r.Int64N(2000)
+			d.onSync(func(string) { time.Sleep(time.Duration(rand.Int64N(most)) * time.Millisecond) })
+		}
+		g := &groupModel{t: t, eng: eng, seed: seed, parts: map[stream.TopicPartition]*partModel{}}
+		g.run(r)
+	})
 }
 
 // A partModel is the expected state of a partition.
@@ -83,6 +98,7 @@ type modelMember struct {
 	rnd      *rand.Rand
 	next     map[stream.TopicPartition]int64 // next expected offset of each partition that it reads
 	hand     []stream.Record                 // records whose loop body has not ended
+	bare     bool                            // without listener, interceptor and explicit commits
 	explicit bool                            // a synchronous explicit commit is under way
 }
 
@@ -197,6 +213,9 @@ func (g *groupModel) live(name string, slot int, r *rand.Rand, stop chan struct{
 			{stream.RoundRobinAssignor(), coop, stream.StickyAssignor()},
 		}[r.IntN(5)],
 		Borrow: r.IntN(4) == 0,
+	}
+	if m.bare = r.IntN(3) == 0; m.bare {
+		c.Listener, c.Interceptors, c.ManualCommit = nil, nil, false
 	}
 	if c.MaxWait == 0 {
 		c.MaxWait = time.Millisecond // a loop would never wait otherwise
@@ -316,6 +335,9 @@ func (m *modelMember) act() bool {
 
 // commit explicitly commits processed records only.
 func (m *modelMember) commit(p stream.TopicPartition) {
+	if m.bare {
+		return
+	}
 	ctx := context.Background()
 	switch m.rnd.IntN(3) {
 	case 0:
@@ -416,7 +438,7 @@ func (m *modelMember) markDelivered(rs []stream.Record) {
 	for _, r := range rs {
 		p := tp(r.Topic, r.Partition)
 		pm := g.part(p)
-		if next, ok := m.next[p]; ok && r.Offset != next || r.Offset > pm.handed {
+		if next, ok := m.next[p]; ok && !m.bare && r.Offset != next || r.Offset > pm.handed {
 			g.fail(p, "%s reads %d; %d comes next, %d of all", m.name, r.Offset, next, pm.handed)
 		}
 		m.next[p] = r.Offset + 1
@@ -496,16 +518,10 @@ func (m *modelMember) Assigned(tps []stream.TopicPartition) {
 	}
 }
 
-// out reports whether the group has moved on without a slow member. The member was evicted or, if static, has missed a
-// generation. It finds out at its next poll and cannot commit.
+// out reports whether the group has moved on without a slow member. It finds out at its next poll and cannot commit.
 func (g *groupModel) out(m *modelMember) bool {
 	me, now := m.Group(), groupOf(g.t, g.eng)
-	for _, mi := range now.Members {
-		if mi.MemberID == me.MemberID {
-			return me.InstanceID != "" && me.Generation != now.Generation
-		}
-	}
-	return true
+	return !slices.ContainsFunc(now.Members, func(mi stream.MemberInfo) bool { return mi.MemberID == me.MemberID })
 }
 
 func (m *modelMember) Revoked(tps []stream.TopicPartition) { m.gone("revoked from", tps) }
