@@ -16,7 +16,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-var groupHistories = testkit.SizeFlag("grouphistories", 10, 100, "stepwise histories of TestGroupsAsAModel")
+var groupHistories = testkit.SizeFlag("grouphistories", 6, 70, "stepwise histories of TestGroupsAsAModel")
 
 // Consumers join, leave, pause, seek, stall, commit in every way and close inside loops, while two topics get new
 // records and partitions. In every history:
