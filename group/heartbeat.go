@@ -35,6 +35,8 @@ type HeartbeatRequest struct {
 	Since map[string]int64
 	// Rebalance starts a new group epoch even if nothing has changed.
 	Rebalance bool
+	// NewEpoch asks for an epoch after Generation. The target stays.
+	NewEpoch bool
 }
 
 // Local connects the coordinator with a member in this process. Its functions must not block or call the coordinator.
@@ -224,6 +226,10 @@ func (g *group) applyHeartbeat(m *member, r *HeartbeatRequest, pattern *regexp.R
 	}
 	if r.Rebalance {
 		g.outdateTarget()
+	}
+	if r.NewEpoch && r.Generation == g.generation && !g.needsTarget() {
+		g.generation++
+		g.announceTarget()
 	}
 }
 

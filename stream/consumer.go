@@ -30,8 +30,9 @@ type consumer struct {
 
 	local                group.Local
 	eager                bool // it has a listener, and an assignor that is not cooperative
+	releasesInBackground bool // see releaseIdle
 	pollTimer            wheel.Timer
-	rejoinTimer          wheel.Timer                    // wakes the poll when the rejoin backoff ends
+	backoffTimer         wheel.Timer                    // wakes the poll when the heartbeat's backoff ends
 	needsHeartbeat       atomic.Bool                    // the next poll sends one
 	hasSurplus           atomic.Bool                    // there may be work for releaseIdle
 	inHand               atomic.Pointer[TopicPartition] // of the last record of the running loop body
@@ -72,6 +73,10 @@ type consumer struct {
 
 // NewConsumer returns a consumer of this engine.
 func (e *Engine) NewConsumer(ctx context.Context, c ConsumerConfig) (Consumer, error) {
+	return e.newConsumer(ctx, c, false)
+}
+
+func (e *Engine) newConsumer(ctx context.Context, c ConsumerConfig, forProcess bool) (Consumer, error) {
 	if err := c.Validate(); err != nil {
 		return nil, err
 	}
@@ -102,9 +107,10 @@ func (e *Engine) NewConsumer(ctx context.Context, c ConsumerConfig) (Consumer, e
 		ended: make(chan struct{}), created: time.Now()}
 	co.waitTimer.Init(co.waiter.Wake)
 	co.pollTimer.Init(co.checkPollTimeout)
-	co.rejoinTimer.Init(co.waiter.Wake)
+	co.backoffTimer.Init(co.waiter.Wake)
 	co.local = group.Local{Assignors: toGroupAssignors(c.Assignors), Notify: co.requestHeartbeat, Busy: co.busyFor}
-	if co.releasesInBackground() {
+	co.releasesInBackground = (co.autoCommitEnabled() || forProcess) && c.Listener == nil && len(c.Interceptors) == 0
+	if co.releasesInBackground {
 		co.local.InHand = co.inHand.Load
 	}
 	co.eager = c.Listener != nil && slices.ContainsFunc(c.Assignors, func(a Assignor) bool { return !a.Cooperative() })
@@ -222,7 +228,7 @@ func (c *consumer) Close(ctx context.Context) error {
 	c.mu.Lock()
 	defer c.unlockAndSendLeaves()
 	c.mu.closed = true
-	c.e.b.Wheel().Cancel(&c.rejoinTimer)
+	c.e.b.Wheel().Cancel(&c.backoffTimer)
 	c.leaveGroup()
 	c.setAssignment(nil)
 	c.releaseUnassigned()

@@ -41,8 +41,8 @@ func RoundRobinAssignor() Assignor { return builtinAssignor{group.RoundRobin()} 
 // StickyAssignor balances partitions evenly among the members and moves as few as possible (Kafka's StickyAssignor).
 func StickyAssignor() Assignor { return builtinAssignor{group.Sticky()} }
 
-// CooperativeStickyAssignor is like StickyAssignor, but members keep their partitions during a rebalance and revoke
-// only those that move (Kafka's CooperativeStickyAssignor). It is the default.
+// CooperativeStickyAssignor is like StickyAssignor, but a listener hears only of the partitions that move
+// (Kafka's CooperativeStickyAssignor). It is the default.
 func CooperativeStickyAssignor() Assignor { return builtinAssignor{group.CooperativeSticky()} }
 
 // toGroupAssignors converts ConsumerConfig.Assignors. Built-in ones are unwrapped, so that the coordinator knows them.

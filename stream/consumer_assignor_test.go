@@ -293,8 +293,7 @@ func TestMemberWhoseAssignorFailsIsOut(t *testing.T) {
 	}
 }
 
-// StickyAssignor moves as few partitions as possible, even if a second rebalance starts after all were revoked and
-// before any were assigned.
+// StickyAssignor moves as few partitions as possible, even if the group changes again before all members have polled.
 func TestStickyMembersKeepWhatTheyHadAcrossRebalances(t *testing.T) {
 	for overtaken := range 3 {
 		t.Run(fmt.Sprint("overtaken ", overtaken, " times"), func(t *testing.T) {

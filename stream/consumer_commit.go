@@ -83,6 +83,9 @@ func (c *consumer) commitAdvancedPositions(ctx context.Context) ([]broker.Commit
 	id := c.committer()
 	var cs []broker.Commit
 	for _, pc := range c.mu.partitions {
+		if pc.pinned && c.mu.releasing { // the loop body may still seek back
+			continue
+		}
 		o, due, err := c.autoCommitOffset(pc)
 		if isTransient(err) || errors.Is(err, kafka.ErrClosed) {
 			c.mu.Unlock()
@@ -196,6 +199,11 @@ func (c *consumer) sendCommit(ctx context.Context, id committer, cs []broker.Com
 		return nil
 	}
 	err := c.e.b.CommitOffsets(ctx, id.Identity, cs)
+	if errors.Is(err, kafka.ErrIllegalGeneration) { // releaseIdle may have overtaken this commit
+		if rest := c.withoutReleased(cs); len(rest) < len(cs) {
+			return c.sendCommit(ctx, id, rest)
+		}
+	}
 	if err == nil {
 		c.e.pollTimeouts.onCommit(c.c.Group, cs)
 	}

@@ -19,6 +19,9 @@ type membership struct {
 	id        string // "" unless it is a member, or is joining
 	epoch     int32  // of the current assignment; -1: none
 	revokeAll bool   // the member must give up all partitions and take them again; see harness.Rebalance
+	// rewound is set when it has given up partitions that come back. It reads them again only in a new epoch, which
+	// fences offsets from the first reading.
+	rewound bool
 	// topics is the subscription, resolved when the broker's topic change counter was changes.
 	topics        []string
 	changes       int64
@@ -30,6 +33,7 @@ type membership struct {
 	evicted       *PollTimeoutError
 	// unreadEnds holds the assigned ends of partitions that were revoked unread and are about to come back.
 	unreadEnds map[*broker.Partition]assignedEnd
+	released   map[TopicPartition]int64 // the positions at which releaseIdle gave partitions up
 }
 
 // needsMembership reports whether the consumer has to be a member of its group; c.mu is held.
@@ -98,7 +102,7 @@ func (c *consumer) heartbeatDue() bool {
 func (c *consumer) requestHeartbeat(surplus bool) {
 	c.needsHeartbeat.Store(true)
 	c.waiter.Wake()
-	if surplus && c.releasesInBackground() {
+	if surplus && c.releasesInBackground {
 		c.hasSurplus.Store(true)
 		go c.releaseIdle()
 	}
@@ -138,7 +142,7 @@ func (c *consumer) heartbeatRequest() group.HeartbeatRequest {
 		c.startPollTimer()
 	}
 	r := group.HeartbeatRequest{
-		Identity: c.identity(), ClientID: c.c.Group, Local: &c.local, Rebalance: m.revokeAll,
+		Identity: c.identity(), ClientID: c.c.Group, Local: &c.local, Rebalance: m.revokeAll, NewEpoch: m.rewound,
 		SessionTimeout: c.c.SessionTimeout, RebalanceTimeout: c.c.MaxPollInterval,
 		Topics: append([]string{}, m.topics...), Since: c.mu.sub.subscribedSince(m.topics),
 		Owned: append([]TopicPartition{}, c.assigned()...),
@@ -179,29 +183,35 @@ func (c *consumer) reconcile(ctx context.Context, resp *group.HeartbeatResponse)
 		c.mu.Unlock()
 		return c.revoke(ctx, revoked)
 	}
+	if m.rewound && resp.Epoch == m.epoch { // the assignor is running; its result brings a notification
+		c.mu.Unlock()
+		return nil
+	}
 	if len(added) > 0 {
 		c.setAssignment(slices.Collect(maps.Values(want)))
 	}
 	for _, tp := range added {
+		delete(m.released, tp)
 		pc := c.mu.byTP[tp]
 		since, ok := resp.Since[tp.Topic]
 		pc.fromStart = ok && pc.p.CreatedAtChange() > since
 	}
-	m.epoch, m.unreadEnds = resp.Epoch, nil
+	m.epoch, m.rewound, m.unreadEnds = resp.Epoch, false, nil
 	c.mu.Unlock()
 	c.callListener(RebalanceListener.Assigned, added)
 	return nil
 }
 
 // toRevoke returns the partitions to give up on the way to want; c.mu is held. The listener of an eager assignor expects
-// to lose all at each change, and then to hear of its whole assignment. The group does not notice that.
+// to lose all at each change, and then to hear of its whole assignment.
 func (c *consumer) toRevoke(want map[TopicPartition]*broker.Partition, gains bool) []TopicPartition {
 	revoked := slices.DeleteFunc(c.assigned(), func(tp TopicPartition) bool { return want[tp] != nil })
 	all := c.mu.member.revokeAll || c.eager && (gains || len(revoked) > 0)
 	c.mu.member.revokeAll = false
-	if !all {
+	if !all || len(c.mu.partitions) == 0 {
 		return revoked
 	}
+	c.mu.member.rewound = true
 	for _, pc := range c.mu.partitions {
 		c.keepAssignedEnd(pc)
 	}
@@ -238,8 +248,8 @@ func (c *consumer) assignmentWithout(tps []TopicPartition) (ps []*broker.Partiti
 // Backoff after a request that the coordinator could not persist. It doubles each time (retry.backoff.ms,
 // retry.backoff.max.ms).
 const (
-	rejoinBackoff    = 100 * time.Millisecond
-	rejoinBackoffMax = time.Second
+	heartbeatBackoff    = 100 * time.Millisecond
+	heartbeatBackoffMax = time.Second
 )
 
 // handleGroupError updates the membership after an error from the coordinator; c.mu is held. If it returns nil, the
@@ -256,9 +266,9 @@ func (c *consumer) handleGroupError(err error) error {
 		return nil
 	case errors.Is(err, kafka.ErrClosed):
 	case isTransient(err): // back off, or all members would spin for as long as the store is down
-		m.backoff = min(max(2*m.backoff, rejoinBackoff), rejoinBackoffMax)
+		m.backoff = min(max(2*m.backoff, heartbeatBackoff), heartbeatBackoffMax)
 		m.backoffUntil = time.Now().Add(m.backoff)
-		c.e.b.Wheel().Schedule(&c.rejoinTimer, m.backoff)
+		c.e.b.Wheel().Schedule(&c.backoffTimer, m.backoff)
 	default:
 		c.loseAndLeaveGroup() // other members take over the partitions
 	}
@@ -319,7 +329,7 @@ func (c *consumer) loseAndLeaveGroup() {
 // resetMembership returns to the unjoined state; c.mu is held.
 func (c *consumer) resetMembership() {
 	m := &c.mu.member
-	m.id, m.epoch, m.unreadEnds = "", -1, nil
+	m.id, m.epoch, m.rewound, m.unreadEnds, m.released = "", -1, false, nil, nil
 	c.stopPollTimer()
 }
 

@@ -155,9 +155,9 @@ func TestFencedPollEndsAtOnce(t *testing.T) {
 	})
 }
 
-// A static leader that rejoins with its old assignment still acts as leader. Partitions added later to any member's
+// A static member returns without a new generation. Partitions added later to any member's
 // topics get an owner.
-func TestStaticLeaderThatIsBackSeesNewPartitions(t *testing.T) {
+func TestStaticMemberThatIsBackSeesNewPartitions(t *testing.T) {
 	for _, restart := range []bool{false, true} {
 		t.Run(fmt.Sprint("engine restarted ", restart), func(t *testing.T) {
 			inVirtualTime(t, func(t *testing.T, g *timedDir) {
@@ -165,30 +165,30 @@ func TestStaticLeaderThatIsBackSeesNewPartitions(t *testing.T) {
 				static := func(id string) *member {
 					return newMember(t, g.eng, stream.ConsumerConfig{InstanceID: id, SessionTimeout: time.Minute})
 				}
-				leader, other := static("leader"), static("other")
-				pollUntilStable(t, g.eng, leader, other)
+				first, other := static("first"), static("other")
+				pollUntilStable(t, g.eng, first, other)
 				generation := groupOf(t, g.eng).Generation
 				if restart {
 					g.reopen()
 					other = static("other")
 				} else {
-					testkit.Check(t, leader.Close(t.Context()))
+					testkit.Check(t, first.Close(t.Context()))
 				}
-				leader = static("leader")
-				pollUntilStable(t, g.eng, leader, other)
+				first = static("first")
+				pollUntilStable(t, g.eng, first, other)
 				testkit.Eq(t, "generation", groupOf(t, g.eng).Generation, generation)
 				testkit.Check(t, g.eng.Admin().AddPartitions(t.Context(), "a", 4))
-				pollUntilStable(t, g.eng, leader, other)
-				owners(t, []*member{leader, other}, 2, 2)
+				pollUntilStable(t, g.eng, first, other)
+				owners(t, []*member{first, other}, 2, 2)
 			})
 		})
 	}
 }
 
-// A returning static leader notices partitions added to any member's topics while it was away, even across an engine
+// The group notices partitions added to any member's topics while a static member is away, even across an engine
 // restart. They get an owner and are read from their first record. If none were added, the group is unaffected (E1,
 // E6).
-func TestStaticLeaderSeesWhatWasAddedWhileItWasAway(t *testing.T) {
+func TestStaticMemberSeesWhatWasAddedWhileItWasAway(t *testing.T) {
 	for name, tc := range map[string]struct {
 		add   func(t *testing.T, eng *stream.Engine)
 		added []stream.TopicPartition
@@ -215,15 +215,14 @@ func TestStaticLeaderSeesWhatWasAddedWhileItWasAway(t *testing.T) {
 							InstanceID: id, SessionTimeout: time.Minute, Topics: topics, Reset: fromTheEnd, ManualCommit: true,
 						})
 					}
-					leader, other := static("x", "a"), static("y", "a", "b", "c")
-					pollUntilStable(t, g.eng, leader, other)
+					first, other := static("x", "a"), static("y", "a", "b", "c")
+					pollUntilStable(t, g.eng, first, other)
 					before := groupOf(t, g.eng)
-					testkit.Eq(t, "leader", before.Leader, leader.Group().MemberID)
 					if restart {
 						g.reopen()
 						other = static("y", "a", "b", "c")
 					} else {
-						testkit.Check(t, leader.Close(t.Context()))
+						testkit.Check(t, first.Close(t.Context()))
 					}
 					tc.add(t, g.eng)
 					for _, p := range tc.added {
@@ -234,11 +233,10 @@ func TestStaticLeaderSeesWhatWasAddedWhileItWasAway(t *testing.T) {
 						testkit.Check(t, other.Commit(t.Context())) // it stands in for the absent member
 						time.Sleep(10 * time.Second)
 					}
-					leader = static("x", "a")
-					leader.pollOnce(t)
-					testkit.Eq(t, "leader, come back", groupOf(t, g.eng).Leader, leader.Group().MemberID)
-					pollUntilStable(t, g.eng, leader, other)
-					ms := []*member{leader, other}
+					first = static("x", "a")
+					first.pollOnce(t)
+					pollUntilStable(t, g.eng, first, other)
+					ms := []*member{first, other}
 					time.Sleep(time.Minute)
 					pollUntilStable(t, g.eng, ms...)
 					after := groupOf(t, g.eng)
@@ -246,7 +244,7 @@ func TestStaticLeaderSeesWhatWasAddedWhileItWasAway(t *testing.T) {
 						testkit.Eq(t, "generation", after.Generation, before.Generation)
 					}
 					testkit.Eq(t, "owned", len(owners(t, ms, 1, 5)), 3+len(tc.added))
-					read := byPartition(append(leader.got, other.got...))
+					read := byPartition(append(first.got, other.got...))
 					testkit.Eq(t, "partitions read", len(read), len(tc.added))
 					for p, vs := range read {
 						testkit.Eq(t, p.String(), vs, numbers(0, 3))

@@ -578,3 +578,50 @@ func TestCallsFromWithinTheListener(t *testing.T) {
 		}
 	})
 }
+
+// An eager member goes back to the committed offsets only with a new generation, also if its share arrives in parts.
+// Otherwise a transaction could hold a record twice, and History would report a wrong order.
+func TestEagerMemberRewindsOnlyInANewGeneration(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		create(t, eng, "a", 2)
+		create(t, eng, "b", 1)
+		fill(t, eng, tp("b", 0), 0, 1)
+		c := stream.ConsumerConfig{Assignors: []stream.Assignor{stream.RangeAssignor()}, ManualCommit: true}
+		busy := newMember(t, eng, c)
+		var h streamtest.History
+		c.Group, c.Topics, c.Reset, c.Listener = "g", []string{"a", "b"}, stream.ResetEarliest, &member{}
+		m := testkit.Must(h.Wrap(eng).NewConsumer(t.Context(), c))(t)
+		testkit.Eq(t, "read", poll(t, m, 10), numbers(0, 1))
+		fill(t, eng, tp("b", 0), 1, 2)
+		testkit.Eq(t, "read", poll(t, m, 10), numbers(1, 2))
+		before := m.Group()
+		busy.pollOnce(t)
+		testkit.Eq(t, "read again", poll(t, m, 10), numbers(0, 2))
+		report(t, h.Check(t.Context(), eng))
+		p := testkit.Must(eng.NewProducer(t.Context(), stream.ProducerConfig{TransactionalID: "x"}))(t)
+		tx := testkit.Must(p.Begin(t.Context()))(t)
+		wantErr(t, tx.SendOffsets(t.Context(), before, stream.Offsets{tp("b", 0): {Offset: 2}}), stream.ErrIllegalGeneration)
+	})
+}
+
+// streamtest.Rebalance starts a new generation even if another member is running the assignor.
+func TestRebalanceWhileAnotherMemberAssigns(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		create(t, eng, "a", 1)
+		fill(t, eng, tp("a", 0), 0, 1)
+		c := stream.ConsumerConfig{ManualCommit: true, MaxWait: time.Minute, Assignors: []stream.Assignor{ownAssignor{true,
+			func(ms []stream.GroupMember, n map[string]int32) map[string][]stream.TopicPartition {
+				time.Sleep(time.Second)
+				return stream.UniformAssignor().Assign(ms, n)
+			}}}}
+		m := newMember(t, eng, c)
+		m.pollOnce(t)
+		before := m.Group().Generation
+		go newListener(t, eng, c).Poll(t.Context(), 1)
+		time.Sleep(time.Millisecond)
+		streamtest.Rebalance(t, eng, "g")
+		m.pollOnce(t)
+		time.Sleep(time.Minute)
+		testkit.Eq(t, "the generation has risen", m.Group().Generation > before, true)
+	})
+}

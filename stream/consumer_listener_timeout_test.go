@@ -369,3 +369,20 @@ func TestLoopThatStopsIsOut(t *testing.T) {
 		testkit.Eq(t, "heard", m.listenerEvents(), []string{"assigned [a-0 a-1]", "lost [a-0 a-1]"})
 	})
 }
+
+// Polls that fail before they reach the group do not hold a partition back for ever (E6).
+func TestPollsWithAnEndedContextDoNotHoldUpARebalance(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		create(t, eng, "a", 2)
+		m := newMember(t, eng, stream.ConsumerConfig{MaxPollInterval: limit})
+		next := work(t, eng, stream.ConsumerConfig{}, nil)
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+		for range 4 {
+			_, err := m.Poll(ctx, 1)
+			wantErr(t, err, context.Canceled)
+			time.Sleep(limit / 3)
+		}
+		testkit.Eq(t, "handed over", next.Assignment(), partitionsOf("a", 0, 2))
+	})
+}

@@ -26,6 +26,7 @@ type partitionConsumer struct {
 	committed    int64
 	processing   int64 // first offset whose loop body has not finished, where automatic commits stop; -1: none
 	fromStart    bool  // created after the subscription: start at the first record
+	pinned       bool  // the application has read or set the position since the last poll; releaseIdle leaves it
 	paused       bool
 	unsubscribed bool // the topic left the subscription, but the group has not rebalanced yet
 	assignedEnd  assignedEnd
@@ -71,7 +72,7 @@ func (pc *partitionConsumer) moveTo(offset int64, epoch int32) {
 // seek sets a position chosen by the application and clears any failure.
 func (pc *partitionConsumer) seek(offset int64) {
 	pc.moveTo(offset, -1)
-	pc.failure = nil
+	pc.failure, pc.pinned = nil, true
 	pc.seeks++
 	pc.handle = nil // the position is not tied to a log handle until the next read
 }

@@ -73,8 +73,10 @@ func (c *consumer) beginPoll(ctx context.Context) error {
 	}
 }
 
+// endPoll releases c.polling. A poll that failed before it came to a due heartbeat does not count for MaxPollInterval,
+// or such polls could hold partitions back for ever.
 func (c *consumer) endPoll() {
-	if c.c.Group != "" {
+	if c.c.Group != "" && (c.busySince.Load() == notBusy || !c.needsHeartbeat.Load()) {
 		c.mu.Lock()
 		c.recordPoll()
 		c.mu.Unlock()
@@ -137,6 +139,7 @@ func (c *consumer) poll(ctx context.Context, dst []Record, wait time.Duration) (
 		return 0, err
 	}
 	for _, pc := range c.mu.partitions {
+		pc.pinned = false
 		pc.processing = -1          // polling again means that the previous records are processed
 		if pc.next != pc.position { // an enclosing loop fetched ahead: read again what it has not yielded
 			pc.moveTo(pc.position, pc.epoch)

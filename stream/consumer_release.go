@@ -3,14 +3,9 @@ package stream
 import (
 	"context"
 	"slices"
-)
 
-// releasesInBackground reports whether the consumer can give up partitions while a loop body runs. That takes no code
-// of the application, and the automatic commit says exactly what is done. To the application it looks like a
-// revocation just before that body.
-func (c *consumer) releasesInBackground() bool {
-	return c.autoCommitEnabled() && c.c.Listener == nil && len(c.c.Interceptors) == 0
-}
+	"github.com/runnelmq/runnel/internal/broker"
+)
 
 // beginBody notes that a body of Records or Batches is about to run; c.mu is held.
 func (c *consumer) beginBody() {
@@ -23,8 +18,23 @@ func (c *consumer) beginBody() {
 	}
 }
 
+// beginTransform is beginBody for a transaction of Process, whose records start at from. rewind ends it.
+func (c *consumer) beginTransform(from map[TopicPartition]int64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for tp, offset := range from {
+		if pc := c.mu.byTP[tp]; pc != nil {
+			pc.processing = offset
+		}
+	}
+	c.beginBody()
+}
+
 // releaseIdle gives up the surplus partitions that the running loop body has no record of. It stands in for the next
-// poll, which does whatever is left.
+// poll, which does whatever is left. To the application it looks like a revocation just before that body.
+//
+// It is only for consumers that need no code of the application for it, and whose commits say exactly what is done:
+// automatic ones, or those of Process.
 func (c *consumer) releaseIdle() {
 	for c.beginRelease() {
 		c.releaseIdleOnce()
@@ -67,13 +77,33 @@ func (c *consumer) releaseIdleOnce() {
 	c.mu.Lock()
 	tps = slices.DeleteFunc(tps, func(tp TopicPartition) bool {
 		pc := c.mu.byTP[tp]
-		if pc == nil || pc.processing >= 0 || !c.mu.inBody {
+		if pc == nil || pc.processing >= 0 || pc.pinned || !c.mu.inBody {
 			return true
+		}
+		if !c.autoCommitEnabled() {
+			return false
 		}
 		_, uncommitted, err := c.autoCommitOffset(pc)
 		return uncommitted || err != nil
 	})
+	m := &c.mu.member
+	if m.released == nil {
+		m.released = map[TopicPartition]int64{}
+	}
+	for _, tp := range tps {
+		m.released[tp] = c.mu.byTP[tp].position
+	}
 	c.setAssignment(c.assignmentWithout(tps))
 	c.mu.Unlock()
 	c.e.b.Groups().GiveUp(id, tps)
+}
+
+// withoutReleased returns cs without the offsets that releaseIdle has committed before it gave their partitions up.
+func (c *consumer) withoutReleased(cs []broker.Commit) []broker.Commit {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(cs), func(o broker.Commit) bool {
+		at, ok := c.mu.member.released[o.Partition.TopicPartition()]
+		return ok && at == o.Offset && o.Metadata == ""
+	})
 }

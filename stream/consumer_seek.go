@@ -88,6 +88,7 @@ func (c *consumer) Position(tp TopicPartition) (int64, error) {
 	if err := c.initPosition(pc); err != nil {
 		return 0, err
 	}
+	pc.pinned = true
 	return pc.position, nil
 }
 

@@ -45,7 +45,7 @@
 //
 // Consumers with the same Group share the partitions that they subscribe to, and each partition has one owner. Members
 // take part in rebalances by polling. A member that does not poll for MaxPollInterval is removed from its group. A busy
-// member delays only the partitions that it has to give up (KIP-848); all others go on. A RebalanceListener
+// member delays only its own partitions (KIP-848); all others go on. A RebalanceListener
 // is told of assignment changes, and an InstanceID makes a member static. Commits are durable when they return. A
 // record that was read but not committed is delivered again to the next owner. Admin.Groups describes a group, and
 // Admin.Explain says why its records are or are not being delivered.

@@ -16,8 +16,8 @@ import (
 //
 // Process returns when ctx ends (its error), the engine closes (ErrClosed), another producer takes the transactional id
 // (ErrFenced), or an error is permanent, such as an error from fn or a damaged partition. Any other error aborts the
-// transaction, and the records of the partitions that the member still owns are read again. That includes a rebalance,
-// a transaction timeout, and an error from fn for which IsRetriable is true.
+// transaction, and the records of the partitions that the member still owns are read again. That includes an
+// eviction, a transaction timeout, and an error from fn for which IsRetriable is true.
 //
 // The consumer uses ReadCommitted and ManualCommit. To share the work, several programs or goroutines use one Group,
 // each with its own TransactionalID.
@@ -34,7 +34,7 @@ func (e *Engine) Process(
 	}
 	x := process{e: e, max: c.MaxRecords, drains: c.DrainTimeout > 0, fn: fn, p: p.(*producer)}
 	defer func() { err = errors.Join(err, x.close(ctx)) }()
-	co, err := e.NewConsumer(ctx, c.Consumer)
+	co, err := e.newConsumer(ctx, c.Consumer, true)
 	if err != nil {
 		return err
 	}
@@ -126,6 +126,8 @@ func (x *process) runOnce(ctx, txnCtx context.Context) error {
 		return nil
 	}
 	from, to := offsetRanges(rs) // before fn can modify rs
+	x.c.beginTransform(from)
+	defer x.c.rewind(nil)
 	tx, err := x.beginTxn(ctx)
 	if err != nil {
 		x.seekBack(from)

@@ -83,7 +83,8 @@ type commitCall struct {
 func (s *Session) newReader(opened call, c *stream.ConsumerConfig) *reader {
 	r := &reader{session: s, opened: opened, config: *c, topics: slices.Clone(c.Topics)}
 	r.shares = slices.ContainsFunc(c.Assignors, func(a stream.Assignor) bool {
-		return a == nil || !slices.Contains([]string{"range", "roundrobin", "sticky", "cooperative-sticky"}, a.Name())
+		builtin := []string{"range", "roundrobin", "sticky", "cooperative-sticky", "uniform"}
+		return a == nil || !slices.Contains(builtin, a.Name())
 	})
 	c.Interceptors = append([]stream.ConsumerInterceptor{r}, c.Interceptors...)
 	s.h.note(func(now tick) { r.opened.began, r.era, s.h.readers = now, s.h.sessions, append(s.h.readers, r) })

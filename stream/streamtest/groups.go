@@ -12,8 +12,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// Rebalance makes each member of a group give up all its partitions and join again, at its next poll or after the
-// running loop body. Listeners get Revoked and Assigned, automatic commits are made, and reading resumes at the
+// Rebalance makes each member of a group give up all its partitions and take its share again, at its next poll or after
+// the running loop body. Listeners get Revoked and Assigned, automatic commits are made, and reading resumes at the
 // committed offsets. Rebalance waits until the group has a member, but not for the rebalance, so a handler may call it.
 func Rebalance(t testing.TB, eng *stream.Engine, group string) {
 	t.Helper()

@@ -1,0 +1,136 @@
+package stream_test
+
+import (
+	"context"
+	"fmt"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/streamtest"
+)
+
+// duringRelease calls body in a loop body for a-1, while the commit that releases a-0 waits for a sync.
+func duringRelease(t *testing.T, syncTime time.Duration, body func(t *testing.T, eng *stream.Engine, m, next *member)) {
+	onSlowDisk(t, 2, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+		fill(t, eng, tp("a", 0), 0, 1)
+		fill(t, eng, tp("a", 1), 0, 1)
+		d.onSync(func(string) { time.Sleep(syncTime) })
+		m := newMember(t, eng, stream.ConsumerConfig{MaxPollInterval: limit})
+		for r, err := range m.Records(t.Context()) {
+			if testkit.Check(t, err); r.Partition == 1 {
+				next := newMember(t, eng, stream.ConsumerConfig{})
+				synctest.Wait()
+				body(t, eng, m, next)
+				return
+			}
+		}
+	})
+}
+
+// No call in a loop body fails because another partition is being released. The next owner does not repeat its record.
+func TestCallsDuringARelease(t *testing.T) {
+	ctx := context.Background()
+	for name, tc := range map[string]struct {
+		call      func(m *member) error
+		committed int64
+	}{
+		"Commit": {func(m *member) error { return m.Commit(ctx) }, 1},
+		"CommitAsync": {func(m *member) error {
+			done := make(chan error)
+			m.CommitAsync(nil, func(_ stream.Offsets, err error) { done <- err })
+			return <-done
+		}, 1},
+		"Close":       {func(m *member) error { return m.Close(ctx) }, 0},
+		"Subscribe":   {func(m *member) error { return m.Subscribe("a") }, 0},
+		"Unsubscribe": {(*member).Unsubscribe, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			duringRelease(t, time.Second, func(t *testing.T, eng *stream.Engine, m, next *member) {
+				testkit.Check(t, tc.call(m))
+				synctest.Wait()
+				testkit.Eq(t, "committed", groupOf(t, eng).Offsets[tp("a", 1)].Offset, tc.committed)
+				testkit.Eq(t, "read again", len(byPartition(next.pollOnce(t))[tp("a", 0)]), 0)
+				testkit.Eq(t, "position", testkit.Must(next.Position(tp("a", 0)))(t), 1)
+			})
+		})
+	}
+}
+
+// A member that is evicted during a release neither commits nor disturbs the next owner.
+func TestEvictionDuringARelease(t *testing.T) {
+	duringRelease(t, time.Second, func(t *testing.T, eng *stream.Engine, m, next *member) {
+		streamtest.Evict(t, eng, "g", m.Group().MemberID)
+		testkit.Eq(t, "read", len(next.pollOnce(t)), 2)
+		time.Sleep(2 * time.Second)
+		testkit.Eq(t, "offsets", len(groupOf(t, eng).Offsets), 0)
+		testkit.Check(t, next.Commit(t.Context()))
+	})
+}
+
+// A poll that waits for a release on a slow disk counts as polling.
+func TestPollThatWaitsForAReleaseIsNotLate(t *testing.T) {
+	duringRelease(t, 2*limit, func(t *testing.T, _ *stream.Engine, m, _ *member) { m.pollOnce(t) })
+}
+
+// A partition whose position the loop body has read or set stays, and that position is not committed meanwhile.
+func TestReleaseLeavesWhatTheBodySeeksIn(t *testing.T) {
+	for name, touch := range map[string]func(m *member) error{
+		"SeekToEnd": func(m *member) error { return m.SeekToEnd(tp("a", 1)) },
+		"Position":  func(m *member) error { _, err := m.Position(tp("a", 1)); return err },
+	} {
+		t.Run(name, func(t *testing.T) {
+			streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+				create(t, eng, "a", 2)
+				fill(t, eng, tp("a", 0), 0, 1)
+				fill(t, eng, tp("a", 1), 0, 3)
+				m := newMember(t, eng, stream.ConsumerConfig{})
+				for range m.Records(t.Context()) {
+					testkit.Check(t, touch(m))
+					next := newMember(t, eng, stream.ConsumerConfig{})
+					synctest.Wait()
+					report(t, m.Seek(tp("a", 1), 0))
+					pollUntilStable(t, eng, m, next)
+					testkit.Eq(t, "read by the next owner", next.read(), numbers(0, 3))
+					break
+				}
+			})
+		})
+	}
+}
+
+// A long transaction of Process holds up only its own partition. No job runs twice.
+func TestLongTransactionHoldsUpOnlyItsPartition(t *testing.T) {
+	for slow := range int32(3) {
+		streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+			create(t, eng, "a", 3)
+			var done atomic.Int64
+			for i := range 3 {
+				streamtest.Go(t, func(ctx context.Context) error {
+					return eng.Process(ctx, stream.ProcessConfig{
+						Producer:   stream.ProducerConfig{TransactionalID: fmt.Sprint(i)},
+						Consumer:   stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest},
+						MaxRecords: 1,
+					}, func(_ context.Context, _ stream.Txn, rs []stream.Record) error {
+						if rs[0].Partition == slow && rs[0].Offset == 2 {
+							time.Sleep(10 * time.Second)
+						}
+						done.Add(1)
+						return nil
+					})
+				})
+				for _, p := range partitionsOf("a", 0, 3) {
+					fill(t, eng, p, 5*i, 5*i+5)
+				}
+				time.Sleep(time.Second)
+			}
+			atOnce := done.Load()
+			time.Sleep(time.Minute)
+			testkit.Eq(t, "done at once", atOnce, 15+15+2)
+			testkit.Eq(t, "done in the end", done.Load(), 45)
+		})
+	}
+}
