@@ -32,18 +32,20 @@ func (c *Coordinator) Fence(id Identity, tps []kafka.TopicPartition, fn func() e
 
 // FenceRemoteTxn is Fence for offsets in a remote producer's transaction, with Kafka's weaker checks. The generation
 // need not have its assignment yet. A caller without a member id may commit even if the group has members, because
-// older clients cannot send one (KIP-447). It never returns ErrStaleEpoch.
+// older clients cannot send one (KIP-447). An empty group takes generation -1 under any member id, because librdkafka
+// has an id even if it never joins (KIP-848). It never returns ErrStaleEpoch.
 func (c *Coordinator) FenceRemoteTxn(id Identity, tps []kafka.TopicPartition, fn func() error) error {
 	return c.fence(id, tps, true, fn)
 }
 
 func (c *Coordinator) fence(id Identity, tps []kafka.TopicPartition, remoteTxn bool, fn func() error) error {
-	outsider := id.MemberID == "" && id.Generation < 0
+	outsider := id.Generation < 0 && (id.MemberID == "" || remoteTxn)
 	g, err := c.lockGroup(id.Group, outsider)
 	if g == nil {
 		return cmp.Or(err, unknownMember(id.MemberID))
 	}
 	defer g.unlock()
+	outsider = outsider && (id.MemberID == "" || len(g.members) == 0)
 	switch {
 	case outsider && len(g.members) > 0 && (!remoteTxn || id.InstanceID != ""):
 		return fmt.Errorf("%w: the group has members, and the caller is not one of them", kafka.ErrUnknownMember)

@@ -280,7 +280,10 @@ func TestAnswersDuringHandover(t *testing.T) {
 func TestAnswersAboutOffsets(t *testing.T) {
 	onEitherBroker(t, func(d *dialogue) {
 		const stale, illegal, unknown = "STALE_MEMBER_EPOCH", "ILLEGAL_GENERATION", "UNKNOWN_MEMBER_ID"
-		old, p := d.share(), d.producer()
+		p := d.producer()
+		d.want(d.commitInTxn(p, "c", -1, 0), "ok") // a consumer with a manual assignment
+		old := d.share()
+		d.want(d.commitInTxn(p, "c", -1, 0), unknown)
 		now := d.epochs["a"]
 		d.want(d.commit(9, "a", now, 0), "ok")
 		d.want(d.commit(9, "a", old, 0), "ok")
