@@ -89,10 +89,13 @@ func (g *group) moveOrphans() (moved bool) {
 	return mv.apply()
 }
 
-// watch looks at the orphans again soon, if m can turn out to be busy.
+// watch looks at the orphans again when m can turn out to be busy.
 func (g *group) watch(m *member) {
-	if isLocal(m) && g.lendTimer.at.IsZero() {
-		g.lendTimer.set(busyAfter)
+	if !isLocal(m) {
+		return
+	}
+	if left := busyAfter - m.local.Busy(); g.lendTimer.at.IsZero() || left < time.Until(g.lendTimer.at) {
+		g.lendTimer.set(left)
 	}
 }
 

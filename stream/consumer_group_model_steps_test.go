@@ -18,7 +18,7 @@ import (
 
 const (
 	stepSession  = 7 * time.Second        // SessionTimeout of all members
-	stepPatience = 210 * time.Millisecond // a member is busy after 100 ms, and the group looks every 100 ms
+	stepPatience = 110 * time.Millisecond // a member is busy after 100 ms
 )
 
 var stepTopics = []string{"a", "b", "c"}
