@@ -66,7 +66,7 @@ func isFull(req *kmsg.ConsumerGroupHeartbeatRequest) bool {
 		(req.SubscribedTopicNames != nil || req.SubscribedTopicRegex != nil)
 }
 
-// checkHeartbeat makes Kafka's checks, except that a static member may leave without its instance id: franz-go does.
+// checkHeartbeat refuses what Kafka does, but a static member may leave without its instance id: franz-go does.
 func checkHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequest) error {
 	blank := func(s *string) bool { return s != nil && strings.TrimSpace(*s) == "" }
 	joins := req.MemberEpoch == group.JoinEpoch
@@ -81,6 +81,9 @@ func checkHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequest) error {
 		return refusef(kerr.InvalidRequest, "the rack is empty")
 	case req.MemberEpoch < group.StaticLeaveEpoch:
 		return refusef(kerr.InvalidRequest, "%d is not a member epoch", req.MemberEpoch)
+	case joins && req.RebalanceTimeoutMillis == -1 && req.Topics == nil:
+		// librdkafka 2.14 can send this if it subscribes while it leaves. Kafka's INVALID_REQUEST is fatal to it.
+		return refusef(kerr.FencedMemberEpoch, "the join has no rebalance timeout and no partitions; send all fields")
 	case joins && (!isFull(req) || len(req.Topics) > 0):
 		return refusef(kerr.InvalidRequest,
 			"a join needs a rebalance timeout, topics or a regular expression, and an empty list of partitions")
