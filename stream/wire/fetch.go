@@ -3,6 +3,7 @@ package wire
 import (
 	"math"
 	"net"
+	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -27,6 +28,7 @@ type fetcher struct {
 	answered []*fetchPartition // the partitions of the response
 	leased   int               // bytes of its buffers
 	vector   net.Buffers
+	failed   bool // the last response had errors and no records
 }
 
 // fetchLease is the buffer for one partition's records.
@@ -50,7 +52,26 @@ func (c *conn) fetch(h header, body []byte) error {
 		c.releaseFrame()
 		c.longPoll(min(time.Duration(f.req.MaxWaitMillis)*time.Millisecond, c.o.IdleTimeout))
 	}
-	return c.writeFetch(h, c.throttle(&c.fetchQuota, c.readPartitions()))
+	size := c.readPartitions()
+	c.paceFailures(size)
+	return c.writeFetch(h, c.throttle(&c.fetchQuota, size))
+}
+
+// failurePause is how long a repeated failure of a fetch takes, if the client is willing to wait.
+const failurePause = 10 * time.Millisecond
+
+// paceFailures delays a response with errors and no records that follows another. franz-go can repeat such a fetch at
+// once while its metadata request backs off. In virtual time that backoff would never end.
+func (c *conn) paceFailures(size int) {
+	f := &c.fetcher
+	again := f.failed
+	f.failed = size == 0 && slices.ContainsFunc(f.answered, func(p *fetchPartition) bool { return p.err != nil })
+	if again && f.failed {
+		select {
+		case <-time.After(min(failurePause, time.Duration(f.req.MaxWaitMillis)*time.Millisecond)):
+		case <-c.ctx.Done():
+		}
+	}
 }
 
 // fetchReady refreshes the partitions, and reports whether the fetch has an error or enough bytes.

@@ -88,6 +88,19 @@ func TestLongPoll(t *testing.T) {
 	})
 }
 
+// A client that repeats a failing fetch lets virtual time pass. The first failure comes at once.
+func TestRepeatedFailureTakesTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, rigConfig{})
+		req, start := r.fetchRequest(7, 0), time.Now()
+		req.MaxWaitMillis = 500
+		for i := range time.Duration(3) {
+			testkit.Eq(t, "code", r.fetched(req)[0].ErrorCode, kerr.OffsetOutOfRange.Code)
+			testkit.Eq(t, "time", time.Since(start), i*failurePause)
+		}
+	})
+}
+
 // read_committed stops at an open transaction, and lists it once it is aborted.
 func TestFetchCommitted(t *testing.T) {
 	r := newRig(t, rigConfig{})
