@@ -16,14 +16,15 @@ import (
 func (c *conn) describeShareGroup(ctx context.Context, name string) (info groupDescription, err error) {
 	req := &kmsg.ShareGroupDescribeRequest{GroupIDs: []string{name}}
 	err = query(ctx, c, req, func(resp *kmsg.ShareGroupDescribeResponse) error {
-		for _, g := range resp.Groups {
-			info.Group, info.State, info.Queue = name, g.GroupState, &stream.QueueInfo{Open: len(g.Members)}
-			for _, m := range g.Members {
-				info.topics = append(info.topics, m.SubscribedTopicNames...)
-			}
-			return codeError(g.ErrorCode, name, g.ErrorMessage)
+		if len(resp.Groups) == 0 {
+			return errNoResponse
 		}
-		return errNoResponse
+		g := resp.Groups[0]
+		info.Group, info.State, info.Queue = name, g.GroupState, &stream.QueueInfo{Open: len(g.Members)}
+		for _, m := range g.Members {
+			info.topics = append(info.topics, m.SubscribedTopicNames...)
+		}
+		return codeError(g.ErrorCode, name, g.ErrorMessage)
 	})
 	return info, err
 }
