@@ -56,7 +56,8 @@ func TestOldGenerationsAreRefused(t *testing.T) {
 	if err := b.CommitOffsets(ctx, id, []broker.Commit{{Partition: p}}); !errors.Is(err, stream.ErrIllegalGeneration) {
 		t.Errorf("E2: a commit of generation %d: %v", old.Generation, err)
 	}
-	if _, err := b.Groups().ConsumerHeartbeat(group.HeartbeatRequest{Identity: id}); !errors.Is(err, kafka.ErrFencedEpoch) {
+	beat := group.HeartbeatRequest{Identity: id, Local: &group.Local{}}
+	if _, err := b.Groups().ConsumerHeartbeat(beat); !errors.Is(err, kafka.ErrFencedEpoch) {
 		t.Errorf("E2: a heartbeat of generation %d: %v", old.Generation, err)
 	}
 	id.MemberID, id.Generation = second.Group().MemberID, second.Group().Generation
