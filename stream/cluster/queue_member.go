@@ -34,10 +34,10 @@ func (m *shareMember) run(ctx context.Context) {
 		})
 	})
 	everySecond(ctx, func() { m.step(ctx, "group", m.heartbeat) })
-	ctx, cancel := context.WithTimeout(q.aborted, 5*time.Second)
+	leaveCtx, cancel := context.WithTimeout(q.aborted, 5*time.Second)
 	defer cancel()
 	m.epoch = -1
-	_ = m.heartbeat(ctx) // or the session times out
+	_ = m.heartbeat(leaveCtx) // or the session times out
 }
 
 // everySecond calls fn until ctx ends; at first more often, because the first assignment takes a few heartbeats.
