@@ -227,9 +227,13 @@ func (g *group) applyHeartbeat(m *member, r *HeartbeatRequest, pattern *regexp.R
 	if r.Rebalance {
 		g.outdateTarget()
 	}
-	if r.NewEpoch && r.Generation == g.generation && !g.needsTarget() {
+	if r.NewEpoch && r.Generation == g.targetEpoch {
+		outdated := g.needsTarget() // the member must not wait for the assignor, so the old target gets the epoch
 		g.generation++
 		g.announceTarget()
+		if outdated {
+			g.outdateTarget()
+		}
 	}
 }
 

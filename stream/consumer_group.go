@@ -183,10 +183,6 @@ func (c *consumer) reconcile(ctx context.Context, resp *group.HeartbeatResponse)
 		c.mu.Unlock()
 		return c.revoke(ctx, revoked)
 	}
-	if m.rewound && resp.Epoch == m.epoch { // the assignor is running; its result brings a notification
-		c.mu.Unlock()
-		return nil
-	}
 	if len(added) > 0 {
 		c.setAssignment(slices.Collect(maps.Values(want)))
 	}

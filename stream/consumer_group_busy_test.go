@@ -287,3 +287,26 @@ func TestAssignorThatHangs(t *testing.T) {
 		owners(t, []*member{a, b}, 1, 1)
 	})
 }
+
+// An eager listener gets its partitions back while another member's assignor hangs.
+func TestEagerMemberDoesNotWaitForAnAssignor(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		create(t, eng, "a", 3)
+		c := stream.ConsumerConfig{Assignors: []stream.Assignor{ownAssignor{false,
+			func(ms []stream.GroupMember, n map[string]int32) map[string][]stream.TopicPartition {
+				if len(ms) > 1 {
+					longJob(t)
+				}
+				return stream.UniformAssignor().Assign(ms, n)
+			}}}}
+		m, hangs := newListener(t, eng, c), newListener(t, eng, c)
+		m.pollOnce(t)
+		before := m.Group().Generation
+		go hangs.Poll(t.Context(), 1)
+		synctest.Wait()
+		streamtest.Rebalance(t, eng, "g")
+		m.pollOnce(t)
+		testkit.Eq(t, "partitions", m.Assignment(), partitionsOf("a", 0, 3))
+		testkit.Eq(t, "in a new generation", m.Group().Generation > before, true)
+	})
+}
